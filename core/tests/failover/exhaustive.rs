@@ -1,9 +1,10 @@
-//! Every sequence of a few faults, and of the moments between them, in small worlds: the failover and lease protocol
-//! with nothing left to chance. Each sequence goes on from the one that is a fault shorter; each is checked after
-//! every event, and everything has to be whole again after its end.
+//! Tries every short sequence of faults and pauses in small worlds, with nothing left to chance.
+//! Each sequence extends a shorter one. The promises are checked after every event, and the service
+//! must recover at the end.
 //!
-//! The gate tries every two faults. `cargo xtask simulate --exhaustive 3` sets `TENURE_EXHAUSTIVE`, how many there are,
-//! tries them in more worlds and at more moments, and shows how many states were reached.
+//! The gate tries every pair of faults. `cargo xtask simulate --exhaustive 3` sets the length
+//! through `TENURE_EXHAUSTIVE`. That command also tries more worlds and pauses, and prints the
+//! number of states reached.
 
 use super::{
     faults::{at_once, keep_quiet, number, words},
@@ -17,7 +18,7 @@ use std::{
 };
 use tenure_core::{ControlLoss, LossPolicy, Millis};
 
-/// What can happen, to whom it matters most.
+/// A named fault, aimed at the node or server where it does most harm.
 type Letter = (&'static str, fn(&mut World));
 
 fn primary(world: &World) -> u64 {
@@ -95,20 +96,20 @@ const LETTERS: &[Letter] = &[
 struct Scope {
     /// How many faults there are in a row.
     length: usize,
-    /// How long nothing else happens after each, in milliseconds.
+    /// The pauses to try after each fault, in milliseconds.
     spans: &'static [u64],
-    /// How many of the worlds.
+    /// The number of worlds to try.
     worlds: usize,
 }
 
-/// Within a heartbeat or two, and past every lease.
+/// One pause is about a heartbeat long. The other outlasts every lease.
 const IN_THE_GATE: Scope = Scope {
     length: 2,
     spans: &[70, 1_900],
     worlds: 2,
 };
 
-/// Also about as long as a lease.
+/// Outside the gate, the scope also has a pause of about one lease.
 fn scope() -> Scope {
     match number("TENURE_EXHAUSTIVE") {
         None => IN_THE_GATE,
@@ -120,16 +121,16 @@ fn scope() -> Scope {
     }
 }
 
-/// Whatever is still to pass when the last has happened.
+/// The time limit for recovery after the last fault.
 const HEALS_WITHIN: Millis = Millis(40_000);
 
-/// What everybody is and believes, without when it came about.
+/// A hash of the state of all nodes and servers, without timestamps.
 fn shape(world: &World) -> u64 {
     let now = world.assignment();
     let nodes = world.node_ids().map(|node| {
         let (it, store) = (world.node(node), world.store(node));
         let runs = it.agent.is_some() && it.stalled_until <= world.now;
-        // Epochs are told apart by how far they are behind.
+        // Use the distance from the current epoch, not the absolute epoch.
         let behind = now.epoch.0.saturating_sub(store.epoch.0);
         let believes = world.believes(node, 0);
         let believes = believes.map(|epoch| now.epoch.0.saturating_sub(epoch.0));
@@ -155,7 +156,7 @@ struct Reached {
     sequences: u64,
 }
 
-/// What was tried, and what it broke.
+/// A sequence of faults, and the check that it broke.
 type Broken = String;
 
 fn told(path: &[(usize, u64)], what: &str) -> Broken {
@@ -164,7 +165,7 @@ fn told(path: &[(usize, u64)], what: &str) -> Broken {
     format!("{what}\n  after: {}", steps.join("\n  and: "))
 }
 
-/// Everything that was cut, killed or frozen is as it was.
+/// Undoes all cuts, kills and freezes.
 fn heal(world: &mut World) {
     world.mend();
     for server in 1..=3 {
@@ -192,8 +193,8 @@ fn heal(world: &mut World) {
     }
 }
 
-/// It comes to rest: whole, with everything that was acknowledged; or held, since nothing proves that nothing was
-/// lost, which an operator has to accept then.
+/// Checks that the service recovers with every acknowledged write. A hold for unproven completeness
+/// is allowed too: an operator must then accept the loss.
 fn ends_well(mut world: World) -> Result<(), String> {
     heal(&mut world);
     let whole = world.comes(HEALS_WITHIN, World::is_whole);
@@ -215,7 +216,7 @@ fn ends_well(mut world: World) -> Result<(), String> {
     world.checks.broken.first().cloned().map_or(Ok(()), Err)
 }
 
-/// What goes on from here, each fault and each span after it.
+/// Extends the sequence by every fault and every pause, recursively.
 fn explore(
     world: &World,
     (left, spans): (usize, &[u64]),
@@ -245,7 +246,7 @@ fn explore(
     Ok(())
 }
 
-/// Two nodes, and three; a primary that fences when nobody can be asked, and one that asks.
+/// Worlds of two and three nodes. Without servers, the primary fences or asks for pledges.
 fn worlds() -> Vec<World> {
     let of = |nodes, control_loss| {
         let mut setup = Setup::of(7, nodes, policy(LossPolicy::Never));
@@ -266,7 +267,7 @@ fn worlds() -> Vec<World> {
     ]
 }
 
-/// One world, and one fault that everything begins with: what a thread does at a time.
+/// A thread's unit of work: one world and one first fault.
 fn piece(number: u64, scope: &Scope) -> Result<Reached, Broken> {
     let letters = LETTERS.len() as u64;
     let worlds = worlds();

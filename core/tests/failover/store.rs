@@ -1,5 +1,5 @@
-//! A store in the model: a log of writes under a history, followed by others, fenced and quiesced as
-//! a real one would be.
+//! A model store: a log of writes with a history. It replicates, fences and quiesces like a real
+//! store.
 
 use std::collections::{BTreeMap, VecDeque};
 use tenure_core::{
@@ -7,7 +7,7 @@ use tenure_core::{
     agent::{Action, Feat, Observation, Observed},
 };
 
-/// What a store is at the moment.
+/// The state of a store's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Process {
     Running,
@@ -18,36 +18,36 @@ pub enum Process {
 #[derive(Debug, Clone)]
 pub struct Store {
     pub process: Process,
-    /// Which of its processes this is.
+    /// Grows with each restart of the process.
     pub run: u64,
-    /// The history in which the log goes on, and the earlier ones with their lengths at the end.
+    /// The current history, and the earlier ones with their final lengths.
     pub history: u64,
     pub before: Vec<(u64, usize)>,
     pub log: Vec<u64>,
-    /// Whether it is a primary by what it was told, and by which epoch.
+    /// Whether the store was promoted, and in which epoch.
     pub writable: bool,
     pub epoch: Epoch,
     pub fenced: bool,
     pub quiesced_until: Moment,
     pub follows: Option<NodeId>,
     pub linked: bool,
-    /// The primary does not let it attach: its account there is gone.
+    /// The primary refuses this replica, because its account is gone.
     pub barred: bool,
     /// Writes get stuck: a full disk, a lock.
     pub jammed: bool,
     pub jammed_since: Moment,
-    /// Whom it lets attach; None: anybody.
+    /// The replicas that may attach. None allows all.
     pub permits: Option<Vec<NodeId>>,
     /// How much each replica has acknowledged.
     pub acks: BTreeMap<u64, usize>,
     /// Writes whose clients wait, with their places in the log.
     pub pending: VecDeque<(u64, usize)>,
-    /// Which of its processes its agent was shown last.
+    /// The `run` that the agent observed last.
     pub shown: u64,
-    /// Whether it is one of equals, without data.
+    /// Whether this is a peer, which has no data.
     pub is_peer: bool,
     pub health: Health,
-    /// What its agent saw last, while it refuses the agent's login.
+    /// The agent's last observation, while the store refuses the agent's login.
     pub unseen: Option<Observation>,
 }
 
@@ -143,13 +143,13 @@ impl Store {
         seen
     }
 
-    /// Started anew, with the end of its log lost.
+    /// Restarts the process, which loses the last `lost` writes.
     pub fn restart(&mut self, lost: usize) {
         self.process = Process::Running;
         self.run += 1;
         self.log.truncate(self.log.len().saturating_sub(lost));
         let kept = self.log.len();
-        // A history that began after what is left of the log is lost with the rest.
+        // Drop the histories that began in the lost part of the log.
         while let Some((history, length)) = self.before.pop() {
             if length <= kept {
                 self.before.push((history, length));
@@ -162,14 +162,14 @@ impl Store {
         self.cut_off();
     }
 
-    /// Nothing of it is left but its place.
+    /// Erases all data.
     pub fn wipe(&mut self) {
         self.log.clear();
         self.before.clear();
         self.history = 0;
     }
 
-    /// Clients that wait are told nothing any more, and replicas have to say anew what they have.
+    /// Drops the waiting clients, and forgets the replicas' acknowledgements.
     pub fn cut_off(&mut self) {
         self.pending.clear();
         self.acks.clear();
@@ -181,7 +181,7 @@ impl Store {
         self.cut_off();
     }
 
-    /// The link to the primary comes up: what it has already it keeps, if that is all of one history.
+    /// Links to the primary. The replica keeps its log unless that log has diverged.
     pub fn attach(&mut self, primary: &Self) {
         if common(self, primary) < self.log.len() {
             self.log.clone_from(&primary.log);
@@ -259,7 +259,7 @@ fn lineage(store: &Store) -> Vec<(u64, usize)> {
     all
 }
 
-/// How much two stores have in common by their histories: what each wrote under one is the same.
+/// The length of the common prefix of two logs, judged by their histories.
 fn common(a: &Store, b: &Store) -> usize {
     let mut most = 0;
     for ((of_a, until_a), (of_b, until_b)) in lineage(a).into_iter().zip(lineage(b)) {

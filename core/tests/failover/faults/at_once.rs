@@ -1,5 +1,5 @@
-//! Seeds on all cores: each is a world of its own, and what comes of them all does not depend on how many run at
-//! a time.
+//! Runs seeds on all cores. Each seed has its own world, so the result does not depend on the
+//! number of threads.
 
 use super::number;
 use std::{
@@ -15,9 +15,9 @@ pub fn threads() -> usize {
     number("TENURE_FAULTS_THREADS").map_or_else(cores, |it| it.max(1) as usize)
 }
 
-/// What comes of a run, and of many.
+/// The result of one run or of many.
 pub trait Sum: Default + Send {
-    /// Takes in what came of others.
+    /// Adds the result of other runs.
     fn join(&mut self, other: Self);
 }
 
@@ -25,13 +25,13 @@ pub trait Sum: Default + Send {
 struct Shared<T, F> {
     seeds: Box<dyn Iterator<Item = u64> + Send>,
     sum: T,
-    /// By their place in the order of seeds.
+    /// The findings, by the index of their seed.
     found: BTreeMap<u64, F>,
     begun: u64,
 }
 
-/// Runs every seed. Once one has found something no other is begun; those that were begun before it are ended,
-/// so that the finding given back is the first one in the order of seeds, however many run at a time.
+/// Runs every seed. After a finding no new seed starts, but running seeds finish. So the returned
+/// finding is the first in seed order, with any number of threads.
 pub fn all<T: Sum, F: Send>(
     seeds: Box<dyn Iterator<Item = u64> + Send>,
     threads: usize,
@@ -82,7 +82,7 @@ impl Sum for u64 {
 fn the_first_finding_is_the_same_with_any_number_of_threads() {
     let one = |seed: u64| match seed {
         17 => {
-            // The later ones find theirs before this one does.
+            // Let the later seeds fail first.
             (0..10).for_each(|_| thread::yield_now());
             Err(seed)
         }

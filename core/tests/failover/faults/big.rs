@@ -1,4 +1,4 @@
-//! Faults that befall many at once, and what operators and clocks do.
+//! Faults that hit many nodes at once, actions of operators, and clock faults.
 
 use super::{
     kinds::has_leader,
@@ -18,7 +18,8 @@ pub fn zone_lost(world: &mut World, node: u64) {
     }
 }
 
-/// Nodes and servers fall apart into two parts; one way, the first is not heard by the second.
+/// Splits nodes and servers into two parts. With `one_way`, only messages from the first part to
+/// the second are lost.
 pub fn partition(world: &mut World, one_way: bool) {
     let nodes = world.node_ids().map(Place::Node);
     let places: Vec<Place> = nodes.chain((1..=3).map(Place::Server)).collect();
@@ -35,8 +36,8 @@ pub fn partition(world: &mut World, one_way: bool) {
     }
 }
 
-/// A node and a server are left to each other, most often the primary's and the leader; the other servers may
-/// be started anew in the same moment, having forgotten whom they had heard.
+/// Isolates a node together with a server, usually the primary's node and the leader. The other
+/// servers may restart at the same moment, and so forget which nodes they heard.
 pub fn cut_off_together(world: &mut World, node: u64, server: u64) {
     for other in world.node_ids().filter(|other| *other != node) {
         world.net.cut_both(Place::Node(node), Place::Node(other));
@@ -57,7 +58,7 @@ pub fn cut_off_together(world: &mut World, node: u64, server: u64) {
     }
 }
 
-/// A clock is set forward, as none may be: only in the worlds that are set apart for that.
+/// Sets a clock forward beyond the allowed drift. Only in worlds with broken clocks.
 pub fn clock_jumps(world: &mut World, node: u64, server: u64) {
     if !has_broken_clocks(world.seed) {
         return;
@@ -74,7 +75,7 @@ pub fn clock_jumps(world: &mut World, node: u64, server: u64) {
     }
 }
 
-/// Another server is made the leader at once: nobody waits for the Raft lease of the one before.
+/// Transfers the leadership at once, without waiting for the old leader's Raft lease.
 pub fn hand_over(world: &mut World, server: u64) {
     let old = world
         .leader()
@@ -84,14 +85,14 @@ pub fn hand_over(world: &mut World, server: u64) {
         let (a, b) = (Place::Server(server), Place::Server(third));
         world.net.talk(a, b) && world.is_awake(third)
     });
-    // The one before would not go on beside it: of those that acknowledge it one has voted for the other.
+    // The old leader cannot go on: one server of its quorum has voted for the new leader.
     if old.is_some() && talk && world.is_awake(server) {
         world.elected(server);
     }
 }
 
-/// An operator names the primary in the log, which rests on no proof: only in the worlds that are set apart for
-/// that, where nothing is said of what was acknowledged.
+/// An operator names the primary in the log, without a proof. Happens only in the worlds reserved
+/// for this, which do not check for lost writes.
 pub fn name_primary(world: &mut World, node: u64) {
     if is_named_by_hand(world.seed) && has_leader(world) {
         world.checks.forgiven = true;

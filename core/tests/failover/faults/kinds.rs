@@ -1,4 +1,4 @@
-//! The kinds of fault, what operators do meanwhile, and the end of all of it.
+//! The kinds of fault, the actions of operators, and the healing at the end.
 
 use super::{big, plan::Step, timed};
 use crate::failover::{
@@ -10,7 +10,7 @@ use tenure_core::{
 };
 
 type Fault = fn(&mut World, u64, u64);
-/// How likely it is, its name, and what it does to which node or server.
+/// A fault's weight, its name, and the function that injects it.
 pub type FaultKind = (u64, &'static str, Fault);
 
 /// What can happen to a node or a server, and how likely it is.
@@ -171,7 +171,7 @@ pub const FAULTS: &[FaultKind] = &[
     }),
     (3, "data set back", |world, node, _| world.set_back(node)),
     (2, "fence vouched for", |world, _, _| {
-        // Truly: it is off.
+        // The operator is right to vouch: the node is off.
         let node = world.primary();
         if node > 0 {
             world.power_off(node);
@@ -187,7 +187,7 @@ fn any_node(world: &mut World) -> u64 {
     1 + world.dice.below(world.nodes.len() as u64)
 }
 
-/// A fault happens.
+/// Injects the fault of a step.
 pub fn befall(world: &mut World, step: &Step) {
     let node = match step.node {
         0 => world.primary().max(1),
@@ -266,7 +266,7 @@ fn agents_back(world: &mut World) {
     }
 }
 
-/// Unless it runs, or its node is off.
+/// Starts the agent, unless it runs already or its node is off.
 fn start_agent(world: &mut World, node: u64) {
     if world.node(node).kept.is_some() && world.node(node).agent.is_none() {
         world.start_agent(node);
@@ -287,12 +287,12 @@ fn servers_back(world: &mut World) {
     }
 }
 
-/// All faults end, and operators take back what they did.
+/// Ends all faults, and undoes the actions of operators.
 pub fn heal(world: &mut World) {
     world.mend();
     world.net.weather = Weather::default();
     servers_back(world);
-    // One may stand still for so long.
+    // A server may stay stalled this long.
     world.run_until(Millis(6_000), has_leader);
     agents_back(world);
     world.admit_replicas();
@@ -309,7 +309,7 @@ pub fn heal(world: &mut World) {
             Process::Frozen => world.thaw_store(node),
             Process::Gone => world.restart_store(node),
         }
-        // One that was told to leave is started anew.
+        // Restart an agent that was asked to leave.
         if world.node(node).leaving {
             world.kill_agent(node);
             world.start_agent(node);

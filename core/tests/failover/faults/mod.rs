@@ -1,17 +1,17 @@
-//! Random faults, one seed a run: whatever happens, nobody serves beside another, nothing that was
-//! acknowledged is lost, watchers miss nothing unsaid, and when the faults end everything is whole again.
+//! Random faults, one run per seed. Each run checks for two primaries, lost acknowledged writes and
+//! silent gaps in watches. After the faults, everything must recover.
 //!
-//! `cargo xtask simulate` sets what is read from the environment here:
+//! `cargo xtask simulate` sets these environment variables:
 //!
-//! | variable | what |
+//! | variable | meaning |
 //! |---|---|
-//! | `TENURE_FAULTS_SEED`, `TENURE_FAULTS_SEEDS` | the first seed, and how many |
-//! | `TENURE_FAULTS_MINUTES` | how long new seeds are begun, instead of how many |
-//! | `TENURE_FAULTS` | how many faults a run has |
-//! | `TENURE_FAULTS_STEPS` | of those, only these (`3,7,9`) |
-//! | `TENURE_FAULTS_TRACE` | shows the steps from one to another (`3..9`) |
-//! | `TENURE_FAULTS_SHRINK` | makes the list of faults of a failure shorter |
-//! | `TENURE_FAULTS_THREADS` | how many seeds run at a time; otherwise as many as there are cores |
+//! | `TENURE_FAULTS_SEED`, `TENURE_FAULTS_SEEDS` | the first seed, and the number of seeds |
+//! | `TENURE_FAULTS_MINUTES` | starts new seeds for this long instead |
+//! | `TENURE_FAULTS` | the number of faults in a run |
+//! | `TENURE_FAULTS_STEPS` | keeps only these faults (`3,7,9`) |
+//! | `TENURE_FAULTS_TRACE` | shows this range of steps (`3..9`) |
+//! | `TENURE_FAULTS_SHRINK` | shortens the list of faults after a failure |
+//! | `TENURE_FAULTS_THREADS` | how many seeds run at a time; the default is one per core |
 
 pub mod at_once;
 mod big;
@@ -40,7 +40,7 @@ const FIXED: u64 = 200;
 /// Seeds that the gate has never tried before.
 const FRESH: u64 = 20;
 const FAULTS: u64 = 20;
-/// From so many runs on everything that happens sometimes must have happened.
+/// With at least this many runs, every event in `SOMETIMES` must occur.
 const ENOUGH: u64 = 200;
 
 fn text(name: &str) -> Option<String> {
@@ -72,7 +72,8 @@ fn trace() -> Trace {
     Some(number(from, 0)..=number(to, u64::MAX))
 }
 
-/// Panics are findings here, and are told of once, at the end. No other test of the process may fall silent.
+/// Silences panics on this thread: they are findings, reported once at the end. Other tests in the
+/// process still print their panics.
 pub fn keep_quiet<T>(run: impl FnOnce() -> T) -> T {
     thread_local!(static QUIET: Cell<bool> = const { Cell::new(false) });
     static ONCE: Once = Once::new();
@@ -90,7 +91,7 @@ pub fn keep_quiet<T>(run: impl FnOnce() -> T) -> T {
     done
 }
 
-/// What a failure says: what was found, and the command that replays it.
+/// The failure message: the finding, and the command that replays it.
 fn report(plan: &Plan, finding: &Finding) -> String {
     let (plan, finding) = match text("TENURE_FAULTS_SHRINK") {
         Some(_) => shrunk(plan, finding),
@@ -125,7 +126,7 @@ fn shrunk(plan: &Plan, finding: &Finding) -> (Plan, Finding) {
     (plan.only(&kept), found.unwrap_or_else(|| finding.clone()))
 }
 
-/// The seeds of a run: some that are always the same and some that are new, unless told otherwise.
+/// The seeds to run. By default some are fixed and some are new.
 fn seeds() -> Box<dyn Iterator<Item = u64> + Send> {
     let minutes = number("TENURE_FAULTS_MINUTES");
     let until = minutes.map(|minutes| Instant::now() + Duration::from_secs(60 * minutes));
@@ -151,7 +152,7 @@ fn fresh() -> u64 {
     since.expect("it is after 1970").as_millis() as u64
 }
 
-/// One seed, and how it went.
+/// Runs one seed.
 fn one(seed: u64) -> Result<Tally, Box<(Plan, Finding)>> {
     let plan = plan(seed);
     let mut tally = Tally::default();
@@ -162,9 +163,9 @@ fn one(seed: u64) -> Result<Tally, Box<(Plan, Finding)>> {
     }
 }
 
-/// Runs every seed; begins none after one that found something, and reports the first of those that did.
+/// Runs seeds until one fails, and reports the first failure in seed order.
 fn all() -> Result<Tally, String> {
-    // What is shown of two seeds must not be mixed.
+    // The traces of two seeds must not interleave.
     let threads = if trace().is_some() {
         1
     } else {

@@ -1,17 +1,17 @@
-//! What is to happen in a run: drawn from the seed before it begins, so that parts of it can be left out.
+//! The faults of a run. They are drawn from the seed in advance, so that a replay can skip some.
 
 use super::kinds::{FAULTS, FaultKind};
 use crate::walk::dice::Dice;
 use tenure_core::Millis;
 
-/// One fault, and how long nothing else is done after it.
+/// One fault, and the pause after it.
 #[derive(Debug, Clone)]
 pub struct Step {
     /// Its number in the whole plan, from 1 on; kept when others are left out.
     pub number: u64,
-    /// Its place in the table of kinds.
+    /// The index in the table of fault kinds.
     pub kind: usize,
-    /// The node and the server that it befalls; 0 is the primary's, and the leader.
+    /// The node and the server to hit. 0 means the primary's node, or the leader.
     pub node: u64,
     pub server: u64,
     pub span: Millis,
@@ -78,7 +78,7 @@ impl Plan {
         }
     }
 
-    /// The same with some of its faults alone.
+    /// This plan with only the steps in `kept`.
     pub fn only(&self, kept: &[u64]) -> Self {
         let kept = |step: &&Step| kept.contains(&step.number);
         Self {
@@ -91,7 +91,7 @@ impl Plan {
         self.steps.iter().map(|step| step.number).collect()
     }
 
-    /// The randomness of what happens within a step, whatever was left out before it.
+    /// The random source of one step. Skipping earlier steps does not change it.
     pub fn dice(&self, step: u64) -> Dice {
         Dice::new(self.seed.wrapping_mul(1_000_003).wrapping_add(step))
     }

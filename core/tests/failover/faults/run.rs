@@ -17,10 +17,10 @@ use tenure_core::{LossPolicy, Millis};
 /// What a run found broken.
 #[derive(Debug, Clone)]
 pub struct Finding {
-    /// After which step of the plan; 0 is before the first, and one more than the last is after the end.
+    /// The step after which a check failed. 0 is the start; one past the last step is the recovery.
     pub step: u64,
     pub what: String,
-    /// Everything that helps to see how it came about.
+    /// A description of the world, for debugging.
     pub picture: String,
 }
 
@@ -100,8 +100,8 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
     }
 }
 
-/// After the faults everything is whole again in time, unless nothing proves that nothing was lost: then an
-/// operator has to say that it may be.
+/// Checks that everything recovers in time after the faults. If completeness cannot be proven, an
+/// operator must accept the loss first.
 fn comes_to_rest(world: &mut World) {
     let within = heals_within(world);
     let whole = world.comes(within, World::is_whole);

@@ -1,4 +1,4 @@
-//! The world of a seed: its policy, its tempos, its size, and how its clocks run.
+//! The world of a seed: policy, intervals, size and clock drift.
 
 use crate::{
     failover::world::{Setup, World, policy},
@@ -9,21 +9,21 @@ use tenure_core::{
     copies::repair::Limits,
 };
 
-/// One seed of so many in which clocks do what no clock may: what rests on them is not checked there.
+/// In one of this many seeds, clocks jump. Checks that depend on clocks are skipped there.
 const BROKEN_CLOCKS: u64 = 16;
 
 pub fn has_broken_clocks(seed: u64) -> bool {
     seed.is_multiple_of(BROKEN_CLOCKS)
 }
 
-/// One seed of so many in which operators name the primary without a proof.
+/// In one of this many seeds, operators name the primary without a proof.
 const NAMED_BY_HAND: u64 = 8;
 
 pub fn is_named_by_hand(seed: u64) -> bool {
     seed % NAMED_BY_HAND == 3
 }
 
-/// One seed of so many ends with a cut that nobody mends.
+/// One of this many seeds ends with a permanent network cut.
 const STAYS_CUT: u64 = 4;
 
 pub fn stays_cut(seed: u64) -> bool {
@@ -56,7 +56,7 @@ pub fn setting(seed: u64) -> Setup {
     let mut setup = Setup::of(seed, nodes, of_first);
     setup.automation = automation(&mut dice);
     if is_named_by_hand(seed) {
-        // Whom an operator names is none of those that a primary asks for pledges.
+        // An operator may name an instance that the primary does not ask for pledges.
         setup.automation.control_loss = ControlLoss::Fence;
     }
     for zone in &mut setup.zones {
@@ -72,7 +72,7 @@ pub fn setting(seed: u64) -> Setup {
             ..of_first
         };
         setup = setup.with("beside", Policy::Primary(beside), &[nodes, 1, 2]);
-        // A client waits for as many replicas at both.
+        // Clients wait for the same number of replicas in both services.
         setup.client_acks = 1;
         if let Policy::Primary(first) = &mut setup.services[0].1 {
             first.write_acks = 1;
@@ -90,7 +90,7 @@ pub fn setting(seed: u64) -> Setup {
     setup
 }
 
-/// Of a service that stores copies of items.
+/// A random policy for a service that stores copies.
 fn stored(dice: &mut Dice, nodes: u64) -> CopiesPolicy {
     let copies = u32::try_from(1 + dice.below(nodes.min(3))).expect("it is small");
     CopiesPolicy {
@@ -102,7 +102,7 @@ fn stored(dice: &mut Dice, nodes: u64) -> CopiesPolicy {
     }
 }
 
-/// Any that is permitted, around what a site would choose.
+/// Random valid settings, close to those of a real site.
 fn automation(dice: &mut Dice) -> Automation {
     let lease = dice.pick([300, 500, 1_000, 1_000, 1_000, 2_500]);
     let lease = lease.expect("there are some");
@@ -129,7 +129,7 @@ fn automation(dice: &mut Dice) -> Automation {
     }
 }
 
-/// Clocks at the bound: the fastest gains on the slowest all that is permitted.
+/// Makes clocks drift apart, up to the allowed limit.
 pub fn drift(world: &mut World) {
     let most = i64::from(world.state.automation().drift_permille);
     for node in world.node_ids() {
@@ -140,8 +140,8 @@ pub fn drift(world: &mut World) {
     }
 }
 
-/// Within which everything has to be whole again once the faults have ended: whatever may have to pass one
-/// after the other, each twice, and the longest that a proposal is waited for.
+/// The time limit for recovery after the faults. It is twice the sum of all waits that may follow
+/// each other, plus the timeout of a proposal.
 pub fn heals_within(world: &World) -> Millis {
     let automation = world.state.automation();
     let mut flap = 0;
@@ -163,8 +163,8 @@ pub fn heals_within(world: &World) -> Millis {
     Millis(15_000 + 2 * once.iter().sum::<u64>())
 }
 
-/// Within which all items have their copies again: a transfer that failed time and again waits for so long before the
-/// next try, and lost nodes for their grace.
+/// The time limit for restoring all copies. It allows for the backoff of failed transfers and the
+/// grace of lost nodes.
 pub fn items_heal_within(world: &World) -> Millis {
     let mut grace = 0;
     for service in world.state.services().values() {

@@ -4,8 +4,7 @@
 /// How often a shorter list is tried at most.
 const TRIES: usize = 600;
 
-/// A list none of whose elements can be left out, such that it still fails; or the shortest that was found
-/// in so many tries.
+/// Returns a minimal list that still fails, or the shortest one found within `TRIES`.
 pub fn shortest(all: &[u64], fails: impl Fn(&[u64]) -> bool) -> Vec<u64> {
     let mut kept = all.to_vec();
     let mut parts = 2;
@@ -35,7 +34,7 @@ pub fn shortest(all: &[u64], fails: impl Fn(&[u64]) -> bool) -> Vec<u64> {
 }
 
 #[test]
-fn what_matters_is_left() {
+fn shrinking_keeps_only_the_steps_that_cause_the_failure() {
     let all: Vec<u64> = (1..=100).collect();
     let fails = |list: &[u64]| [7, 8, 60].iter().all(|it| list.contains(it));
     assert_eq!(shortest(&all, fails), [7, 8, 60]);

@@ -1,10 +1,10 @@
-//! What came of the runs. What never happened was not tried, and a run in which it never happened fails.
+//! Counts the events of all runs. An event that never occurred was not tested, so the test fails.
 
 use super::at_once::Sum;
 use crate::failover::world::World;
 use std::{collections::BTreeMap, time::Duration};
 
-/// What has to happen in any large enough number of runs.
+/// The events that must occur, given enough runs.
 pub const SOMETIMES: &[&str] = &[
     "cause: instance exited",
     "cause: node lost",
@@ -84,7 +84,7 @@ impl Tally {
         *self.happened.entry(what.into()).or_default() += times;
     }
 
-    /// Takes a run in that has ended well.
+    /// Adds a run that passed.
     pub fn take(&mut self, world: &World) {
         self.runs += 1;
         self.simulated += world.now.0 / 1_000;
@@ -114,7 +114,7 @@ impl Tally {
         self.add("elections", world.term);
     }
 
-    /// How much was tried in so much time.
+    /// A summary of the work done and the time taken.
     pub fn figures(&self, took: Duration) -> String {
         let millis = u64::try_from(took.as_millis()).unwrap_or(u64::MAX).max(1);
         let minutes = self.simulated / 60_000;
@@ -134,7 +134,7 @@ impl Tally {
         )
     }
 
-    /// What never happened although it must have.
+    /// The required events that never occurred.
     pub fn missing(&self) -> Vec<&'static str> {
         let times = |what: &str| self.happened.get(what).copied().unwrap_or_default();
         let all = SOMETIMES.iter().copied();

@@ -1,11 +1,13 @@
-//! Faults that come when they do most harm: in the few milliseconds in which something else is under way.
+//! Faults timed to do most harm: they hit the few milliseconds in which another step is in
+//! progress.
 
 use super::setting::heals_within;
 use crate::failover::world::{Place, Weather, World};
 use tenure_core::{LossPolicy, Millis, Outcome};
 
-/// An operator names another primary by hand while the agents take up what they were told first, most often because
-/// the first is out of reach: before any of them has said what it is, the log does not refuse it.
+/// An operator names another primary by hand while the agents act on their first grants. Usually
+/// the first primary is unreachable. The log accepts the command until an agent has reported a
+/// role.
 pub fn named_as_it_begins(world: &mut World) {
     world.checks.forgiven = true;
     let first = world.primary();
@@ -26,8 +28,8 @@ pub fn named_as_it_begins(world: &mut World) {
     world.mend();
 }
 
-/// A replica's agent ends, and its store goes on. As soon as it does not count any more the primary is cut off from
-/// the others, is slow to do what it is told, and loses its power.
+/// Kills a replica's agent, but not its store. Once that replica no longer counts, the primary is
+/// cut off, acts slowly, and loses power.
 pub fn lost_as_another_is_left_out(world: &mut World, node: u64) {
     let primary = world.primary();
     let replica = if node == primary {
@@ -60,8 +62,8 @@ pub fn lost_as_another_is_left_out(world: &mut World, node: u64) {
     world.power_off(primary);
 }
 
-/// The answers of the servers take long; then their way to the node is cut, and what is there already arrives after
-/// the node's process was started anew.
+/// Delays the servers' answers, then cuts their link to the node. The answers in flight arrive
+/// after the node's process has restarted.
 pub fn answers_on_their_way(world: &mut World, node: u64) {
     let weather = world.net.weather;
     world.net.weather = Weather {
@@ -77,8 +79,8 @@ pub fn answers_on_their_way(world: &mut World, node: u64) {
     world.restart_store(node);
 }
 
-/// The primary's node is cut off from the servers and from nobody else, for good: another takes its place all the
-/// same, or the hold says why none does.
+/// Cuts the primary's node off from the servers only, for good. Another node must take over, or a
+/// hold must say why not.
 pub fn outlives_a_cut_that_stays(world: &mut World) {
     let (primary, epoch) = (world.primary(), world.epoch());
     if primary == 0 {

@@ -1,4 +1,5 @@
-//! The first primary of a service, which may serve already: what it says before it was promoted frees nobody.
+//! A service's first primary may serve before its promotion. Until then, its "idle" reports do not
+//! release its lease.
 
 use super::controller::{Bench, answering, beat, idle, is_primary, serving, told};
 use crate::failover::world::{Setup, service};
@@ -17,14 +18,14 @@ fn wish(to: u64) -> Wish {
     }
 }
 
-/// It has not heard of an epoch.
+/// An idle instance that knows no epoch yet.
 fn untold() -> Sign {
     let mut sign = idle();
     sign.standing = Standing::Idle(Epoch(0));
     sign
 }
 
-/// A leader that has named n1 as the first primary, and granted it that.
+/// A leader that has named n1 as the first primary and granted it a lease.
 fn adopting() -> Bench {
     let setup = Setup::new(1, LossPolicy::Available).unassigned();
     let mut bench = Bench::of(&setup, Millis(140));
@@ -45,7 +46,7 @@ fn adopting() -> Bench {
     bench
 }
 
-/// Asks for n2 in its place, and lets time pass while n1 says `sign`; after how long n2 is promoted.
+/// Asks for n2 as primary while n1 keeps reporting `sign`. Returns the time until n2 is promoted.
 fn replaced_after(mut bench: Bench, sign: &Sign) -> Millis {
     let granted = bench.now;
     let before = bench.promotions().len();
@@ -72,13 +73,13 @@ fn replaced_after(mut bench: Bench, sign: &Sign) -> Millis {
 }
 
 #[test]
-fn its_idle_word_before_it_was_promoted_proves_no_fence() {
+fn an_idle_report_before_the_promotion_proves_no_fence() {
     let after = replaced_after(adopting(), &untold());
     assert!(after >= Millis(1_000), "its lease ran: {after}");
 }
 
 #[test]
-fn its_idle_word_after_it_has_served_is_a_fence() {
+fn an_idle_report_after_serving_proves_a_fence() {
     let mut bench = adopting();
     bench.beat(1, beat(7, 3, (5, 2), serving(1)));
     let proposed = std::mem::take(&mut bench.proposed);

@@ -1,4 +1,4 @@
-//! A controller on a bench: told everything by hand, with a state of its own.
+//! A test bench for one controller. The bench has its own state, and tests supply every input.
 
 use crate::failover::world::{Setup, World, service};
 use std::collections::BTreeSet;
@@ -31,7 +31,7 @@ impl Bench {
         Self::with(Millis(140))
     }
 
-    /// The same, of servers with another Raft lease.
+    /// Like `new`, with another Raft lease.
     pub fn with(raft_lease: Millis) -> Self {
         let mut bench = Self::of(&Setup::new(1, LossPolicy::Never), raft_lease);
         bench.commit(Command::SetMembers {
@@ -45,7 +45,7 @@ impl Bench {
         bench
     }
 
-    /// A controller that leads nobody yet.
+    /// A controller that does not lead yet.
     pub fn of(setup: &Setup, raft_lease: Millis) -> Self {
         let site = Site {
             server: ServerId(1),
@@ -86,7 +86,7 @@ impl Bench {
         out
     }
 
-    /// A quorum has acknowledged it now, and everybody's ears are open.
+    /// Reports a fresh quorum, and that every server listens for heartbeats.
     pub fn quorum(&mut self) {
         self.tell(Input::Quorum(self.now));
         for server in 1..=3 {
@@ -94,7 +94,7 @@ impl Bench {
         }
     }
 
-    /// Lets time pass, with a quorum and open ears.
+    /// Lets time pass, with a quorum and all servers listening.
     pub fn pass(&mut self, span: u64) {
         let end = self.now.after(Millis(span));
         while self.now < end {
@@ -154,7 +154,7 @@ pub fn is_primary(grant: &Grant) -> bool {
     matches!(grant.directives[0].wanted, Wanted::Primary { .. })
 }
 
-/// Heartbeat `sequence` of a session, which has heard of a grant of a term, with one sign.
+/// A heartbeat with one sign. `heard` is the term and number of the latest grant received.
 pub fn beat(session: u64, sequence: u64, heard: (u64, u64), sign: Sign) -> Heartbeat {
     Heartbeat {
         session,
@@ -173,7 +173,7 @@ pub fn position(offset: u64) -> Option<Position> {
     })
 }
 
-/// One that runs, and is idle.
+/// A running, idle instance.
 pub fn idle() -> Sign {
     Sign {
         service: service(),
@@ -195,7 +195,7 @@ pub fn idle() -> Sign {
     }
 }
 
-/// One that serves as primary by an epoch.
+/// An instance that serves as primary in `epoch`.
 pub fn serving(epoch: u64) -> Sign {
     let mut sign = idle();
     sign.standing = Standing::Primary(Epoch(epoch));
@@ -204,7 +204,7 @@ pub fn serving(epoch: u64) -> Sign {
     sign
 }
 
-/// One that has answered a survey.
+/// An instance that has answered a survey.
 pub fn answering(ballot: u64, pledged: u64) -> Sign {
     Sign {
         surveyed: Some(Surveyed {

@@ -1,4 +1,4 @@
-//! The leader's machine and copies, message by message: who is lost as a holder, what is ordered, and what is believed.
+//! The controller and copies, message by message: lost holders, orders and reports.
 
 use super::holders::{Bench, held, item, redis, report, service, sum};
 use std::collections::BTreeSet;
@@ -6,7 +6,7 @@ use tenure_core::copies::{CopiesCommand, CopyState, ItemName};
 use tenure_core::{CopyOrder, OrderKind, OrderProgress, OrderReport, Presence};
 
 #[test]
-fn holders_are_lost_together_and_only_by_a_leader_that_hears() {
+fn holders_are_declared_lost_together_and_only_while_other_servers_listen() {
     let mut bench = Bench::new(20, 600_000);
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
     bench.hears = false;
@@ -24,7 +24,7 @@ fn holders_are_lost_together_and_only_by_a_leader_that_hears() {
 }
 
 #[test]
-fn a_lost_node_is_waited_for_and_then_made_up_for_by_exact_copies_alone() {
+fn a_lost_node_is_repaired_after_its_grace_and_only_exact_copies_count() {
     let mut bench = Bench::new(20, 30_000);
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
     bench.pass(12_000, &[2, 3, 4, 5]);
@@ -49,7 +49,7 @@ fn a_lost_node_is_waited_for_and_then_made_up_for_by_exact_copies_alone() {
     let (node, order) = given[0].clone();
     assert_eq!((order.kind, order.version), (OrderKind::Fetch, 1));
     assert_eq!(order.checksum, sum(1));
-    // Other data, another version, something nobody ordered: none of it counts.
+    // The leader ignores reports with other data, another version, or no matching order.
     let stranger = OrderReport {
         item: item(999),
         ..report(&order, held(1, 1))
@@ -83,15 +83,15 @@ fn a_lost_node_is_waited_for_and_then_made_up_for_by_exact_copies_alone() {
     );
 }
 
-/// What the nodes that are left are ordered to do.
+/// The orders of the remaining nodes.
 fn ordered(bench: &mut Bench) -> Vec<CopyOrder> {
     let of = |node| bench.beat(node, Presence::Running, Vec::new());
     (2..=5).flat_map(of).collect()
 }
 
-/// Their replicas never answer a survey, and while one is waited with the other is tried.
+/// The replicas never answer a survey. While one failover waits, the leader tries the other.
 #[test]
-fn primaries_that_cannot_be_replaced_keep_no_copies_from_being_made_good() {
+fn blocked_failovers_do_not_block_the_repair_of_copies() {
     let mut bench = Bench::new(20, 4_000);
     let names = [1, 2].map(redis);
     for name in &names {
@@ -111,7 +111,7 @@ fn primaries_that_cannot_be_replaced_keep_no_copies_from_being_made_good() {
 }
 
 #[test]
-fn a_failover_goes_before_what_the_same_loss_means_for_copies() {
+fn after_a_loss_the_failover_comes_before_the_repair_of_copies() {
     let mut bench = Bench::new(20, 0);
     let names = [redis(1)];
     bench.primary_on(&names[0], 1, 2);
@@ -131,7 +131,7 @@ fn a_failover_goes_before_what_the_same_loss_means_for_copies() {
 }
 
 #[test]
-fn another_leader_orders_the_same_and_a_pause_ends_all_orders() {
+fn a_new_leader_gives_the_same_orders_and_a_pause_ends_them() {
     let mut bench = Bench::new(20, 0);
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
     bench.beat(1, Presence::Exited, Vec::new());
@@ -157,7 +157,7 @@ fn another_leader_orders_the_same_and_a_pause_ends_all_orders() {
 }
 
 #[test]
-fn a_copy_that_was_let_go_is_ordered_to_be_deleted_until_its_node_says_so() {
+fn a_delete_order_stays_until_the_node_confirms_it() {
     let mut bench = Bench::new(3, 0);
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
     let located = bench.state.ledger(&service()).expect("it is there");
@@ -192,9 +192,9 @@ fn a_copy_that_was_let_go_is_ordered_to_be_deleted_until_its_node_says_so() {
     );
 }
 
-/// A node that has not deleted yet what it was let go of, and is given it again, keeps it.
+/// A node keeps a dropped copy that is assigned to it again before the deletion.
 #[test]
-fn a_copy_that_was_given_again_is_ordered_to_be_deleted_no_more() {
+fn assigning_a_copy_again_cancels_its_delete_order() {
     let mut bench = Bench::new(3, 0);
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
     let ledger = bench.state.ledger(&service()).expect("it is there");

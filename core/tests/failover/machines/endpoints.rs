@@ -1,4 +1,4 @@
-//! An instance that is reached at another endpoint than before, under the same node.
+//! An instance changes its endpoint but stays on the same node.
 
 use super::member::{Bench, acts, one, primary, replica, running};
 use tenure_core::{

@@ -38,7 +38,7 @@ fn a_late_answer_does_not_shorten_an_earlier_lease() {
 }
 
 #[test]
-fn a_grant_that_answers_what_was_never_sent_allows_nothing() {
+fn a_grant_for_an_unsent_heartbeat_is_void() {
     let mut bench = Bench::new();
     let answers = bench.beats();
     for unknown in [answers + 1, answers + 1_000] {
@@ -49,7 +49,7 @@ fn a_grant_that_answers_what_was_never_sent_allows_nothing() {
 }
 
 #[test]
-fn a_grant_to_another_life_or_session_is_void() {
+fn a_grant_to_another_incarnation_or_session_is_void() {
     let mut bench = Bench::new();
     let answers = bench.beats();
     let mut of_session = bench.grant(answers, primary(1));
@@ -106,9 +106,9 @@ fn a_directive_of_an_earlier_epoch_is_void() {
     );
 }
 
-/// The leader may have heard of it already, and have turned to another.
+/// The leader may have seen the idle report already, and chosen another primary.
 #[test]
-fn what_was_granted_before_the_member_let_go_is_void() {
+fn a_grant_from_before_an_idle_report_is_void() {
     let mut bench = Bench::new();
     bench.promoted(1);
     let holding = bench.beats();
@@ -130,9 +130,9 @@ fn what_was_granted_before_the_member_let_go_is_void() {
     );
 }
 
-/// The same, of a lease that it has not made use of yet, for its driver is busy.
+/// The same holds for a lease that the agent has not used yet, because its driver is busy.
 #[test]
-fn a_lease_that_was_not_taken_up_ends_with_the_next_idle_heartbeat() {
+fn an_unused_lease_ends_with_the_next_idle_heartbeat() {
     let mut bench = Bench::new();
     let answers = bench.beats();
     let follow = bench.granted(answers, replica(1));
@@ -149,7 +149,7 @@ fn a_lease_that_was_not_taken_up_ends_with_the_next_idle_heartbeat() {
 }
 
 #[test]
-fn a_grant_without_a_lease_takes_nothing_away_and_gives_nothing() {
+fn a_grant_without_a_lease_neither_shortens_nor_extends_the_lease() {
     let mut bench = Bench::new();
     bench.promoted(1);
     let answers = bench.beats();
@@ -166,9 +166,9 @@ fn a_grant_without_a_lease_takes_nothing_away_and_gives_nothing() {
     assert_eq!(bench.believes(), None);
 }
 
-/// What is promised is on disk before it is acted on.
+/// The agent saves a promise before it acts on it.
 #[test]
-fn it_is_kept_that_it_holds_before_it_does() {
+fn the_primary_role_is_saved_before_the_promotion() {
     let mut bench = Bench::new();
     let answers = bench.beats();
     let out = bench.granted(answers, primary(4));
@@ -244,7 +244,7 @@ fn a_primary_that_a_grant_leaves_out_does_not_hold_its_writes_back_again() {
     assert_eq!(bench.sign().standing, Standing::Primary(Epoch(1)));
 }
 
-/// Otherwise the holder would take the same order later for done.
+/// Otherwise the holder would mistake a later, equal order for done.
 #[test]
 fn a_holder_that_a_grant_leaves_out_has_no_orders_any_more() {
     let order = CopyOrder {

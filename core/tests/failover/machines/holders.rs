@@ -1,4 +1,4 @@
-//! A leader with a state of its own in which there are copies, and in which everything that it proposes is committed at once.
+//! A test bench for a leader whose state has copies. Every proposal commits at once.
 
 use crate::fixture::note;
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ pub fn service() -> ServiceName {
     ServiceName::new("git").expect("it is there")
 }
 
-/// Services that have a primary.
+/// The name of a service that has a primary.
 pub fn redis(which: u64) -> ServiceName {
     ServiceName::new(&format!("redis-{which}")).expect("it is there")
 }
@@ -38,7 +38,7 @@ fn member(node: u64) -> Member {
     }
 }
 
-/// A leader with a state of its own, in which everything that it proposes is committed at once.
+/// A leader with its own state. Every proposal commits at once.
 pub struct Bench {
     pub controller: Controller,
     pub state: State,
@@ -225,7 +225,7 @@ impl Bench {
         all
     }
 
-    /// What a node says of its instances of services that have a primary.
+    /// A node's signs for the services that have a primary.
     fn of_redis(&self, node: u64) -> Vec<Sign> {
         let has = |name: &ServiceName| {
             let mut instances = self.state.instances(name);
@@ -239,7 +239,8 @@ impl Bench {
         names.map(said).collect()
     }
 
-    /// A beat of a node with what it says of its orders; the orders of the last grant that comes of it.
+    /// Sends a node's heartbeat with reports on its orders. Returns the orders of the last
+    /// resulting grant.
     pub fn beat(
         &mut self,
         node: u64,
@@ -324,7 +325,7 @@ impl Bench {
     }
 }
 
-/// What an instance of the service that has a primary says, that primary or its replica.
+/// The sign of a primary or of its replica.
 fn as_instance(service: ServiceName, primary: bool) -> Sign {
     let (role, standing) = if primary {
         (Role::Primary, Standing::Primary(Epoch(1)))

@@ -17,7 +17,7 @@ fn without_a_fresh_quorum_nothing_is_granted_and_nothing_taken_away() {
     bench.quorum();
     let grant = bench.answer(1, beat(7, 2, (5, 1), serving(1)));
     assert_eq!(told(&grant).1, Millis(1_000));
-    // The Raft lease, less its share of drift and a margin: another leader may be elected from then on.
+    // The Raft lease, minus drift and a margin. After that, another leader may be elected.
     bench.now = bench.now.after(Millis(133));
     let grant = bench.answer(1, beat(7, 3, (5, 1), serving(1)));
     assert_eq!(told(&grant).1, Millis(1_000));
@@ -30,9 +30,9 @@ fn without_a_fresh_quorum_nothing_is_granted_and_nothing_taken_away() {
     );
 }
 
-/// The acknowledgement may be old when it is told of: what counts is when it was asked for.
+/// An acknowledgement may arrive late. Its age counts from the request.
 #[test]
-fn an_old_acknowledgement_is_none() {
+fn an_old_quorum_acknowledgement_allows_no_lease() {
     let mut bench = Bench::new();
     let asked = bench.now;
     bench.now = bench.now.after(Millis(140));
@@ -51,7 +51,7 @@ fn set_primary(bench: &mut Bench, to: u64) {
     });
 }
 
-/// Nothing proves that the one before has let go, and this leader does not know who was granted what.
+/// The old primary has no fence proof, and the new leader does not know the earlier grants.
 #[test]
 fn a_new_leader_waits_for_every_lease_that_it_does_not_know_of() {
     let mut bench = Bench::new();
@@ -78,7 +78,7 @@ fn a_new_leader_waits_for_every_lease_that_it_does_not_know_of() {
 }
 
 #[test]
-fn one_that_holds_by_the_present_epoch_ends_the_wait() {
+fn a_primary_that_serves_in_the_current_epoch_ends_the_wait() {
     let mut bench = Bench::new();
     bench.tell(Input::Follow);
     set_primary(&mut bench, 2);
@@ -92,7 +92,7 @@ fn one_that_holds_by_the_present_epoch_ends_the_wait() {
 /// A leader that granted n1 a lease, and then sees n2 named in the log.
 fn renamed() -> (Bench, Moment) {
     let mut bench = Bench::new();
-    // So late that no earlier leader's grant is waited for.
+    // Wait until all grants of earlier leaders have expired.
     bench.pass(400);
     let grant = bench.answer(1, beat(7, 1, (0, 0), serving(1)));
     assert!(is_primary(&grant));
@@ -105,7 +105,7 @@ fn renamed() -> (Bench, Moment) {
 }
 
 #[test]
-fn the_one_before_says_that_it_has_let_go() {
+fn an_idle_report_of_the_old_primary_ends_the_wait() {
     let (mut bench, _) = renamed();
     bench.beat(1, beat(7, 2, (5, 1), serving(1)));
     let grant = bench.answer(2, beat(7, 2, (5, 1), idle()));
@@ -116,7 +116,7 @@ fn the_one_before_says_that_it_has_let_go() {
 }
 
 #[test]
-fn the_one_before_says_nothing_until_its_lease_is_over() {
+fn the_leader_waits_out_the_lease_of_a_silent_old_primary() {
     let (mut bench, granted) = renamed();
     for (after, wanted) in [(1_011, false), (1_012, true)] {
         bench.now = granted.after(Millis(after));
@@ -175,9 +175,9 @@ fn nobody_is_surveyed_before_the_old_primary_is_fenced() {
     assert_eq!(bench.promotions(), [2]);
 }
 
-/// What an earlier leader granted in answer to that very heartbeat may be under way.
+/// An earlier leader's grant for that same heartbeat may still be in flight.
 #[test]
-fn one_that_is_idle_is_believed_once_it_has_heard_of_this_leader() {
+fn an_idle_report_counts_once_the_agent_has_heard_this_leader() {
     let mut bench = Bench::new();
     bench.pass(20);
     for node in [2, 3] {
@@ -191,7 +191,7 @@ fn one_that_is_idle_is_believed_once_it_has_heard_of_this_leader() {
 }
 
 #[test]
-fn a_process_that_went_is_believed_once_its_agent_has_heard_of_this_leader() {
+fn an_exit_report_counts_once_the_agent_has_heard_this_leader() {
     let mut bench = Bench::new();
     bench.pass(20);
     for node in [2, 3] {
@@ -209,7 +209,7 @@ fn a_process_that_went_is_believed_once_its_agent_has_heard_of_this_leader() {
 }
 
 #[test]
-fn a_pledge_that_still_holds_is_waited_for() {
+fn a_promotion_waits_for_a_pledge_to_expire() {
     let mut bench = heard();
     wish(&mut bench);
     bench.beat(1, beat(7, 2, (5, 2), idle()));
@@ -224,9 +224,9 @@ fn a_pledge_that_still_holds_is_waited_for() {
     assert_eq!(bench.promotions(), [2]);
 }
 
-/// Where it stood as a replica is not the history that it writes as primary.
+/// The position as a replica belongs to another history than the writes as primary.
 #[test]
-fn what_a_primary_said_before_it_confirmed_is_no_measure() {
+fn a_position_from_before_the_primary_confirmed_is_ignored() {
     let mut bench = heard();
     bench.tell(Input::Follow);
     bench.lead();
@@ -253,9 +253,9 @@ fn what_a_primary_said_before_it_confirmed_is_no_measure() {
     assert_eq!(bench.promotions(), [], "n2 never had what n1 wrote");
 }
 
-/// What is not a primary yet may have less, and would take the place of what the replica has.
+/// An unconfirmed primary may have less data, and would overwrite the replica's data.
 #[test]
-fn nobody_is_told_to_follow_before_the_primary_has_confirmed_and_lets_it() {
+fn a_replica_follows_only_after_the_primary_has_confirmed_and_permits_it() {
     let mut bench = heard();
     let mut sequence = 1;
     let mut follows = |bench: &mut Bench, sign: Sign| {
@@ -276,7 +276,7 @@ fn nobody_is_told_to_follow_before_the_primary_has_confirmed_and_lets_it() {
 }
 
 #[test]
-fn answers_to_another_survey_are_none() {
+fn answers_to_another_survey_are_ignored() {
     let mut bench = heard();
     wish(&mut bench);
     bench.beat(1, beat(7, 2, (5, 2), idle()));
@@ -287,9 +287,9 @@ fn answers_to_another_survey_are_none() {
     assert_eq!(bench.promotions(), []);
 }
 
-/// A member may still have an answer to an earlier leader's survey: it must not fit.
+/// A member may still send an answer to an earlier leader's survey. That answer must not match.
 #[test]
-fn no_two_leaders_ask_under_one_ballot() {
+fn two_leaders_never_use_the_same_ballot() {
     let mut ballots = Vec::new();
     for term in [5, 6] {
         let mut bench = Bench::new();
@@ -311,7 +311,7 @@ fn no_two_leaders_ask_under_one_ballot() {
 }
 
 #[test]
-fn an_earlier_heartbeat_is_late() {
+fn an_older_heartbeat_is_ignored() {
     let mut bench = heard();
     bench.beat(1, beat(7, 5, (5, 2), serving(1)));
     for late in [4, 5] {
@@ -320,12 +320,12 @@ fn an_earlier_heartbeat_is_late() {
     assert!(is_primary(&bench.answer(1, beat(7, 6, (5, 2), serving(1)))));
 }
 
-/// Also where its quorum's acknowledgement has outlived the stall.
+/// This holds even if the quorum's acknowledgement outlasts the stall.
 #[test]
-fn a_leader_that_was_stalled_judges_nobody() {
+fn a_stalled_leader_declares_no_member_dead() {
     for raft_lease in [Millis(140), Millis(5_000)] {
         let mut bench = Bench::with(raft_lease);
-        // No earlier leader's grant is waited for any more.
+        // Wait until all grants of earlier leaders have expired.
         bench.pass(7_000);
         let mut bench = heard_by(bench);
         bench.now = bench.now.after(Millis(1_500));
@@ -345,7 +345,7 @@ fn a_leader_that_was_stalled_judges_nobody() {
 }
 
 #[test]
-fn a_member_that_nobody_listens_for_is_not_lost() {
+fn no_member_is_declared_lost_while_the_relays_are_down() {
     let mut bench = heard();
     for _ in 0..100 {
         bench.now = bench.now.after(Millis(20));

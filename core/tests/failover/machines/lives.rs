@@ -1,4 +1,4 @@
-//! A node that was started anew is another member: what it said in its earlier life counts for nothing.
+//! A restarted node is a new member. Reports of its earlier incarnation do not count.
 
 use super::controller::{Bench, answering, beat, idle, serving, told};
 use crate::failover::world::service;
@@ -7,7 +7,7 @@ use tenure_core::{
     controller::{Input, Wish},
 };
 
-/// A leader that hears all three, and has asked n2 and n3 how far they have got; with the ballot.
+/// A leader that hears all three nodes and has surveyed n2 and n3. Also returns the ballot.
 fn surveyed() -> (Bench, u64) {
     let mut bench = Bench::new();
     bench.pass(20);
@@ -38,7 +38,7 @@ fn begins_anew(bench: &mut Bench, node: u64) {
 }
 
 #[test]
-fn an_answer_of_an_earlier_life_proves_nothing() {
+fn an_answer_of_an_earlier_incarnation_proves_nothing() {
     let (mut bench, ballot) = surveyed();
     bench.beat(2, beat(7, 3, (5, 2), answering(ballot, 0)));
     begins_anew(&mut bench, 2);
@@ -47,7 +47,7 @@ fn an_answer_of_an_earlier_life_proves_nothing() {
 }
 
 #[test]
-fn a_heartbeat_of_an_earlier_life_is_late() {
+fn a_heartbeat_of_an_earlier_incarnation_is_ignored() {
     let (mut bench, ballot) = surveyed();
     begins_anew(&mut bench, 2);
     let late = beat(7, 3, (5, 2), answering(ballot, 0));

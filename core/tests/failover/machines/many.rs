@@ -1,4 +1,4 @@
-//! An agent with several instances looks at the one that something happened to, and misses nothing.
+//! An agent with several instances checks only the instance that changed, and still misses nothing.
 
 use super::member::{SESSION, member, running};
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ fn agent(services: usize, now: Moment) -> Agent {
     Agent::new(start, now)
 }
 
-/// It is to be primary of the first half of the services, and a replica in the others.
+/// A grant that makes the node primary of the first half of the services, and replica of the rest.
 fn grant(services: usize, number: u64, answers: u64) -> Grant {
     let endpoint = Endpoint::new("other:1").expect("it is well-formed");
     let directive = |at: usize| {
@@ -74,7 +74,7 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
 }
 
 #[test]
-fn a_look_at_one_instance_finds_what_a_look_at_all_finds() {
+fn checking_one_instance_gives_the_same_result_as_checking_all() {
     const SERVICES: usize = 4;
     let mut now = Moment(1_000_000);
     let mut agent = agent(SERVICES, now);
@@ -86,7 +86,7 @@ fn a_look_at_one_instance_finds_what_a_look_at_all_finds() {
         Observed::Writable,
     ];
     let mut done = 0;
-    // Shorter than what a replica without a link waits before it follows again.
+    // Stop before an unlinked replica would try to follow again.
     for step in 0..450_usize {
         now = now.after(Millis(1));
         let done_now = matches!(step % 7, 1 | 4).then(|| acts.pop()).flatten();
@@ -134,7 +134,7 @@ fn a_look_at_one_instance_finds_what_a_look_at_all_finds() {
 }
 
 #[test]
-fn what_many_instances_tell_at_once_is_one_heartbeat() {
+fn simultaneous_changes_of_many_instances_share_one_heartbeat() {
     const SERVICES: usize = 1_000;
     let now = Moment(1_000_000);
     let mut agent = agent(SERVICES, now);

@@ -1,4 +1,4 @@
-//! An agent on a bench: told everything by hand, with a clock that is set.
+//! A test bench for one agent. Tests supply every input and set the clock.
 
 use crate::failover::world::service;
 use tenure_core::{
@@ -32,19 +32,19 @@ pub struct Bench {
     pub agent: Agent,
     pub now: Moment,
     pub out: Vec<Output>,
-    /// When it beat last.
+    /// The time of the latest heartbeat.
     pub beaten_at: Moment,
     pub term: u64,
     number: u64,
 }
 
 impl Bench {
-    /// An agent that has been there for long, and its instance runs.
+    /// An agent on a machine that booted long ago, with a running instance.
     pub fn new() -> Self {
         Self::with(Some(Kept::default()))
     }
 
-    /// An agent that was started with this, and its instance runs.
+    /// An agent that starts from the saved state `kept`, with a running instance.
     pub fn with(kept: Option<Kept>) -> Self {
         let mut bench = Self::blind(kept);
         bench.see(running(1, Observed::Following { linked: false }));
@@ -73,7 +73,7 @@ impl Bench {
         }
     }
 
-    /// Tells it something; says what it wants done.
+    /// Gives the agent an input, and returns its outputs.
     pub fn tell(&mut self, input: Input) -> Vec<Output> {
         let mut out = Vec::new();
         self.agent.handle(self.now, input, &mut out);
@@ -84,7 +84,7 @@ impl Bench {
         out
     }
 
-    /// Lets time pass, with a look at every millisecond; says what it wants done meanwhile.
+    /// Lets time pass, with a tick every millisecond. Returns the agent's outputs.
     pub fn pass(&mut self, span: u64) -> Vec<Output> {
         let before = self.out.len();
         for _ in 0..span {
@@ -115,7 +115,7 @@ impl Bench {
         &self.beat().signs[0]
     }
 
-    /// Lets it beat now; says the number of the heartbeat.
+    /// Ticks until the next heartbeat, and returns its sequence number.
     pub fn beats(&mut self) -> u64 {
         let before = self.beat().sequence;
         while self.beat().sequence == before {
@@ -157,7 +157,7 @@ impl Bench {
         })
     }
 
-    /// Brings it to serve as primary by an epoch, with the lease counted from now.
+    /// Makes the instance primary in `epoch`, with a lease that starts now.
     pub fn promoted(&mut self, epoch: u64) {
         let answers = self.beats();
         let begun = self.granted(answers, primary(epoch));
@@ -176,7 +176,7 @@ impl Bench {
         epoch.map(|epoch| epoch.0)
     }
 
-    /// What an agent that is started after it would find.
+    /// The saved state that a restarted agent would find.
     pub fn kept(&self) -> Kept {
         let kept = self.out.iter().rev().find_map(|output| {
             if let Output::Keep(kept) = output {
@@ -188,7 +188,7 @@ impl Bench {
         kept.expect("it has kept something")
     }
 
-    /// Whether it pledges to the primary that its directives name.
+    /// Whether the agent pledges to the primary that its directives name.
     pub fn pledges(&mut self, epoch: u64) -> bool {
         self.pledges_for(epoch, other(), Millis(1_000))
     }
@@ -223,7 +223,7 @@ pub fn running(run: u64, role: Observed) -> Observation {
     }
 }
 
-/// The actions among what it wants done.
+/// The actions among the outputs.
 pub fn acts(out: &[Output]) -> Vec<(u64, Action)> {
     let actions = out.iter().filter_map(|output| {
         if let Output::Act { action, what, .. } = output {
@@ -274,7 +274,7 @@ pub fn replica(epoch: u64) -> Directive {
     directive(epoch, wanted)
 }
 
-/// Primary, with nodes 2 and 3 to take its place.
+/// A directive to be primary, with nodes 2 and 3 as possible successors.
 pub fn primary(epoch: u64) -> Directive {
     let fellow = |node: u64| {
         let fellow = Fellow {

@@ -1,5 +1,5 @@
-//! Who may acknowledge, by a leader's reckoning, under a steady load: whoever speaks is always a little
-//! behind what the primary said last.
+//! How the leader maintains `in_sync` and `syncing` under steady load. A replica's report is always
+//! slightly behind the primary's latest report.
 
 use super::controller::{Bench, beat, idle, position, serving};
 use crate::failover::world::service;
@@ -10,11 +10,11 @@ fn nodes(of: &[u64]) -> BTreeSet<NodeId> {
     of.iter().copied().map(NodeId).collect()
 }
 
-/// A leader that hears all, and what it says of the members.
+/// A leader that hears all nodes.
 struct Reckoning {
     bench: Bench,
     sequence: u64,
-    /// The latest grant that they have taken in.
+    /// The latest grant that the agents have received.
     heard: u64,
 }
 
@@ -36,7 +36,7 @@ impl Reckoning {
         }
     }
 
-    /// The primary's word, with whom it lets acknowledge.
+    /// Reports the primary's position, and the replicas that it permits to acknowledge.
     fn primary(&mut self, offset: u64, permits: &[u64]) {
         let mut sign = serving(1);
         sign.report.position = position(offset);
@@ -54,7 +54,7 @@ impl Reckoning {
         self.bench.beat(node, beat(7, self.sequence, heard, sign));
     }
 
-    /// What was proposed since it was last asked, carried out.
+    /// Commits the pending proposals. Returns the new `in_sync` and `syncing`, if any.
     fn stated(&mut self) -> Option<(BTreeSet<NodeId>, BTreeSet<NodeId>)> {
         let mut stated = None;
         for (proposal, command) in std::mem::take(&mut self.bench.proposed) {
@@ -81,7 +81,7 @@ fn following(offset: u64) -> Sign {
 }
 
 #[test]
-fn a_replica_counts_once_it_has_what_the_primary_had_when_it_began_to_follow() {
+fn a_replica_is_in_sync_once_it_reaches_an_earlier_position_of_the_primary() {
     let mut of = Reckoning::new(&[1, 2], &[3]);
     for at in [100, 200, 300] {
         of.primary(at, &[2, 3]);
@@ -96,7 +96,7 @@ fn a_replica_counts_once_it_has_what_the_primary_had_when_it_began_to_follow() {
 }
 
 #[test]
-fn a_replica_that_stands_still_does_not_count() {
+fn a_replica_without_progress_does_not_get_in_sync() {
     let mut of = Reckoning::new(&[1, 2], &[3]);
     for at in [100, 200, 300] {
         of.replica(2, at);
@@ -106,9 +106,10 @@ fn a_replica_that_stands_still_does_not_count() {
     }
 }
 
-/// Who was left out meanwhile may have acknowledged what the one that syncs lacks.
+/// A replica that was removed meanwhile may have acknowledged writes that the syncing replica
+/// lacks.
 #[test]
-fn what_it_has_to_reach_is_looked_at_anew_when_the_members_change() {
+fn a_change_of_the_members_resets_the_target_position() {
     let mut of = Reckoning::new(&[1, 2], &[3]);
     of.replica(3, 50);
     of.primary(100, &[2, 3]);
@@ -128,9 +129,9 @@ fn what_it_has_to_reach_is_looked_at_anew_when_the_members_change() {
     assert_eq!(of.stated(), Some((nodes(&[1, 3]), nodes(&[2]))));
 }
 
-/// What was acknowledged by an earlier reckoning is in no word from before the present one.
+/// A position from before the change may lack writes that the earlier members acknowledged.
 #[test]
-fn a_word_from_before_the_members_were_stated_is_nothing_to_reach() {
+fn a_position_from_before_a_change_of_the_members_is_no_target() {
     let mut of = Reckoning::new(&[1, 2], &[3]);
     of.heard = 0;
     for at in [100, 200] {
@@ -144,14 +145,14 @@ fn a_word_from_before_the_members_were_stated_is_nothing_to_reach() {
     assert_eq!(of.stated(), Some((nodes(&[1, 2, 3]), nodes(&[]))));
 }
 
-/// One that is no member any more, and not detached yet, acknowledges what nobody who counts has.
+/// A removed replica that is still attached can acknowledge writes that no other replica has.
 #[test]
-fn a_word_counts_only_when_nobody_but_members_may_acknowledge() {
+fn a_position_counts_only_while_the_primary_permits_only_members() {
     let mut of = Reckoning::new(&[1], &[3]);
     for (at, permits) in [(100, &[2, 3][..]), (200, &[2, 3]), (300, &[])] {
         of.primary(at, permits);
         of.replica(3, at);
-        // n2 is let in again as soon as it is heard; here it is not.
+        // n2 stays silent here. Otherwise the leader would add it again.
         assert_eq!(of.stated(), None);
     }
     of.primary(400, &[3]);
@@ -171,7 +172,7 @@ fn without_n3(of: &mut Reckoning) {
 }
 
 #[test]
-fn one_that_is_lost_is_left_out_once_the_others_have_what_it_may_have_acknowledged() {
+fn a_lost_replica_is_removed_once_the_others_have_all_it_may_have_acknowledged() {
     let mut of = Reckoning::new(&[1, 2, 3], &[]);
     without_n3(&mut of);
     assert_eq!(of.stated(), None, "the primary still lets it acknowledge");
@@ -188,7 +189,7 @@ fn one_that_is_lost_is_left_out_once_the_others_have_what_it_may_have_acknowledg
 }
 
 #[test]
-fn one_that_is_lost_stays_while_too_few_would_be_left() {
+fn a_lost_replica_stays_while_too_few_would_remain() {
     let mut of = Reckoning::new(&[1, 3], &[2]);
     without_n3(&mut of);
     // n2 is not in sync before it has caught up.
@@ -202,18 +203,18 @@ fn one_that_is_lost_stays_while_too_few_would_be_left() {
     assert_eq!(alone.stated(), None);
 }
 
-/// A member that was started anew has to get as far as a word of the primary that was sent after the
-/// member was heard to follow again: what it had acknowledged before is in that.
+/// A restarted replica must reach a position that the primary reported after the replica linked
+/// again. That position covers all that the replica acknowledged before.
 #[test]
-fn one_that_was_started_anew_is_held_against_a_later_word() {
+fn a_restarted_replica_must_reach_a_later_position() {
     let mut of = Reckoning::new(&[1, 2], &[3]);
-    // Until further notice nobody has taken in any grant.
+    // For now, no agent has received a grant.
     of.heard = 0;
     let mut anew = following(40);
     (anew.whole, anew.linked) = (false, false);
     of.says(3, anew);
     of.primary(90, &[2, 3]);
-    // Linked again, with less than it had acknowledged; the primary's word is older than that.
+    // n3 links again, with less than it had acknowledged. The primary's report predates the link.
     of.replica(3, 95);
     of.primary(94, &[2, 3]);
     of.replica(3, 96);

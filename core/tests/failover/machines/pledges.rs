@@ -6,7 +6,7 @@ use tenure_core::{
     agent::{Action, Feat, Input, Kept, KeptRules, Observed, Output},
 };
 
-/// Whom it asks, with the name of the request.
+/// The pledge requests among the outputs: request id and node.
 fn asked(out: &[Output]) -> Vec<(u64, NodeId)> {
     let asked = out.iter().filter_map(|output| {
         if let Output::AskPledge { request, node, .. } = output {
@@ -27,7 +27,7 @@ fn answers(bench: &mut Bench, request: u64, from: u64, pledged: bool) {
     });
 }
 
-/// A primary that has heard of no leader for half its lease, and asks.
+/// A primary that has had no grant for half its lease, and asks for pledges.
 fn asking() -> (Bench, u64) {
     let mut bench = Bench::new();
     bench.promoted(1);
@@ -41,7 +41,7 @@ fn asking() -> (Bench, u64) {
 }
 
 #[test]
-fn it_outlives_its_lease_while_everybody_pledges() {
+fn a_primary_outlives_its_lease_while_all_members_pledge() {
     let (mut bench, request) = asking();
     answers(&mut bench, request, 2, true);
     answers(&mut bench, request, 3, true);
@@ -50,7 +50,7 @@ fn it_outlives_its_lease_while_everybody_pledges() {
 }
 
 #[test]
-fn one_pledge_that_is_missing_is_enough_to_stop_it() {
+fn one_missing_pledge_stops_the_primary() {
     for missing in [2, 3] {
         let (mut bench, request) = asking();
         answers(&mut bench, request, 5 - missing, true);
@@ -61,7 +61,7 @@ fn one_pledge_that_is_missing_is_enough_to_stop_it() {
 }
 
 #[test]
-fn one_refusal_is_enough_to_stop_it() {
+fn one_refusal_stops_the_primary() {
     let (mut bench, request) = asking();
     answers(&mut bench, request, 2, true);
     answers(&mut bench, request, 3, false);
@@ -83,7 +83,7 @@ fn pledges_count_from_when_they_were_asked_for() {
     assert_eq!(bench.believes(), None);
 }
 
-/// A round trip that is longer than a heartbeat keeps nobody from going on.
+/// A round trip longer than a heartbeat interval must not stop the primary.
 #[test]
 fn answers_to_an_earlier_request_count_from_when_it_was_sent() {
     let (mut bench, first) = asking();
@@ -97,9 +97,9 @@ fn answers_to_an_earlier_request_count_from_when_it_was_sent() {
     assert_eq!(bench.believes(), None, "a lease after the first question");
 }
 
-/// Whoever refuses is asked again a heartbeat later, and not at the speed of the network.
+/// The primary asks again one heartbeat later, not in a tight loop.
 #[test]
-fn a_refusal_is_not_answered_with_another_question() {
+fn a_refused_request_is_not_repeated_at_once() {
     let (mut bench, request) = asking();
     answers(&mut bench, request, 2, false);
     let out = bench.pass(80);
@@ -108,7 +108,7 @@ fn a_refusal_is_not_answered_with_another_question() {
 }
 
 #[test]
-fn without_an_agent_to_ask_nobody_pledges() {
+fn a_member_without_a_known_agent_prevents_pledges() {
     let mut bench = Bench::new();
     bench.promoted(1);
     let answers = bench.beats();
@@ -145,7 +145,7 @@ fn a_surveyed_member_pledges_nothing_more() {
         said.pledged > Millis(900),
         "what it had pledged before still holds"
     );
-    // The leader stands by the primary again.
+    // The leader keeps the primary after all.
     let answers = bench.beats();
     bench.granted(answers, replica(1));
     assert!(bench.pledges(1));
@@ -171,7 +171,7 @@ fn an_instance_answers_no_survey_before_it_is_looked_at_again() {
     }
 }
 
-/// An answer to one survey is none to another.
+/// An answer to one survey does not count for another.
 #[test]
 fn each_survey_is_answered_afresh() {
     let mut bench = Bench::new();
@@ -207,14 +207,14 @@ fn a_pledge_is_kept_for_longer_than_it_was_asked_for() {
         }
         assert!(bench.now.since(pledged) < Millis(1_200));
     }
-    // By the cautious clock: with ten thousandths, and the rounding.
+    // The cautious clock adds 1% of drift, and rounds up.
     let waited = bench.now.since(pledged);
     assert!(waited >= Millis(1_012), "{waited}");
 }
 
-/// Two small messages of a stranger would block every failover.
+/// Otherwise a stranger could block every failover with two small messages.
 #[test]
-fn it_pledges_to_the_primary_of_the_latest_directive_and_to_nobody_else() {
+fn an_agent_pledges_only_to_the_primary_of_the_latest_directive() {
     let mut bench = Bench::new();
     let answers = bench.beats();
     let (action, _) = one(&bench.granted(answers, replica(4)));
@@ -245,7 +245,7 @@ fn it_pledges_to_the_primary_of_the_latest_directive_and_to_nobody_else() {
 }
 
 #[test]
-fn a_restarted_agent_pledges_to_the_primary_that_it_was_told_of() {
+fn a_restarted_agent_pledges_to_the_saved_primary() {
     let mut bench = Bench::new();
     let answers = bench.beats();
     bench.granted(answers, standby(1));
@@ -271,9 +271,9 @@ fn a_pledge_outlives_the_agent() {
     assert_eq!(acts(&out), []);
 }
 
-/// It asks whomever its predecessor would have asked, by the rules that a leader gave to that one.
+/// The restarted agent asks the saved members, under the saved rules.
 #[test]
-fn an_agent_that_is_started_anew_goes_on_by_pledges() {
+fn a_restarted_agent_keeps_serving_on_pledges() {
     let mut bench = Bench::new();
     bench.promoted(1);
     let kept = bench.kept();
@@ -323,9 +323,9 @@ fn a_new_leader_that_has_not_heard_an_agent_yet_does_not_stop_the_primary() {
     }
 }
 
-/// Who could be promoted is kept only by one that holds, and only when all of them can be asked.
+/// Only a primary's agent saves the possible successors, and only if it can ask all of them.
 #[test]
-fn an_agent_that_holds_nothing_keeps_nobody_to_ask() {
+fn only_the_agent_of_a_primary_saves_whom_to_ask_for_pledges() {
     let mut bench = Bench::new();
     bench.promoted(1);
     assert_eq!(bench.kept().electors.len(), 1);
@@ -348,7 +348,7 @@ fn an_agent_that_holds_nothing_keeps_nobody_to_ask() {
 
 /// A machine that was just booted does not know what it pledged before.
 #[test]
-fn after_a_boot_it_refuses_promotion_for_as_long_as_a_pledge_can_last() {
+fn after_a_boot_the_agent_refuses_promotion_while_a_pledge_may_last() {
     let mut bench = Bench::with(None);
     for _ in 0..10 {
         let answers = bench.beats();
@@ -362,7 +362,7 @@ fn after_a_boot_it_refuses_promotion_for_as_long_as_a_pledge_can_last() {
 }
 
 #[test]
-fn whoever_knows_too_little_pledges_nothing() {
+fn an_agent_that_knows_too_little_does_not_pledge() {
     let mut bench = Bench::new();
     assert!(!bench.pledges(1), "it was never told of the service");
     let answers = bench.beats();

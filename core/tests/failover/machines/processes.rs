@@ -1,4 +1,4 @@
-//! Processes that go, come back, or are found otherwise than they were left.
+//! Processes that exit, restart, or are found in an unexpected state.
 
 use super::member::{Bench, acts, one, primary, replica, running, standby};
 use tenure_core::{
@@ -14,7 +14,7 @@ fn gone() -> Observation {
 }
 
 #[test]
-fn a_process_that_goes_is_told_of_at_once() {
+fn an_exit_is_reported_at_once() {
     let mut bench = Bench::new();
     bench.promoted(1);
     let before = bench.beat().sequence;
@@ -26,9 +26,9 @@ fn a_process_that_goes_is_told_of_at_once() {
     assert_eq!(bench.believes(), None);
 }
 
-/// What it may have lost it must not pass for the whole: where nothing may be lost it does not go on.
+/// A restarted primary may have lost writes. If the policy allows no loss, it must not serve again.
 #[test]
-fn a_primary_that_was_started_anew_does_not_go_on() {
+fn a_restarted_primary_does_not_resume() {
     let mut bench = Bench::new();
     bench.promoted(1);
     bench.see(running(2, Observed::Following { linked: false }));
@@ -40,7 +40,7 @@ fn a_primary_that_was_started_anew_does_not_go_on() {
 }
 
 #[test]
-fn it_counts_again_once_it_is_linked() {
+fn a_restarted_instance_counts_again_once_it_is_linked() {
     let mut bench = Bench::new();
     bench.promoted(1);
     bench.see(running(2, Observed::Following { linked: false }));
@@ -55,9 +55,9 @@ fn it_counts_again_once_it_is_linked() {
     assert!(bench.sign().whole && bench.sign().linked);
 }
 
-/// The leader granted it to what was there before, and could not know.
+/// The grant was for the old process. The leader could not know of the restart.
 #[test]
-fn what_was_granted_before_a_process_was_started_anew_is_void() {
+fn a_grant_from_before_a_restart_is_void() {
     let mut bench = Bench::new();
     let answers = bench.beats();
     bench.granted(answers, standby(1));
@@ -68,9 +68,9 @@ fn what_was_granted_before_a_process_was_started_anew_is_void() {
     assert_eq!(acts(&out), []);
 }
 
-/// Its driver may still be about to carry out what was meant for the process before.
+/// The driver may still run the promotion that was meant for the old process.
 #[test]
-fn a_promotion_that_was_given_up_is_fenced_off() {
+fn an_abandoned_promotion_is_followed_by_a_fence() {
     let mut bench = Bench::new();
     let answers = bench.beats();
     let out = bench.granted(answers, primary(1));
@@ -85,7 +85,7 @@ fn a_promotion_that_was_given_up_is_fenced_off() {
 }
 
 #[test]
-fn a_fence_is_not_kept_waiting_by_what_is_under_way() {
+fn a_fence_does_not_wait_for_a_running_action() {
     let mut bench = Bench::new();
     let answers = bench.beats();
     bench.granted(answers, primary(1));
@@ -119,9 +119,9 @@ fn a_fence_that_fails_is_tried_again_until_it_is_done() {
     );
 }
 
-/// An earlier agent was killed between having begun to promote it and having done so.
+/// The earlier agent was killed in the middle of a promotion.
 #[test]
-fn what_an_earlier_agent_had_only_begun_is_done_once_more() {
+fn a_restarted_agent_repeats_an_unfinished_promotion() {
     let mut bench = Bench::new();
     let answers = bench.beats();
     bench.granted(answers, primary(1));
@@ -138,7 +138,7 @@ fn what_an_earlier_agent_had_only_begun_is_done_once_more() {
     }
 }
 
-/// The primary of `before`, under an agent that was started anew.
+/// The primary of `before`, after a restart of its agent.
 fn taken_over(before: &Bench) -> Bench {
     let mut next = Bench::blind(Some(before.kept()));
     next.now = before.now;
@@ -146,7 +146,7 @@ fn taken_over(before: &Bench) -> Bench {
     next
 }
 
-/// The first of epoch 1, by other terms than [`primary`] has.
+/// Like [`primary`] in epoch 1, but with other terms.
 fn by_other_terms() -> Directive {
     let mut other = primary(1);
     if let Wanted::Primary { write_acks, .. } = &mut other.wanted {
@@ -155,7 +155,7 @@ fn by_other_terms() -> Directive {
     other
 }
 
-/// What it is told by a grant of this: the promotion, and how many have to have a write.
+/// Grants `directive`. Returns the id and `write_acks` of the resulting promotion, if any.
 fn promotes(bench: &mut Bench, directive: Directive) -> Option<(u64, u32)> {
     let answers = bench.beats();
     let acts = acts(&bench.granted(answers, directive));
@@ -173,7 +173,7 @@ fn promotes(bench: &mut Bench, directive: Directive) -> Option<(u64, u32)> {
 }
 
 #[test]
-fn a_primary_that_an_earlier_agent_promoted_is_left_alone_by_the_same_terms() {
+fn a_restarted_agent_leaves_the_primary_alone_if_the_terms_are_the_same() {
     let mut bench = Bench::new();
     bench.promoted(1);
     assert_eq!(promotes(&mut taken_over(&bench), primary(1)), None);
@@ -181,7 +181,7 @@ fn a_primary_that_an_earlier_agent_promoted_is_left_alone_by_the_same_terms() {
 
 /// The policy changed while there was no agent.
 #[test]
-fn a_primary_that_an_earlier_agent_promoted_is_told_of_other_terms() {
+fn a_restarted_agent_gives_the_primary_changed_terms() {
     let mut bench = Bench::new();
     bench.promoted(1);
     let mut next = taken_over(&bench);
@@ -192,9 +192,9 @@ fn a_primary_that_an_earlier_agent_promoted_is_told_of_other_terms() {
     assert_eq!(promotes(&mut next, by_other_terms()), None);
 }
 
-/// The policy changed, and changed back before it was known whether the primary had heard of it.
+/// The policy changed, and changed back before the primary confirmed the first change.
 #[test]
-fn a_primary_that_may_have_been_told_of_other_terms_is_told_of_the_first_again() {
+fn reverted_terms_are_applied_again_after_an_unconfirmed_change() {
     let mut bench = Bench::new();
     bench.promoted(1);
     let (action, _) = promotes(&mut bench, by_other_terms()).expect("it is told");
@@ -212,9 +212,9 @@ fn a_primary_that_may_have_been_told_of_other_terms_is_told_of_the_first_again()
     );
 }
 
-/// Where a new primary is, it is not where it was as a replica.
+/// A new primary's position differs from its position as a replica.
 #[test]
-fn a_new_primary_does_not_speak_of_its_old_position() {
+fn a_new_primary_does_not_report_its_old_position() {
     let mut bench = Bench::new();
     let old = Position {
         history: tenure_core::Note::new("old").unwrap(),
@@ -234,9 +234,9 @@ fn a_new_primary_does_not_speak_of_its_old_position() {
     assert_eq!(report.position, None);
 }
 
-/// An instance that takes writes that nobody wants of it.
+/// The instance takes writes although it is not the assigned primary.
 #[test]
-fn whatever_takes_writes_without_being_wanted_to_is_fenced() {
+fn a_writable_instance_that_should_not_be_primary_is_fenced() {
     let mut bench = Bench::new();
     let out = bench.see(running(1, Observed::Writable));
     assert_eq!(acts(&out), [], "no leader ever spoke of it");
@@ -245,7 +245,7 @@ fn whatever_takes_writes_without_being_wanted_to_is_fenced() {
     assert!(matches!(one(&out).1, Action::Fence { orderly: false }));
 }
 
-/// A set of replicas is adopted while its primary serves: whoever writes to it is not to notice.
+/// Tenure adopts a replica set while its primary serves. Writers must not notice.
 #[test]
 fn the_first_primary_that_serves_already_is_promoted_as_it_is() {
     let mut bench = Bench::new();
@@ -254,7 +254,7 @@ fn the_first_primary_that_serves_already_is_promoted_as_it_is() {
     let (_, what) = one(&bench.granted(answers, primary(1)));
     assert!(matches!(what, Action::Promote { .. }), "{what:?}");
 
-    // A heartbeat is under way that says that it holds nothing: only the grant after it counts.
+    // An "idle" heartbeat is in flight, so only the grant after it counts.
     let mut bench = Bench::new();
     bench.see(running(1, Observed::Writable));
     let answers = bench.beats();
@@ -266,7 +266,7 @@ fn the_first_primary_that_serves_already_is_promoted_as_it_is() {
 }
 
 #[test]
-fn one_that_serves_already_is_fenced_when_nobody_confirms_that_it_may() {
+fn a_serving_first_primary_is_fenced_if_no_grant_confirms_it() {
     let mut bench = Bench::new();
     bench.see(running(1, Observed::Writable));
     let answers = bench.beats();
@@ -279,7 +279,7 @@ fn one_that_serves_already_is_fenced_when_nobody_confirms_that_it_may() {
     let fenced = fenced.map(|(_, what)| what);
     assert_eq!(fenced, Some(Action::Fence { orderly: false }));
 
-    // Another is the first primary, or there was one before.
+    // Another instance is the first primary, or this is not the first epoch.
     for directive in [replica(1), standby(1), primary(2)] {
         let mut bench = Bench::new();
         bench.see(running(1, Observed::Writable));
@@ -289,9 +289,9 @@ fn one_that_serves_already_is_fenced_when_nobody_confirms_that_it_may() {
     }
 }
 
-/// What has to be acknowledged by how many is the store's to see to, so it is told when the policy changes.
+/// The store enforces `write_acks`, so the agent must pass on a change of the policy.
 #[test]
-fn a_primary_is_told_of_other_terms_while_it_serves() {
+fn a_serving_primary_gets_changed_terms() {
     let mut bench = Bench::new();
     bench.promoted(1);
     let answers = bench.beats();

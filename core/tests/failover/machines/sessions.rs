@@ -1,4 +1,5 @@
-//! Who may speak for a member: one process at a time, and the one that is heard.
+//! Only one process at a time may speak for a member. It keeps that right while the leader hears
+//! it.
 
 use super::controller::{Bench, beat, idle, is_primary, member, serving, told};
 use tenure_core::{
@@ -65,7 +66,7 @@ fn a_second_process_is_not_believed_while_the_first_is_heard() {
 }
 
 #[test]
-fn an_agent_that_is_started_again_is_believed_at_once_when_its_session_has_ended() {
+fn a_restarted_agent_is_accepted_at_once_if_the_old_session_has_ended() {
     let mut bench = heard();
     let again = beat(8, 1, (0, 0), serving(1));
     assert_eq!(bench.beat(1, again.clone()), None);
@@ -75,7 +76,7 @@ fn an_agent_that_is_started_again_is_believed_at_once_when_its_session_has_ended
         session,
     });
     assert!(is_primary(&bench.answer(1, again)));
-    // What still comes of the one before is late.
+    // The leader ignores late heartbeats of the old session.
     assert_eq!(bench.beat(1, beat(7, 2, (5, 1), idle())), None);
 }
 
@@ -107,7 +108,7 @@ fn a_second_process_does_not_take_over_after_a_stall_of_the_leader() {
 }
 
 #[test]
-fn an_agent_that_is_started_again_is_believed_after_three_heartbeats_in_any_case() {
+fn a_restarted_agent_is_accepted_after_three_heartbeats_at_the_latest() {
     let mut bench = heard();
     bench.pass(280);
     assert_eq!(bench.beat(1, beat(8, 1, (0, 0), serving(1))), None);
@@ -130,11 +131,11 @@ fn a_session_number_does_not_outlive_its_session() {
     assert!(is_primary(&bench.answer(1, shown)));
 }
 
-/// The process before may serve until its lease is over, whatever the next one says.
+/// The old process may serve until its lease expires, whatever the new process reports.
 #[test]
-fn what_a_new_session_says_does_not_end_the_lease_of_the_one_before() {
+fn a_new_session_cannot_end_the_lease_of_the_old_session() {
     let mut bench = Bench::new();
-    // So late that no earlier leader's grant is waited for.
+    // Wait until all grants of earlier leaders have expired.
     bench.pass(1_200);
     let mut bench = {
         for node in 1..=3 {
@@ -177,9 +178,10 @@ fn joins(bench: &mut Bench, node: u64) -> Result<(), tenure_core::Reject> {
     admitted.expect("it leads")
 }
 
-/// A second agent with a folder of its own would begin the node's next life, and the primary there would go.
+/// A second agent with its own folder would start a new incarnation, and so depose the node's
+/// primary.
 #[test]
-fn nobody_joins_as_a_node_whose_agent_is_heard() {
+fn a_join_is_rejected_while_the_agent_of_that_node_is_heard() {
     let mut bench = heard();
     let reject = joins(&mut bench, 1).unwrap_err();
     assert_eq!(reject.code, RejectCode::NodeIsHeard, "{reject}");
@@ -214,14 +216,14 @@ fn a_silent_node_is_named_though_enough_others_are_left() {
     assert_eq!(hearing(&bench, 3).troubles(), [] as [String; 0]);
 }
 
-/// Each stall of 200 ms began the count anew, so that a busy leader never noticed a loss.
+/// If each short stall reset the count, a busy leader would never notice a loss.
 #[test]
 fn short_stalls_of_the_leader_are_subtracted_from_a_silence() {
     let mut bench = heard();
     let lost = |bench: &Bench| hearing(bench, 2).lost;
     let mut listened = 0;
     while !lost(&bench) {
-        // It is stalled for a third of the time.
+        // The leader is stalled for a third of the time.
         bench.pass(600);
         listened += 600;
         bench.now = bench.now.after(Millis(300));
@@ -232,7 +234,8 @@ fn short_stalls_of_the_leader_are_subtracted_from_a_silence() {
     assert!(listened >= 1_000, "after {listened} ms");
 }
 
-/// A stranger who got in while the agent was silent says that the process is gone: the replicas know better.
+/// A stranger gets in while the agent is silent, and reports an exit. But the replicas are still
+/// linked to the primary.
 #[test]
 fn a_new_session_is_not_believed_against_the_replicas() {
     let mut bench = Bench::new();

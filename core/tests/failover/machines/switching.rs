@@ -23,7 +23,7 @@ impl Move {
         of
     }
 
-    /// Nobody has said yet how far the candidate is.
+    /// The candidate has not answered a survey yet.
     fn asked_for() -> Self {
         let mut of = Self {
             bench: Bench::new(),
@@ -54,7 +54,8 @@ impl Move {
         out
     }
 
-    /// The old primary's word; says whether it is wanted to serve, and to hold writes back.
+    /// Sends the old primary's heartbeat. Returns whether it should serve, and whether it should
+    /// pause writes.
     fn from(&mut self, standing: Standing, offset: u64) -> (bool, bool) {
         self.sequence += 1;
         let mut sign = serving(1);
@@ -66,7 +67,7 @@ impl Move {
         (serves, directive.quiesce.is_some())
     }
 
-    /// The candidate's word, in answer to a ballot; says what it is asked next.
+    /// Sends the candidate's heartbeat, with an answer to `ballot`. Returns the next ballot.
     fn to(&mut self, offset: u64, ballot: Option<u64>) -> Option<u64> {
         self.sequence += 1;
         let mut sign = following(offset);
@@ -127,7 +128,7 @@ fn the_steps_of_a_switchover_wait_for_one_another() {
         "it is to be fenced"
     );
     assert_eq!(of.bench.promotions(), []);
-    // By then it had got further, whatever it had said.
+    // At the fence, the primary is further ahead than it had reported.
     of.from(FENCED, 120);
     let third = of.to(110, None).unwrap();
     let fourth = of.to(110, Some(third)).unwrap();
@@ -182,7 +183,7 @@ fn a_candidate_that_stays_behind_never_stops_writes() {
 }
 
 #[test]
-fn what_the_old_primary_said_before_it_was_told_counts_for_nothing() {
+fn reports_of_the_old_primary_from_before_its_directive_are_ignored() {
     let mut of = Move::new();
     of.bench.now = of.bench.now.after(Millis(10));
     of.from(HELD_BACK, 100);
@@ -193,7 +194,7 @@ fn what_the_old_primary_said_before_it_was_told_counts_for_nothing() {
 }
 
 #[test]
-fn one_that_does_not_end_in_time_is_taken_back() {
+fn a_switchover_that_times_out_is_rolled_back() {
     let mut of = Move::new();
     of.from(HELD_BACK, 100);
     of.bench.pass(900);

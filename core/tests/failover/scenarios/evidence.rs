@@ -1,4 +1,4 @@
-//! The evidence table: what is seen of a primary, and what is done about it.
+//! The evidence table: each symptom of a primary, and the leader's response.
 
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Place, Setup, World, service};
@@ -8,7 +8,7 @@ use tenure_core::{
 };
 
 #[test]
-fn a_primary_that_exits_is_replaced_within_a_blink() {
+fn a_primary_that_exits_is_replaced_at_once() {
     let mut world = world(1);
     world.kill_store(1);
     let took = world.run_until(Millis(100), |world| world.moved_to(2));
@@ -52,7 +52,7 @@ fn a_node_that_is_cut_off_is_replaced_and_stops_by_itself() {
 }
 
 #[test]
-fn a_primary_that_the_leader_alone_does_not_hear_stays() {
+fn a_primary_stays_if_only_the_leader_cannot_hear_it() {
     let mut world = world(4);
     world.net.cut_both(Place::Node(1), Place::Server(1));
     world.run(Millis(5_000));
@@ -127,7 +127,7 @@ fn an_agent_that_is_upgraded_is_not_noticed() {
     done(world);
 }
 
-/// To fence it would cut its clients off, and nobody would serve them.
+/// A fence would cut off the clients, with no other instance to serve them.
 #[test]
 fn a_stuck_primary_is_left_alone_until_another_instance_could_take_over() {
     let mut world = world(16);

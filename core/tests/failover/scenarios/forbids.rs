@@ -30,21 +30,21 @@ fn a_node_that_is_pinned_down_is_passed_over() {
 }
 
 #[test]
-fn nothing_is_taken_from_a_node_that_is_pinned_up() {
+fn a_node_that_is_pinned_up_keeps_its_primary() {
     let mut world = world(24);
     world.must(pin(1, PinKind::Up));
     world.kill_store(1);
     world.run(Millis(2_000));
     assert_eq!(world.epoch(), 1);
     assert_eq!(hold_code(&world), Some(HoldCode::Pinned));
-    // An operator may.
+    // An operator may still fail over.
     let ask = world.failover(None, false, false);
     assert_eq!(world.answer(ask, Millis(500)).unwrap().epoch, Epoch(2));
     done(world);
 }
 
 #[test]
-fn a_pin_that_is_over_counts_no_more() {
+fn an_expired_pin_has_no_effect() {
     let mut world = world(25);
     let until = Some(tenure_core::Timestamp(world.wall().0 + 1_000));
     let Command::SetPin {
@@ -102,7 +102,7 @@ fn nothing_happens_by_itself_while_automation_is_paused() {
 }
 
 #[test]
-fn a_node_that_automation_is_paused_for_is_given_nothing() {
+fn a_paused_node_is_not_promoted() {
     let mut world = world(27);
     world.must(Command::SetPause {
         scope: Scope::Node(NodeId(2)),

@@ -1,11 +1,11 @@
-//! `what-if` and `explain` are answered by the functions that decide: what they say is what happens.
+//! `what-if` and `explain` use the functions that decide, so their answers match the real outcome.
 
 use super::{done, note, pin, world};
 use crate::failover::world::World;
 use tenure_core::{Command, Millis, NodeId, PinKind, Scope, controller::HoldCode};
 
 #[test]
-fn what_would_happen_happens() {
+fn the_forecast_matches_the_real_failover() {
     let mut world = world(120);
     let forecasts = world.what_if_lost(1);
     assert_eq!(forecasts.len(), 1);
@@ -26,14 +26,14 @@ fn what_would_happen_happens() {
 }
 
 #[test]
-fn the_loss_of_a_replica_concerns_nobody() {
+fn the_loss_of_a_replica_has_no_forecast() {
     let world = world(121);
     assert_eq!(world.what_if_lost(2), []);
 }
 
-/// Each thing that keeps a failover from being made, foreseen and then explained in the same words.
+/// For each obstacle to a failover, `what-if` and `explain` give the same reason.
 #[test]
-fn what_would_be_held_is_held_for_the_same_reason() {
+fn the_forecast_and_the_real_hold_have_the_same_reason() {
     type Obstacle = (HoldCode, fn(&mut World));
     let obstacles: [Obstacle; 4] = [
         (HoldCode::Paused, |world| {
@@ -74,7 +74,7 @@ fn what_would_be_held_is_held_for_the_same_reason() {
 }
 
 #[test]
-fn an_explanation_says_what_it_rests_on() {
+fn an_explanation_lists_its_facts() {
     let mut world = world(123);
     let service = world.services[0].clone();
     let quiet = world.explain_of(&service).unwrap();
@@ -104,7 +104,7 @@ fn an_explanation_says_what_it_rests_on() {
     done(world);
 }
 
-/// What `explain` says of the first service, at every millisecond until something holds.
+/// Collects `explain` for the first service every millisecond, until `holds` is true.
 fn said_until(world: &mut World, holds: impl Fn(&World) -> bool) -> String {
     let mut said = String::new();
     for _ in 0..5_000 {
@@ -119,7 +119,7 @@ fn said_until(world: &mut World, holds: impl Fn(&World) -> bool) -> String {
     panic!("it never came to that: {}", world.describe());
 }
 
-/// Whoever asks in the midst of a failover, or of a switchover, is told which step is under way.
+/// During a failover or switchover, `explain` names the current step.
 #[test]
 fn each_step_is_explained_while_it_is_taken() {
     let mut world = world(123);
@@ -147,9 +147,9 @@ fn each_step_is_explained_while_it_is_taken() {
     done(world);
 }
 
-/// An operator who waits for a leader that is deposed meanwhile is told so, and so is one who asks nobody's leader.
+/// An operator gets an answer if the leader is deposed meanwhile, or if the server does not lead.
 #[test]
-fn whoever_asks_a_leader_that_leads_no_more_is_told() {
+fn a_deposed_leader_answers_that_it_no_longer_leads() {
     let mut world = world(124);
     let leader = world.leader().unwrap();
     world.net.weather.slow_driver = (100, 300);

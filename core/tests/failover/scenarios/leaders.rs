@@ -1,4 +1,4 @@
-//! Leaders that are new, that are deposed and do not know it, and what operators wrote in between.
+//! New leaders, deposed leaders that have not noticed, and changes by operators in between.
 
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Place, Setup, World};
@@ -20,13 +20,13 @@ fn is_elected(world: &World, term: u64) -> bool {
 }
 
 #[test]
-fn a_new_leader_judges_nobody_before_it_has_listened() {
+fn a_new_leader_declares_no_member_dead_before_it_has_listened() {
     let mut world = world(40);
     world.stall_node(1, Millis(10_000));
     world.run(Millis(800));
     world.kill_server(1);
     world.run_until(Millis(500), |world| is_elected(world, 2));
-    // Silent for longer than its lease, but not for as long as this leader has listened.
+    // The node has been silent for over a lease, but this leader has not listened long enough.
     world.run(Millis(1_000));
     assert_eq!(world.epoch(), 1);
     world.run_until(Millis(500), |world| world.moved_to(2));
@@ -35,7 +35,7 @@ fn a_new_leader_judges_nobody_before_it_has_listened() {
     done(world);
 }
 
-/// What rests on no proof has no place beside agents: the one named would serve while n1 holds its lease.
+/// Naming a primary has no fence proof: n2 would serve while n1 holds its lease.
 #[test]
 fn a_primary_cannot_be_named_beside_the_agents() {
     let mut world = begun(&fencing(41));
@@ -49,7 +49,8 @@ fn a_primary_cannot_be_named_beside_the_agents() {
     done(world);
 }
 
-/// It goes on believing that it leads, and hears every member; it has no quorum, and grants nothing.
+/// The deposed leader still believes that it leads, and hears every member. Without a quorum it
+/// grants nothing.
 #[test]
 fn a_deposed_leader_that_is_heard_by_everybody_moves_nothing() {
     let mut world = world(44);
@@ -65,9 +66,10 @@ fn a_deposed_leader_that_is_heard_by_everybody_moves_nothing() {
     done(world);
 }
 
-/// The primary hears the deposed leader alone, which gives it no lease; the others hear the new one.
+/// The primary hears only the deposed leader, which grants no lease. The replicas hear the new
+/// leader.
 #[test]
-fn a_primary_that_a_deposed_leader_alone_hears_is_replaced() {
+fn a_primary_that_only_a_deposed_leader_hears_is_replaced() {
     for seed in 45..50 {
         let mut world = begun(&fencing(seed));
         world.cut_server(1);
@@ -86,7 +88,7 @@ fn a_primary_that_a_deposed_leader_alone_hears_is_replaced() {
     }
 }
 
-/// The old leader cannot commit, so a failover that only it wants comes to nothing.
+/// The old leader cannot commit, so its failover has no effect.
 #[test]
 fn a_deposed_leader_commits_nothing() {
     let mut world = world(50);
@@ -103,7 +105,7 @@ fn a_deposed_leader_commits_nothing() {
 }
 
 #[test]
-fn a_proposal_whose_outcome_is_never_told_is_seen_in_the_state() {
+fn the_leader_finds_the_outcome_of_an_unanswered_proposal_in_the_state() {
     let mut world = world(51);
     world.net.weather.untold = 100;
     world.kill_store(1);
@@ -131,9 +133,9 @@ fn a_bad_network_moves_nothing() {
     done(world);
 }
 
-/// The lease is made shorter while the primary lives on a longer one, and the leader dies.
+/// The lease setting is shortened while the primary holds a longer lease. Then the leader dies.
 #[test]
-fn a_lease_that_was_made_shorter_runs_as_long_as_it_was_granted_for() {
+fn a_granted_lease_outlasts_a_shorter_setting() {
     let mut setup = fencing(90);
     setup.automation.fast_lease = Millis(2_500);
     let mut world = begun(&setup);

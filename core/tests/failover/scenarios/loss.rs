@@ -1,4 +1,4 @@
-//! Policies that allow loss: what is moved all the same, and what the receipt says of it.
+//! Policies that allow loss: which failovers they permit, and how the receipt reports the loss.
 
 use super::begun;
 use crate::failover::world::{Place, Setup, World};
@@ -15,20 +15,20 @@ fn behind(loss: LossPolicy, seed: u64) -> World {
     world
 }
 
-/// How many acknowledged writes are not with the primary.
+/// The number of acknowledged writes that the primary lacks.
 fn lost(world: &World) -> u64 {
     world.lost().len() as u64
 }
 
 #[test]
-fn never_holds_what_is_not_proven() {
+fn the_policy_never_holds_an_unproven_failover() {
     let mut world = behind(LossPolicy::Never, 60);
     world.run(Millis(5_000));
     assert_eq!(world.epoch(), 1);
     let held = world.held().unwrap();
     assert_eq!(held.code, HoldCode::NotProven, "{held}");
     assert!(held.why.contains("missing: n2"), "{held}");
-    // While nothing changes nobody is asked again, and nothing is written down.
+    // While nothing changes, the leader repeats no survey and commits nothing.
     let committed = world.committed();
     world.run(Millis(20_000));
     assert_eq!(world.committed(), committed);
@@ -43,7 +43,7 @@ fn a_bound_is_kept_and_the_receipt_says_how_much() {
     let Completeness::Bounded { lacks } = world.receipt().account.completeness else {
         panic!("{:?}", world.receipt());
     };
-    // What was written after what the old primary's last heartbeat said is in nobody's count.
+    // The receipt cannot count writes made after the old primary's last heartbeat.
     let unreported = (100 + 40) / 5 + 2;
     let really = lost(&world);
     assert!(
@@ -56,7 +56,7 @@ fn a_bound_is_kept_and_the_receipt_says_how_much() {
 }
 
 #[test]
-fn over_the_bound_it_is_held() {
+fn a_failover_over_the_loss_bound_is_held() {
     let mut world = behind(LossPolicy::Bounded(50), 62);
     world.run(Millis(5_000));
     assert_eq!(world.epoch(), 1);
@@ -64,7 +64,7 @@ fn over_the_bound_it_is_held() {
 }
 
 #[test]
-fn what_the_old_primary_had_is_unknown_to_a_new_leader() {
+fn a_new_leader_does_not_know_the_position_of_the_old_primary() {
     for (loss, moves) in [
         (LossPolicy::Bounded(1_000_000), false),
         (LossPolicy::Available, true),
@@ -81,7 +81,7 @@ fn what_the_old_primary_had_is_unknown_to_a_new_leader() {
 }
 
 #[test]
-fn what_can_be_proven_is_lossless_under_every_policy() {
+fn a_proven_failover_is_lossless_under_every_policy() {
     for loss in [
         LossPolicy::Never,
         LossPolicy::Bounded(5),
@@ -97,7 +97,7 @@ fn what_can_be_proven_is_lossless_under_every_policy() {
     }
 }
 
-/// The most advanced is taken, not the most preferred.
+/// The most advanced replica wins, not the most preferred one.
 #[test]
 fn data_come_before_preference() {
     let mut setup = Setup::new(65, LossPolicy::Available);
@@ -112,8 +112,8 @@ fn data_come_before_preference() {
     assert_eq!(lost(&world), 0);
 }
 
-/// A process that was started anew with nothing, as Redis without its file would be, does not wipe the
-/// replicas, also where loss is allowed.
+/// A primary that restarts empty, like Redis without its file, must not wipe the replicas. This
+/// holds even if the policy allows loss.
 #[test]
 fn a_primary_that_comes_back_empty_does_not_wipe_the_others() {
     for loss in [
@@ -130,7 +130,7 @@ fn a_primary_that_comes_back_empty_does_not_wipe_the_others() {
     }
 }
 
-/// Alone, with loss allowed, it goes on with what it has.
+/// If loss is allowed, the only remaining instance resumes with the data that it has.
 #[test]
 fn a_primary_that_comes_back_with_less_goes_on_when_nobody_has_more() {
     let mut world = begun(&Setup::new(67, LossPolicy::Available));

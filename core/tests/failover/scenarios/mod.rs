@@ -1,5 +1,4 @@
-//! What happens when something dies, is frozen, or is cut off, and what operators can make of it: one
-//! scenario each.
+//! One scenario for each crash, freeze, network cut and action of an operator.
 
 mod control;
 mod evidence;
@@ -16,7 +15,7 @@ mod storm;
 use super::world::{Setup, World};
 use tenure_core::{Command, LossPolicy, Millis, NodeId, NodeRef, Note, PinKind};
 
-/// Three nodes in three zones, whole and written to.
+/// Three nodes in three zones, in sync and under write load.
 fn world(seed: u64) -> World {
     begun(&Setup::new(seed, LossPolicy::Never))
 }
@@ -30,7 +29,7 @@ fn begun(setup: &Setup) -> World {
     world
 }
 
-/// Nothing was broken and nothing is lost, also after a while.
+/// Runs 2 s more, then checks that no promise broke and no write was lost.
 fn done(mut world: World) {
     world.run(Millis(2_000));
     assert_eq!(
@@ -42,7 +41,7 @@ fn done(mut world: World) {
     assert_eq!(world.lost(), Vec::<u64>::new(), "{}", world.describe());
 }
 
-/// Clients noticed nothing.
+/// Checks that clients noticed no outage.
 fn seamless(world: &World) {
     let gap = world.checks.longest_gap;
     assert!(gap < Millis(25), "{gap}\n{}", world.describe());

@@ -30,7 +30,7 @@ fn a_switchover_moves_the_primary_and_fails_no_write() {
 }
 
 #[test]
-fn a_switchover_is_taken_back_when_the_candidate_stalls() {
+fn a_switchover_is_rolled_back_when_the_candidate_stalls() {
     let mut world = world(16);
     let ask = world.switchover(Some(2));
     world.stall_node(2, Millis(1_900));
@@ -42,7 +42,7 @@ fn a_switchover_is_taken_back_when_the_candidate_stalls() {
 }
 
 #[test]
-fn a_switchover_to_who_cannot_take_over_is_refused_with_the_reason() {
+fn a_switchover_to_an_unfit_instance_is_refused_with_the_reason() {
     let mut world = world(20);
     let mut refused = |to: Option<u64>| {
         let ask = world.switchover(to);
@@ -89,7 +89,7 @@ fn a_node_that_is_drained_or_maintained_hands_over_and_is_given_nothing() {
         if lifecycle != Lifecycle::Draining {
             world.must(set_lifecycle(&world, lifecycle));
         }
-        // The others die: it is not turned to, though it is complete.
+        // The other instances die. The leader does not promote n1, although it has every write.
         let (second, third) = (world.primary(), 5 - world.primary());
         world.run_until(Millis(2_000), World::is_whole);
         world.kill_store(third);
@@ -127,7 +127,7 @@ fn two_failovers_in_quick_succession_lose_nothing() {
     done(world);
 }
 
-/// Nobody follows the second primary yet when it dies, so nothing can have been acknowledged by it.
+/// The second primary dies before any replica follows it, so it cannot have acknowledged a write.
 #[test]
 fn a_primary_that_dies_before_anybody_follows_it_is_replaced() {
     let mut world = world(30);
@@ -156,7 +156,7 @@ fn an_operator_replaces_a_primary_that_is_held() {
 }
 
 #[test]
-fn an_operator_is_refused_before_anybody_is_fenced() {
+fn an_invalid_failover_is_refused_before_any_fence() {
     let mut world = world(32);
     let itself = world.failover(Some(1), false, false);
     let hold = world.answer(itself, Millis(10)).unwrap_err();
@@ -172,7 +172,8 @@ fn an_operator_is_refused_before_anybody_is_fenced() {
     done(world);
 }
 
-/// A node that is off, with a replica that went with it: nobody can say that it pledges nothing.
+/// The primary's node and a replica are both off. The replica cannot confirm that it has stopped
+/// pledging.
 #[test]
 fn an_operator_vouches_for_a_node_that_is_off() {
     let two = PrimaryPolicy {
@@ -209,8 +210,8 @@ fn an_operator_vouches_for_a_node_that_is_off() {
     assert_eq!(world.checks.broken, Vec::<String>::new());
 }
 
-/// An operator who is wrong costs a lease: the successor is granted nothing while the old primary may
-/// hold, though its driver takes its time to fence it.
+/// Vouching wrongly costs one lease of waiting. The successor gets no lease while the old primary
+/// may hold one, even if the fence is slow.
 #[test]
 fn an_operator_who_vouches_wrongly_makes_no_second_primary() {
     let mut world = world(34);

@@ -1,4 +1,4 @@
-//! Services of equals: what their members say is kept as transitions, never as heartbeats.
+//! Services of peers: the log records changes of their reports, never heartbeats.
 
 use crate::failover::world::{Setup, World, policy};
 use tenure_core::{Health, Kind, LossPolicy, Millis, NodeId, Policy, Role};
@@ -24,7 +24,7 @@ fn health(world: &World, node: u64) -> Health {
 }
 
 #[test]
-fn what_equals_say_becomes_known_and_costs_nothing_while_it_stays() {
+fn reports_of_peers_are_committed_only_when_they_change() {
     let mut world = equals(80, 5);
     world.run_until(Millis(3_000), |world| healthy(world) == 5);
     let instance = world.state.instance(&world.services[0], NodeId(3)).unwrap();
@@ -44,10 +44,10 @@ fn what_equals_say_becomes_known_and_costs_nothing_while_it_stays() {
 }
 
 #[test]
-fn a_mass_loss_of_equals_is_one_entry() {
+fn a_mass_loss_of_peers_is_one_entry() {
     let mut world = equals(81, 20);
     world.run_until(Millis(3_000), |world| healthy(world) == 20);
-    // Their heartbeats are spread over the time between two.
+    // Spread the heartbeats over one interval.
     for node in 1..=20 {
         world.kill_agent(node);
         world.start_agent(node);
@@ -66,7 +66,7 @@ fn a_mass_loss_of_equals_is_one_entry() {
 }
 
 #[test]
-fn equals_are_silent_only_after_their_own_slower_lease() {
+fn peers_count_as_silent_only_after_the_slow_lease() {
     let mut world = equals(82, 3);
     world.run_until(Millis(3_000), |world| healthy(world) == 3);
     world.isolate(2);

@@ -1,4 +1,4 @@
-//! What comes back: agents, processes, machines.
+//! Agents, processes and machines that return.
 
 use super::{done, seamless, world};
 use crate::failover::{
@@ -8,7 +8,7 @@ use crate::failover::{
 use tenure_core::controller::HoldCode;
 use tenure_core::{Cause, FenceProof, LossPolicy, Millis, NodeId, PrimaryPolicy};
 
-/// Its lease ended while nobody was there to fence: that is the first thing that the new agent does.
+/// The lease expired while no agent ran. So the new agent fences first.
 #[test]
 fn an_agent_that_is_started_after_its_lease_is_over_fences_first() {
     let mut world = world(90);
@@ -25,9 +25,9 @@ fn an_agent_that_is_started_after_its_lease_is_over_fences_first() {
     done(world);
 }
 
-/// The same, cut off from everybody: it stays fenced.
+/// The same on an isolated node: the instance stays fenced.
 #[test]
-fn an_agent_that_is_started_in_the_dark_does_not_serve() {
+fn an_agent_that_starts_on_an_isolated_node_does_not_serve() {
     let mut world = world(91);
     world.kill_agent(1);
     world.isolate(1);
@@ -41,7 +41,7 @@ fn an_agent_that_is_started_in_the_dark_does_not_serve() {
     done(world);
 }
 
-/// Stopped in the middle of anything that it did, it finds its way.
+/// The agent recovers from a kill at any step of a switchover.
 #[test]
 fn an_agent_may_be_killed_at_any_moment() {
     for after in 0..60 {
@@ -82,7 +82,8 @@ fn a_machine_that_is_rebooted_at_once_is_replaced_at_once() {
     done(world);
 }
 
-/// It has no other: what came back with its machine is taken where loss is allowed, and held where it is not.
+/// The service has no other instance. The rebooted one serves if loss is allowed; otherwise the
+/// service is held.
 #[test]
 fn the_only_instance_serves_again_after_its_machine_was_rebooted() {
     for (loss, serves) in [(LossPolicy::Available, true), (LossPolicy::Never, false)] {
@@ -132,7 +133,7 @@ fn a_replica_that_cannot_reach_the_primary_blocks_no_failover() {
         assignment.acknowledgers().any(|node| node == NodeId(3))
     };
     world.run_until(Millis(15_000), |world| !counts(world));
-    // The leader lets it in again to try, each time after a longer pause.
+    // The leader adds the replica again to retry, with a growing backoff.
     world.run(Millis(30_000));
     world.run_until(Millis(15_000), |world| !counts(world));
     world.run(Millis(2_000));
@@ -162,8 +163,9 @@ fn a_return_is_noted_in_the_receipt() {
     done(world);
 }
 
-/// A replica that never got as far as the history of the last primary is not the most advanced of an older
-/// one, though the last primary's machine has come back with that, and a new leader knows no better.
+/// A replica that never reached the last primary's history must not win as the most advanced in an
+/// older history. This holds even if that primary returns with the older history, under a new
+/// leader.
 #[test]
 fn the_history_of_a_primary_is_what_it_wrote_as_primary() {
     for seed in 130..134 {
@@ -198,9 +200,9 @@ fn the_history_of_a_primary_is_what_it_wrote_as_primary() {
     }
 }
 
-/// It was chosen for what it had, and lost some of it before it took the role up.
+/// The candidate was chosen for its data, but lost some before it became primary.
 #[test]
-fn a_candidate_that_is_started_anew_before_it_serves_does_not() {
+fn a_candidate_that_restarts_before_its_promotion_does_not_serve() {
     let mut world = world(95);
     world.net.weather.slow_driver = (100, 80);
     world.kill_store(1);
@@ -213,9 +215,9 @@ fn a_candidate_that_is_started_anew_before_it_serves_does_not() {
     done(world);
 }
 
-/// The same, with nobody to take its place: it is held, and serves when an operator says so.
+/// The same without another candidate: the service is held until an operator decides.
 #[test]
-fn a_candidate_that_is_started_anew_waits_for_an_operator_when_it_is_the_last() {
+fn the_last_candidate_waits_for_an_operator_after_a_restart() {
     let mut tried = 0;
     for seed in 140..150 {
         let mut world = world(seed);
@@ -223,7 +225,7 @@ fn a_candidate_that_is_started_anew_waits_for_an_operator_when_it_is_the_last() 
         world.run_until(Millis(8_000), |world| world.assignment().in_sync.len() == 2);
         world.net.weather.slow_log = (100, 300);
         world.kill_store(1);
-        // It has said how far it has got, and what rests on that is with the log.
+        // The candidate has reported its position, and its promotion is proposed.
         world.run(Millis(40));
         if world.epoch() == 2 {
             continue;
@@ -241,14 +243,15 @@ fn a_candidate_that_is_started_anew_waits_for_an_operator_when_it_is_the_last() 
     assert!(tried > 0);
 }
 
-/// A replica is started anew with less, and the primary dies before it has caught up: it proves nothing.
+/// A replica restarts with less data, and the primary dies before the replica catches up. That
+/// replica proves nothing.
 #[test]
 fn a_replica_that_has_not_caught_up_again_does_not_count() {
     for seed in 96..100 {
         let mut world = world(seed);
         world.net.cut_both(Place::Node(1), Place::Node(3));
         world.run(Millis(400));
-        // What only n2 has acknowledged, n2 loses.
+        // n2 loses writes that only n2 has acknowledged.
         world.store_mut(2).restart(60);
         world.net.weather.lag = 100;
         world.run_until(Millis(2_000), |world| world.store(2).linked);
@@ -289,8 +292,8 @@ fn an_earlier_session_is_not_mistaken_for_a_later_one() {
     done(world);
 }
 
-/// Under a steady load a replica is always a little behind: it counts all the same, and one that is lost
-/// is left out all the same.
+/// Under steady load a replica always lags a little. It must still get in sync, and a lost replica
+/// must still be removed.
 #[test]
 fn members_come_and_go_under_load() {
     let mut world = world(111);
@@ -305,7 +308,7 @@ fn members_come_and_go_under_load() {
     done(world);
 }
 
-/// A refusal is not asked for again and again at the speed of the network.
+/// The primary must not repeat a refused request in a tight loop.
 #[test]
 fn pledges_are_asked_for_once_a_heartbeat() {
     let mut world = world(112);

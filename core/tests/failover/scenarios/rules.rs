@@ -1,5 +1,5 @@
-//! What changes who may acknowledge, or how many have to: whatever was acknowledged by the earlier rule counts
-//! until everybody has it.
+//! Changes of the acknowledging replicas or of `write_acks`. Writes acknowledged under the old rule
+//! matter until every replica has them.
 
 use super::{begun, done, world};
 use crate::failover::world::{Place, Setup, World, service};
@@ -21,7 +21,8 @@ fn require(world: &mut World, write_acks: u32) {
     });
 }
 
-/// With two acknowledgements any one of two replicas has everything; what needed one may be on the other.
+/// With two acknowledgements, either replica has every write. An earlier write that needed one may
+/// be on only one replica.
 #[test]
 fn a_higher_number_of_acknowledgements_proves_nothing_about_earlier_writes() {
     let mut world = world(60);
@@ -39,7 +40,7 @@ fn a_higher_number_of_acknowledgements_proves_nothing_about_earlier_writes() {
     done(world);
 }
 
-/// Once everybody has what the primary had by then, the new number proves what it says.
+/// The new number counts in proofs once every replica has the writes from before the change.
 #[test]
 fn a_higher_number_of_acknowledgements_counts_when_everybody_has_caught_up() {
     let mut world = world(61);
@@ -54,9 +55,9 @@ fn a_higher_number_of_acknowledgements_counts_when_everybody_has_caught_up() {
     done(world);
 }
 
-/// The one that was removed may have been the only one to acknowledge.
+/// The removed replica may have been the only one to acknowledge a write.
 #[test]
-fn a_replica_that_is_removed_takes_no_proof_along() {
+fn removing_a_replica_does_not_prove_the_others_complete() {
     let mut world = begun(&Setup::new(62, LossPolicy::Never));
     world.net.cut_both(Place::Node(1), Place::Node(3));
     world.run(Millis(300));
@@ -76,10 +77,10 @@ fn a_replica_that_is_removed_takes_no_proof_along() {
     done(world);
 }
 
-/// One that runs and says that it fails, such as a replica whose applier has stopped, is let in by nobody: it would be left
-/// out again, over and over, and hold up a failover while it is in. It holds up none, and is let in once it is well.
+/// The leader does not add a running replica that reports a failure, such as a stopped applier.
+/// That replica would be removed and added in a loop, and would block failovers while it counts.
 #[test]
-fn one_that_says_that_it_fails_is_let_in_once_it_is_well() {
+fn a_failing_replica_is_added_only_once_it_is_healthy() {
     let mut world = world(63);
     let counts = |world: &World| world.assignment().acknowledgers().any(|it| it == NodeId(3));
     world.kill_store(3);

@@ -53,8 +53,8 @@ fn ten_services_lost_together_all_move() {
     assert_eq!(world.checks.broken, Vec::<String>::new());
 }
 
-/// Of `sure` the survivors prove that nothing is missing, of `unsure` they do not: loss is allowed, but
-/// not in a storm.
+/// The survivors can prove completeness for `sure`, but not for `unsure`. Both allow loss, but not
+/// during a storm.
 fn two_services(seed: u64) -> World {
     let setup = zones(seed)
         .with("sure", primary(LossPolicy::Available), &[1, 5, 6])
@@ -67,7 +67,7 @@ fn two_services(seed: u64) -> World {
 }
 
 #[test]
-fn within_the_budget_of_a_zone_everything_moves_that_its_policy_lets_move() {
+fn within_the_storm_budget_the_policy_alone_decides() {
     let mut world = two_services(71);
     for node in [2, 3] {
         world.power_off(node);
@@ -79,7 +79,7 @@ fn within_the_budget_of_a_zone_everything_moves_that_its_policy_lets_move() {
 }
 
 #[test]
-fn over_the_budget_of_a_zone_only_what_is_proven_moves() {
+fn over_the_storm_budget_only_proven_failovers_happen() {
     let mut world = two_services(72);
     for node in [1, 2, 3, 4] {
         world.power_off(node);
@@ -90,12 +90,12 @@ fn over_the_budget_of_a_zone_only_what_is_proven_moves() {
     assert_eq!(world.assignment_of(&unsure).epoch.0, 1);
     let held = world.explain_of(&unsure).unwrap().decision.unwrap_err();
     assert_eq!(held.code, HoldCode::Storm, "{held}");
-    // When the storm is over it moves as its policy says.
+    // After the storm, the service fails over as its policy allows.
     world.run_until(Millis(10_000), |world| world.serves_as(1));
     assert_eq!(world.checks.broken, Vec::<String>::new());
 }
 
-/// What an operator asks for in a storm is done, with the loss that he accepts.
+/// During a storm, an operator can still fail over and accept the loss.
 #[test]
 fn in_a_storm_an_operator_decides() {
     let mut world = begun(&Setup::new(73, LossPolicy::Available));
@@ -107,7 +107,7 @@ fn in_a_storm_an_operator_decides() {
             ..**world.state.automation()
         },
     });
-    // In one zone all three: the first two are lost.
+    // Put all three nodes into one zone, then lose the first two.
     for node in 1..=3 {
         world.must(Command::UpdateNode {
             node: tenure_core::NodeRef::Id(tenure_core::NodeId(node)),

@@ -1,4 +1,4 @@
-//! What befalls the worlds of the transcripts.
+//! The scenarios of the transcripts.
 
 use super::Case;
 use crate::failover::world::{Place, Setup, World, policy, service};

@@ -1,6 +1,8 @@
-//! The protocol as it runs: for each row of the evidence table and each way a primary is moved or kept, a transcript beside
-//! this file. They are written anew by `TENURE_TRANSCRIPTS=write cargo test -p tenure-core transcripts`; a change of one
-//! is a change of the protocol, and is read before it is committed.
+//! Transcripts of the protocol, stored beside this file. There is one for each row of the evidence
+//! table, and for each way to move or keep a primary.
+//!
+//! `TENURE_TRANSCRIPTS=write cargo test -p tenure-core transcripts` rewrites them. A changed
+//! transcript means a changed protocol: read the difference before you commit.
 
 mod cases;
 
@@ -10,13 +12,13 @@ use tenure_core::Millis;
 
 /// One transcript.
 pub struct Case {
-    /// Of its file.
+    /// The name of the file.
     name: &'static str,
     /// What happens, in a sentence.
     title: &'static str,
     /// What the world begins with.
     setup: fn() -> Setup,
-    /// What befalls it. A condition that does not come fails.
+    /// The scenario. It fails if an awaited condition never becomes true.
     happens: fn(&mut World),
 }
 
@@ -37,7 +39,7 @@ fn transcript(case: &Case) -> String {
     world.run(Millis(300));
     world.listen();
     (case.happens)(&mut world);
-    // What was not acknowledged meanwhile counts once something is again.
+    // A gap in the writes is measured only at the next acknowledgement.
     world.run(Millis(100));
     assert_eq!(world.checks.broken, Vec::<String>::new(), "{}", case.name);
     let lost = world.lost();

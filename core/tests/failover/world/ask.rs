@@ -1,4 +1,4 @@
-//! What a test asks of the world.
+//! Queries and operator commands for tests.
 
 use super::{World, service};
 use std::sync::Arc;
@@ -42,7 +42,7 @@ impl World {
         self.receipt().account.cause
     }
 
-    /// Whether the assigned primary of the first service believes and takes writes.
+    /// Whether the first service's assigned primary knows its role and takes writes.
     pub fn serves(&self) -> bool {
         self.serves_as(0)
     }
@@ -76,7 +76,7 @@ impl World {
         self.is_strict_of(&self.services[0])
     }
 
-    /// Whether a failover led to an epoch that is served.
+    /// Whether the service is in `epoch` and its primary serves.
     pub fn moved_to(&self, epoch: u64) -> bool {
         self.epoch() == epoch && self.serves()
     }
@@ -88,7 +88,7 @@ impl World {
         controller.explain(now, self.wall(), &self.state, service)
     }
 
-    /// Why nothing is done about the first service.
+    /// The current hold of the first service.
     pub fn held(&self) -> Option<Hold> {
         self.explain_of(&self.services[0])?.decision.err()
     }
@@ -119,7 +119,7 @@ impl World {
         })
     }
 
-    /// The answer to an operator, who waits for it.
+    /// Waits for the answer to an operator's request.
     pub fn answer(&mut self, ask: u64, within: Millis) -> Result<Moved, Hold> {
         self.run_until(within, |world| world.answers.contains_key(&ask));
         self.answers[&ask].clone()
@@ -163,14 +163,14 @@ impl World {
         self.state.nodes()[&NodeId(node)].modified
     }
 
-    /// Everything that helps to see what went wrong.
+    /// The notes, the current state and the broken checks, for debugging.
     pub fn describe(&self) -> String {
         let notes = self.notes.join("\n");
         let broken = &self.checks.broken;
         format!("{notes}\n{}broken: {broken:#?}", self.picture())
     }
 
-    /// What everybody is and believes now.
+    /// The current state of all servers and nodes.
     pub fn picture(&self) -> String {
         let terms: Vec<_> = self.servers.values().map(|it| (it.up, it.leads)).collect();
         let mut text = format!("at {}: servers {terms:?}\n", self.now.0 / 1_000);

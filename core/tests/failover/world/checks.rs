@@ -4,7 +4,7 @@ use super::World;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{Epoch, Millis, Moment};
 
-/// A write that a client was told is done.
+/// A write that was acknowledged to a client.
 #[derive(Debug, Clone, Copy)]
 #[expect(dead_code, reason = "all of it is shown when something is broken")]
 pub struct Ack {
@@ -12,31 +12,31 @@ pub struct Ack {
     /// Its place in the log, from 1 on.
     pub at: usize,
     pub node: u64,
-    /// The epoch by which the store was promoted.
+    /// The epoch in which the store was promoted.
     pub epoch: Epoch,
     pub when: Moment,
 }
 
 #[derive(Clone, Default)]
 pub struct Checks {
-    /// What was found broken.
+    /// The checks that failed.
     pub broken: Vec<String>,
     /// By the index of the service.
     pub acked: BTreeMap<usize, Vec<Ack>>,
     /// The place of the latest acknowledged write of each service.
     latest: BTreeMap<usize, Ack>,
-    /// When a write of the first service was last acknowledged, and the longest time without.
+    /// The time of the first service's latest acknowledged write, and the longest gap.
     pub last_ack: Moment,
     pub longest_gap: Millis,
-    /// Who believes, or believed last, that it is primary of a service.
+    /// For each service, the latest node that believed it was primary.
     pub believed: BTreeMap<usize, (u64, Epoch)>,
     /// How many leases began.
     pub terms_of_office: u64,
     /// An operator accepted that something may be lost.
     pub forgiven: bool,
-    /// Some clock did what no clock may: what rests on clocks is not checked any more.
+    /// A clock has jumped, so checks that depend on clocks are off.
     pub clocks_broken: bool,
-    /// When each store was last started anew, by service and node.
+    /// The latest restart of each store, by service and node.
     pub restarted: BTreeMap<(usize, u64), Moment>,
 }
 
@@ -48,7 +48,8 @@ impl World {
         }
     }
 
-    /// Promise 1, once a member was told something: nobody believes beside it that it may take writes.
+    /// Promise 1, checked after each input to an agent: no two members believe that they may take
+    /// writes.
     pub(super) fn check_believers(&mut self, node: u64) {
         self.tell_permitted();
         if self.checks.clocks_broken {
@@ -78,7 +79,7 @@ impl World {
         }
     }
 
-    /// The epoch by which a member believes that it may take writes now.
+    /// The epoch in which a member believes that it may take writes now.
     pub fn believes(&self, node: u64, service: usize) -> Option<Epoch> {
         let it = self.node(node);
         it.stores[service].as_ref()?;
@@ -86,8 +87,9 @@ impl World {
         agent.primary_of(&self.services[service], self.clock(node))
     }
 
-    /// Promise 1 at the data: where clients wait for replicas, nothing that a deposed primary took after
-    /// its successor began is acknowledged; unless loss was allowed, since some may still follow it then.
+    /// Promise 1 for the data: a deposed primary acknowledges no write that it took after its
+    /// successor began. This holds only if clients wait for replicas and the failover was proven
+    /// lossless. Otherwise a replica may still follow the old primary.
     pub(super) fn check_acked(&mut self, service: usize, ack: Ack) {
         if let Some(latest) = self.checks.latest.get(&service)
             && ack.epoch < latest.epoch
@@ -104,7 +106,7 @@ impl World {
         self.checks.acked.entry(service).or_default().push(ack);
     }
 
-    /// Promise 3, when a store begins to take writes: what was acknowledged is there.
+    /// Promise 3: a store that begins to take writes has every acknowledged write.
     pub(super) fn check_promoted(&mut self, node: u64, service: usize) {
         let name = self.services[service].clone();
         if self.checks.clocks_broken || self.checks.forgiven {
@@ -124,9 +126,9 @@ impl World {
         }
     }
 
-    /// Promise 4, where loss is allowed: whether the receipts since the latest acknowledged write all say that
-    /// nothing was lost. Of one that was started anew since that write they say nothing: where loss is allowed
-    /// it goes on with what it has.
+    /// Promise 4, where loss is allowed: whether all receipts since the latest acknowledged write
+    /// claim no loss. The receipts do not cover a store that restarted since that write, because it
+    /// resumes with the data that it has.
     fn claims_no_loss(&self, node: u64, service: usize) -> bool {
         let latest = self.checks.latest.get(&service);
         let (Some(store), Some(latest)) = (self.store_of(node, service), latest) else {
@@ -144,7 +146,7 @@ impl World {
         since.all(|it| it.account.completeness.is_lossless())
     }
 
-    /// Promise 3: what was acknowledged and is not with the primary of the first service.
+    /// Promise 3: the acknowledged writes that the first service's primary lacks.
     pub fn lost(&self) -> Vec<u64> {
         let log: BTreeSet<u64> = self.store(self.primary()).log.iter().copied().collect();
         let acked = self.acked().iter().map(|ack| ack.number);

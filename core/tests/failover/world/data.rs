@@ -38,7 +38,7 @@ impl World {
         (up(node) && up(from) && primary.writable && permitted && talk).then_some(from)
     }
 
-    /// What was sent a moment ago arrives, and is acknowledged to the primary a moment later.
+    /// Delivers recent writes to a replica. The acknowledgement reaches the primary a moment later.
     fn replicate_to(&mut self, node: u64, service: usize) {
         if self
             .store_of(node, service)
@@ -79,7 +79,7 @@ impl World {
         }
     }
 
-    /// What a replica has is acknowledged still, though it detaches.
+    /// A replica that detaches still acknowledges the writes that it has.
     pub(super) fn last_word(&mut self, node: u64, service: usize) {
         let Some(from) = self.upstream(node, service) else {
             return;
@@ -94,7 +94,7 @@ impl World {
         }
     }
 
-    /// A client that writes wherever writes are taken.
+    /// A client writes to every store that takes writes.
     fn write(&mut self, service: usize) {
         for node in self.node_ids() {
             let now = self.now;

@@ -1,4 +1,4 @@
-//! Drivers: what agents see of their stores, and what they make of what they are told to do.
+//! Model drivers: they observe the stores and run the agents' actions.
 
 use super::{Event, Place, World};
 use crate::failover::store::{Process, Store, compare};
@@ -8,9 +8,9 @@ use tenure_core::{
     agent::{Action, Feat, Input},
 };
 
-/// How often a driver looks.
+/// How often a driver observes its store.
 const LOOK: Millis = Millis(40);
-/// After which a driver takes a store that does not answer to have failed.
+/// A driver reports a store as failed after this long without an answer.
 const NO_ANSWER: Millis = Millis(200);
 
 impl World {
@@ -60,15 +60,15 @@ impl World {
         self.wipe_items(node);
     }
 
-    /// Unless its machine is off.
+    /// Restarts the first service's store, unless its machine is off.
     pub fn restart_store(&mut self, node: u64) {
         if self.node(node).kept.is_some() {
             self.restart_store_of(node, 0);
         }
     }
 
-    /// The process is started again, as what it is by the files that its driver wrote: it takes
-    /// no writes, and follows nobody. What was written last was not on the disk yet.
+    /// Restarts the process. As its driver configured, it takes no writes and follows no primary.
+    /// Its latest writes were not on disk yet, and are lost.
     pub fn restart_store_of(&mut self, node: u64, service: usize) {
         let lost = match self.dice.below(10) {
             0 => usize::MAX,
@@ -77,7 +77,7 @@ impl World {
         let now = self.now;
         self.checks.restarted.insert((service, node), now);
         self.unlink_from(node, service);
-        // What an earlier agent had sent was meant for the process before.
+        // An action of an earlier agent was meant for the old process.
         let it = self.node_mut(node);
         if it.latest_by[service] != it.session {
             it.latest[service] = 0;
@@ -87,7 +87,7 @@ impl World {
         }
     }
 
-    /// The connections of whoever follows a process end with it.
+    /// Breaks the links of all replicas of `primary`.
     fn unlink_from(&mut self, primary: u64, service: usize) {
         for other in &mut self.nodes {
             if let Some(store) = &mut other.stores[service]
@@ -160,7 +160,7 @@ impl World {
         }
     }
 
-    /// A driver is given an action: a later one takes the place of one that has not begun.
+    /// Gives a driver an action, which replaces any action that has not begun.
     pub(super) fn begin(&mut self, node: u64, service: &ServiceName, action: u64, what: Action) {
         let service = self.index(service);
         let begins = self.lasts(400, self.net.weather.slow_driver);
@@ -186,7 +186,7 @@ impl World {
         what: &Rc<Action>,
     ) {
         let it = self.node(node);
-        // What an agent had sent before it was killed may still be done.
+        // An action may still run after its agent was killed.
         let orphaned = it.session != session;
         if it.latest[service] != action || (orphaned && self.dice.percent(50)) {
             return;
@@ -286,7 +286,7 @@ impl World {
         Some(Ok(Feat::Follows(rejoin)))
     }
 
-    /// Whoever is not permitted is attached no more, and acknowledges no more.
+    /// Detaches the replicas that are not permitted, so that they stop acknowledging.
     fn detach_strangers(&mut self, primary: u64, service: usize) {
         let Some(store) = &mut self.node_mut(primary).stores[service] else {
             return;

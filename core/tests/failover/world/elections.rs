@@ -1,6 +1,6 @@
-//! Elections: a leader asks for acknowledgements, and whoever hears none stands for election. Voters keep
-//! the two promises that leases rest on: no vote within the Raft lease of the leader's last word, nor
-//! within it after a start.
+//! Elections. A leader asks for acknowledgements, and a server that hears no leader stands for
+//! election. Leases depend on two rules: a server does not vote within the Raft lease after the
+//! leader's last message, nor within the Raft lease after its own start.
 
 use super::{
     Event, Place, World,
@@ -13,7 +13,7 @@ use tenure_core::{Millis, Moment, ServerId, controller::Input};
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Voter {
     pub term: u64,
-    /// Whom it takes for the leader.
+    /// The leader, as far as this voter knows.
     pub leader: Option<u64>,
     heard_at: Moment,
     started_at: Moment,
@@ -30,14 +30,14 @@ impl Voter {
     }
 }
 
-/// When servers that hear nothing look whether they should stand.
+/// How often servers check their election timeout.
 const LOOK: Millis = Millis(25);
-/// How long a candidate has heard nothing: at least the Raft lease.
+/// The range of the election timeout. It starts at the Raft lease.
 const PATIENCE: (u64, u64) = (140, 280);
 
 impl World {
-    /// Every server that believes that it leads asks the others; a majority that answers is a quorum as
-    /// of when they were asked.
+    /// Every server that believes it leads asks for acknowledgements. A quorum dates from the
+    /// request, not from the answers.
     pub(super) fn append(&mut self) {
         for id in 1..=3 {
             if let Some(term) = self.server(id).leads
@@ -130,7 +130,7 @@ impl World {
         (1..=3).filter(votes).count() >= 2
     }
 
-    /// By its own clock, which may be fast.
+    /// Whether the Raft lease has expired by the voter's own clock, which may be fast.
     fn may_vote(&self, voter: u64) -> bool {
         let it = self.server(voter);
         let since = |at: Moment| drifted(Moment(self.now.0 - at.0), it.drift);
@@ -139,7 +139,7 @@ impl World {
         !leads_now && since(it.voter.heard_at) >= lease && since(it.voter.started_at) >= lease
     }
 
-    /// A server is elected. The one before may not have noticed: to it nothing moves on.
+    /// Makes `server` the leader. The old leader may not notice, and then keeps a stale state.
     pub fn elected(&mut self, server: u64) {
         self.freeze_deposed(server);
         self.term += 1;

@@ -1,5 +1,5 @@
-//! Items and their copies in the model: clients write to nodes and report what they reached, nodes do what they are
-//! ordered, and what the ledger says is compared with what is really there.
+//! Items and their copies in the model. Clients write to nodes and report which nodes they reached.
+//! Nodes carry out orders. The checks compare the ledger with the real files.
 
 mod checks;
 mod clients;
@@ -19,39 +19,39 @@ const ITEMS: u64 = 12;
 type Files = BTreeMap<ItemName, BTreeMap<u64, Checksum>>;
 type OrderKey = (OrderKind, ItemName, u64);
 
-/// What a node has, and what it was ordered to do.
+/// A node's files and orders.
 #[derive(Clone, Default)]
 pub struct Shelf {
-    /// Names its disk.
+    /// Identifies the disk.
     pub folder: u64,
-    /// Each version beside the others, until one is settled.
+    /// All versions of an item stay until one is settled.
     pub files: Files,
     orders: Vec<CopyOrder>,
     reports: BTreeMap<OrderKey, OrderProgress>,
 }
 
-/// A write that nodes have and the cluster was not told of yet.
+/// A write that has reached nodes but is not reported to the cluster yet.
 #[derive(Clone)]
 struct Pending {
     report: Reported,
     due: Moment,
 }
 
-/// All of it.
+/// All state of the items in a world.
 #[derive(Clone, Default)]
 pub struct Items {
-    /// Its place among the services; None in a world without items.
+    /// The index of the service. None in a world without items.
     pub service: Option<usize>,
     /// By node, node 1 first.
     pub shelves: Vec<Shelf>,
     pending: Vec<Pending>,
-    /// The latest version of each item that a client was told is done.
+    /// The latest acknowledged version of each item.
     acked: BTreeMap<ItemName, (u64, Checksum)>,
-    /// What went with the disks of all that had it.
+    /// The items whose copies were all lost with their disks.
     lost: BTreeSet<ItemName>,
-    /// Versions that somebody else may have used for a write that was not reported.
+    /// Versions that another client may have used for an unreported write.
     used: BTreeMap<ItemName, u64>,
-    /// Nobody writes items any more.
+    /// Clients have stopped writing items.
     pub at_rest: bool,
     next: u64,
 }
@@ -79,7 +79,7 @@ impl Items {
 }
 
 impl Shelf {
-    /// Whether a version is here now; not when there are other data under it.
+    /// Stores a version. Returns false if that version has other data here, unless `force` is set.
     fn keep(&mut self, item: &ItemName, version: u64, sum: Checksum, force: bool) -> bool {
         let versions = self.files.entry(item.clone()).or_default();
         match versions.get(&version) {
@@ -104,7 +104,7 @@ impl Shelf {
         self.files.get(item)?.get(&version).copied()
     }
 
-    /// What is there of a version, or else the latest.
+    /// The given version of an item, or else its latest version.
     fn held(&self, item: &ItemName, version: u64) -> Option<Held> {
         let versions = self.files.get(item)?;
         let found = versions.get_key_value(&version);
@@ -146,7 +146,7 @@ impl World {
         }
     }
 
-    /// Unless its machine is off.
+    /// Starts the holder, unless its machine is off.
     pub fn start_holder(&mut self, node: u64) {
         let Some(service) = self.items.service else {
             return;
@@ -158,7 +158,7 @@ impl World {
         }
     }
 
-    /// An operator has copies moved to where they belong, or no more.
+    /// An operator controls the rebalance.
     pub fn rebalance(&mut self, step: RebalanceStep) {
         let _ = self.ask(CopiesCommand::Rebalance(step));
     }
@@ -173,7 +173,7 @@ impl World {
         }
     }
 
-    /// What a holder says of itself; its agent passes it on.
+    /// Passes a holder's report to its agent.
     pub(super) fn say_stored(&mut self, node: u64) {
         let Some(service) = self.items.service.filter(|_| self.holds(node)) else {
             return;
@@ -197,7 +197,7 @@ impl World {
         self.tell_agent(node, Input::Stored { service, store });
     }
 
-    /// The whole list; what is not on it any more is given up.
+    /// Replaces a holder's orders. The holder abandons orders that are no longer listed.
     pub(super) fn ordered(&mut self, node: u64, orders: Vec<CopyOrder>) {
         let keys: BTreeSet<OrderKey> = orders.iter().map(key).collect();
         let shelf = self.items.shelf(node);
@@ -205,7 +205,7 @@ impl World {
         shelf.reports.retain(|key, _| keys.contains(key));
     }
 
-    /// A process that is started anew knows its files and nothing else.
+    /// A restarted holder keeps its files but forgets its orders.
     pub(super) fn forget_orders(&mut self, node: u64) {
         if self.items.service.is_none() {
             return;
@@ -215,7 +215,7 @@ impl World {
         shelf.reports.clear();
     }
 
-    /// A disk is replaced: what was on it is gone, and what only it had is lost.
+    /// Replaces a node's disk. Items with no other copy are lost.
     pub(super) fn wipe_items(&mut self, node: u64) {
         if self.items.service.is_none() {
             return;
@@ -223,7 +223,7 @@ impl World {
         let folder = self.items.number();
         let shelf = self.items.shelf(node);
         (shelf.folder, shelf.files) = (folder, Files::default());
-        // A write is reported within the time in which a disk can be replaced.
+        // The model assumes that reporting a write takes less time than replacing a disk.
         for pending in &mut self.items.pending {
             pending.report.holders.retain(|holder| holder.0 != node);
         }
@@ -242,7 +242,7 @@ impl World {
         all.filter(|item| item.stage == Stage::Written).collect()
     }
 
-    /// Whether anybody has the present data of an item.
+    /// Whether any node has the current data of an item.
     fn exists(&self, item: &Item) -> bool {
         let has = |shelf: &Shelf| shelf.has(&item.name, item.version) == item.checksum;
         self.items.shelves.iter().any(has)

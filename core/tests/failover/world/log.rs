@@ -1,4 +1,5 @@
-//! The replicated log: proposals that are committed, lost, committed late, or committed with nobody told.
+//! The replicated log: proposals are committed, lost, committed late, or committed without an
+//! answer.
 
 use super::{Event, Place, World};
 use std::collections::BTreeMap;
@@ -6,7 +7,7 @@ use tenure_core::{
     Command, Envelope, LossPolicy, Millis, Note, Outcome, Policy, controller::Input, invariants,
 };
 
-/// What was proposed and is not decided.
+/// The undecided proposals.
 #[derive(Clone, Default)]
 pub struct Log {
     open: BTreeMap<u64, Proposed>,
@@ -20,7 +21,7 @@ struct Proposed {
     term: u64,
     proposal: u64,
     command: Command,
-    /// Whether its proposer was told that nothing is known.
+    /// Whether the proposer has got the answer "unknown".
     told: bool,
     waited: u64,
 }
@@ -99,8 +100,8 @@ impl World {
         }
     }
 
-    /// Of what the leader before had proposed some had reached a majority; the rest is lost, and so is what one
-    /// had proposed that was deposed already.
+    /// After an election, commits some open proposals of the previous leader. The rest are lost, as
+    /// are all proposals of older leaders.
     pub(super) fn decide_leftovers(&mut self) {
         let open = std::mem::take(&mut self.log.open);
         for (_, open) in open {
@@ -114,7 +115,7 @@ impl World {
         }
     }
 
-    /// Nobody waits for what a server proposed that leads no more.
+    /// A deposed leader gets no answers to its open proposals.
     pub(super) fn answer_nobody(&mut self, server: u64) {
         for open in self.log.open.values_mut() {
             open.told |= open.server == server;
@@ -135,7 +136,7 @@ impl World {
         self.is_awake(leader) && (1..=3).filter(reaches).count() >= 2
     }
 
-    /// Applies the next entry and checks the invariants of the state; then whoever leads is told.
+    /// Applies the next entry, checks the invariants, and notifies the leader.
     pub fn commit(&mut self, command: Command) -> Outcome {
         let before = self.state.clone();
         let envelope = Envelope {
@@ -172,7 +173,7 @@ impl World {
         self.note(&what.chars().take(400).collect::<String>());
     }
 
-    /// Whether nothing that was acknowledged may be lost by a service.
+    /// Whether the service has the loss policy `never`.
     pub(super) fn is_strict_of(&self, service: &tenure_core::ServiceName) -> bool {
         let of = self.state.services().get(service);
         of.is_some_and(

@@ -37,7 +37,7 @@ use tenure_core::{
 use told::Told;
 use watching::Watching;
 
-/// How often leaders look at their clocks.
+/// How often leaders get a tick.
 const TICK: Millis = Millis(20);
 /// How often leaders ask for acknowledgements.
 const APPEND: Millis = Millis(30);
@@ -58,9 +58,9 @@ pub struct World {
     pub dice: Dice,
     pub answers: BTreeMap<u64, Result<Moved, Hold>>,
     pub notes: Vec<String>,
-    /// Whether notes are taken; what they would say is counted all the same.
+    /// Whether notes are recorded. Their events are counted either way.
     pub noting: bool,
-    /// How often what happened that random faults are to reach.
+    /// How often each event occurred that the random faults should reach.
     pub counts: BTreeMap<String, u64>,
     pub watching: Watching,
     /// By how many milliseconds the wall clock was set forward.
@@ -73,12 +73,12 @@ pub struct World {
     pub writing: bool,
     /// How many replicas a client waits for.
     pub client_acks: usize,
-    /// The latest term in which somebody was elected.
+    /// The latest term that had a leader.
     pub term: u64,
     queue: Queue,
     log: Log,
     pub checks: Checks,
-    /// What a transcript has of it.
+    /// The transcript.
     pub told: Told,
     /// Items of a service that stores copies of them.
     pub items: Items,
@@ -131,7 +131,7 @@ impl World {
         world
     }
 
-    /// The wall clock, which is nobody's in particular.
+    /// The wall clock, shared by all nodes and servers.
     pub fn wall(&self) -> Timestamp {
         Timestamp((self.now.0 / 1_000).saturating_add(self.wall_ahead))
     }
@@ -159,7 +159,7 @@ impl World {
         self.now = end;
     }
 
-    /// Whether something holds before so much time has passed.
+    /// Runs until `holds` is true, for at most `within`. Returns whether it became true.
     pub fn comes(&mut self, within: Millis, holds: impl Fn(&World) -> bool) -> bool {
         let until = self.now.after(within);
         while !holds(self) && self.now < until {
@@ -168,7 +168,7 @@ impl World {
         holds(self)
     }
 
-    /// Lets time pass until something holds, for so long at most; says how long it took.
+    /// Runs until `holds` is true, and returns the time taken. Panics after `within`.
     pub fn run_until(&mut self, within: Millis, holds: impl Fn(&World) -> bool) -> Millis {
         let began = self.now;
         let came = self.comes(within, holds);
@@ -245,7 +245,7 @@ impl World {
         }
     }
 
-    /// Tells an agent, unless it was started anew since.
+    /// Gives an agent an input, unless the agent has restarted since.
     fn tell_session(&mut self, node: u64, session: u64, input: Input) {
         if self.node(node).session == session {
             self.tell_agent(node, input);

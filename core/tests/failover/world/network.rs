@@ -1,10 +1,10 @@
-//! The network: hops with delays, losses, copies, and cuts.
+//! The network: delays, losses, duplicates and cuts.
 
 use super::{Event, World};
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{Millis, Moment};
 
-/// Where something stands on the network.
+/// A host on the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
     Server(u64),
@@ -14,23 +14,24 @@ pub enum Place {
 /// How bad the network, the disks and the drivers are. Chances in percent.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Weather {
-    /// Of a message to be late, by up to so many milliseconds: others overtake it.
+    /// The chance that a message is late, and the longest delay in milliseconds. Other messages
+    /// overtake it.
     pub late: (u64, u64),
     pub lost: u64,
     pub doubled: u64,
-    /// Of a driver to take long, up to so many milliseconds.
+    /// The chance that a driver is slow, and the longest delay in milliseconds.
     pub slow_driver: (u64, u64),
-    /// Of a proposal to take long, up to so many milliseconds.
+    /// The chance that a proposal is slow, and the longest delay in milliseconds.
     pub slow_log: (u64, u64),
-    /// Of the outcome of a committed proposal never to be told.
+    /// The chance that a committed proposal gets no answer.
     pub untold: u64,
-    /// Of a replica to be given nothing for a while.
+    /// The chance that a replica receives nothing for a while.
     pub lag: u64,
 }
 
 #[derive(Clone, Default)]
 pub struct Network {
-    /// What cannot reach what, one way.
+    /// The links that are cut, each in one direction.
     pub cuts: BTreeSet<(Place, Place)>,
     pub weather: Weather,
     /// When the latest message of a relay arrives: a stream keeps its order.
@@ -59,7 +60,7 @@ impl Network {
 }
 
 impl World {
-    /// A hop: within a millisecond, and in order of sending, on a good day.
+    /// Sends a message. Without faults, it arrives in order and within a millisecond.
     pub fn hop(&mut self, from: Place, to: Place, event: Event) {
         self.net.sent += 1;
         if !self.net.reaches(from, to) || self.chance(self.net.weather.lost) {
@@ -73,7 +74,7 @@ impl World {
         self.at(arrives, event);
     }
 
-    /// What the network tells a server of a node's connection: not lost, but not told across a cut either.
+    /// Tells a server about a node's connection. Only a cut can lose this event.
     pub fn send(&mut self, node: u64, server: u64, event: Event) {
         if self.net.reaches(Place::Node(node), Place::Server(server)) {
             let arrives = self.transit();
@@ -81,7 +82,8 @@ impl World {
         }
     }
 
-    /// A hop within a stream, which keeps its order; what is lost breaks it, and is not sent again.
+    /// Sends a message on an ordered stream. A loss breaks the stream, and the message is not sent
+    /// again.
     pub fn hop_in_order(&mut self, from: u64, to: u64, event: Event) {
         self.net.sent += 1;
         if !self.net.talk(Place::Server(from), Place::Server(to)) {
@@ -104,7 +106,7 @@ impl World {
         Moment(self.now.0 + 200 + self.dice.below(600) + more)
     }
 
-    /// How long something takes that usually takes `usual` microseconds.
+    /// A random end time for work that usually takes `usual` microseconds.
     pub fn lasts(&mut self, usual: u64, (slow, most): (u64, u64)) -> Moment {
         let more = if self.chance(slow) {
             self.dice.below(most * 1_000 + 1)
@@ -141,7 +143,7 @@ impl World {
         }
     }
 
-    /// Everything reaches everything again.
+    /// Removes all cuts.
     pub fn mend(&mut self) {
         self.net.cuts.clear();
     }

@@ -1,4 +1,4 @@
-//! Nodes: an agent each, what it is told, and what becomes of what it says.
+//! Nodes: each has an agent. This module delivers the agent's inputs and carries out its outputs.
 
 use super::{Event, Place, World, servers::drifted};
 use crate::failover::store::Store;
@@ -12,14 +12,14 @@ use tenure_core::{
 #[derive(Clone)]
 pub struct Node {
     pub agent: Option<Agent>,
-    /// The agent's session; what is under way for an earlier one comes to nothing.
+    /// The agent's session. Events for an earlier session are dropped.
     pub session: u64,
-    /// What an agent that is started after this one finds; nothing after a reboot.
+    /// The saved state that a restarted agent finds. A reboot clears it.
     pub kept: Option<Kept>,
     /// By the index of the service.
     pub stores: Vec<Option<Store>>,
     pub stalled_until: Moment,
-    /// Thousandths by which its clock is faster.
+    /// How much faster the node's clock runs, in thousandths.
     pub drift: i64,
     pub incarnation: u64,
     wakes_at: Moment,
@@ -27,13 +27,13 @@ pub struct Node {
     inbox: Vec<Input>,
     /// The latest action that a driver was given, by service.
     pub(super) latest: Vec<u64>,
-    /// Which session gave it.
+    /// The session that issued each action in `latest`.
     pub(super) latest_by: Vec<u64>,
     /// How often it asked others for pledges.
     pub asked: u64,
     /// Whether its agent was told that the node is about to stop.
     pub leaving: bool,
-    /// By how much its clock was set forward, beyond what clocks may do.
+    /// How far the node's clock has jumped forward, beyond the allowed drift.
     pub ahead: Millis,
 }
 
@@ -125,7 +125,7 @@ impl World {
         (it.agent, it.session) = (None, 0);
         it.asks.clear();
         it.inbox.clear();
-        // What was meant for a process before the one that is there is not done to that.
+        // An action for an earlier process must not run on the current process.
         for (store, latest) in it.stores.iter().zip(&mut it.latest) {
             if store.as_ref().is_some_and(|store| store.shown != store.run) {
                 *latest = 0;
@@ -133,7 +133,7 @@ impl World {
         }
     }
 
-    /// A node stands still, its stores with it, and then finds all that was sent to it.
+    /// Stalls a node and its stores. Afterwards the node receives all messages sent meanwhile.
     pub fn stall_node(&mut self, node: u64, span: Millis) {
         let until = self.now.after(span);
         let it = self.node_mut(node);
@@ -160,11 +160,11 @@ impl World {
         }
         let it = self.node_mut(node);
         it.kept = None;
-        // Nothing of what its drivers were told is done any more.
+        // Cancel the drivers' pending actions.
         it.latest.fill(0);
     }
 
-    /// And on again: a new life. None when no leader can write that down now.
+    /// Boots the machine as a new incarnation. Returns None if no leader can commit the join now.
     pub fn power_on(&mut self, node: u64) -> Option<()> {
         let leader = self.leader().filter(|leader| self.has_quorum(*leader))?;
         assert!(self.server(leader).up);
@@ -223,7 +223,7 @@ impl World {
                     self.hop(Place::Node(id), Place::Server(server), event);
                 }
             }
-            // The world has no services of the kind that stores copies.
+            // Pass the orders to the model holder.
             Output::Orders { orders, .. } => self.ordered(id, orders),
             Output::Act {
                 service,

@@ -1,4 +1,4 @@
-//! What is to happen, in order of time.
+//! The event queue, ordered by time.
 
 use std::{cmp::Reverse, collections::BinaryHeap, rc::Rc};
 use tenure_core::{
@@ -6,21 +6,21 @@ use tenure_core::{
     agent::{self, Action},
 };
 
-/// What is to happen.
+/// A scheduled event.
 #[derive(Clone)]
 pub enum Event {
-    /// Every server that leads looks at its clock.
+    /// Every leading server gets a tick.
     Tick,
     /// Every server that leads asks the others to acknowledge it.
     Append,
     /// Servers that hear no leader stand for election.
     Elect,
-    /// The state of a server that was elected has what earlier leaders committed.
+    /// A new leader has applied all that earlier leaders committed.
     Settled {
         server: u64,
         term: u64,
     },
-    /// A server that stood still goes on.
+    /// A stalled server resumes.
     ServerWakes(u64),
     Quorum {
         server: u64,
@@ -64,7 +64,7 @@ pub enum Event {
         proposal: u64,
         outcome: Option<Outcome>,
     },
-    /// A node that stood still goes on.
+    /// A stalled node resumes.
     NodeWakes(u64),
     Wake {
         node: u64,
@@ -83,7 +83,7 @@ pub enum Event {
         action: u64,
         what: Rc<Action>,
     },
-    /// An agent is told something by its own machine.
+    /// An agent gets an input from its own machine.
     Tell {
         node: u64,
         session: u64,
@@ -105,7 +105,7 @@ pub enum Event {
     Data,
 }
 
-/// What is to happen, in order of time and then of when it was said.
+/// Events, ordered by time and then by insertion.
 #[derive(Clone, Default)]
 pub struct Queue {
     due: BinaryHeap<Reverse<(Moment, u64, usize)>>,
@@ -125,7 +125,7 @@ impl Queue {
         self.due.push(Reverse((when, self.order, slot)));
     }
 
-    /// The next thing to happen up to a moment.
+    /// Takes the next event that is due by `end`.
     pub fn next(&mut self, end: Moment) -> Option<(Moment, Event)> {
         let Reverse((when, ..)) = *self.due.peek()?;
         if when > end {

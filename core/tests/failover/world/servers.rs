@@ -1,4 +1,4 @@
-//! Servers: what each is told, and what becomes of what its controller says.
+//! Servers: this module delivers each controller's inputs and carries out its outputs.
 
 use super::{Event, Place, World, elections::Voter, strangers::Seat};
 use std::{collections::BTreeMap, rc::Rc};
@@ -7,7 +7,7 @@ use tenure_core::{
     controller::{Controller, Input, Output, Site, Wish},
 };
 
-/// For how long no other leader is elected.
+/// No other leader is elected for this long after a leader's message.
 pub const RAFT_LEASE: Millis = Millis(140);
 
 #[derive(Clone)]
@@ -15,19 +15,19 @@ pub struct Server {
     pub controller: Controller,
     pub up: bool,
     pub stalled_until: Moment,
-    /// Thousandths by which its clock is faster.
+    /// How much faster the server's clock runs, in thousandths.
     pub drift: i64,
-    /// By how much it was set forward, beyond what clocks may do.
+    /// How far the clock has jumped forward, beyond the allowed drift.
     pub ahead: Millis,
     pub voter: Voter,
-    /// The term in which it believes that it leads, and whether its controller does already.
+    /// The term in which the server believes that it leads, and whether its controller leads yet.
     pub leads: Option<u64>,
     pub settled: bool,
-    /// Who speaks for each member here.
+    /// The session that speaks for each member at this server.
     pub seats: BTreeMap<Member, Seat>,
-    /// The session to which it last granted anything, for each member.
+    /// For each member, the session that got this server's latest grant.
     pub granted: BTreeMap<Member, u64>,
-    /// The state as it is to a leader that was deposed and has not noticed.
+    /// The stale state of a deposed leader that has not noticed yet.
     pub stale: Option<State>,
     inbox: Vec<Input>,
 }
@@ -79,7 +79,7 @@ impl World {
         (1..=3).find(leads).filter(|id| self.server(*id).up)
     }
 
-    /// A server stands still for a while, and then finds all that was sent to it.
+    /// Stalls a server. Afterwards the server receives all messages sent meanwhile.
     pub fn stall_server(&mut self, server: u64, span: Millis) {
         let until = self.now.after(span);
         let it = self.server_mut(server);
@@ -167,7 +167,7 @@ impl World {
         }
     }
 
-    /// Whoever leads takes a heartbeat in; whoever follows relays it to whom it takes for the leader.
+    /// A leader handles the heartbeat. A follower relays it to the leader that it knows.
     pub(super) fn beat(&mut self, server: u64, member: Member, beat: Rc<Heartbeat>) {
         if !self.server(server).up || !self.admits(server, member, beat.session) {
             return;
@@ -202,7 +202,7 @@ impl World {
         }
     }
 
-    /// A server dies. What it led ends when the others notice.
+    /// Kills a server. If it led, the others elect a new leader once they notice.
     pub fn kill_server(&mut self, server: u64) {
         let it = self.server_mut(server);
         (it.up, it.leads, it.settled, it.stale) = (false, None, false, None);
@@ -221,7 +221,7 @@ impl World {
     }
 }
 
-/// A clock that is faster by so many thousandths.
+/// The time on a clock that runs `permille` thousandths too fast.
 pub fn drifted(real: Moment, permille: i64) -> Moment {
     let real = i128::from(real.0);
     let shown = real + real * i128::from(permille) / 1_000;

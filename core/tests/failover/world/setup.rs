@@ -1,4 +1,4 @@
-//! What a world begins with.
+//! The initial configuration of a world.
 
 use super::{World, nodes::Node};
 use crate::failover::store::Store;
@@ -7,7 +7,7 @@ use tenure_core::{
     NodeName, NodeRef, Note, Outcome, Policy, PrimaryPolicy, Revision, ServiceName, Zone,
 };
 
-/// The service of a world that has one.
+/// The name of the default service.
 pub fn service() -> ServiceName {
     ServiceName::new("redis-server").expect("it is well-formed")
 }
@@ -24,7 +24,7 @@ pub fn policy(loss: LossPolicy) -> PrimaryPolicy {
 /// Nodes with an instance, and its preference.
 type Placed = Vec<(u64, u32)>;
 
-/// What a world begins with.
+/// The initial configuration of a world.
 pub struct Setup {
     pub seed: u64,
     /// The zone of each node, from node 1 on.
@@ -44,7 +44,7 @@ impl Setup {
         Self::of(seed, 3, policy(loss))
     }
 
-    /// So many nodes, and one service on all of them.
+    /// `nodes` nodes, and one service on all of them.
     pub fn of(seed: u64, nodes: u64, policy: PrimaryPolicy) -> Self {
         let zone = |node| ["a", "b", "c"][usize::try_from(node % 3).expect("it is small")];
         let on_all = (1..=nodes).map(|node| (node, 100)).collect();
@@ -66,7 +66,7 @@ impl Setup {
         }
     }
 
-    /// A service more.
+    /// Adds a service.
     pub fn with(mut self, name: &str, policy: Policy, nodes: &[u64]) -> Self {
         let name = ServiceName::new(name).expect("it is well-formed");
         let nodes = nodes.iter().map(|node| (*node, 100)).collect();
@@ -140,7 +140,7 @@ impl World {
         });
     }
 
-    /// Commits a command as an operator's.
+    /// Commits an operator's command, which must succeed.
     pub fn must(&mut self, command: Command) {
         let outcome = self.commit(command);
         assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");

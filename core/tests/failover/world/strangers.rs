@@ -1,4 +1,4 @@
-//! Strangers: second agents under a known name, and messages that nobody's agent sent.
+//! Strangers: second agents under a known name, and forged messages.
 
 use super::{Event, World};
 use std::rc::Rc;
@@ -8,7 +8,7 @@ use tenure_core::{
     controller::Input,
 };
 
-/// After so long without a heartbeat a server lets another process speak for a member.
+/// After this long without a heartbeat, a server lets another process speak for a member.
 const SILENT: Millis = Millis(3_000);
 
 /// The process that speaks for a member at one server.
@@ -153,7 +153,7 @@ impl World {
         is_heard
     }
 
-    /// Checks that a leader answers no stranger, and notes whom it grants something.
+    /// Checks that a leader answers no stranger, and records the session of each grant.
     pub(super) fn check_granted(&mut self, leader: u64, grant: &Grant) {
         let (member, session) = (grant.member, grant.session);
         if is_strange(session) {
@@ -268,7 +268,7 @@ impl World {
         }
     }
 
-    /// A node's data are put back from a copy that is older than what it had, and everything there is started anew.
+    /// Restores a node's data from an older backup, and restarts its store and agent.
     pub fn set_back(&mut self, node: u64) {
         if self.node(node).kept.is_none() {
             return;

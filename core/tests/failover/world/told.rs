@@ -1,4 +1,4 @@
-//! What a transcript tells of a world: who did what, in the order in which it happened.
+//! Records a transcript: the actions of all nodes and servers, in order.
 
 use super::World;
 use std::fmt::Write as _;
@@ -7,7 +7,7 @@ use tenure_core::{
     agent::{Action, Feat},
 };
 
-/// One line; several the same in a row by one actor are told as one.
+/// One line. Consecutive equal lines of one actor are merged.
 #[derive(Clone)]
 struct Line {
     at: Moment,
@@ -16,13 +16,13 @@ struct Line {
     times: u64,
 }
 
-/// Everything that was told.
+/// The transcript so far.
 #[derive(Clone, Default)]
 pub struct Told {
-    /// None while nobody listens.
+    /// None until the recording starts.
     since: Option<Moment>,
     lines: Vec<Line>,
-    /// Whoever was last said to be permitted to write, by node.
+    /// By node, the last recorded epoch in which it may take writes.
     permitted: Vec<Option<Epoch>>,
 }
 
@@ -44,7 +44,7 @@ impl Told {
 }
 
 impl World {
-    /// From now on everything is told.
+    /// Starts the recording.
     pub fn listen(&mut self) {
         self.told.since = Some(self.now);
         self.told.permitted = self.node_ids().map(|node| self.believes(node, 0)).collect();
@@ -71,14 +71,14 @@ impl World {
         });
     }
 
-    /// What an agent had its instance do.
+    /// Records an agent's action on its instance.
     pub(super) fn tell_act(
         &mut self,
         node: u64,
         action: &Action,
         result: Option<&Result<Feat, String>>,
     ) {
-        // Every primary is asked time and again, and told whom to let in.
+        // Leave out the routine actions that every primary gets all the time.
         let is_routine = matches!(action, Action::Measure | Action::Permit { .. });
         if self.told.since.is_none() || is_routine {
             return;
@@ -96,7 +96,7 @@ impl World {
         self.tell(&format!("n{node}"), &format!("{}: {came}", words(action)));
     }
 
-    /// Who may take writes, where that has changed.
+    /// Records each change in which node may take writes.
     pub(super) fn tell_permitted(&mut self) {
         if self.told.since.is_none() {
             return;
@@ -181,7 +181,7 @@ fn words(action: &Action) -> String {
     }
 }
 
-/// What an entry says, in the words of the protocol.
+/// Describes a log entry for the transcript.
 fn sentences(command: &Command) -> Vec<String> {
     if let Command::Batch(all) = command {
         return all.iter().flat_map(sentences).collect();

@@ -1,19 +1,19 @@
-//! Watchers: each reads the ring of events at its own pace, and must end up with the state or be told that it
-//! missed something.
+//! Watchers read the ring of events at their own pace. Each must end up with the state, or learn of
+//! a gap.
 
 use super::World;
 use crate::walk::dice::Dice;
 use std::collections::BTreeMap;
 use tenure_core::{Event, Key, Record, Revision, Ring, State};
 
-/// So few events are kept that a watcher that dawdles misses some.
+/// The ring is small, so that a slow watcher misses events.
 const EVENTS_MAX: usize = 12;
 
 #[derive(Clone)]
 struct Watcher {
     cursor: Revision,
     copy: BTreeMap<Key, Record>,
-    /// How likely it reads after an entry, in percent.
+    /// The chance that the watcher reads after an entry, in percent.
     keenness: u64,
 }
 
@@ -21,7 +21,7 @@ struct Watcher {
 pub struct Watching {
     ring: Ring,
     watchers: Vec<Watcher>,
-    /// Of its own, so that who watches changes nothing else.
+    /// A separate random source, so that watchers do not affect the rest of the run.
     dice: Dice,
     /// How often a watcher was told that it missed something.
     pub compacted: u64,

@@ -1,4 +1,4 @@
-//! What the ledger says of items, compared with what is really there.
+//! Compares the ledger with the real files.
 
 use super::World;
 use tenure_core::{
@@ -7,8 +7,8 @@ use tenure_core::{
 };
 
 impl World {
-    /// Whatever the ledger says is fresh is really there; an acknowledged version is never gone back behind, nor gone
-    /// while one of its disks is left.
+    /// Checks that every fresh copy in the ledger really exists. An acknowledged version must not
+    /// roll back, nor vanish while one of its disks remains.
     pub(super) fn check_items(&mut self) {
         let Some(ledger) = self.ledger() else { return };
         let mut found = Vec::new();
@@ -44,8 +44,8 @@ impl World {
         }
     }
 
-    /// Whether every item has all of its copies, none too many, and nothing of what was dropped is left; but for what
-    /// was lost with its disks.
+    /// Whether every item has exactly the wanted copies, and all dropped copies are deleted.
+    /// Ignores items that were lost with their disks.
     pub fn items_are_whole(&self) -> bool {
         let Some(ledger) = self.ledger() else {
             return true;
@@ -58,7 +58,7 @@ impl World {
                 item.wanted.into()
             };
             let wanted = wanted.min(takers);
-            // What is called fresh and is not there, on a disk that was replaced, does not count.
+            // A copy on a replaced disk does not count, even if the ledger calls it fresh.
             let fresh = |(node, state): &&(NodeId, CopyState)| {
                 let index = usize::try_from(node.0).expect("it is small") - 1;
                 let has = self.items.shelves[index].has(&item.name, item.version);

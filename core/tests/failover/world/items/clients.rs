@@ -1,4 +1,4 @@
-//! Clients of items: they place, write to nodes, report what they reached a moment later, twice or never, and remove.
+//! Clients that place, write, report and remove items. A report comes late, twice or never.
 
 use super::{ITEMS, Pending, World, name};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,8 @@ impl World {
         located.ok()?.pop()?.ok()
     }
 
-    /// A client writes to the nodes that it was told of, and reports what it reached a moment later, or never.
+    /// A client writes to the item's nodes. It reports the nodes that it reached a moment later, or
+    /// never.
     pub(super) fn write_item(&mut self) {
         let number = self.dice.below(ITEMS);
         let item = name(number);
