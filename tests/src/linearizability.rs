@@ -10,24 +10,24 @@ use std::fmt;
 
 /// A version of the register, as the system under test numbers them.
 pub type Version = u64;
-/// A value; every write of a history writes another one.
+/// A value; each write of a history has a unique one.
 pub type Value = u64;
 
-/// What an operation asked, and what it was told.
+/// An operation's request and answer.
 #[allow(missing_docs, reason = "the fields are named for what they are")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Op {
     /// Read this version and value.
     Read(Version, Value),
-    /// Wrote a value on condition of a version, and was told the new version.
+    /// A conditional write succeeded, and returned the new version.
     Wrote {
         expected: Version,
         value: Value,
         version: Version,
     },
-    /// Was told that the version was another one.
+    /// A conditional write was refused, because the version differed.
     Refused { expected: Version, actual: Version },
-    /// Was not told whether the conditional write happened.
+    /// A conditional write with an unknown outcome.
     Unknown { expected: Version, value: Value },
 }
 
@@ -38,14 +38,14 @@ pub struct Operation {
     pub invoked: u64,
     /// When it was answered. An unknown outcome may take effect at any later time.
     pub returned: u64,
-    /// What it was.
+    /// The request and its answer.
     pub op: Op,
 }
 
 /// No order explains the history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NotLinearizable {
-    /// The longest explainable prefix has so many operations.
+    /// The length of the longest prefix that an order explains.
     pub explained: usize,
     /// The operations that could have come next, none of which fits.
     pub stuck_at: Vec<Operation>,
@@ -63,7 +63,7 @@ impl fmt::Display for NotLinearizable {
 
 struct Search<'a> {
     operations: &'a [Operation],
-    /// The version of each value that somebody was told.
+    /// The version of each value, where an answer showed it.
     versions: BTreeMap<Value, Version>,
     /// Versions that were named without their value.
     untold: BTreeSet<Version>,
@@ -96,7 +96,7 @@ pub fn check(initial: (Version, Value), operations: &[Operation]) -> Result<(), 
     }
 }
 
-/// Which version each value got, as far as anybody was told.
+/// The version of each value, where an answer showed it.
 fn versions(initial: (Version, Value), operations: &[Operation]) -> BTreeMap<Value, Version> {
     let mut versions = BTreeMap::from([(initial.1, initial.0)]);
     for operation in operations {
@@ -110,7 +110,7 @@ fn versions(initial: (Version, Value), operations: &[Operation]) -> BTreeMap<Val
     versions
 }
 
-/// The versions that a value can have which nobody was told: those that were only ever named.
+/// The versions that were named without a value. Unknown writes may have made them.
 fn untold(versions: &BTreeMap<Value, Version>, operations: &[Operation]) -> BTreeSet<Version> {
     let told: BTreeSet<Version> = versions.values().copied().collect();
     let named = operations.iter().flat_map(|operation| match operation.op {
@@ -152,8 +152,8 @@ impl Search<'_> {
         false
     }
 
-    /// Reads and refusals that fit come first: they change nothing, so taking them early closes no way.
-    /// Answers with what may come next then.
+    /// Takes all reads and refusals that fit. They change nothing, so taking them early excludes no
+    /// order. Returns the operations that may come next.
     fn take_what_changes_nothing(&self, done: &mut [u64], value: Value) -> Vec<usize> {
         loop {
             let next = self.minimal(done);
@@ -234,7 +234,7 @@ impl Search<'_> {
         }
     }
 
-    /// Whether the value stands under the version, as far as can be known.
+    /// Whether `value` may have `version`.
     fn may_be(&self, value: Value, version: Version) -> bool {
         match self.versions.get(&value) {
             Some(known) => *known == version,
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_must_tell_the_version_of_the_moment() {
+    fn a_refusal_must_report_the_current_version() {
         let history = [
             at(0, 1, wrote(1, 2, 20)),
             at(

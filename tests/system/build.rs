@@ -1,4 +1,5 @@
-//! Lets what the program defines in place of the C library be found by those who look for it at run time.
+//! Exports this program's replacements of C library functions, so that lookups at run time find
+//! them.
 
 fn main() {
     println!("cargo::rustc-link-arg-bins=-rdynamic");

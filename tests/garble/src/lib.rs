@@ -1,27 +1,27 @@
-//! Makes bytes worse: what a failing disk, a broken network, another version or an ill-disposed sender may turn
-//! an encoding into. The tests of every decoder draw from here, so that all are tried in the same ways.
+//! Garbles encodings, as a failing disk, a broken network, another version or a hostile sender
+//! might. All decoder tests use this crate, so that every decoder gets the same treatment.
 //!
-//! How many cases a test tries is `PROPTEST_CASES`; `cargo xtask fuzz` sets it high.
+//! `PROPTEST_CASES` sets the number of cases; `cargo xtask fuzz` sets it high.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-/// No copy of a piece makes bytes longer than this, in bytes.
+/// Repeating a range never makes the input longer than this many bytes.
 const LONGEST: usize = 1 << 18;
 
-/// What a byte may cost a decoder at a time, in bytes: an element of two bytes becomes a value of some hundred, and
-/// lists have room to spare.
+/// The peak memory allowed per input byte, in bytes. Two bytes may decode to a value of some
+/// hundred, and lists have spare capacity.
 const PER_BYTE: u64 = 1_024;
-/// What a decoder may take for nothing, in bytes: serde sets up to 1 MiB aside for a list, whatever its length is said
-/// to be.
+/// The memory allowed for any input, in bytes. serde reserves up to 1 MiB for a list, whatever
+/// length the input claims.
 const FREE: u64 = 3 << 20;
 
-/// Decodes so many bytes, and sees to it that they do not make the decoder take memory that they are not worth, as
-/// a length that is believed before it is looked at would.
+/// Runs `decode` on an input of `length` bytes, and checks its peak memory. This catches a decoder
+/// that trusts a length field.
 ///
 /// # Panics
-/// When it took more.
+/// When the decoder took more memory than the input justifies.
 pub fn frugally<T>(length: usize, decode: impl FnOnce() -> T) -> T {
     let mut decoded = None;
     let taken = allocation_counter::measure(|| decoded = Some(decode()));
@@ -34,24 +34,24 @@ pub fn frugally<T>(length: usize, decode: impl FnOnce() -> T) -> T {
     decoded.expect("it was measured while it ran")
 }
 
-/// One thing that happens to bytes. Places are drawn without regard to the length, and fall within it.
+/// One edit of the bytes. Each position is scaled to the actual length.
 #[derive(Debug, Clone)]
 pub enum Edit {
-    /// One bit is another.
+    /// Flips one bit.
     Flip(Index, u8),
-    /// One byte is another.
+    /// Replaces one byte.
     Put(Index, u8),
-    /// What lies between two places is missing.
+    /// Removes a range.
     Cut(Index, Index),
-    /// Everything after a place is missing.
+    /// Truncates the bytes.
     End(Index),
-    /// What lies between two places is there several times.
+    /// Repeats a range.
     Repeat(Index, Index, u8),
-    /// Bytes are inserted.
+    /// Inserts bytes.
     Insert(Index, Vec<u8>),
-    /// Four bytes, or eight, are a number that a length or a count would be at its worst.
+    /// Overwrites four or eight bytes with an extreme length or count.
     Number(Index, bool, u64),
-    /// What lies between two places is zeros, as a page that was lost.
+    /// Zeroes a range, like a lost page.
     Zeros(Index, Index),
 }
 
@@ -86,7 +86,7 @@ pub fn edit() -> impl Strategy<Value = Edit> {
 }
 
 impl Edit {
-    /// Does it to some bytes; bytes that there are none of stay as they are.
+    /// Applies the edit. Only `Insert` changes an empty input.
     pub fn apply(&self, bytes: &mut Vec<u8>) {
         if bytes.is_empty() {
             if let Self::Insert(_, inserted) = self {
@@ -126,7 +126,7 @@ impl Edit {
     }
 }
 
-/// Bytes of no meaning at all.
+/// Random bytes.
 pub fn rubbish() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         vec(any::<u8>(), 0..40),
@@ -135,8 +135,7 @@ pub fn rubbish() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-/// What becomes of encodings that were right: edited here and there, or the beginning of one with the end of
-/// another.
+/// Garbles valid encodings: edits one, or splices the start of one to the end of another.
 pub fn garbled<S>(right: S) -> impl Strategy<Value = Vec<u8>>
 where
     S: Strategy<Value = Vec<u8>> + Clone,
@@ -159,14 +158,14 @@ where
     ]
 }
 
-/// The same of text: what is no UTF-8 any more is shown as it would be read.
+/// Garbles valid text. Invalid UTF-8 is converted lossily.
 pub fn garbled_text<S>(right: S) -> impl Strategy<Value = String>
 where
     S: Strategy<Value = String> + Clone,
 {
     let bytes = right.clone().prop_map(String::into_bytes);
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    // Its own characters in other places are more likely to mean something than any bytes.
+    // The text's own characters are more likely to parse than random bytes.
     let moved = (right, any::<[Index; 3]>()).prop_map(|(text, [from, to, at])| {
         let mut letters: Vec<char> = text.chars().collect();
         let (from, to) = (from.index(letters.len() + 1), to.index(letters.len() + 1));
@@ -188,7 +187,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_edit_bears_every_length(mut bytes in vec(any::<u8>(), 0..20), edits in vec(edit(), 1..20)) {
+        fn every_edit_works_on_every_length(mut bytes in vec(any::<u8>(), 0..20), edits in vec(edit(), 1..20)) {
             for edit in edits {
                 edit.apply(&mut bytes);
                 prop_assert!(bytes.len() <= LONGEST);
@@ -203,12 +202,12 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "bytes of memory were taken for 8")]
-    fn memory_taken_for_nothing_is_noticed() {
+    fn an_excessive_allocation_is_caught() {
         frugally(8, || Vec::<u8>::with_capacity(4 << 20));
     }
 
     #[test]
-    fn much_of_what_is_garbled_is_not_what_it_was() {
+    fn garbling_often_changes_the_bytes() {
         let mut runner = proptest::test_runner::TestRunner::deterministic();
         let right = vec![7_u8; 40];
         let drawn = || {

@@ -1,4 +1,4 @@
-//! The functions that change or sync what is in a file.
+//! The functions that change or sync a file's contents.
 
 use libc::{c_int, c_long, c_uint, c_void, iovec, off_t, size_t, ssize_t};
 
@@ -15,7 +15,8 @@ fn watched(fd: c_int) -> Option<(&'static Watch, Target)> {
     Some((watch, watch.target(fd)?))
 }
 
-/// Makes a call that writes to `fd`, and notes what it wrote. `offset` is where the caller says, or the cursor.
+/// Runs a write to `fd`, and records the written bytes. Without `offset`, the write starts at the
+/// cursor.
 fn writing(
     fd: c_int,
     offset: Option<off_t>,
@@ -42,14 +43,14 @@ fn writing(
 
 /// The first `count` bytes of one buffer.
 fn plain(buffer: *const c_void, count: usize) -> Vec<u8> {
-    // SAFETY: the kernel has just read `count` bytes from this buffer on the caller's word.
+    // SAFETY: the kernel has just read `count` bytes from the caller's buffer.
     unsafe { std::slice::from_raw_parts(buffer.cast::<u8>(), count) }.to_vec()
 }
 
 /// The first `count` bytes of several buffers.
 fn gathered(buffers: *const iovec, number: c_int, count: usize) -> Vec<u8> {
     let number = usize::try_from(number).unwrap_or(0);
-    // SAFETY: the kernel has just read `count` bytes through these buffers on the caller's word.
+    // SAFETY: the kernel has just read `count` bytes from the caller's buffers.
     let buffers = unsafe { std::slice::from_raw_parts(buffers, number) };
     let mut all = Vec::with_capacity(count);
     for buffer in buffers {
@@ -155,7 +156,7 @@ unsafe extern "C" fn copy_file_range(
     let before = start
         .unwrap_or_else(|| system::cursor(fd).cast_signed())
         .unsigned_abs();
-    // The bytes are in no buffer of the program: they are read back from the file that received them.
+    // The bytes pass through no buffer of the program, so read them back from the target file.
     writing(fd, start, |count| system::read_at(fd, before, count), real)
 }
 
@@ -226,7 +227,7 @@ unsafe extern "C" fn posix_fallocate64(fd: c_int, offset: off_t, length: off_t) 
     unsafe { posix_fallocate(fd, offset, length) }
 }
 
-/// Makes a call that syncs `fd`, and notes that it returned success.
+/// Runs a sync of `fd`, and records it if it succeeds.
 fn syncing(fd: c_int, partly: bool, real: impl Fn() -> c_long) -> c_int {
     let Some((watch, target)) = watched(fd) else {
         return real() as c_int;

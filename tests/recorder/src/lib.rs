@@ -1,24 +1,24 @@
-//! A library to preload into a program (`LD_PRELOAD`): it writes down, in one order, everything that the program does to
-//! the files below one folder and that decides what is there after the power was cut. The folder is named by
-//! `TENURE_RECORDER_FOLDER` (absolute and free of symbolic links), the trace by `TENURE_RECORDER_TRACE`. What the program
-//! writes to the file `TENURE_RECORDER_MARKS` becomes marks in the same order: "entry 7 was acknowledged" stands after the
-//! sync that it rests on, or the trace shows that it does not.
+//! A library for `LD_PRELOAD` that traces a program's file operations below one folder. The trace
+//! has, in one order, every operation that affects the folder's state after a power cut.
 //!
-//! `TENURE_RECORDER_SYNC_MICROS` makes every sync take at least so long, as on a real disk. An acknowledgement that does
-//! not wait for its sync then comes before it in the trace, and not after it by luck.
+//! - `TENURE_RECORDER_FOLDER` names the folder: an absolute path without symbolic links.
+//! - `TENURE_RECORDER_TRACE` names the trace file.
+//! - `TENURE_RECORDER_MARKS` names a file whose writes become marks in the trace. So the trace
+//!   shows whether "entry 7 was acknowledged" came after the sync that it needs.
+//! - `TENURE_RECORDER_SYNC_MICROS` sets the minimum time of a sync. Otherwise an acknowledgement
+//!   that does not wait for its sync could come after it by luck.
+//! - `TENURE_RECORDER_KILL_AFTER` kills the process after this many records. Unsynced writes then
+//!   stay in the page cache: the next process sees them, but a power cut loses them.
 //!
-//! `TENURE_RECORDER_KILL_AFTER` kills the process with its so many-th record: what it had written and not synced is then
-//! in the memory of the operating system, where its successor finds it and a power cut does not.
-//!
-//! Only calls through the C library are seen. The test that uses a trace must therefore compare the folder that was left
-//! behind with the one that the trace leads to: a call that went past us shows up there.
+//! The recorder sees only calls through the C library. To detect a missed call, a test must compare
+//! the real folder with the result of replaying the trace.
 
-// Taking over functions of the C library and calling the kernel has no safe form; nothing but tests loads this.
+// Overriding the C library and making system calls needs `unsafe`. Only tests load this library.
 #![allow(unsafe_code)]
 
 mod contents;
 mod names;
-// The image builder includes this file too, and is the one that decodes.
+// The image builder includes this file too, and does the decoding.
 #[allow(dead_code)]
 mod record;
 mod system;

@@ -1,4 +1,4 @@
-//! The functions that give and take names.
+//! The functions that create, rename and remove files and folders.
 
 use std::ffi::CStr;
 
@@ -11,7 +11,7 @@ use crate::{
     watch::watch,
 };
 
-/// Opens a file, and notes whether that made or emptied one.
+/// Opens a file, and records whether that created or truncated it.
 fn opening(folder: c_int, path: *const c_char, flags: c_int, mode: mode_t) -> c_int {
     let real = || {
         call!(
@@ -83,7 +83,7 @@ unsafe extern "C" fn creat(path: *const c_char, mode: mode_t) -> c_int {
     )
 }
 
-/// Makes a call that gives or takes the name `path`, and notes it.
+/// Runs a call that creates or removes `path`, and records it.
 fn naming(kind: Kind, folder: c_int, path: *const c_char, real: impl Fn() -> c_int) -> c_int {
     // SAFETY: the caller gives a path, as all these functions demand.
     let watched = watch()

@@ -9,7 +9,7 @@ const HEADER: usize = 2 + 3 * 8 + 3 * 4;
 pub enum Kind {
     /// A new, empty file has the name `path`.
     Create = 1,
-    /// `bytes`, or `length` zeros when `bytes` is empty, stand at `offset`.
+    /// `bytes` were written at `offset`. If `bytes` is empty, `length` zeros were written.
     Write = 2,
     /// The file is now `length` bytes long.
     SetLen = 3,
@@ -19,7 +19,7 @@ pub enum Kind {
     SyncFile = 5,
     /// `fsync` of a directory returned success.
     SyncDir = 6,
-    /// `sync_file_range` returned success, which promises nothing about power.
+    /// `sync_file_range` returned success, which guarantees no durability.
     SyncRange = 7,
     /// `path` is now called `to`.
     Rename = 8,
@@ -29,7 +29,7 @@ pub enum Kind {
     MakeDir = 10,
     /// The folder `path` is gone.
     RemoveDir = 11,
-    /// The traced program said `bytes` about itself.
+    /// The traced program wrote the mark `bytes`.
     Mark = 12,
 }
 
@@ -70,7 +70,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// A record that says only `kind` and `path`.
+    /// A record with only `kind` and `path` set.
     #[must_use]
     pub fn new(kind: Kind, path: &[u8]) -> Self {
         let path = path.to_vec();
@@ -108,7 +108,7 @@ impl Record {
     /// Takes one record off the front of `trace`.
     ///
     /// # Errors
-    /// A sentence when the bytes are no record; reading the same bytes again gives the same answer.
+    /// When the bytes are not a record. A retry gives the same error.
     pub fn decode(trace: &mut &[u8]) -> Result<Self, String> {
         let left = trace.len();
         let broken = |what: &str| format!("{left} bytes before its end the trace {what}");

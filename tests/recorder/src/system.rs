@@ -1,11 +1,11 @@
-//! The system calls themselves, without the C library in between: the C library's names are the ones this crate takes
-//! over, so calling them from here would come back to us.
+//! Raw system calls. This crate overrides the C library's functions, so calling those would
+//! recurse.
 
 use std::ffi::CStr;
 
 use libc::{c_int, c_long};
 
-/// Calls the kernel; sets `errno` and answers -1 when it fails, like the C library.
+/// Makes a system call. On failure it sets `errno` and returns -1, like the C library.
 macro_rules! call {
     ($number:expr $(, $argument:expr)*) => {
         // SAFETY: the arguments are those that our own caller gave for the same call, or buffers that outlive it.
@@ -14,9 +14,9 @@ macro_rules! call {
 }
 pub(crate) use call;
 
-/// What the kernel says about an open file.
+/// The `fstat` of an open file.
 pub(crate) fn stat(fd: c_int) -> Option<libc::stat> {
-    // SAFETY: `stat` is plain numbers, for which zeros are a value.
+    // SAFETY: `stat` has only integers, so all zeros is a valid value.
     let mut stat: libc::stat = unsafe { std::mem::zeroed() };
     // The layout the kernel fills in is that of `struct stat` on 64-bit Linux.
     let answer = call!(libc::SYS_fstat, fd, &raw mut stat);

@@ -11,7 +11,8 @@ use crate::{
     watch::{Target, Watch},
 };
 
-/// Held over a system call and the record of it, so that the trace has the order in which the kernel saw the calls.
+/// A lock held across a system call and its record, so that the trace has the kernel's order of
+/// calls.
 pub(crate) struct Turn<'a> {
     watch: &'a Watch,
     _thread: MutexGuard<'static, ()>,
@@ -46,7 +47,7 @@ impl<'a> Turn<'a> {
         self.count();
     }
 
-    /// Ends the process where it was told to, with everything that it was doing.
+    /// Counts a record, and kills the process at the configured limit.
     fn count(&self) {
         static RECORDS: AtomicU64 = AtomicU64::new(0);
         if RECORDS.fetch_add(1, Ordering::Relaxed) + 1 >= self.watch.records {
@@ -55,7 +56,7 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// Notes something about the open file `target`.
+    /// Records an event on the open file `target`.
     pub(crate) fn note_file(&self, kind: Kind, target: &Target, offset: u64, length: u64) {
         let inode = target.inode;
         self.note(&Record {
@@ -66,7 +67,7 @@ impl<'a> Turn<'a> {
         });
     }
 
-    /// Notes that `bytes` stand at `offset` of `target`, or that the program said them.
+    /// Records a write of `bytes` at `offset`, or a mark if `target` is the marks file.
     pub(crate) fn note_write(&self, target: &Target, offset: u64, bytes: &[u8]) {
         let kind = if target.is_marks {
             Kind::Mark

@@ -11,7 +11,7 @@ use libc::c_int;
 
 use crate::system;
 
-/// What the environment asks for; absent when the process is not traced.
+/// The settings from the environment. Absent when the process is not traced.
 pub(crate) struct Watch {
     root: Vec<u8>,
     marks: Vec<u8>,
@@ -29,7 +29,7 @@ pub(crate) struct Target {
     pub(crate) path: Vec<u8>,
     pub(crate) inode: u64,
     pub(crate) is_folder: bool,
-    /// Writes to it are statements of the program about itself.
+    /// Whether writes to this file are marks.
     pub(crate) is_marks: bool,
 }
 

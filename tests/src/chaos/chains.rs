@@ -1,4 +1,4 @@
-//! Chains of conditional writes: each step rests on the one before.
+//! Chains of conditional writes: each step expects the version of the previous step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,26 +9,26 @@ use tenure_core::{NodeRef, RejectCode};
 use super::Shared;
 use crate::cluster::registers::Register;
 
-/// Where a chain has got to, as its one writer knows.
+/// The state of a chain, as its only writer knows it.
 #[derive(Debug)]
 pub struct Account {
     /// The register.
     pub register: Register,
     /// Version and value of the last step known.
     pub current: (u64, u64),
-    /// Values of steps with an unknown outcome that rest on the current version.
+    /// The values of steps that expect the current version and have an unknown outcome.
     pub open: BTreeSet<u64>,
-    /// Steps that rest on the current version and were said not to have happened, with the words.
+    /// Refused steps that expect the current version, with their error messages.
     pub denied: BTreeMap<u64, String>,
     /// Steps that were acknowledged, or seen after their outcome had been unknown.
     pub steps: u64,
 }
 
 impl Account {
-    /// Takes in what a linearizable read shows, or says what it contradicts.
+    /// Updates the account from a linearizable read.
     ///
     /// # Errors
-    /// A sentence.
+    /// When the read contradicts the account.
     pub fn take(&mut self, version: u64, value: u64) -> Result<(), String> {
         let (known, expected) = self.current;
         if (version, value) == self.current {
@@ -49,7 +49,8 @@ impl Account {
         ))
     }
 
-    /// Other open steps rested on the version before: they can never be done now.
+    /// Records a step. The other open steps expected the previous version, so they can no longer
+    /// succeed.
     fn step(&mut self, version: u64, value: u64) {
         self.current = (version, value);
         self.open.clear();
@@ -100,7 +101,7 @@ async fn step(shared: &Shared, client: &Client, account: &mut Account, value: u6
     }
 }
 
-/// Looks what is there. A read that is not answered changes nothing: the next step tells.
+/// Reads the register. An unanswered read changes nothing; the next step shows the state.
 async fn look(shared: &Shared, client: &Client, account: &mut Account) {
     let node = NodeRef::Id(account.register.node);
     let service = account.register.service.clone();

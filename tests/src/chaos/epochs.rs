@@ -1,4 +1,4 @@
-//! Changes of primary, which several clients want at once.
+//! Several clients race to change the primary.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,12 +24,12 @@ pub struct Given {
     pub epoch: Epoch,
 }
 
-/// What one client was told.
+/// The answers that one client got.
 #[derive(Debug, Default)]
 pub struct Account {
     /// Epochs that it was given.
     pub given: Vec<Given>,
-    /// Changes of which it does not know.
+    /// The number of changes with an unknown outcome.
     pub unknown: u64,
 }
 

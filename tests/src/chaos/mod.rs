@@ -1,11 +1,11 @@
-//! Writers that keep account of what they were told, and a schedule of faults.
+//! Writers that record their answers, and a schedule of faults.
 //!
-//! | writer | what it proves |
+//! | writer | proves that |
 //! |---|---|
-//! | [`nodes`] | what was acknowledged is there, once; what was refused is not there |
-//! | [`repeats`] | the same request, sent again to whatever server, has the same answer |
+//! | [`nodes`] | an acknowledged change exists once, and a refused change does not exist |
+//! | [`repeats`] | a repeated request gets the same answer from any server |
 //! | [`chains`] | conditional steps follow each other without a gap, a loss or a repetition |
-//! | [`epochs`] | an epoch is given once, and only growing |
+//! | [`epochs`] | each epoch is given once, and epochs only grow |
 
 pub mod chains;
 pub mod epochs;

@@ -1,4 +1,4 @@
-//! Nodes with names that are used once.
+//! Writers that add nodes with unique names.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,17 +8,17 @@ use tenure_core::{NodeId, NodeName};
 
 use super::Shared;
 
-/// All nodes together stay below what a cluster takes.
+/// Keeps the total number of nodes below the cluster's limit.
 pub(super) const NODES_PER_WRITER: u64 = 8_000;
 
-/// What became of each name.
+/// The outcome for each name.
 #[derive(Debug, Default)]
 pub struct Account {
     /// Acknowledged, with the id.
     pub acknowledged: BTreeMap<NodeName, NodeId>,
     /// Refused: nothing happened.
     pub refused: Vec<NodeName>,
-    /// Perhaps.
+    /// The outcome is unknown.
     pub unknown: Vec<NodeName>,
 }
 

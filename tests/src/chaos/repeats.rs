@@ -1,4 +1,5 @@
-//! Requests that are sent again by their id, by the bare protocol: until they are answered, and then once more.
+//! Repeats each request with the same id over the raw protocol: until it is answered, and then once
+//! more.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +14,7 @@ use crate::cluster::registers::add_node;
 use crate::cluster::{CallError, Calls};
 use crate::power_loss::chance::Chance;
 
-/// How long a request may take to be answered, with all faults that come between.
+/// The time limit for an answer, including all faults meanwhile.
 const ANSWER_BOUND: Duration = Duration::from_secs(120);
 
 struct Sender {
@@ -73,7 +74,8 @@ pub(super) async fn run(
 }
 
 impl Sender {
-    /// Sends a request until it is answered. None when it never is, or when it is rejected: its id must prevent that.
+    /// Sends a request until it is answered. Returns None on a timeout or a reject; the request id
+    /// must prevent rejects.
     async fn settle(&mut self, command: &Command, request: Option<RequestId>) -> Option<Created> {
         let began = Instant::now();
         loop {
@@ -104,7 +106,7 @@ impl Sender {
             .and_then(leads)
             .filter(|at| *at != self.at);
         self.at = hint.unwrap_or_else(|| self.chance.up_to(self.servers.len() - 1));
-        // Servers that are down say so at once: without a pause they would be asked all the time.
+        // A server that is down refuses at once, so this loop would spin without a pause.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

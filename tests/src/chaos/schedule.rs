@@ -1,4 +1,4 @@
-//! Which server is hurt, when and how: a sequence that its seed determines, as far as elections allow.
+//! The schedule of server faults. The seed determines it, apart from the results of elections.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use super::Work;
 use crate::cluster::{Cluster, ClusterError, Doing};
 use crate::power_loss::chance::Chance;
 
-/// Acknowledged writes between two faults, so that each falls into a busy time.
+/// The number of acknowledged writes between two faults, so that each fault hits under load.
 const WRITES_BETWEEN: u64 = 40;
 
 /// One kind of fault.
@@ -30,7 +30,7 @@ pub enum Fault {
     StopLeader,
 }
 
-/// Each as often as it should happen; the leader is hurt most often.
+/// The faults, repeated by weight. Most of them hit the leader.
 const WEIGHTED: [Fault; 16] = [
     Fault::KillLeader,
     Fault::KillLeader,
@@ -50,7 +50,7 @@ const WEIGHTED: [Fault; 16] = [
     Fault::FreezeFollower,
 ];
 
-/// What was done so far.
+/// Counts of the faults so far.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Done {
     /// Leaders killed.
@@ -84,7 +84,7 @@ impl fmt::Display for Done {
 pub struct Schedule {
     chance: Chance,
     round: u32,
-    /// What was done so far.
+    /// Counts of the faults so far.
     pub done: Done,
 }
 
@@ -99,7 +99,7 @@ impl Schedule {
         }
     }
 
-    /// The fault of the next round. The first rounds see to it that no run goes without the two that matter most.
+    /// The next round's fault. Every run starts with the two most important faults.
     pub fn next_fault(&mut self) -> Fault {
         self.round += 1;
         match self.round {
@@ -109,10 +109,11 @@ impl Schedule {
         }
     }
 
-    /// Lets the writers work, hurts the servers, sees that the rest goes on, and heals them.
+    /// Runs one round: waits for writes, injects the fault, checks for progress, and heals the
+    /// servers.
     ///
     /// # Errors
-    /// [`ClusterError`] when those that are left do not go on, or a server ended by itself.
+    /// [`ClusterError`] when the remaining servers make no progress, or a server exited by itself.
     pub async fn round(
         &mut self,
         cluster: &mut Cluster,
@@ -193,13 +194,13 @@ impl Schedule {
     }
 }
 
-/// Those that are left elect a leader and take writes.
+/// Waits until the remaining servers elect a leader and take writes.
 async fn go_on(cluster: &mut Cluster, work: &Work) -> Result<(), ClusterError> {
     cluster.wait_for_leader().await?;
     work.progress(WRITES_BETWEEN).await
 }
 
-/// Every server runs again.
+/// Restarts or thaws every server that does not run.
 ///
 /// # Errors
 /// A process cannot be started or thawed.

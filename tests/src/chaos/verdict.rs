@@ -1,4 +1,4 @@
-//! What the writers were told, against what is there.
+//! Compares the writers' answers with the final state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub fn everything() -> Filter {
     Filter::default()
 }
 
-/// Every promise that the state breaks, towards the writers or in itself.
+/// The broken invariants of the state, and its contradictions to the writers' answers.
 #[must_use]
 pub fn broken(state: &State, accounts: &mut Accounts) -> Vec<String> {
     let mut broken: Vec<String> = invariants::check(state)
@@ -107,7 +107,7 @@ fn check_epochs(state: &State, accounts: &[epochs::Account], broken: &mut Vec<St
         if pair[0].epoch == pair[1].epoch {
             broken.push(format!("epoch {} was given twice", pair[0].epoch));
         }
-        // Later epochs may have been asked for earlier, but not after an even later one was there.
+        // A higher epoch must not be acknowledged before a lower one is requested.
         if pair[1].returned < pair[0].invoked {
             broken.push(format!("{:?} was given after {:?}", pair[0], pair[1]));
         }
@@ -222,12 +222,12 @@ mod tests {
     }
 
     #[test]
-    fn a_true_account_breaks_nothing() {
+    fn a_correct_account_passes() {
         assert_eq!(broken(&sample(), &mut truth()), Vec::<String>::new());
     }
 
     #[test]
-    fn lost_doubled_and_haunting_nodes_are_found() {
+    fn lost_duplicate_and_phantom_nodes_are_found() {
         let mut lost = truth();
         let lost_name = (name("e"), NodeId(9));
         lost.nodes[0].acknowledged.extend([lost_name]);

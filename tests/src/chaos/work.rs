@@ -1,4 +1,4 @@
-//! What all writers share, and how they are run.
+//! The writers' shared state, and the code that runs them.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,10 +14,10 @@ use crate::cluster::{Calls, Cluster, ClusterError, SETTLE_BOUND, until};
 use crate::power_loss::chance::Chance;
 
 const CLIENTS: usize = 3;
-/// Between two writes of one writer, so that many writers take turns.
+/// The pause between two writes of one writer, so that the writers take turns.
 const PAUSE: Duration = Duration::from_millis(4);
 
-/// What happened to all writes.
+/// The outcomes of all writes.
 #[derive(Debug, Default)]
 pub struct Counts {
     /// Writes that were acknowledged.
@@ -30,10 +30,10 @@ pub struct Counts {
     pub refused: AtomicU64,
 }
 
-/// What all writers have.
+/// The state that all writers share.
 #[derive(Debug)]
 pub struct Shared {
-    /// When it began.
+    /// The start of the run.
     pub origin: Instant,
     /// Sums.
     pub counts: Counts,
@@ -66,7 +66,7 @@ impl Shared {
             .clone()
     }
 
-    /// Counts the end of a write. True when it may have happened without anybody saying so.
+    /// Counts the outcome of a write. Returns true if the outcome is unknown.
     pub fn count<T>(&self, ended: &Result<T, Error>) -> bool {
         let counts = &self.counts;
         let (counter, unknown) = match ended {
@@ -87,7 +87,7 @@ impl Shared {
 /// The writers at work.
 #[derive(Debug)]
 pub struct Work {
-    /// What they share.
+    /// The writers' shared state.
     pub shared: Arc<Shared>,
     nodes: JoinSet<nodes::Account>,
     repeats: JoinSet<nodes::Account>,
@@ -95,19 +95,19 @@ pub struct Work {
     epochs: JoinSet<epochs::Account>,
 }
 
-/// What every writer was told, to be compared with what is there in the end.
+/// The answers that the writers got, for comparison with the final state.
 #[derive(Debug, Default)]
 pub struct Accounts {
-    /// Of those that add nodes.
+    /// From the writers that add nodes.
     pub nodes: Vec<nodes::Account>,
-    /// Of those that write chains.
+    /// From the writers of chains.
     pub chains: Vec<chains::Account>,
-    /// Of those that change primaries.
+    /// From the writers that change the primary.
     pub epochs: Vec<epochs::Account>,
 }
 
-/// How long the clients try: one of them outlives every election, one gives up in every one, so that outcomes stay
-/// unknown.
+/// The clients' deadlines. The longest outlasts every election. The shortest expires in every
+/// election, which leaves outcomes unknown.
 const DEADLINES: [Duration; CLIENTS] = [
     Duration::from_secs(5),
     Duration::from_millis(400),
@@ -128,10 +128,10 @@ async fn client(endpoints: Vec<String>, deadline: Duration) -> Result<Client, Cl
 }
 
 impl Work {
-    /// Starts all writers: every client has one of each kind, and two of those that write chains.
+    /// Starts all writers. Each client has two writers of chains, and one of each other kind.
     ///
     /// # Errors
-    /// [`ClusterError`] when what they work on cannot be made.
+    /// [`ClusterError`] when their records cannot be created.
     pub async fn start(cluster: &mut Cluster, chance: &mut Chance) -> Result<Self, ClusterError> {
         let chains = cluster.make_registers("chains", 2 * CLIENTS).await?;
         let service = epochs::prepare(cluster).await?;
@@ -185,7 +185,7 @@ impl Work {
         ));
     }
 
-    /// Waits until so many more writes were acknowledged, and no promise was broken.
+    /// Waits for `more` further acknowledged writes, with no promise broken.
     ///
     /// # Errors
     /// [`ClusterError::TooLate`].

@@ -13,26 +13,26 @@ use super::{
 /// A damaged folder.
 #[derive(Clone, Debug)]
 pub struct Damaged {
-    /// What was done to it.
+    /// A description of the damage.
     pub what: String,
     /// The folder.
     pub image: Image,
-    /// The damage is in what was written last: no program can tell it from a write that the power cut.
+    /// The damage is in the last write, so it looks like a write torn by a power cut.
     pub at_tail: bool,
 }
 
-/// How often each thing happened.
+/// Counts of the outcomes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Damaged folders that were opened.
     pub images: usize,
     /// Refused, with no file changed.
     pub refused: usize,
-    /// Opened with everything in place: the damage was in bytes that say nothing.
+    /// Opened with all data: the damage hit unused bytes.
     pub harmless: usize,
-    /// Opened with everything in place, after what was damaged had been made anew from what was not.
+    /// Opened with all data, after the damaged part was rebuilt from the rest.
     pub mended: usize,
-    /// Opened without what was written last, whose damage looks like a cut write.
+    /// Opened without the last write, whose damage looks like a torn write.
     pub taken_for_a_cut: usize,
 }
 
@@ -53,8 +53,8 @@ impl fmt::Display for Counts {
     }
 }
 
-/// Opens every damaged folder, and answers with the counts and with some of what went wrong. `intact` is what is in the folder
-/// without the damage.
+/// Opens every damaged folder. Returns the counts and some of the failures. `intact` is the state
+/// of the undamaged folder.
 ///
 /// # Errors
 /// When a folder cannot be written.
@@ -135,8 +135,8 @@ fn tail(trace: &[Record]) -> Option<(&[u8], u64)> {
     Some((&last.path, last.offset))
 }
 
-/// `count` copies of `image`, each with one bit flipped in a file whose path begins with `within` and in a place where
-/// something was written.
+/// `count` copies of `image`, each with one written bit flipped in a file under the prefix
+/// `within`.
 #[must_use]
 pub fn flips(image: &Image, trace: &[Record], within: &str, count: usize) -> Vec<Damaged> {
     let mut chance = Chance::new(count as u64);
@@ -170,8 +170,8 @@ pub fn flips(image: &Image, trace: &[Record], within: &str, count: usize) -> Vec
     damaged
 }
 
-/// Copies of `image` in which a part of one of the files is gone whose path begins with `within`: every written page once,
-/// the second half, and all of it.
+/// Copies of `image` that each lack a part of one file under the prefix `within`. The parts are
+/// each written page, the second half, and the whole file.
 #[must_use]
 pub fn losses(image: &Image, trace: &[Record], within: &str) -> Vec<Damaged> {
     let mut damaged = Vec::new();
@@ -180,7 +180,7 @@ pub fn losses(image: &Image, trace: &[Record], within: &str) -> Vec<Damaged> {
             continue;
         };
         let shown = path.display();
-        // Of the newest file, whatever follows the damage has to be there to show that something did follow.
+        // In the newest file, damage looks like a torn write unless later data survive.
         let last = tail(trace).filter(|(file, _)| path.as_os_str().as_encoded_bytes() == *file);
         let mut lose = |what: String, at_tail: bool, change: &dyn Fn(&mut Pages)| {
             let mut image = image.clone();

@@ -1,4 +1,4 @@
-//! A disk that a trace is played on.
+//! A model disk that replays a trace.
 
 use std::{collections::HashMap, io};
 
@@ -10,12 +10,12 @@ use super::{
     trace::{Kind, Record},
 };
 
-/// The watched folder after some beginning of a trace, with what is durable of it.
+/// The watched folder after a prefix of a trace, and its durable part.
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
     names: Names,
     files: Vec<Contents>,
-    /// The files by the inode numbers that the trace calls them by.
+    /// The files, by their inode numbers in the trace.
     inodes: HashMap<u64, FileId>,
 }
 
@@ -23,7 +23,7 @@ impl Disk {
     /// A machine that starts with `image` on its disk.
     ///
     /// # Errors
-    /// When `image` has a path in a folder that it does not have.
+    /// When a path in `image` has no parent folder.
     pub fn from_image(image: &Image) -> io::Result<Self> {
         let mut disk = Self::default();
         for (path, pages) in &image.0 {
@@ -40,10 +40,10 @@ impl Disk {
         Ok(disk)
     }
 
-    /// The next event of the trace.
+    /// Applies the next event of the trace.
     ///
     /// # Errors
-    /// When the trace speaks of a file or folder that it does not say the origin of.
+    /// When the trace uses a file or folder that it never created.
     pub fn apply(&mut self, record: &Record) -> io::Result<()> {
         match record.kind {
             Kind::Create => {
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partial_sync_promises_nothing_and_a_file_sync_no_name() {
+    fn a_range_sync_is_not_durable_and_a_file_sync_does_not_cover_the_name() {
         let of_file = |kind, length| Record {
             inode: 9,
             length,
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn an_inode_number_that_is_given_out_again_is_another_file() {
+    fn a_reused_inode_number_is_another_file() {
         let mut disk = Disk::default();
         let file = |kind, path: &[u8], length| Record {
             inode: 5,

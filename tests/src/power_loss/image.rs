@@ -1,4 +1,4 @@
-//! A folder as a disk has it.
+//! The contents of a folder on disk.
 
 use std::{
     collections::BTreeMap,
@@ -40,7 +40,7 @@ impl Image {
         Ok(())
     }
 
-    /// Makes the folder `root`, which must be empty, be this.
+    /// Writes this image into the empty folder `root`.
     ///
     /// # Errors
     /// When something in it cannot be written.
@@ -60,7 +60,7 @@ impl Image {
         Ok(())
     }
 
-    /// A number that tells images apart.
+    /// A hash of the image.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();

@@ -1,4 +1,4 @@
-//! What a traced program says about itself, in the order of its writes.
+//! Marks: a traced program's progress, recorded in order with its writes.
 
 use std::{
     fs::{File, OpenOptions},
@@ -8,16 +8,16 @@ use std::{
 
 use super::trace::{Kind, Record};
 
-/// A statement of the traced program about its steps, which it numbers from 1.
+/// A mark about the program's steps, which are numbered from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark {
-    /// It is about to ask for this step.
+    /// The program is about to request this step.
     Begun(u64),
-    /// Every step up to this one was acknowledged to it.
+    /// The store has acknowledged every step up to this one.
     Acknowledged(u64),
 }
 
-/// Where a traced program makes its statements.
+/// The file to which a traced program writes its marks.
 #[derive(Debug)]
 pub struct Marks(File);
 
@@ -34,7 +34,7 @@ impl Marks {
             .map(Self)
     }
 
-    /// Says `mark`; returns when it is in the trace.
+    /// Writes `mark`, and returns once it is in the trace.
     ///
     /// # Errors
     /// When it could not be written.
@@ -53,12 +53,12 @@ impl Marks {
     }
 }
 
-/// How far the program was at some point of the trace.
+/// The program's progress at some point of the trace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// The last step that it asked for.
+    /// The last requested step.
     pub begun: u64,
-    /// The last step that was acknowledged to it.
+    /// The last acknowledged step.
     pub acknowledged: u64,
 }
 

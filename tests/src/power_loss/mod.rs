@@ -1,16 +1,16 @@
-//! What a folder looks like after the power was cut.
+//! Simulates the state of a folder after a power cut.
 //!
-//! A program runs with the recorder preloaded ([`run`]); the trace it leaves is replayed operation by operation on a model
-//! of a disk ([`disk`]). After any operation the model can be asked for an [`image`]: the folder as the machine could find
-//! it after a power cut at that point, for a [`Treatment`] of what no sync had covered.
+//! A program runs with the recorder preloaded ([`run`]). A model of a disk ([`disk`]) replays the
+//! trace, operation by operation. After any operation, the model can give an [`image`]: the folder
+//! after a power cut at that point. A [`Treatment`] decides which unsynced changes survive.
 //!
-//! What the model takes for durable:
-//! - what is in a file: everything before the last `fsync` or `fdatasync` of it that returned, its length included.
-//!   `sync_file_range` does not count;
-//! - a name: what happened to it before the last `fsync` of the folder it is in that returned.
+//! The model treats these as durable:
+//! - A file's contents and length, up to its last completed `fsync` or `fdatasync`.
+//!   `sync_file_range` does not count.
+//! - A name, up to the last completed `fsync` of its folder.
 //!
-//! Of the rest, any page (or 512-byte sector of a torn page) may be on the disk in any version that it went through, and
-//! names change in the order in which the program changed them.
+//! An unsynced page, or a 512-byte sector of a torn page, may survive in any version that it had.
+//! Unsynced changes of names reach the disk in program order.
 
 pub mod chance;
 pub mod damage;
@@ -26,7 +26,7 @@ pub mod run;
 pub mod sweep;
 pub mod trace;
 
-/// What becomes of changes that no sync covered.
+/// Which unsynced changes survive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fate {
     /// None of them is on the disk.
@@ -40,9 +40,9 @@ pub enum Fate {
 /// One way in which a power cut can go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Treatment {
-    /// Of what is in the files.
+    /// The fate of file contents.
     pub contents: Fate,
-    /// Of the names.
+    /// The fate of names.
     pub names: Fate,
 }
 
@@ -57,12 +57,12 @@ impl Treatment {
         contents: Fate::Kept,
         names: Fate::Kept,
     };
-    /// Names survive, what is in the files does not: what ext4 makes of a rename without a sync.
+    /// Names survive, but contents do not. ext4 does this to a rename without a sync.
     pub const EMPTY_FILES: Self = Self {
         contents: Fate::Dropped,
         names: Fate::Kept,
     };
-    /// What is in the files survives, names do not.
+    /// Contents survive, but names do not.
     pub const LOST_NAMES: Self = Self {
         contents: Fate::Kept,
         names: Fate::Dropped,

@@ -16,7 +16,7 @@ pub struct FolderId(usize);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FileId(pub usize);
 
-/// What a name stands for.
+/// The target of a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
     /// A folder.
@@ -69,7 +69,7 @@ impl Tree {
     }
 }
 
-/// Names given and taken together, or not at all.
+/// An atomic change of one or more names.
 #[derive(Clone, Debug)]
 struct NameChange(Vec<(FolderId, Name, Option<Entry>)>);
 
@@ -83,26 +83,26 @@ pub struct Names {
 }
 
 impl Names {
-    /// What `path` stands for in the running program.
+    /// Resolves `path` as the running program sees it.
     #[must_use]
     pub fn find(&self, path: &[u8]) -> Option<Entry> {
         self.live.find(path)
     }
 
-    /// The program gave `path` to a file.
+    /// The program created a file at `path`.
     ///
     /// # Errors
-    /// When the folder it would be in does not exist.
+    /// When the parent folder does not exist.
     pub fn add_file(&mut self, path: &[u8], file: FileId) -> io::Result<()> {
         let (folder, name) = self.place(path)?;
         self.change(vec![(folder, name, Some(Entry::File(file)))]);
         Ok(())
     }
 
-    /// The program made a folder.
+    /// The program created a folder.
     ///
     /// # Errors
-    /// When the folder it would be in does not exist.
+    /// When the parent folder does not exist.
     pub fn add_folder(&mut self, path: &[u8]) -> io::Result<()> {
         let (folder, name) = self.place(path)?;
         self.folders += 1;
@@ -111,10 +111,10 @@ impl Names {
         Ok(())
     }
 
-    /// The program took the name `path` away.
+    /// The program removed `path`.
     ///
     /// # Errors
-    /// When the folder it would be in does not exist.
+    /// When the parent folder does not exist.
     pub fn remove(&mut self, path: &[u8]) -> io::Result<()> {
         let (folder, name) = self.place(path)?;
         self.change(vec![(folder, name, None)]);
@@ -144,7 +144,8 @@ impl Names {
         let Some(Entry::Folder(folder)) = self.find(path) else {
             return Err(unknown(path));
         };
-        // A change that is made durable takes along what it built on: a rename, the making of what it moved.
+        // A durable change makes its prerequisites durable. For a rename, that is the creation of
+        // the renamed file.
         let mut folders = BTreeSet::from([folder]);
         let mut durable = Vec::new();
         for (at, change) in self.changes.iter().enumerate().rev() {
@@ -168,7 +169,7 @@ impl Names {
         self.changes.clear();
     }
 
-    /// Every path that is there after a power cut, with what it stands for.
+    /// Every path that exists after a power cut, with its target.
     #[must_use]
     pub fn after_cut(&self, fate: Fate) -> Vec<(PathBuf, Entry)> {
         let kept = match fate {
@@ -244,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_durable_rename_out_of_a_folder_takes_the_making_along() {
+    fn a_durable_rename_makes_the_creation_of_its_file_durable() {
         let mut names = Names::default();
         names.add_folder(b"a").unwrap();
         names.add_folder(b"b").unwrap();
@@ -257,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn in_part_names_change_in_order() {
+    fn a_partial_cut_keeps_a_prefix_of_the_name_changes() {
         let mut names = Names::default();
         for file in 0..4 {
             names

@@ -1,8 +1,8 @@
-//! What is in one file, in pages that copies share until one of them changes.
+//! A file's contents, in copy-on-write pages.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
-/// Bytes in a page: what the kernel writes back as one.
+/// The size of a page, the kernel's unit of writeback, in bytes.
 pub const PAGE: u64 = 4096;
 
 const PAGE_BYTES: usize = 4096;
@@ -27,7 +27,7 @@ impl Pages {
         self.length
     }
 
-    /// Makes the file `length` bytes long; what comes to be beyond the old end is zero.
+    /// Truncates the file to `length` bytes, or extends it with zeros.
     pub fn set_length(&mut self, length: u64) {
         if length < self.length {
             self.fill(length..self.length, None);
@@ -50,7 +50,7 @@ impl Pages {
         self.fill(offset..offset + length, None);
     }
 
-    /// Writes `bytes`, or zeros, to `range` without a look at the length.
+    /// Writes `bytes`, or zeros, to `range`. Ignores the file's length.
     fn fill(&mut self, range: Range<u64>, bytes: Option<&[u8]>) {
         for number in range.start / PAGE..range.end.div_ceil(PAGE) {
             let start = range.start.max(number * PAGE);

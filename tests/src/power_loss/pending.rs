@@ -1,4 +1,4 @@
-//! What is in one file, and what of it a power cut leaves.
+//! A file's contents, and the part that survives a power cut.
 
 use super::{
     Fate,
@@ -8,7 +8,7 @@ use super::{
 
 const SECTOR: u64 = 512;
 
-/// A change of what is in a file.
+/// A change of a file's contents.
 #[derive(Clone, Debug)]
 pub enum Change {
     /// These bytes at this offset.
@@ -31,7 +31,7 @@ impl Change {
         }
     }
 
-    /// The first byte and the one after the last whose content this change decides.
+    /// The half-open range of bytes that this change affects.
     fn range(&self) -> (u64, u64) {
         match self {
             Self::Write(offset, bytes) => (*offset, *offset + bytes.len() as u64),
@@ -42,7 +42,7 @@ impl Change {
     }
 }
 
-/// What is in one file: as of its last sync, and every change since.
+/// A file's contents at its last sync, and every change since.
 #[derive(Clone, Debug, Default)]
 pub struct Contents {
     synced: Pages,
@@ -61,13 +61,13 @@ impl Contents {
         }
     }
 
-    /// As the running program sees it.
+    /// The contents as the running program sees them.
     #[must_use]
     pub fn live(&self) -> &Pages {
         &self.live
     }
 
-    /// The program changed it.
+    /// Applies a change by the program.
     pub fn change(&mut self, change: Change) {
         change.apply(&mut self.live);
         self.changes.push(change);
@@ -79,7 +79,7 @@ impl Contents {
         self.changes.clear();
     }
 
-    /// As the disk has it after a power cut.
+    /// The contents on disk after a power cut.
     #[must_use]
     pub fn after_cut(&self, fate: Fate) -> Pages {
         match fate {
@@ -90,10 +90,11 @@ impl Contents {
         }
     }
 
-    /// Every page in some version of its own, or torn between two; the length in some version too.
+    /// Picks a version for the length and for each page. A page may also be torn between two
+    /// versions.
     fn in_part(&self, chance: &mut Chance) -> Pages {
         let versions = self.versions();
-        // Lengths are metadata: the journal has a beginning of them.
+        // Lengths are metadata, so the journal keeps a prefix of their changes.
         let length_version = if chance.one_in(3) {
             self.changes.len()
         } else {
@@ -135,7 +136,7 @@ impl Contents {
         versions
     }
 
-    /// Where the pages begin that some change decides.
+    /// The offsets of the pages that any change affects.
     fn touched(&self, longest: u64) -> Vec<u64> {
         let mut pages = Vec::new();
         for change in &self.changes {
@@ -152,9 +153,11 @@ impl Contents {
         pages
     }
 
-    /// The version nearest to `wanted` that a piece of the file ending at `end` can have when the journal has the first
-    /// `length_version` changes: a shortening that is not in the journal still holds the old blocks, so nothing that
-    /// came after it can stand there, and one that is in the journal has taken what was there before.
+    /// The possible version nearest to `wanted`, for a piece of the file that ends at `end`. The
+    /// journal has the first `length_version` changes.
+    ///
+    /// A truncation outside the journal keeps the old blocks, so no later write can appear there. A
+    /// truncation in the journal has removed the earlier contents.
     fn reachable(&self, wanted: usize, length_version: usize, end: u64) -> usize {
         let cuts = |change: &Change| matches!(change, Change::SetLength(length) if *length < end);
         let last_done = self.changes[..length_version]
@@ -181,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn dropped_is_the_last_sync_and_kept_is_all() {
+    fn dropped_gives_the_last_sync_and_kept_gives_every_change() {
         let file = file();
         assert_eq!(
             file.after_cut(Fate::Dropped).read(0..3 * 4096),
@@ -192,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn in_part_every_combination_occurs_and_nothing_synced_changes() {
+    fn partial_cuts_reach_every_combination_and_keep_synced_data() {
         let file = file();
         let (mut old, mut new, mut torn, mut short, mut long_zero) = (0, 0, 0, 0, 0);
         for seed in 0..400 {
@@ -221,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_written_after_a_shortening_stands_without_it() {
+    fn a_write_after_a_truncation_survives_only_with_that_truncation() {
         let mut file = Contents::default();
         file.change(Change::Write(0, vec![1; 8192]));
         file.sync();

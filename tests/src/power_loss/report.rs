@@ -1,4 +1,4 @@
-//! What a sweep came to.
+//! The result of a sweep.
 
 use std::fmt;
 
@@ -11,13 +11,13 @@ pub struct Counts {
     pub cuts: usize,
     /// Different images among them; each was opened once.
     pub images: usize,
-    /// Images in which opening took something away: the torn end of a file, or a file that was not finished.
+    /// Images where opening removed a torn tail or an unfinished file.
     pub repaired: usize,
     /// Images that were refused.
     pub refused: usize,
-    /// Cuts after which something promised was missing, or something was there that nobody had asked for.
+    /// Cuts after which acknowledged data were missing, or unrequested data appeared.
     pub broken: usize,
-    /// Images at whose opening the code panicked.
+    /// Images that caused a panic when opened.
     pub panicked: usize,
 }
 
@@ -53,7 +53,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Adds what another sweep came to.
+    /// Adds the result of another sweep.
     pub fn add(&mut self, other: Self) {
         let Counts {
             boundaries,

@@ -17,22 +17,23 @@ use super::{
     trace::{self, Record},
 };
 
-/// What a traced program did, and the folder that it left.
+/// A program's trace, and its final folder.
 #[derive(Debug)]
 pub struct Traced {
     /// Everything it did to the folder, in order, with its marks.
     pub trace: Vec<Record>,
-    /// How many of these records were there when the last process began.
+    /// The number of records when the last process started.
     pub restart: usize,
     /// The folder at its end.
     pub folder: Image,
 }
 
-/// Runs `program` on a fresh folder that holds `before`; the folder and the file for marks are its last two arguments.
+/// Runs `program` on a fresh folder that holds `before`. The last two arguments are the folder and
+/// the marks file.
 ///
 /// # Errors
-/// When it cannot be run, ends with an error, or leaves another folder than its trace leads to: the recorder missed a
-/// call then, and no image built from the trace would mean anything.
+/// When the program cannot start or fails. Also when its folder differs from the replayed trace:
+/// the recorder then missed a call, and the trace is useless.
 pub fn traced(program: &Path, arguments: &[&str], before: &Image) -> io::Result<Traced> {
     let place = Place::new(before)?;
     let output = place.command(program, arguments)?.output()?;
@@ -125,7 +126,7 @@ impl Place {
     }
 }
 
-/// A folder for images, in memory where the machine has such a place: thousands of them are written and thrown away.
+/// A folder for images, in memory if possible, because tests write and delete thousands.
 ///
 /// # Errors
 /// When it cannot be made.
@@ -137,7 +138,7 @@ pub fn scratch() -> io::Result<TempDir> {
         .or_else(|_| tempfile::tempdir())
 }
 
-/// The library to preload, built by the Cargo and into the target folder of the running test or program.
+/// The library to preload. Cargo builds it into the target folder of the running test or program.
 ///
 /// # Errors
 /// When it cannot be built, or the program does not lie in a target folder.

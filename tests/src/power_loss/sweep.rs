@@ -1,4 +1,4 @@
-//! Cutting the power after every operation of a trace, and looking at what is left.
+//! Cuts the power after every operation of a trace, and checks the result.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -13,10 +13,10 @@ use super::{
     Treatment, disk::Disk, image::Image, marks::Progress, report::Report, run, trace::Record,
 };
 
-/// What opening an image came to.
+/// The result of opening an image.
 #[derive(Clone, Debug)]
 pub enum Opened<S> {
-    /// It could be opened, and this was in it.
+    /// The image opened with this state.
     As(S),
     /// It was refused, with this error.
     Refused(String),
@@ -26,7 +26,7 @@ pub enum Opened<S> {
 
 /// The store under test, as a sweep sees it.
 pub trait Subject: Sync {
-    /// What is in an opened store.
+    /// The contents of an opened store.
     type State: Send;
 
     /// Opens the store in `folder`, reads everything in it and closes it; an error is a refusal.
@@ -35,40 +35,41 @@ pub trait Subject: Sync {
     /// With the text of the store's error.
     fn open(&self, folder: &Path) -> Result<Self::State, String>;
 
-    /// Whether `state` is one that a store may be in whose user was at `progress` when the power went.
+    /// Checks that `state` is allowed after a power cut at `progress`.
     ///
     /// # Errors
-    /// With what is missing or surplus.
+    /// A description of the missing or extra data.
     fn judge(&self, state: &Self::State, progress: Progress) -> Result<(), String>;
 
-    /// Uses the store in `folder` as a server would that found `state` there, and looks whether what it adds is kept.
+    /// Uses the store in `folder` as a restarted server would, and checks that new writes are kept.
     ///
     /// # Errors
-    /// With what went wrong.
+    /// A description of the failure.
     fn go_on(&self, folder: &Path, state: &Self::State) -> Result<(), String>;
 
-    /// What a refusal should have left as it was, and did not.
+    /// Describes a change to a refused folder, which should have stayed untouched.
     fn altered(&self, before: &Image, after: &Image) -> Option<String> {
         before.difference(after)
     }
 
-    /// How many may be open at a time.
+    /// How many stores may be open at a time.
     fn at_once(&self) -> usize {
         thread::available_parallelism().map_or(2, |cores| cores.get().clamp(2, 8))
     }
 
-    /// Whether `found`, which was in a damaged folder, is as good as `intact`, which is in it without the damage.
+    /// Whether the damaged folder's state `found` is as good as the undamaged state `intact`.
     fn mended(&self, _intact: &Self::State, _found: &Self::State) -> bool {
         false
     }
 }
 
-/// A subject whose user said nothing more after a first power cut: what is cut now is the start after it.
+/// A subject for a second power cut, during recovery from the first. The user has made no progress
+/// since.
 #[derive(Debug)]
 pub struct Restarted<'a, S> {
     /// The subject.
     pub subject: &'a S,
-    /// How far its user was.
+    /// The user's progress at the first cut.
     pub progress: Progress,
 }
 
@@ -104,20 +105,21 @@ struct Cut {
     image: u64,
 }
 
-/// What came of one image.
+/// The result for one image.
 pub(super) struct Seen<S> {
     pub(super) opened: Opened<S>,
-    /// Opening took something away.
+    /// Opening truncated or removed a file.
     repaired: bool,
-    /// What went wrong afterwards.
+    /// The result of using the store after opening.
     pub(super) afterwards: Result<(), String>,
 }
 
-/// Cuts the power before the first operation of `trace` and after each, in every way that `treatments` names for that
-/// point, opens each different folder once and judges it for every cut that leads to it.
+/// Cuts the power at every point of `trace`, in each way that `treatments` gives for that point.
+/// Opens each distinct image once, and judges it for every cut that leads to it.
 ///
 /// # Errors
-/// When the trace cannot be played or an image cannot be written; what the subject does is in the report.
+/// When the trace cannot be replayed or an image cannot be written. The subject's failures go into
+/// the report.
 pub fn sweep<S: Subject>(
     subject: &S,
     before: &Image,
@@ -243,7 +245,7 @@ fn said(panic: &(dyn std::any::Any + Send)) -> String {
         .to_owned()
 }
 
-/// The folder after one power cut, and how far its program was.
+/// The folder after one power cut, and the program's progress at that point.
 ///
 /// # Errors
 /// When the trace cannot be played.

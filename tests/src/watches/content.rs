@@ -1,4 +1,4 @@
-//! Records in numbers and sizes, and commands that change many of them at once.
+//! Creates many or large records, and commands that change many at once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,11 +10,12 @@ use tenure_core::{Attributes, Command, Filter, Incarnation, NodeName, NodeRef, R
 use super::picture::{Records, by_key};
 use crate::cluster::{ClusterError, SETTLE_BOUND, until};
 
-/// Commands of so many bytes go into one log entry, with room to spare.
+/// This many bytes of commands fit into one log entry, with room to spare.
 const BATCH_BYTES: usize = 800 << 10;
 const VALUE_BYTES: usize = 1_000;
 
-/// A client that tries for long: the machine may be busy, and the servers may have been started just now.
+/// A client with long deadlines, because the machine may be busy and the servers may still be
+/// starting.
 ///
 /// # Errors
 /// No server answers.
@@ -32,7 +33,7 @@ pub async fn patient(endpoints: &[String]) -> Result<Client, ClusterError> {
     .await
 }
 
-/// Labels of about so many bytes in all.
+/// Labels of about `bytes` bytes in all.
 ///
 /// # Panics
 /// When that is more than a node may have.
@@ -57,10 +58,10 @@ pub fn name(at: usize) -> NodeName {
     NodeName::new(&format!("node-{at}")).expect("a name")
 }
 
-/// Adds nodes by the numbers 0 to `count`, each with labels of so many bytes.
+/// Adds the nodes `0..count`, each with `label_bytes` of labels.
 ///
 /// # Errors
-/// What the client says.
+/// The client's error.
 pub async fn add_nodes(client: &Client, count: usize, label_bytes: usize) -> Result<(), String> {
     let labels = labels(label_bytes);
     let at_once = (BATCH_BYTES / (label_bytes + 64)).clamp(1, BATCH_COMMANDS_MAX);
@@ -77,7 +78,7 @@ pub async fn add_nodes(client: &Client, count: usize, label_bytes: usize) -> Res
     Ok(())
 }
 
-/// All of these nodes begin their next life: small commands that change records of any size, in one revision.
+/// Joins all these nodes again. The small commands change records of any size, in one revision.
 #[must_use]
 pub fn join(nodes: std::ops::Range<usize>, last: u64) -> Command {
     let one = |at| Command::JoinNode {
@@ -87,10 +88,10 @@ pub fn join(nodes: std::ops::Range<usize>, last: u64) -> Command {
     Command::Batch(nodes.map(one).collect())
 }
 
-/// Makes a change, and answers with its revision.
+/// Executes a command, and returns its revision.
 ///
 /// # Errors
-/// What the client says.
+/// The client's error.
 pub async fn execute(client: &Client, command: Command) -> Result<Revision, String> {
     let done = client
         .admin()
@@ -100,10 +101,10 @@ pub async fn execute(client: &Client, command: Command) -> Result<Revision, Stri
     Ok(done.revision)
 }
 
-/// Everything that is stored, as a linearizable read shows it.
+/// Lists all records with a linearizable read.
 ///
 /// # Errors
-/// What the client says.
+/// The client's error.
 pub async fn list(client: &Client) -> Result<(Revision, Records), String> {
     let listed = client
         .discovery()

@@ -1,4 +1,4 @@
-//! Watchers under test: what they were told, folded into a picture and checked on the way.
+//! Watchers for tests. They check each message, and fold it into a picture of the cluster.
 
 pub mod content;
 pub mod picture;

@@ -1,4 +1,4 @@
-//! What a watcher knows, and the checks that every message has to pass.
+//! A watcher's picture of the cluster, and the checks for each message.
 
 use std::collections::BTreeMap;
 
@@ -17,12 +17,12 @@ pub fn by_key(records: impl IntoIterator<Item = Record>) -> Records {
         .collect()
 }
 
-/// What was told, by kind.
+/// Counts of the received messages, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Told {
     /// Whole snapshots.
     pub snapshots: usize,
-    /// Portions of changes.
+    /// Batches of changes.
     pub changes: usize,
     /// Signs of progress.
     pub progress: usize,
@@ -39,7 +39,7 @@ pub struct Picture {
     pub records: Records,
     /// The revision that they show; 0 before the first snapshot.
     pub revision: Revision,
-    /// What it was made of.
+    /// Counts of the messages that built this picture.
     pub told: Told,
     needs_snapshot: bool,
 }
@@ -54,7 +54,7 @@ impl Picture {
         }
     }
 
-    /// A picture as a watcher has it that goes on elsewhere.
+    /// The picture of a watcher that resumes on another server.
     #[must_use]
     pub fn of(records: Records, revision: Revision) -> Self {
         Self {
@@ -64,10 +64,10 @@ impl Picture {
         }
     }
 
-    /// Replaces all.
+    /// Replaces all records.
     ///
     /// # Errors
-    /// When it is older than what was shown already.
+    /// When the snapshot is older than the picture.
     pub fn snapshot(&mut self, revision: Revision, records: Records) -> Result<(), String> {
         self.told.snapshots += 1;
         self.needs_snapshot = false;
@@ -76,10 +76,10 @@ impl Picture {
         Ok(())
     }
 
-    /// Folds changes in.
+    /// Applies changes.
     ///
     /// # Errors
-    /// When they are no news, or come where a snapshot has to.
+    /// When their revision is not newer, or a snapshot must come first.
     pub fn changes(&mut self, revision: Revision, events: Vec<Event>) -> Result<(), String> {
         self.told.changes += 1;
         if revision <= self.revision {
@@ -95,7 +95,7 @@ impl Picture {
         Ok(())
     }
 
-    /// Nothing is different up to a revision.
+    /// Advances to `revision` without changes.
     ///
     /// # Errors
     /// When the revision falls, or a snapshot has to come first.
@@ -110,7 +110,7 @@ impl Picture {
         self.needs_snapshot = true;
     }
 
-    /// Takes in what the client library tells.
+    /// Applies an event of the client library.
     ///
     /// # Errors
     /// A sentence that says which rule the watch broke.
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_revision_that_falls_is_told() {
+    fn a_falling_revision_is_reported() {
         let mut picture = Picture::blank();
         picture
             .progress(Revision(3))

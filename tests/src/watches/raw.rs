@@ -12,12 +12,12 @@ use super::picture::{Picture, Records};
 
 /// How long a server may take to send something: it promises a sign of progress every second.
 pub const MESSAGE_BOUND: Duration = Duration::from_secs(20);
-/// What every gRPC client takes without being told to take more.
+/// The default message limit of gRPC clients.
 pub const MESSAGE_MAX: usize = 4 << 20;
-/// So much may be on its way to a watcher that does not read: the smallest that the protocol has.
+/// The flow-control window: this many bytes may be in flight to a watcher that does not read.
 const WINDOW: u32 = 65_535;
 
-/// What a message was.
+/// The kind of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seen {
     /// A part of a snapshot that is not complete yet.
@@ -38,7 +38,7 @@ pub enum Seen {
 #[derive(Debug)]
 pub struct RawWatch {
     stream: Streaming<v1::WatchResponse>,
-    /// What it was told so far.
+    /// The picture built from the messages so far.
     pub picture: Picture,
     /// The length of the longest message, in bytes.
     pub longest: usize,
@@ -86,7 +86,7 @@ impl RawWatch {
     /// Reads one message and checks it.
     ///
     /// # Errors
-    /// What broke the rules, or that nothing came.
+    /// When the message breaks a rule, or none arrives in time.
     pub async fn next(&mut self) -> Result<Seen, String> {
         let message = tokio::time::timeout(MESSAGE_BOUND, self.stream.message()).await;
         let message = message

@@ -12,7 +12,7 @@ use super::picture::Picture;
 use crate::cluster::registers::Register;
 use crate::cluster::{ClusterError, SETTLE_BOUND, until};
 
-/// What was acknowledged: for each register the revisions and values of its writes, in order.
+/// The acknowledged writes of each register: revisions and values, in order.
 #[derive(Debug, Default)]
 pub struct Acknowledged {
     writes: Mutex<BTreeMap<Key, Vec<(Revision, u64)>>>,
@@ -98,13 +98,13 @@ pub fn value_of(record: Option<&Record>) -> Option<u64> {
 /// One writer per register, each of which writes larger and larger values.
 #[derive(Debug)]
 pub struct Writers {
-    /// What was acknowledged.
+    /// The acknowledged writes.
     pub acknowledged: Arc<Acknowledged>,
     tasks: JoinSet<()>,
 }
 
 impl Writers {
-    /// Starts them.
+    /// Starts the writers.
     #[must_use]
     pub fn start(client: &Client, registers: &[Register]) -> Self {
         let acknowledged = Arc::new(Acknowledged::default());
@@ -122,7 +122,7 @@ impl Writers {
         }
     }
 
-    /// Waits until so many more writes were acknowledged.
+    /// Waits for `more` further acknowledged writes.
     ///
     /// # Errors
     /// [`ClusterError::TooLate`].
@@ -143,7 +143,7 @@ impl Writers {
         .await
     }
 
-    /// Ends them.
+    /// Stops the writers.
     ///
     /// # Panics
     /// When a writer panicked.
@@ -159,7 +159,8 @@ async fn write(client: Client, register: Register, acknowledged: Arc<Acknowledge
     let mut value = 0;
     while !acknowledged.stop.load(Ordering::Relaxed) {
         value += 1;
-        // One whose outcome is unknown is superseded by the next one, or was never made.
+        // Ignore a write with an unknown outcome: the next write supersedes it, if it happened at
+        // all.
         if let Ok(done) = client.admin().execute(register.command(None, value)).await {
             acknowledged.note(&key, done.revision, value);
         }

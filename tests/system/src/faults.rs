@@ -1,4 +1,4 @@
-//! What goes wrong in a run, drawn from its seed.
+//! The faults of a run, drawn from its seed.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,23 +9,23 @@ use crate::links::State;
 use crate::nodes::NODES;
 use crate::servers::SERVERS;
 
-/// One thing that goes wrong, and for how long.
+/// One fault, with its start and duration.
 #[derive(Clone, Debug)]
 pub struct Fault {
     /// When it begins, after the beginning of the run.
     pub at: Duration,
     /// How long it lasts.
     pub lasts: Duration,
-    /// What it is.
+    /// The kind of fault.
     pub what: What,
 }
 
-/// What goes wrong.
+/// The kinds of fault.
 #[derive(Clone, Debug)]
 pub enum What {
-    /// The process of a host is killed; what it had written is still there.
+    /// A host's process is killed. Its writes survive.
     Killed(usize),
-    /// The power of a host is cut, and what was not durable may be gone.
+    /// A host loses power. Unsynced writes may be lost.
     PowerCut(usize, Treatment),
     /// The power of all servers is cut at once.
     AllPowerCut(Treatment),
@@ -39,7 +39,7 @@ pub enum What {
     PrimaryKilled,
     /// The agent of the node whose store takes writes is killed.
     PrimaryAgentKilled,
-    /// Both at once.
+    /// The primary's store and agent are both killed.
     PrimaryLost,
     /// The node whose store takes writes is cut off from everybody.
     PrimaryCutOff(State),
@@ -51,9 +51,9 @@ pub enum What {
     CutOff(usize, State),
     /// A link between two hosts is cut.
     Cut(usize, usize, State),
-    /// A host and everybody reach each other late.
+    /// All links of a host are slow.
     Late(usize, Duration),
-    /// An operator has leadership handed over.
+    /// An operator transfers the leadership.
     HandOver,
     /// An operator has every server write a checkpoint.
     Checkpoint,
@@ -66,7 +66,7 @@ impl fmt::Display for Fault {
     }
 }
 
-/// The faults of a run with so many hosts, over so long.
+/// Draws the faults for a run with `hosts` hosts that lasts `over`.
 pub fn draw(chance: &mut Chance, hosts: usize, over: Duration) -> Vec<Fault> {
     let mut faults = Vec::new();
     let (shortest, longest) = [(100, 1_500), (300, 4_000), (1_000, 8_000)][chance.up_to(2)];
@@ -145,7 +145,7 @@ fn any(chance: &mut Chance) -> State {
     }
 }
 
-/// A time between two, in milliseconds.
+/// A random time from `least` to `most` milliseconds.
 pub fn millis(chance: &mut Chance, least: u64, most: u64) -> Duration {
     Duration::from_millis(least + chance.below(most - least + 1))
 }

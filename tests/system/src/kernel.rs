@@ -1,9 +1,9 @@
-//! What the simulation takes over from the operating system: the clocks and the random numbers of its own thread.
+//! Replaces the operating system's clocks and random numbers for the simulation's thread.
 //!
-//! Both are taken over where every library gets them, at the functions of the C library, so that the code under test is
-//! the code that runs in production. A thread that never called [`begin`] keeps the real ones.
+//! This module overrides the C library's functions, so the code under test is the production code.
+//! A thread that never called [`begin`] keeps the real ones.
 
-// Taking over functions of the C library has no safe form; this program is nothing but a test.
+// Overriding the C library needs `unsafe`. This program is only a test.
 #![allow(unsafe_code)]
 
 use std::cell::Cell;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use libc::{clockid_t, size_t, ssize_t, timespec};
 
-/// Where the clocks begin: the one that counts from the machine's start, and the one on the wall.
+/// The start values of the monotonic clock and the wall clock.
 const BEGIN: Duration = Duration::from_secs(100_000);
 const WALL: Duration = Duration::from_secs(1_800_000_000);
 
@@ -24,10 +24,10 @@ thread_local! {
     static CHANCE: Cell<u64> = const { Cell::new(0) };
 }
 
-/// What the threads beside the simulation draw from; 0 while there is none.
+/// The random state for other threads. 0 while no simulation runs.
 static BESIDE: AtomicU64 = AtomicU64::new(0);
 
-/// From now on this thread has simulated clocks, at their beginning, and random numbers that the seed determines.
+/// Switches this thread to simulated clocks, and to random numbers from `seed`.
 pub fn begin(seed: u64) {
     let chance = seed ^ 0x7e17_0e51_0a11_0c8d;
     CHANCE.set(chance);
@@ -36,12 +36,12 @@ pub fn begin(seed: u64) {
     ORIGIN.set(Some(Instant::now()));
 }
 
-/// The clocks of this thread stand at so long after their beginning wherever no runtime has a time of its own.
+/// Sets the time that this thread's clocks show outside any host's runtime.
 pub fn set_elapsed(elapsed: Duration) {
     ELAPSED.set(Some(elapsed));
 }
 
-/// How long the simulation of this thread has run by the clock of the host that is asking.
+/// The elapsed simulated time, by the clock of the calling host.
 pub fn elapsed() -> Option<Duration> {
     let outside = ELAPSED.get()?;
     let origin = ORIGIN.get()?;
@@ -78,11 +78,11 @@ unsafe extern "C" fn clock_gettime(clock: clockid_t, into: *mut timespec) -> c_i
                 tv_sec: libc::time_t::try_from(time.as_secs()).unwrap_or(0),
                 tv_nsec: libc::c_long::from(time.subsec_nanos() as i32),
             };
-            // SAFETY: the caller gives a place for one.
+            // SAFETY: the caller passes a valid pointer to a `timespec`.
             unsafe { into.write(time) };
             0
         }
-        // SAFETY: the same call, past the C library.
+        // SAFETY: the same call, bypassing the C library.
         None => unsafe { libc::syscall(libc::SYS_clock_gettime, clock, into) as c_int },
     }
 }
@@ -90,21 +90,21 @@ unsafe extern "C" fn clock_gettime(clock: clockid_t, into: *mut timespec) -> c_i
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(into: *mut c_void, length: size_t, flags: c_uint) -> ssize_t {
     if BESIDE.load(Ordering::Relaxed) == 0 {
-        // SAFETY: the same call, past the C library.
+        // SAFETY: the same call, bypassing the C library.
         return unsafe { libc::syscall(libc::SYS_getrandom, into, length, flags) as ssize_t };
     }
     for at in 0..length {
-        // SAFETY: the caller gives a place for so many bytes.
+        // SAFETY: the caller passes a buffer of `length` bytes.
         unsafe { into.cast::<u8>().add(at).write((number() >> 32) as u8) };
     }
     ssize_t::try_from(length).unwrap_or(ssize_t::MAX)
 }
 
-/// Processes have a number in what servers say of themselves.
+/// Servers send their process id, so it must be the same in every run.
 #[unsafe(no_mangle)]
 extern "C" fn getpid() -> libc::pid_t {
     if BESIDE.load(Ordering::Relaxed) == 0 {
-        // SAFETY: the same call, past the C library.
+        // SAFETY: the same call, bypassing the C library.
         return unsafe { libc::syscall(libc::SYS_getpid) as libc::pid_t };
     }
     4_711

@@ -1,5 +1,5 @@
-//! What programs do through the client library: changes that are sent until they are answered and made once, and a watch
-//! that misses nothing.
+//! Load through the client library: retried changes that must apply once, and a watch that must
+//! have no gap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -28,12 +28,12 @@ struct Inner {
     broken: Option<String>,
 }
 
-/// What programs were told.
+/// The answers that the programs got.
 pub struct Told {
     inner: Mutex<Inner>,
     /// Programs end when this is set.
     pub stop: AtomicBool,
-    /// The watcher ends when it has got so far.
+    /// The watcher stops at this revision.
     pub last: AtomicU64,
 }
 
@@ -64,7 +64,7 @@ impl Told {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// How many changes were made, are not known to have been, and were not.
+    /// The number of changes that were made, have an unknown outcome, and were not made.
     pub fn counts(&self) -> [u64; 3] {
         let mut counts = [0; 3];
         for fate in self.lock().fates.values() {
@@ -73,12 +73,12 @@ impl Told {
         counts
     }
 
-    /// What a watch broke, or a change that was made twice.
+    /// A rule that the watch broke, or a change that was made twice.
     pub fn broken(&self) -> Option<String> {
         self.lock().broken.clone()
     }
 
-    /// Whether the watcher has got as far as it has to.
+    /// Whether the watcher has reached the last revision.
     fn is_watched(&self) -> bool {
         let inner = self.lock();
         let revision = inner
@@ -88,10 +88,10 @@ impl Told {
         revision >= self.last.load(Ordering::Relaxed)
     }
 
-    /// Whether the nodes that are there are those that programs were told of, and the watcher's picture is that too.
+    /// Checks that the final nodes match the programs' answers and the watcher's picture.
     ///
     /// # Errors
-    /// What is missing, or should not be there.
+    /// A description of the missing or extra node.
     pub fn judge(&self, nodes: &Records) -> Result<(), String> {
         let inner = self.lock();
         let mut names = BTreeSet::new();
@@ -184,7 +184,7 @@ fn all() -> Filter {
     }
 }
 
-/// Watches the nodes until it has got as far as it has to.
+/// Watches the nodes up to the last revision.
 async fn watch(told: Arc<Told>) -> turmoil::Result {
     let client = client()?;
     let mut watch = client.watch(&all());

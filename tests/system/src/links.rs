@@ -1,25 +1,25 @@
-//! Which links of the network are cut, held up or slow, when several faults concern the same one.
+//! The state of each network link, combined from all faults that affect it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use turmoil::Sim;
 
-/// What is wrong with a link, the worst last.
+/// The state of a link, from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
-    /// Nothing.
+    /// The link works.
     #[default]
     Whole,
-    /// What is sent is late.
+    /// Messages are late.
     Slow(Duration),
-    /// What is sent arrives when this is over, as where packets are sent again.
+    /// Messages arrive after the fault ends, like retransmitted packets.
     Held,
-    /// What the first sends to the second is lost, and with it the connections.
+    /// Messages from the first host to the second are lost, and connections break.
     LostForth,
-    /// What the second sends to the first is lost, and with it the connections.
+    /// Messages from the second host to the first are lost, and connections break.
     LostBack,
-    /// All that is sent is lost, and with it the connections.
+    /// All messages are lost, and connections break.
     Lost,
 }
 
@@ -31,7 +31,7 @@ pub struct Links {
 }
 
 impl Links {
-    /// Links that are whole, over which a message takes at most so long.
+    /// Working links, with a latency of at most `usual`.
     pub fn new(hosts: Vec<String>, usual: Duration) -> Self {
         Self {
             hosts,
@@ -40,7 +40,7 @@ impl Links {
         }
     }
 
-    /// What a host is called.
+    /// The name of a host.
     pub fn name(&self, host: usize) -> &str {
         &self.hosts[host]
     }
@@ -50,7 +50,7 @@ impl Links {
         self.hosts.len()
     }
 
-    /// Makes the links what the faults that go on say: each a first host, a second and a state.
+    /// Sets the links from the active faults. Each fault is two hosts and a state.
     pub fn set(&mut self, sim: &Sim<'_>, faults: &[(usize, usize, State)]) {
         let mut wanted: BTreeMap<(usize, usize), State> = BTreeMap::new();
         for &(one, other, state) in faults {
@@ -89,7 +89,7 @@ impl Links {
     }
 }
 
-/// The same for the pair the other way round.
+/// The same state with the two hosts swapped.
 fn turned(state: State) -> State {
     match state {
         State::LostForth => State::LostBack,

@@ -1,4 +1,4 @@
-//! Clients that use registers all the time, and what they were told.
+//! Clients that use registers all the time, and their histories.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,7 +16,7 @@ use crate::servers::{SERVERS, api};
 
 /// How long a client waits for a server before it asks another.
 const PATIENCE: Duration = Duration::from_millis(700);
-/// Between two attempts to set the registers up.
+/// The pause between two attempts to create the registers.
 const AGAIN: Duration = Duration::from_millis(50);
 
 /// What all clients of a run share.
@@ -24,7 +24,7 @@ const AGAIN: Duration = Duration::from_millis(50);
 pub struct Shared {
     registers: Mutex<Option<Vec<Register>>>,
     history: Mutex<Vec<(usize, Operation)>>,
-    /// Counts on with each question and each answer, in the one order in which the simulation goes.
+    /// A logical clock that advances with each request and each answer.
     order: AtomicU64,
     /// Clients end when this is set.
     pub stop: AtomicBool,
@@ -62,8 +62,8 @@ impl Shared {
             .push((register, operation));
     }
 
-    /// Whether what the clients were told can have happened. Gives how often each was told: read, written, refused,
-    /// and not told.
+    /// Checks that the histories are linearizable. Returns the numbers of reads, writes, refusals
+    /// and unknown outcomes.
     ///
     /// # Errors
     /// The register whose history no order explains.
@@ -88,8 +88,8 @@ impl Shared {
     }
 }
 
-/// Sends a command to one server after the other until one answers; None when it was, or may have been, done by an
-/// attempt of which nothing was heard.
+/// Sends a command to each server in turn until one answers. Returns None if an unanswered attempt
+/// may have applied it.
 async fn insist(servers: &[Calls], command: &Command) -> Option<ExecuteResponse> {
     let mut at = 0;
     loop {
@@ -105,7 +105,7 @@ async fn insist(servers: &[Calls], command: &Command) -> Option<ExecuteResponse>
     }
 }
 
-/// Makes the registers. One of which it is not known how it was made is left alone, and another is made.
+/// Creates the registers. If a creation has an unknown outcome, creates another register instead.
 pub async fn set_up(shared: Arc<Shared>, count: usize) -> turmoil::Result {
     let servers = calls();
     let service = ServiceName::new("registers")?;
@@ -118,7 +118,7 @@ pub async fn set_up(shared: Arc<Shared>, count: usize) -> turmoil::Result {
         name: nodes::service(),
         policy: nodes::policy(),
     };
-    // Once it was refused it is there.
+    // A reject shows that the service exists.
     while insist(&servers, &add).await.is_some() {}
     while insist(&servers, &store).await.is_some() {}
     let mut made = Vec::new();
@@ -186,7 +186,7 @@ pub async fn work(shared: Arc<Shared>, client: u64, seed: u64, pause: Duration) 
     }
 }
 
-/// A linearizable read. One that was not answered says nothing.
+/// A linearizable read. Returns None without an answer.
 async fn read(register: &Register, server: &Calls, known: &mut u64) -> Option<Op> {
     let (version, value, _) = register.read(server, None).await.ok()?;
     *known = version;

@@ -1,8 +1,8 @@
-//! The whole system in simulated time: real servers and the real client library, over a network, clocks and disks that a
-//! seed determines, under faults that it determines too.
+//! The whole system in simulated time, with real servers and the real client library. A seed
+//! determines network, clocks, disks and faults.
 //!
-//! Each seed is a process of its own, with the recorder of writes and syncs preloaded, so that nothing is left of one seed
-//! when the next begins, and a seed does the same wherever it stands in a list.
+//! Each seed runs in its own process, with the recorder of writes and syncs preloaded. So no seed
+//! affects the next one.
 #![allow(
     clippy::print_stdout,
     reason = "a command-line tool: its output is what it is for"
@@ -36,13 +36,13 @@ struct Arguments {
     /// How many seeds are tried.
     #[arg(long, default_value_t = 1)]
     seeds: u64,
-    /// The first of them.
+    /// The first seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// For how many seconds of simulated time there are faults.
     #[arg(long, default_value_t = 30)]
     seconds: u64,
-    /// How many run at a time; as many as there are cores when 0.
+    /// How many seeds run at a time; 0 means one per core.
     #[arg(long, default_value_t = 0)]
     jobs: usize,
     /// Shows what happens in each run.
@@ -54,7 +54,7 @@ struct Arguments {
     /// Runs each seed twice, and fails when the runs differ in what was sent, or when.
     #[arg(long)]
     twice: bool,
-    /// Disks forget what they said was durable, as a check of the checks: must fail.
+    /// Makes disks forget synced data, to test the checks. This run must fail.
     #[arg(long)]
     lying_disk: bool,
 }

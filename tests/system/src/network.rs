@@ -18,13 +18,13 @@ thread_local! {
     static BYTES: Cell<u64> = const { Cell::new(0) };
 }
 
-/// A number for everything that was sent on this thread, by whom it was sent, and when; two runs that sent the same have
-/// the same. Beside it, how many bytes were sent.
+/// A digest of all that this thread sent, with senders and times, and the number of bytes sent.
+/// Equal runs have equal digests.
 pub fn trace() -> (u64, u64) {
     (DIGEST.get(), BYTES.get())
 }
 
-/// Takes note of something that happened.
+/// Adds an event and its time to the digest.
 pub fn note(what: &[u8]) {
     let time = kernel::elapsed().unwrap_or_default().as_nanos() as u64;
     let mut digest = DIGEST.get();

@@ -1,4 +1,4 @@
-//! Nodes: each runs the real agent, whose driver has the model of a store in place of a store.
+//! Nodes: each runs the real agent, with a driver for a model store.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,10 +15,10 @@ use crate::site::Site;
 
 /// How many nodes there are.
 pub const NODES: usize = 3;
-/// Where the store of each is reached, and its agent by other agents.
+/// The ports of each node's store and agent.
 const STORE: u16 = 6_379;
 const PLEDGES: u16 = 7_421;
-/// How long a store takes to do what it is told.
+/// How long a store takes for an action.
 const ACTS_WITHIN: Duration = Duration::from_millis(2);
 
 /// The host of a node.
@@ -26,7 +26,7 @@ pub fn host(node: usize) -> String {
     format!("n{}", node + 1)
 }
 
-/// Which node a store's endpoint is of.
+/// The node of a store's endpoint.
 pub fn node_at(endpoint: &str) -> Option<usize> {
     (0..NODES).find(|node| endpoint == format!("{}:{STORE}", host(*node)))
 }
@@ -49,7 +49,7 @@ pub fn policy() -> Policy {
 /// The stores of all nodes.
 pub type Stores = Arc<Mutex<Site>>;
 
-/// The stores, for as long as nobody else looks.
+/// Locks the stores.
 pub fn lock(stores: &Stores) -> MutexGuard<'_, Site> {
     stores.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -67,7 +67,7 @@ pub fn config(node: usize, folder: &Path) -> Config {
     Config::parse(Path::new("simulated.toml"), &text).expect("a configuration that is right")
 }
 
-/// Runs an agent until it ends by itself, which it must not.
+/// Runs an agent. It is an error if the agent exits by itself.
 pub async fn attend(config: Config, stores: Stores, node: usize) -> turmoil::Result {
     let driver = Model::new(stores, node);
     let launch = Launch::new(config).with_driver(service(), Box::new(driver));

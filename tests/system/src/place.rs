@@ -1,7 +1,7 @@
-//! Where the servers' folders lie, and what a power cut leaves of them.
+//! The servers' folders, and their state after a power cut.
 //!
-//! The program runs with the recorder of the power-loss tests preloaded, which writes down every write and sync below one
-//! folder. Played on the model of a disk, that trace says what is durable at any moment.
+//! The recorder of the power-loss tests is preloaded, and traces every write and sync below one
+//! folder. A model disk replays the trace, and so knows the durable state at any moment.
 
 use std::env;
 use std::fs::{self, File};
@@ -21,7 +21,8 @@ pub fn is_recorded() -> bool {
     env::var_os(FOLDER).is_some()
 }
 
-/// This program with other arguments and with the recorder preloaded, and its folders, which are removed when dropped.
+/// A command that runs this program with `arguments` and the recorder preloaded. Also returns its
+/// temporary folder.
 ///
 /// # Errors
 /// When the recorder cannot be built or the folders cannot be made.
@@ -49,8 +50,8 @@ pub struct Place {
 }
 
 impl Place {
-    /// Takes the place that [`recorded`] made. A disk that `lies` takes no notice of syncs of logs, which has to be found
-    /// out.
+    /// Opens the place that [`recorded`] made. With `lies`, the disk ignores syncs of logs, which
+    /// the checks must detect.
     ///
     /// # Errors
     /// When the program was started without the recorder.
@@ -82,7 +83,7 @@ impl Place {
         Ok(self.below(server, treatment))
     }
 
-    /// From here on [`Place::after_cut_since`] may let the power be cut.
+    /// Sets the earliest point at which [`Place::after_cut_since`] may cut the power.
     ///
     /// # Errors
     /// When the trace cannot be read.
@@ -93,8 +94,8 @@ impl Place {
         Ok(())
     }
 
-    /// The folders of servers as they are found when the power of all was cut at one moment since the last mark,
-    /// between any two of their writes and syncs.
+    /// The servers' folders after a common power cut, between any two writes or syncs since the
+    /// last mark.
     ///
     /// # Errors
     /// When the trace cannot be read.
@@ -136,7 +137,7 @@ impl Place {
         Image(own.collect())
     }
 
-    /// Puts a folder in the place of a server's, durably.
+    /// Replaces a server's folder with `image`, durably.
     ///
     /// # Errors
     /// When it cannot be written.
@@ -161,7 +162,7 @@ impl Place {
         File::open(&self.root)?.sync_all()
     }
 
-    /// What was done in this place since the last call.
+    /// The trace records since the last call.
     fn news(&mut self) -> io::Result<Vec<trace::Record>> {
         self.trace.read_to_end(&mut self.unread)?;
         let bytes = std::mem::take(&mut self.unread);
@@ -171,7 +172,7 @@ impl Place {
             match trace::Record::decode(&mut next) {
                 Ok(record) if self.lies && is_sync_of_log(&record) => {}
                 Ok(record) => news.push(record),
-                // The end of it is not there yet.
+                // The record is still incomplete.
                 Err(_) => break,
             }
             rest = next;

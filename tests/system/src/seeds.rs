@@ -11,11 +11,11 @@ use crate::Arguments;
 use crate::place;
 use crate::tally::Tally;
 
-/// A run of a seed that takes so long hangs.
+/// A seed that runs this long counts as hung.
 const REAL_TIME_MOST: Duration = Duration::from_secs(900);
-/// Between two looks at a run.
+/// The poll interval for a running seed.
 const LOOK: Duration = Duration::from_millis(20);
-/// From so many seeds on, what never happened is a failure.
+/// With at least this many seeds, every expected event must occur.
 const MANY: u64 = 20;
 
 /// Runs all seeds, and says what happened in them.
@@ -126,8 +126,8 @@ fn one(arguments: &Arguments, seed: u64) -> Result<Tally, String> {
     }
 }
 
-/// Waits for a run, and kills one that hangs. Gives whether it succeeded and what it said, and shows that meanwhile when
-/// it is to be shown.
+/// Waits for a run, and kills it if it hangs. Returns its success and its output. With `shows`,
+/// also prints the output live.
 fn watched(mut child: Child, shows: bool) -> io::Result<(bool, String)> {
     let output = child.stdout.take();
     let reading = std::thread::spawn(move || -> io::Result<String> {

@@ -1,4 +1,4 @@
-//! The servers as hosts of the simulation, and what is looked at from outside.
+//! The servers as hosts of the simulation, and probes of their state.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use tenure_server::{Config, Consensus, GroupStatus, Server, ServerRole};
 
 /// How many servers form a cluster.
 pub const SERVERS: usize = 3;
-/// Where each listens for clients, and for the others.
+/// The ports for clients and for other servers.
 const API: u16 = 7_400;
 const RAFT: u16 = 7_401;
 
@@ -25,7 +25,8 @@ pub fn api(server: usize) -> String {
     format!("{}:{API}", host(server))
 }
 
-/// When checkpoints are written and how much log stays: little, so that servers that were away are sent snapshots.
+/// The checkpoint interval and the log retention. Both are small, so that a returning server needs
+/// a snapshot.
 #[derive(Clone, Copy, Debug)]
 pub struct Keeping {
     /// Entries between two checkpoints.
@@ -56,7 +57,7 @@ pub fn config(server: usize, folder: &Path, keeping: Keeping) -> Config {
 pub struct Probe(Rc<RefCell<Option<Consensus>>>);
 
 impl Probe {
-    /// What the server says of the group, while it runs.
+    /// The server's status of the Raft group, while the server runs.
     pub fn group(&self) -> Option<GroupStatus> {
         self.0.borrow().as_ref().map(Consensus::group)
     }
@@ -84,7 +85,7 @@ impl Probe {
     }
 }
 
-/// Runs a server until it ends by itself, which it must not.
+/// Runs a server. It is an error if the server exits by itself.
 pub async fn serve(config: Config, probe: Probe, after: Duration) -> turmoil::Result {
     tokio::time::sleep(after).await;
     let running = Server::start(config).await?;
@@ -93,7 +94,7 @@ pub async fn serve(config: Config, probe: Probe, after: Duration) -> turmoil::Re
     Err("it ended, and nobody had asked it to".into())
 }
 
-/// Who led in which term, and how far each server's log was committed.
+/// The leader of each term.
 #[derive(Default)]
 pub struct Elections {
     leaders: BTreeMap<u64, usize>,
@@ -125,13 +126,13 @@ impl Elections {
         Ok(())
     }
 
-    /// In how many terms somebody led.
+    /// The number of terms that had a leader.
     pub fn count(&self) -> u64 {
         self.leaders.len() as u64
     }
 }
 
-/// The server that leads now in the highest term, by its own word.
+/// The server that claims to lead in the highest term.
 pub fn leader(probes: &[Probe]) -> Option<usize> {
     let groups = probes.iter().map(Probe::group).enumerate();
     let leading = groups.filter_map(|(server, group)| Some((server, group?)));
@@ -141,10 +142,10 @@ pub fn leader(probes: &[Probe]) -> Option<usize> {
         .map(|(server, _)| server)
 }
 
-/// Whether all servers run, follow one leader, and hold the same.
+/// Checks that all servers run, follow one leader, and have the same state.
 ///
 /// # Errors
-/// What is not so yet.
+/// The condition that does not hold yet.
 pub fn agree(probes: &[Probe]) -> Result<(), String> {
     let mut seen: Option<(u64, String)> = None;
     for (server, probe) in probes.iter().enumerate() {

@@ -1,5 +1,5 @@
-//! The stores of all nodes and what clients do with them: replication, writes, acknowledgements, and whether what was
-//! acknowledged is kept.
+//! The model stores of all nodes: replication, writes, acknowledgements, and the check for lost
+//! writes.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use tenure_core::{Epoch, Moment, NodeId, Note, Presence};
 use crate::kernel;
 use crate::nodes::{Apart, NODES, host, node_at};
 
-// The model that the simulation of the core has.
+// The same model as in the core's simulation.
 #[allow(dead_code, reason = "what only that simulation does with it")]
 #[path = "../../../core/tests/failover/store.rs"]
 mod store;
@@ -32,10 +32,10 @@ pub struct Site {
     apart: Apart,
     histories: u64,
     writes: u64,
-    /// The latest write that was acknowledged, and how many were.
+    /// The latest acknowledged write, and the count of them.
     latest: Option<Ack>,
     pub acked: u64,
-    /// Who was promoted by which epoch.
+    /// The node that was promoted in each epoch.
     promoted: BTreeMap<Epoch, usize>,
     /// The promise that was broken first.
     pub broken: Option<String>,
@@ -71,7 +71,7 @@ impl Site {
         self.promoted.len() as u64
     }
 
-    /// Where an agent hears that its store is gone.
+    /// Registers the channel that tells an agent of its store's exit.
     pub fn tell_by(&mut self, node: usize, teller: PresenceTeller) {
         if self.stores[node].process == Process::Gone {
             teller.say(Presence::Exited);
@@ -79,7 +79,7 @@ impl Site {
         self.tellers[node] = Some(teller);
     }
 
-    /// Who does not reach whom.
+    /// Sets the pairs of nodes that cannot reach each other.
     pub fn set_apart(&mut self, apart: Apart) {
         self.apart = apart;
     }
@@ -88,7 +88,7 @@ impl Site {
         !self.apart.contains(&(one.min(other), one.max(other)))
     }
 
-    /// The store that takes writes by the latest epoch.
+    /// The writable store with the highest epoch.
     pub fn primary(&self) -> Option<usize> {
         let writable = (0..NODES).filter(|node| self.stores[*node].takes_writes(now()));
         writable.max_by_key(|node| self.stores[*node].epoch)
@@ -106,7 +106,7 @@ impl Site {
         }
     }
 
-    /// It is started again, without the last writes that it had.
+    /// Restarts a store, which loses its last `lost` writes.
     pub fn restart(&mut self, node: usize, lost: usize) {
         if self.stores[node].process == Process::Gone {
             self.stores[node].restart(lost);
@@ -133,7 +133,7 @@ impl Site {
         seen
     }
 
-    /// What a store makes of an action.
+    /// Runs an action on a store.
     pub fn act(&mut self, node: usize, action: &Action) -> Result<Feat, String> {
         let silent = || format!("the store of {} does not answer", host(node));
         self.histories += 1;
@@ -199,7 +199,7 @@ impl Site {
         Ok(Feat::Follows(rejoin))
     }
 
-    /// Promises 1 and 3: nobody else has the epoch, and what was acknowledged is there.
+    /// Promises 1 and 3: no other node has the epoch, and the store has every acknowledged write.
     fn check_promoted(&mut self, node: usize, epoch: Epoch) {
         let first = *self.promoted.entry(epoch).or_insert(node);
         let log = &self.stores[node].log;
@@ -248,7 +248,7 @@ impl Site {
         linked.then_some(from)
     }
 
-    /// What a replica has is acknowledged still, though it detaches.
+    /// A replica that detaches still acknowledges the writes that it has.
     fn last_word(&mut self, node: usize) {
         if let Some(from) = self.upstream(node).filter(|_| self.stores[node].linked) {
             let has = self.stores[node].log.len();
@@ -256,7 +256,7 @@ impl Site {
         }
     }
 
-    /// A moment goes by: what was sent arrives, and is acknowledged; clients write wherever writes are taken.
+    /// One step: replicates, acknowledges, and writes to every store that takes writes.
     pub fn data(&mut self) {
         for node in 0..NODES {
             self.replicate_to(node);
@@ -316,10 +316,10 @@ impl Site {
         }
     }
 
-    /// Whether one store takes writes and the others follow it.
+    /// Checks that one store takes writes and the others follow it.
     ///
     /// # Errors
-    /// What is not so yet.
+    /// The condition that does not hold yet.
     pub fn is_whole(&self) -> Result<(), String> {
         let state = |node: usize| {
             let store = &self.stores[node];

@@ -1,21 +1,21 @@
-//! What happened in runs, so that one in which nothing did is noticed.
+//! Counts the events of runs, to detect runs that tested nothing.
 
 use std::fmt;
 use std::time::Duration;
 
-/// How a line begins that holds a tally.
+/// The prefix of a tally line.
 const LINE: &str = "tally: ";
 
 /// What happened in one run, or in several.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
-    /// How long was simulated.
+    /// The simulated time.
     pub simulated: Duration,
-    /// What went wrong.
+    /// Faults injected.
     pub faults: u64,
     /// Servers taken down.
     pub downs: u64,
-    /// Of these, with something lost that was not durable.
+    /// Servers that lost unsynced data when taken down.
     pub lossy: u64,
     /// Terms with a leader.
     pub elections: u64,
@@ -25,11 +25,11 @@ pub struct Tally {
     pub writes: u64,
     /// Writes that were refused for the version that they named.
     pub refused: u64,
-    /// Writes of which nothing was heard.
+    /// Writes with an unknown outcome.
     pub unknown: u64,
     /// Changes through the client library that were made.
     pub made: u64,
-    /// Changes of which it did not know.
+    /// Changes through the client library with an unknown outcome.
     pub unsure: u64,
     /// How often a store became the primary.
     pub promotions: u64,
@@ -37,7 +37,7 @@ pub struct Tally {
     pub acked: u64,
     /// Bytes sent.
     pub bytes: u64,
-    /// A number for all that was sent, and when; nothing for several runs.
+    /// A digest of all messages and their times. 0 for a sum of runs.
     pub trace: u64,
 }
 
@@ -56,7 +56,7 @@ impl Tally {
         format!("{LINE}{millis} {} {}", self.trace, counts.join(" "))
     }
 
-    /// What a line says; None when it is another kind of line.
+    /// Parses a tally line. Returns None for any other line.
     pub fn parse(line: &str) -> Option<Self> {
         let numbers = line.strip_prefix(LINE)?.split(' ');
         let mut numbers = numbers.map(|number| number.parse::<u64>());
@@ -103,7 +103,7 @@ impl Tally {
         ]
     }
 
-    /// What never happened, of what has to happen sometimes.
+    /// The expected events that never occurred.
     pub fn never(&self) -> Vec<&'static str> {
         let wanted = [
             (self.downs, "no server was taken down"),

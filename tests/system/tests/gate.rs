@@ -14,7 +14,7 @@ fn simulate(arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn no_promise_is_broken_and_a_seed_does_the_same_again() {
+fn no_promise_is_broken_and_a_seed_repeats_exactly() {
     for seeds in [
         vec!["--seed", "1", "--seeds", "6"],
         vec!["--seed", "7", "--seeds", "2", "--twice"],
@@ -33,7 +33,7 @@ fn no_promise_is_broken_with_seeds_that_were_never_tried() {
 }
 
 #[test]
-fn disks_that_forget_what_was_durable_are_found_out() {
+fn disks_that_lose_synced_data_are_caught() {
     let arguments = [
         "--seed",
         "1",

@@ -1,5 +1,5 @@
-//! A log made of plain files, small enough to see what is right: it tests the bench. With a planted fault it makes a
-//! promise too early, and the bench must say so.
+//! A simple log of plain files that tests the test bench itself. With a planted fault the log
+//! acknowledges too early, and the bench must notice.
 
 use std::{
     fs::{self, File},
@@ -12,27 +12,27 @@ use crate::power_loss::{
     sweep::Subject,
 };
 
-/// Bytes in a record: no page ends where one does.
+/// The size of a record in bytes, chosen not to align with pages.
 const RECORD: usize = 3000;
 const RECORDS_IN_FILE: u64 = 4;
 
-/// Where the program breaks its word.
+/// The planted fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Nowhere.
+    /// No fault.
     None,
-    /// It acknowledges a record before the sync.
+    /// Acknowledges a record before the sync.
     EarlyAcknowledgement,
-    /// It never syncs the folder in which it makes files.
+    /// Never syncs the folder of new files.
     UnsyncedFolder,
-    /// It gives a file its name before what is in it was synced.
+    /// Renames a file before its contents are synced.
     EarlyRename,
-    /// Nowhere, but it makes a name by a call that the recorder does not know.
+    /// Keeps its promises, but creates a name by a call that the recorder misses.
     UnseenCall,
 }
 
 impl Fault {
-    /// Every fault with the word for it on the command line.
+    /// Every fault with its name on the command line.
     pub const ALL: [(&str, Self); 5] = [
         ("none", Self::None),
         ("early-acknowledgement", Self::EarlyAcknowledgement),
@@ -70,7 +70,7 @@ pub fn run(folder: &Path, marks: &Path, fault: Fault, steps: u64) -> io::Result<
     Ok(())
 }
 
-/// Makes the file under another name, so that a file with a name is always whole.
+/// Creates the file under a temporary name, so that the final name always has a complete file.
 fn next_file(log: &Path, number: u64, fault: Fault) -> io::Result<File> {
     let (temporary, path) = (log.join("next"), log.join(format!("{number:04}")));
     let mut file = File::create(&temporary)?;

@@ -1,4 +1,4 @@
-//! The programs that are cut off: what each does to its folder, and what must be there afterwards.
+//! The programs whose power is cut, and the checks of their folders afterwards.
 
 pub mod files;
 pub mod log;

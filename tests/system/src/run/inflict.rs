@@ -148,10 +148,10 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Takes servers down: kills them, or cuts their power, which leaves what `treatment` says.
+    /// Takes servers down: kills them, or cuts their power with `treatment`.
     ///
-    /// A power cut comes at any moment of the next ones, between any two writes: nobody hears any more what the server
-    /// says in these moments, so whatever it has on its disk at one of them it may be found with.
+    /// For a power cut, the server first runs on briefly while no host hears it. The cut may then
+    /// fall between any two writes of that time.
     fn take_down(
         &mut self,
         servers: &[usize],
@@ -200,7 +200,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// What is found on the disks of servers that are taken down now.
+    /// The disk contents of servers that go down now.
     fn left_of(
         &mut self,
         servers: &[usize],

@@ -1,4 +1,4 @@
-//! What is in a log, as a model that makes every step of a plan.
+//! A model of the log's contents, which follows every step of a plan.
 
 use std::{
     collections::VecDeque,
@@ -10,7 +10,7 @@ use tenure_storage::types::{Entry, EntryPayload, LogId, Vote};
 
 use super::plan::Call;
 
-/// An entry: its id and a hash of what it carries.
+/// An entry: its id and a hash of its payload.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Held {
     /// The term of the leader that made it.
@@ -51,7 +51,7 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// A number that tells contents apart.
+    /// A hash of the contents.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
@@ -60,7 +60,7 @@ impl Contents {
         hasher.finish()
     }
 
-    /// Makes `call`, and shows `after_step` what is in the log after each of its steps.
+    /// Applies `call`, and calls `after_step` with the contents after each step.
     pub fn make(&mut self, call: &Call, mut after_step: impl FnMut(&Self)) {
         match call {
             Call::Append(entries) => {

@@ -1,10 +1,10 @@
-//! A disk that does not do what the store asks for: with it the bench must find that promises are broken.
+//! A disk that skips syncs. With this disk, the bench must find broken promises.
 
 use std::{io, path::Path, sync::Arc};
 
 use tenure_storage::internals::disk::{Disk, DiskFile, RealDisk};
 
-/// What a disk leaves out.
+/// The call that a disk skips.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lie {
     /// Nothing.
@@ -16,7 +16,7 @@ pub enum Lie {
 }
 
 impl Lie {
-    /// Every lie with the word for it on the command line.
+    /// Every lie with its name on the command line.
     pub const ALL: [(&str, Self); 3] = [
         ("none", Self::None),
         ("file-sync", Self::FileSync),
@@ -24,7 +24,7 @@ impl Lie {
     ];
 }
 
-/// The operating system's files, less one kind of call.
+/// The real file system, with one kind of call skipped.
 #[derive(Debug)]
 pub struct LyingDisk(pub Lie);
 

@@ -1,4 +1,4 @@
-//! The log and the vote: votes, appends in groups, truncations and purges, and what must be left of them.
+//! The log load: votes, batched appends, truncations and purges, and the checks after a power cut.
 
 pub mod contents;
 pub mod lying;

@@ -10,7 +10,7 @@ use tenure_storage::types::{
 
 use crate::power_loss::chance::Chance;
 
-/// One call of the store, or what its user does in between.
+/// One call of the store, or an action of its user between calls.
 #[derive(Clone, Debug)]
 pub enum Call {
     /// Saves a vote.
@@ -19,7 +19,7 @@ pub enum Call {
     Append(Vec<Entry>),
     /// Waits until everything appended is durable.
     Wait,
-    /// Removes what follows this entry, or everything.
+    /// Removes the entries after this one, or all entries.
     TruncateAfter(Option<LogId>),
     /// Removes everything up to this entry, which the log need not have.
     Purge(LogId),
@@ -30,7 +30,7 @@ pub enum Call {
 }
 
 impl Call {
-    /// How many steps this call takes the store by: after a power cut it may be between any two of them.
+    /// The number of steps in this call. A power cut may fall between any two.
     #[must_use]
     pub fn steps(&self) -> u64 {
         match self {
@@ -53,7 +53,7 @@ pub fn plan(seed: u64, length: usize) -> Vec<Call> {
     calls
 }
 
-/// Knows what a correct user of the log may ask for next.
+/// Generates valid calls of the log.
 struct Author {
     chance: Chance,
     term: u64,
@@ -110,7 +110,7 @@ impl Author {
 
     fn payload(&mut self, bound: u64) -> Payload {
         let length = self.chance.below(bound);
-        // Runs of zeros are in it, for they look like a part of the file that was never written.
+        // Include runs of zeros, because they look like unwritten parts of the file.
         let zeros = self.chance.one_in(4);
         let bytes = (0..length).map(|_| {
             if zeros {
@@ -157,7 +157,7 @@ impl Author {
         }
     }
 
-    /// What a follower does whose tail another leader does not have.
+    /// Replaces the uncommitted tail, as a follower of a new leader does.
     fn replace_tail(&mut self, calls: &mut Vec<Call>) {
         let first = self.committed.max(self.purged).map_or(0, |index| index + 1);
         if first < self.next_index {
@@ -179,7 +179,7 @@ impl Author {
         }
     }
 
-    /// The log ends before the snapshot does, and goes on after it.
+    /// Installs a snapshot beyond the end of the log. The log continues after the snapshot.
     fn install_snapshot(&mut self, calls: &mut Vec<Call>) {
         let index = self.next_index + self.chance.below(5);
         self.terms.insert(index, self.term);

@@ -16,7 +16,8 @@ use super::{
 };
 use crate::power_loss::marks::{Mark, Marks};
 
-/// Makes `calls` on the log in `folder`, on a disk that tells `lie`, and says in `marks` how far it got.
+/// Runs `calls` on the log in `folder`, on a disk with the given `lie`. Writes the progress to
+/// `marks`.
 ///
 /// # Errors
 /// With the first error of the store.
@@ -27,7 +28,7 @@ pub async fn run(folder: &Path, marks: &Path, lie: Lie, calls: &[Call]) -> io::R
     for call in calls {
         user.make(&mut store.log, call).await?;
         if matches!(call, Call::Reopen) {
-            // The old one holds the lock of the folder until it is closed.
+            // The old store holds the folder's lock until it is closed.
             drop(store);
             store = open()?;
         }
@@ -35,7 +36,7 @@ pub async fn run(folder: &Path, marks: &Path, lie: Lie, calls: &[Call]) -> io::R
     user.wait().await
 }
 
-/// The user of a log, who remembers what was promised.
+/// The user of a log. Tracks which steps were acknowledged.
 #[derive(Debug)]
 pub struct User {
     marks: Marks,
@@ -45,7 +46,7 @@ pub struct User {
 }
 
 impl User {
-    /// A user who says in the file `marks` how far it got.
+    /// A user that writes its progress to the file `marks`.
     ///
     /// # Errors
     /// When that file cannot be opened.
@@ -57,7 +58,7 @@ impl User {
         })
     }
 
-    /// Makes one call, all but the closing and opening of a [`Call::Reopen`].
+    /// Makes one call. For [`Call::Reopen`], the caller closes and opens the store.
     ///
     /// # Errors
     /// Those of the store.
@@ -67,11 +68,12 @@ impl User {
             Call::Append(entries) => self.append(log, entries).await,
             Call::Vote(vote) => {
                 log.save_vote(vote).await?;
-                // Appends were asked for before the vote: they are known to be durable first.
+                // The appends came before the vote, so acknowledge them first.
                 self.wait().await?;
                 self.acknowledge()
             }
-            // These promise nothing by themselves, and are durable before anything that comes after them.
+            // These calls are not acknowledged themselves. They become durable before any later
+            // call does.
             Call::TruncateAfter(last) => log.truncate_after(*last).await,
             Call::Purge(last) => log.purge(*last).await,
             Call::Committed(last) => log.save_committed(Some(*last)).await,
@@ -79,19 +81,19 @@ impl User {
         }
     }
 
-    /// Says that the next `steps` steps are about to be asked for.
+    /// Marks the next `steps` steps as begun.
     ///
     /// # Errors
-    /// When it cannot be said.
+    /// When the mark cannot be written.
     pub fn begin(&mut self, steps: u64) -> io::Result<()> {
         self.begun += steps;
         self.marks.say(Mark::Begun(self.begun))
     }
 
-    /// Says that every step so far was acknowledged.
+    /// Marks every step so far as acknowledged.
     ///
     /// # Errors
-    /// When it cannot be said.
+    /// When the mark cannot be written.
     pub fn acknowledge(&mut self) -> io::Result<()> {
         self.marks.say(Mark::Acknowledged(self.begun))
     }
@@ -102,7 +104,7 @@ impl User {
         log.append(entries.to_vec(), IOFlushed::signal(tell)).await
     }
 
-    /// Waits for every append, and says so for each.
+    /// Waits for every append, and marks each as acknowledged.
     async fn wait(&mut self) -> io::Result<()> {
         while let Some((step, told)) = self.waiting.pop_front() {
             told.await.map_err(|_| {

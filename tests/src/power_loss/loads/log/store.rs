@@ -111,10 +111,10 @@ pub async fn append(log: &mut LogStore, entries: Vec<Entry>) -> io::Result<()> {
     told.await.map_err(io::Error::other)?
 }
 
-/// What the calls of the store run on.
+/// The runtime for the store's calls.
 ///
 /// # Panics
-/// When the machine gives no runtime.
+/// When the runtime cannot be built.
 #[must_use]
 pub fn runtime() -> Runtime {
     Builder::new_current_thread()

@@ -1,4 +1,4 @@
-//! What must be in a log after a power cut.
+//! Checks a log after a power cut.
 
 use std::{io, path::Path};
 
@@ -16,18 +16,18 @@ use crate::power_loss::{marks::Progress, sweep::Subject};
 #[derive(Debug)]
 pub struct Log {
     calls: Vec<Call>,
-    /// What is in the log after each step, as a fingerprint; the first is that of an empty log.
+    /// The log's fingerprint after each step, starting with the empty log.
     steps: Vec<u64>,
     /// The positions that were saved as committed, with the step of each.
     committed: Vec<(u64, LogId)>,
 }
 
-/// What was found in a log.
+/// The state of an opened log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// What it promises to keep.
+    /// The part that the log promises to keep.
     pub contents: Contents,
-    /// How far it knows the cluster to have committed: it may have forgotten the latest of it.
+    /// The saved commit position. The log may have lost its latest updates.
     pub committed: Option<LogId>,
 }
 
@@ -51,7 +51,7 @@ impl Log {
         }
     }
 
-    /// What is in the log after `step`, for people.
+    /// The log's contents after `step`, for failure messages.
     fn after(&self, step: u64) -> Contents {
         let (mut contents, mut left, mut wanted) = (Contents::default(), step, Contents::default());
         for call in &self.calls {
@@ -142,7 +142,7 @@ impl Subject for Log {
     }
 }
 
-/// Two entries that a leader would add to a log with these contents whose server has applied `applied`.
+/// The next two entries that a leader would append, given the log's contents and the applied index.
 #[must_use]
 pub fn following(contents: &Contents, applied: Option<u64>) -> Vec<Entry> {
     let last = contents.entries.back().map(|entry| entry.index);

@@ -1,4 +1,5 @@
-//! The whole store: log, checkpoints of the state's image, snapshots from another server, and what must be left of them.
+//! The store load: log, checkpoints and snapshots from another server, and the checks after a power
+//! cut.
 
 pub mod plan;
 pub mod run;

@@ -14,14 +14,14 @@ use tenure_storage::types::{
 
 use crate::power_loss::{chance::Chance, loads::log::plan};
 
-/// One call of the store, or what its user does in between.
+/// One call of the store, or an action of its user between calls.
 #[derive(Clone, Debug)]
 pub enum Call {
     /// A call of the log.
     Log(plan::Call),
     /// Applies everything that was appended.
     Apply,
-    /// Makes a checkpoint of what is applied.
+    /// Makes a checkpoint of the applied state.
     Checkpoint,
     /// Installs the snapshot of a server that has these entries too; the log has none of them.
     Install(Vec<Entry>),
@@ -29,7 +29,7 @@ pub enum Call {
     Reopen,
 }
 
-/// Calls, and what they lead to.
+/// The calls, and their expected states.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The calls in order.
@@ -48,7 +48,7 @@ pub enum Weight {
 }
 
 impl Weight {
-    /// Every weight with the word for it on the command line.
+    /// Every weight with its name on the command line.
     pub const ALL: [(&str, Self); 2] = [("light", Self::Light), ("heavy", Self::Heavy)];
 }
 
@@ -58,7 +58,7 @@ pub fn plan(seed: u64, length: usize, weight: Weight) -> Plan {
     let mut author = Author::new(seed, weight);
     author.vote();
     author.append();
-    // Whatever the seed, a short plan has one of each.
+    // Even a short plan has one call of each kind, whatever the seed.
     author.calls.push(Call::Apply);
     author.applied = author.ids.len();
     author.checkpoint();
@@ -89,7 +89,7 @@ pub fn digest(state: &State) -> u64 {
     digest.value()
 }
 
-/// Knows what a correct user of the store may ask for next.
+/// Generates valid calls of the store.
 struct Author {
     chance: Chance,
     weight: Weight,
@@ -140,7 +140,7 @@ impl Author {
         self.log(plan::Call::Vote(Vote::new_committed(self.term, 1)));
     }
 
-    /// Appends entries, and applies them or leaves that to the next.
+    /// Appends entries, and applies them now or later.
     fn append(&mut self) {
         let count = match self.weight {
             Weight::Light => 1 + self.chance.below(4),
@@ -168,7 +168,8 @@ impl Author {
         }
     }
 
-    /// The vote after it makes it durable, so that "acknowledged" has one meaning for the log and the image.
+    /// Purges, then votes. The vote makes the purge durable, so "acknowledged" means the same for
+    /// log and image.
     fn purge_to(&mut self, end: usize) {
         self.purged = end;
         self.log(plan::Call::Purge(self.ids[end - 1]));

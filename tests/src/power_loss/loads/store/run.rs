@@ -38,7 +38,7 @@ pub async fn apply(machine: &mut StateMachine, entries: Vec<Entry>) -> io::Resul
     machine.apply(stream::iter(entries)).await
 }
 
-/// Makes `calls` on the store in `folder`, and says in `marks` how far it got.
+/// Runs `calls` on the store in `folder`, and writes the progress to `marks`.
 ///
 /// # Errors
 /// With the first error of the store.
@@ -96,13 +96,14 @@ async fn unapplied_in(store: &mut Store) -> io::Result<Vec<Entry>> {
 /// Another server, which is ahead and sends snapshots. Its folder is not watched.
 struct Other {
     store: Store,
-    /// Entries it has and has not applied.
+    /// The entries that this server has not applied yet.
     entries: Vec<Entry>,
     _folder: TempDir,
 }
 
 impl Other {
-    /// With its folder where `marks` is: this process may be killed, and whoever made that place removes it.
+    /// Creates the folder beside `marks`. This process may be killed, so the owner of that place
+    /// cleans up.
     fn beside(marks: &Path) -> io::Result<Self> {
         let place = marks
             .parent()
@@ -116,7 +117,7 @@ impl Other {
         })
     }
 
-    /// Takes `entries` in, and brings `to` up to the last of them by a snapshot.
+    /// Applies `entries`, and sends `to` a snapshot that includes them.
     async fn send(&mut self, entries: &[Entry], to: &mut Store) -> io::Result<()> {
         self.entries.extend_from_slice(entries);
         apply(&mut self.store.machine, std::mem::take(&mut self.entries)).await?;

@@ -1,4 +1,4 @@
-//! What must be in a store after a power cut.
+//! Checks a store after a power cut.
 
 use std::{io, path::Path};
 
@@ -26,23 +26,23 @@ use crate::power_loss::{
 pub struct Store {
     /// The state that each entry leads to.
     digests: Vec<u64>,
-    /// After each step: what is in the log, as a fingerprint, and the entry that the image stands at.
+    /// After each step: the log's fingerprint, and the last entry in the image.
     steps: Vec<(u64, Option<u64>)>,
     probe: Probe,
 }
 
-/// What was found in a store.
+/// The state of an opened store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// What is in the log.
+    /// The state of the log.
     pub log: subject::Found,
-    /// The entry that the image stands at.
+    /// The last entry in the image.
     pub image: Option<u64>,
     /// The state that the image holds, as a digest.
     pub loaded: u64,
     /// The state after the entries in the log, as a digest.
     pub replayed: u64,
-    /// The image was damaged and began anew.
+    /// The image was damaged and was rebuilt.
     pub rebuilt: bool,
 }
 
@@ -156,7 +156,7 @@ impl Subject for Store {
                 found.image
             ));
         }
-        // While no checkpoint was made there is nothing in the image, and making it anew loses nothing.
+        // Before the first checkpoint the image is empty, so rebuilding it loses nothing.
         if found.rebuilt && !possible.iter().any(|(_, image)| image.is_none()) {
             return Err("the image was found damaged and rebuilt".to_owned());
         }
@@ -171,7 +171,8 @@ impl Subject for Store {
             let (applied, _) = store.machine.applied_state().await?;
             let last = store.log.get_log_state().await?.last_log_id;
             if let Some(applied) = applied.filter(|applied| last < Some(*applied)) {
-                // The cut came between a snapshot and the purge of what it replaces: consensus makes up for it.
+                // The cut came between a snapshot and its purge. Do the purge here, as consensus
+                // would.
                 store.log.purge(applied).await?;
             }
             store::append(&mut store.log, entries.clone()).await?;
@@ -194,8 +195,8 @@ impl Subject for Store {
         Ok(())
     }
 
-    /// Not counted is what the database changes in its files while it is tried, and the seal that the log, which was
-    /// opened first and was whole, got when it was closed.
+    /// Ignores the database's own changes during the attempt to open it. Also ignores the seal that
+    /// the intact log got when it was closed.
     fn altered(&self, before: &Image, after: &Image) -> Option<String> {
         let counted = |path: &Path| {
             let of_database = ["image/db", "image/blobs"]
@@ -215,7 +216,7 @@ impl Subject for Store {
         rest(before).difference(&rest(after))
     }
 
-    /// A process that is being started holds the locks of all that is open here until it is another program.
+    /// A forked child holds this process's file locks until it calls `exec`.
     fn at_once(&self) -> usize {
         match self.probe {
             Probe::Command { .. } => 1,
@@ -229,10 +230,10 @@ impl Subject for Store {
 }
 
 impl Store {
-    /// Whether the state that was found is the one that its entries lead to.
+    /// Checks that the found state matches its entries.
     ///
     /// # Errors
-    /// With what is different.
+    /// A description of the difference.
     pub fn is_right(&self, found: &Found) -> Result<(), String> {
         let (image, last) = (found.image, found.last());
         if self.digest(image) != Some(found.loaded) {
