@@ -1,4 +1,4 @@
-//! Configurations that are accepted, and what is said about those that are refused.
+//! Valid configurations, and the errors for invalid ones.
 #![allow(missing_docs)]
 
 use std::path::{Path, PathBuf};
@@ -58,7 +58,7 @@ fn the_file_among_the_examples_is_accepted() {
     assert_eq!(config.services().count(), 1);
 }
 
-/// What is replaced in the example, by what, and what must be said of it.
+/// Each mistake: the text in the example, its replacement, and the expected error.
 const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "cluster = \"site-1\"",

@@ -1,4 +1,4 @@
-//! Configurations as people may write them: taken, or refused with the file and what is wrong.
+//! Garbled configurations are accepted, or refused with the file name and the mistake.
 
 use std::path::Path;
 
@@ -46,14 +46,14 @@ program = ["/bin/true"]
 "#;
 
 #[test]
-fn what_is_garbled_was_right() {
+fn the_configuration_is_valid_before_garbling() {
     let taken = Config::parse(Path::new("agent.toml"), RIGHT);
     assert_eq!(taken.map(|it| it.services().count()), Ok(3));
 }
 
 proptest! {
     #[test]
-    fn garbage_for_a_configuration_is_taken_or_refused_by_name(text in garbled_text(Just(RIGHT.to_owned()).boxed())) {
+    fn a_garbled_configuration_is_accepted_or_refused_with_the_file_name(text in garbled_text(Just(RIGHT.to_owned()).boxed())) {
         if let Err(refused) = Config::parse(Path::new("agent.toml"), &text) {
             let said = refused.to_string();
             prop_assert!(said.starts_with("agent.toml: "), "{}", said);

@@ -1,4 +1,4 @@
-//! The `peer` driver against listeners of a test's own.
+//! The `peer` driver against listeners that the tests start.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by it")]
 
@@ -68,7 +68,7 @@ async fn web() -> Web {
     let status = Arc::new(AtomicU16::new(200));
     let says = Arc::clone(&status);
     let serving = tokio::spawn(async move {
-        // Whoever is not answered is kept waiting.
+        // Keep unanswered connections open.
         let mut waiting = Vec::new();
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut request = vec![0; 4096];
@@ -130,7 +130,7 @@ async fn a_web_server_serves_while_its_status_says_so() {
 }
 
 #[tokio::test]
-async fn one_that_does_not_answer_in_time_is_not_waited_for() {
+async fn the_check_of_a_silent_server_times_out() {
     let web = web().await;
     web.status.store(0, Ordering::Relaxed);
     let instance = InstanceAt {
@@ -146,7 +146,7 @@ async fn one_that_does_not_answer_in_time_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn a_listener_is_enough_where_that_is_asked_for() {
+async fn a_tcp_check_needs_only_a_listener() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = Endpoint::new(&listener.local_addr().unwrap().to_string()).unwrap();
     let mut driver = peer(&endpoint, "check = 'tcp'\nrise = 1\nfall = 1");
@@ -160,7 +160,7 @@ async fn a_listener_is_enough_where_that_is_asked_for() {
 }
 
 #[tokio::test]
-async fn a_program_says_how_it_is_and_how_much_it_has_to_do() {
+async fn a_check_program_reports_health_and_load() {
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path().join("state");
     std::fs::write(&state, "0").unwrap();
@@ -182,7 +182,7 @@ async fn a_program_says_how_it_is_and_how_much_it_has_to_do() {
 }
 
 #[tokio::test]
-async fn nothing_can_be_done_with_a_peer() {
+async fn a_peer_refuses_actions() {
     let endpoint = Endpoint::new("127.0.0.1:1").unwrap();
     let refused = peer(&endpoint, "check = 'tcp'")
         .act(Action::Detach)

@@ -16,12 +16,12 @@ use tenure_core::{
     ServiceName, Source,
 };
 
-/// More of what it may be asked.
+/// Settings that enable the verbs for copies.
 const COPIES: &str = "copies = true\n[within]\nverify = 100";
 
 const BOUND: Duration = Duration::from_secs(20);
 
-/// A store that does what it is told, and writes down by what it was told.
+/// A store script that obeys each verb, and records the verb's environment.
 const STORE: &str = r#"#!/bin/sh
 cd "$(dirname "$0")"
 { echo "$1"; env | grep '^TENURE_' | sort; } > "told-$1"
@@ -89,7 +89,7 @@ fn endpoint() -> Endpoint {
 }
 
 #[tokio::test]
-async fn copies_are_fetched_and_dropped_by_the_program_and_room_is_told() {
+async fn the_program_fetches_and_drops_copies_and_reports_free_space() {
     assert!(
         store(STORE, "").driver.custodian().is_none(),
         "only when it is set"
@@ -130,7 +130,7 @@ async fn copies_are_fetched_and_dropped_by_the_program_and_room_is_told() {
 }
 
 #[tokio::test]
-async fn every_verb_is_told_with_its_facts_and_its_answer_is_read() {
+async fn every_verb_gets_its_variables_and_its_answer_is_parsed() {
     let mut store = store(STORE, "");
     let at = |feat| match feat {
         Ok(Feat::At(Some(position)) | Feat::Permits(Some(position))) => position.offset,
@@ -196,7 +196,7 @@ async fn every_verb_is_told_with_its_facts_and_its_answer_is_read() {
 }
 
 #[tokio::test]
-async fn a_program_that_fails_is_repeated_to_people() {
+async fn the_error_of_a_failing_program_is_passed_on() {
     let text = "#!/bin/sh\necho 'the disk is on fire' >&2\nexit 3\n";
     let mut store = store(text, "");
     let said = store.fails(Action::Measure).await;
@@ -216,7 +216,7 @@ async fn a_program_that_fails_is_repeated_to_people() {
 }
 
 #[tokio::test]
-async fn what_it_says_must_be_understood_and_bounded() {
+async fn the_output_must_be_valid_and_bounded() {
     let mut talker = store("#!/bin/sh\nhead -c 100000 /dev/zero\n", "");
     let said = talker.fails(Action::Measure).await;
     assert!(said.contains("says more than 65536 bytes"), "{said}");
@@ -231,7 +231,7 @@ async fn what_it_says_must_be_understood_and_bounded() {
     assert!(said.contains("cannot start"), "{said}");
 }
 
-/// The process ids that a program wrote down, none of which may be left.
+/// Waits until all processes listed in the file have exited.
 async fn all_gone(path: &Path) {
     let until = Instant::now() + BOUND;
     let ids = loop {
@@ -244,7 +244,7 @@ async fn all_gone(path: &Path) {
     };
     for id in ids.lines() {
         let stat = PathBuf::from(format!("/proc/{id}/stat"));
-        // What was killed and is not reaped yet runs no more.
+        // A zombie counts as exited.
         while std::fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z ")) {
             assert!(Instant::now() < until, "process {id} is left");
             tokio::time::sleep(Duration::from_millis(2)).await;
@@ -252,12 +252,12 @@ async fn all_gone(path: &Path) {
     }
 }
 
-/// It hangs together with a child, and has written down both their ids by then.
+/// A script that starts a child, writes both process ids to a file, and hangs.
 const HANGING: &str = "#!/bin/sh\ncd \"$(dirname \"$0\")\"\nsleep 600 &\n\
                        echo \"$$\n$!\" > ids\nwait\n";
 
 #[tokio::test]
-async fn one_that_takes_too_long_is_killed_with_all_that_it_started() {
+async fn a_program_that_times_out_is_killed_with_its_children() {
     let mut store = store(HANGING, "within = { measure = 300 }");
     let said = store.fails(Action::Measure).await;
     assert!(said.contains("was not answered within 300 ms"), "{said}");
@@ -265,7 +265,7 @@ async fn one_that_takes_too_long_is_killed_with_all_that_it_started() {
 }
 
 #[tokio::test]
-async fn one_that_nobody_waits_for_any_more_is_killed_too() {
+async fn the_program_of_a_cancelled_action_is_killed() {
     let mut store = store(HANGING, "");
     let ids = store.folder.path().join("ids");
     {
@@ -280,7 +280,7 @@ async fn one_that_nobody_waits_for_any_more_is_killed_too() {
 }
 
 #[tokio::test]
-async fn the_end_of_the_process_that_it_names_is_told_of() {
+async fn the_exit_of_the_named_process_is_reported() {
     let mut child = std::process::Command::new("sleep")
         .arg("600")
         .spawn()
@@ -297,7 +297,7 @@ async fn the_end_of_the_process_that_it_names_is_told_of() {
 }
 
 #[tokio::test]
-async fn an_observation_is_asked_for_again_when_it_is_old_or_something_was_done() {
+async fn an_observation_is_refreshed_when_it_is_old_or_after_an_action() {
     let text = "#!/bin/sh\ncd \"$(dirname \"$0\")\"\necho x >> count\n\
                 [ \"$1\" = observe ] && echo role=writable\nexit 0\n";
     let mut store = store(text, "observe_every = 60000");

@@ -14,7 +14,7 @@ const ANSWER_BOUND: Duration = Duration::from_secs(10);
 /// A client that was refused waits this long, so that a member in trouble is not flooded with refusals.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(1);
 
-/// What a client does again and again, on its own key where there is one.
+/// The call that a client repeats, on its own key if the call has one.
 #[derive(Clone, Debug)]
 pub enum Call {
     Write(Connection),

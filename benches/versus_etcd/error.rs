@@ -1,4 +1,4 @@
-//! What can end the bench, and what can go wrong with one request.
+//! Errors that end the bench, and errors of single requests.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use tenure_benches::ports::NoFreePorts;
 use tenure_benches::process::ProcessError;
 
-/// What ends the bench. Everything it started is stopped on the way out, so running it again is safe.
+/// An error that ends the bench. The bench stops all its processes first, so a rerun is safe.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
     #[error(transparent)]
@@ -51,7 +51,7 @@ pub enum BenchError {
     },
 }
 
-/// Why one request did not do what it was meant to. The bench counts it and goes on.
+/// Why one request failed. The bench counts the failure and goes on.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// Boxed: it is large, and a result is moved for every request.

@@ -144,7 +144,7 @@ impl Cluster {
         }
     }
 
-    /// The leader that all members name, if each of them has applied the greatest index that any of them knew.
+    /// The leader that all members name, once all have applied the highest known index.
     async fn agreed_leader(&mut self) -> Result<usize, String> {
         let mut seen = Vec::with_capacity(self.members.len());
         for member in &mut self.members {

@@ -1,4 +1,5 @@
-//! From SIGKILL of the leader to the next acknowledged write, and the way back to three members.
+//! Measures the time from SIGKILL of the leader to the next acknowledged write, then restarts the
+//! member.
 
 use std::time::{Duration, Instant};
 
@@ -30,8 +31,8 @@ pub async fn once(cluster: &mut Cluster) -> Result<Duration, BenchError> {
     Ok(acknowledged - killed)
 }
 
-/// When the first write of those sent to all members from now on is acknowledged. Each has its own bound and none
-/// waits for another: a write that a member sits on must not hide that the cluster takes others.
+/// Keeps sending writes to all members, and returns the time of the first acknowledgement. The
+/// writes run independently, so that a stuck write cannot hide the recovery.
 async fn acknowledged(connections: &[Connection]) -> Result<Instant, BenchError> {
     let deadline = tokio::time::Instant::now() + LOSS_BOUND;
     let mut attempts = JoinSet::new();

@@ -1,6 +1,9 @@
-//! Measures Tenure and etcd side by side: durable writes, linearizable reads, loss of the leader, many watchers,
-//! each system in turn within one run, with medians, ratios and the conditions. Everything that is started is
-//! stopped again, and the data removed, also on Ctrl-C, on errors and after the time limit.
+//! Measures Tenure and etcd side by side: durable writes, linearizable reads, loss of the leader,
+//! and many watchers. The systems take turns within one run. The report has medians, ratios and
+//! conditions.
+//!
+//! The bench always stops its processes and removes their data, even after Ctrl-C, an error or the
+//! time limit.
 
 mod clients;
 mod echo;
@@ -31,7 +34,7 @@ fn main() -> ExitCode {
     match start(&options) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // Without a standard error there is nobody left to tell.
+            // If stderr is closed, the error cannot be reported.
             let _unheard = writeln!(std::io::stderr(), "versus-etcd: {error}");
             ExitCode::FAILURE
         }

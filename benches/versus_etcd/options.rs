@@ -34,10 +34,10 @@ pub struct Options {
     /// How often every system gets its turn.
     #[arg(long, default_value_t = 3)]
     pub rounds: u32,
-    /// Seconds that count per load phase.
+    /// Measured seconds per load phase.
     #[arg(long, default_value_t = 5.0)]
     pub seconds: f64,
-    /// Seconds of load before the ones that count.
+    /// Seconds of load before the measurement starts.
     #[arg(long, default_value_t = 1.0)]
     pub warm_up_seconds: f64,
     /// Numbers of clients, each with one request in flight.
@@ -74,7 +74,7 @@ pub struct Options {
     pub role: Option<Role>,
 }
 
-/// What this program is besides the bench.
+/// The other roles of this program.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Role {
     /// Answers every request with its own payload, for the baseline.
@@ -128,7 +128,7 @@ pub enum Spread {
 }
 
 impl Options {
-    /// The options in force: what was given, or the smallest run that touches everything.
+    /// The options as given, or with `--quick` the smallest run that covers everything.
     #[must_use]
     pub fn effective(mut self) -> Self {
         if self.quick {
@@ -155,7 +155,7 @@ impl Options {
         seconds(self.seconds)
     }
 
-    /// The time after which something must be stuck.
+    /// The time limit of the whole bench.
     pub fn limit(&self) -> Duration {
         const TURN_S: u64 = 120;
         const KILL_S: u64 = 30;
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn senseless_durations_do_no_harm() {
+    fn invalid_durations_are_clamped() {
         assert_eq!(seconds(-1.0), Duration::ZERO);
         assert_eq!(seconds(f64::NAN), Duration::ZERO);
         assert_eq!(seconds(f64::INFINITY), Duration::from_secs(86_400));

@@ -7,7 +7,7 @@ use serde::Serialize;
 use tenure_benches::conditions::Machine;
 use tenure_benches::summary::{median, range, readable, table};
 
-/// Everything that was seen, and under which conditions.
+/// All samples, and the conditions of the run.
 #[derive(Debug, Serialize)]
 pub struct Report {
     conditions: Conditions,
@@ -15,7 +15,7 @@ pub struct Report {
     notes: Vec<String>,
 }
 
-/// What must be known to judge the figures.
+/// The conditions that a reader needs to judge the figures.
 #[derive(Debug, Serialize)]
 pub struct Conditions {
     pub machine: Machine,
@@ -134,7 +134,8 @@ impl Report {
         text
     }
 
-    /// Medians, with least and greatest in brackets; every later column beside the first as a ratio of medians.
+    /// A table of medians, with minimum and maximum in brackets. Each later system also gets its
+    /// ratio to the first.
     fn table_of(&self, names: &[&str]) -> String {
         let mut head = vec!["median (least to greatest)".to_owned(), "unit".to_owned()];
         head.extend(names.iter().map(|&name| name.to_owned()));

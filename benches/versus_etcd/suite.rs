@@ -70,7 +70,7 @@ pub async fn run(options: &Options, dir: &Path, report: &mut Report) -> Result<(
     Ok(())
 }
 
-/// How the figures come about, for the conditions.
+/// A description of the method, for the conditions.
 pub fn method(options: &Options) -> Vec<String> {
     let whom = |spread| match spread {
         Spread::Leader => "the leader",
@@ -215,6 +215,6 @@ fn add_load(report: &mut Report, name: &'static str, what: &str, clients: usize,
 
 /// Progress goes to standard error, so that the report alone is on standard output.
 fn tell(progress: &str) {
-    // Nobody listening to the progress is no reason to end the bench.
+    // A closed stderr must not end the bench.
     let _unheard = writeln!(std::io::stderr(), "{progress}");
 }

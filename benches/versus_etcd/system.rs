@@ -1,5 +1,5 @@
-//! The systems that are measured, behind one shape: a cluster of processes, a connection to one member, a stream
-//! of changes.
+//! One interface for the measured systems: a cluster of processes, a connection to one member, and
+//! a stream of changes.
 
 use std::path::Path;
 use std::time::Duration;

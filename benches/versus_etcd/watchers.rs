@@ -14,7 +14,7 @@ use crate::system::{Changes, Cluster};
 pub const WATCHED_KEY: &str = "bench-watched";
 const OPENED_AT_ONCE: usize = 32;
 const CHANGE_BOUND: Duration = Duration::from_secs(30);
-/// Sockets of other purposes, files and pipes of this process or of a member.
+/// A reserve of file descriptors for other sockets, files and pipes.
 const OTHER_DESCRIPTORS: u64 = 500;
 
 type Arrival = Result<(u64, Instant), CallError>;

@@ -45,7 +45,7 @@ async fn connect(cluster: &Cluster, at: usize, options: Options) -> Client {
     Client::connect([cluster.api(at)], options).await.unwrap()
 }
 
-/// The ids under which commands other than registrations came.
+/// The sequence numbers of all requests except registrations.
 fn sequences(requests: &[Option<RequestId>]) -> Vec<u64> {
     requests.iter().map(|id| id.unwrap().sequence).collect()
 }
@@ -96,7 +96,7 @@ async fn a_call_waits_for_an_election() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_told_with_the_endpoints() {
+async fn the_unreachable_error_names_the_endpoints() {
     let (_first, one) = refusing();
     let (_second, two) = refusing();
     let error = Client::connect([one.clone(), two.clone()], patient())
@@ -181,7 +181,7 @@ async fn a_frozen_leader_is_left_for_its_successor() {
 }
 
 #[tokio::test]
-async fn what_was_sent_and_never_answered_is_unknown() {
+async fn an_unanswered_command_has_an_unknown_outcome() {
     let cluster = Cluster::start(2).await;
     let client = connect(&cluster, 0, within(Duration::from_secs(1))).await;
     client.admin().add_node(name("a"), None).await.unwrap();
@@ -197,7 +197,7 @@ async fn what_was_sent_and_never_answered_is_unknown() {
     assert_eq!(cluster.lock().state.nodes().len(), 2);
     cluster.lock().lose_every_answer = false;
     client.admin().add_node(name("c"), None).await.unwrap();
-    // The attempt that the deadline cut short may still arrive before it.
+    // The attempt that the deadline cut short may still arrive before this request.
     let next = cluster.lock().requests.last().copied().flatten().unwrap();
     assert_eq!(
         (next.sequence, next.first_incomplete),
@@ -215,7 +215,7 @@ fn forget_clients(cluster: &Cluster) {
 }
 
 #[tokio::test]
-async fn a_forgotten_client_registers_anew_for_what_was_not_sent_before() {
+async fn a_forgotten_client_registers_again_for_a_new_command() {
     let cluster = Cluster::start(1).await;
     let client = connect(&cluster, 0, patient()).await;
     client.admin().add_node(name("a"), None).await.unwrap();
@@ -233,7 +233,7 @@ async fn a_forgotten_client_registers_anew_for_what_was_not_sent_before() {
 }
 
 #[tokio::test]
-async fn a_forgotten_client_does_not_repeat_what_may_have_been_sent() {
+async fn a_forgotten_client_does_not_repeat_a_command_that_may_have_been_sent() {
     let cluster = Cluster::start(1).await;
     let client = connect(&cluster, 0, impatient()).await;
     cluster.lock().mishaps.push_back(Mishap::ApplyAndHang);
@@ -269,7 +269,7 @@ async fn a_reject_is_final_and_tells_why() {
 }
 
 #[tokio::test]
-async fn refusals_that_pass_are_waited_for() {
+async fn transient_refusals_are_retried() {
     let cluster = Cluster::start(2).await;
     let client = connect(&cluster, 0, patient()).await;
     for reason in [
@@ -331,7 +331,7 @@ async fn closing_forgets_the_registration() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_right_is_refused_before_anything_is_sent() {
+async fn invalid_input_is_refused_before_anything_is_sent() {
     for endpoint in ["", "nowhere", "a:0", "http://", "a b:1", "http://a:1/path"] {
         let error = Client::connect([endpoint.to_owned()], Options::default())
             .await

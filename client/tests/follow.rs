@@ -1,4 +1,4 @@
-//! Following who is primary, and spreading requests over peers: what most programs make of a watch.
+//! The two common uses of a watch: following the primary, and spreading requests over peers.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by it")]
 
@@ -46,7 +46,7 @@ fn assigned(node: u64, epoch: u64) -> v1::Record {
     }
 }
 
-/// An instance that says that it is primary by an epoch, or says nothing yet.
+/// An instance that reports itself as primary in an epoch, or has no role yet.
 fn instance(node: u64, primary_by: Option<u64>) -> v1::Record {
     let role = primary_by.map(|epoch| (Role::Primary, Epoch(epoch)));
     let instance = Instance {
@@ -113,7 +113,7 @@ async fn a_primary_is_followed_across_servers_and_counts_when_it_confirms() {
 }
 
 #[tokio::test]
-async fn following_gives_up_when_nobody_tells() {
+async fn following_times_out_without_an_answer() {
     let cluster = Cluster::start(1).await;
     let options = Options {
         deadline: Duration::from_millis(150),
@@ -128,7 +128,7 @@ async fn following_gives_up_when_nobody_tells() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_frozen_delays_no_news() {
+async fn a_frozen_server_delays_no_update() {
     let cluster = Cluster::start(2).await;
     let all = || vec![assigned(1, 1), instance(1, Some(1)), instance(2, None)];
     cluster.lock().watches.extend([
@@ -160,7 +160,7 @@ async fn a_server_that_is_frozen_delays_no_news() {
 }
 
 #[tokio::test]
-async fn a_watch_that_lags_behind_the_other_tells_nothing_old() {
+async fn a_lagging_watch_delivers_no_stale_update() {
     let cluster = Cluster::start(2).await;
     let ahead = vec![assigned(2, 2), instance(1, None), instance(2, Some(2))];
     let behind = vec![assigned(1, 1), instance(1, Some(1))];

@@ -1,4 +1,5 @@
-//! What operators ask of the leader: moving primaries, why, what if, receipts, and how it decides.
+//! Operators' requests to the leader: moving primaries, `explain`, `what-if`, receipts and
+//! automation.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by it")]
 
@@ -78,7 +79,7 @@ fn held(code: u32, why: &str) -> Status {
 }
 
 #[tokio::test]
-async fn a_primary_is_moved_and_its_receipt_told() {
+async fn moving_a_primary_returns_its_receipt() {
     let cluster = Cluster::start(3).await;
     let moved = v1::MovedResponse {
         node: 2,
@@ -108,7 +109,7 @@ async fn a_primary_is_moved_and_its_receipt_told() {
 }
 
 #[tokio::test]
-async fn a_hold_is_told_with_its_code_and_its_sentence() {
+async fn a_hold_comes_with_its_code_and_its_sentence() {
     let cluster = Cluster::start(1).await;
     let pinned = HoldCode::Pinned.number();
     cluster.lock().moves.extend([
@@ -184,7 +185,7 @@ async fn the_leader_explains_and_foresees() {
 }
 
 #[tokio::test]
-async fn receipts_come_of_one_service_or_of_all() {
+async fn receipts_are_listed_for_one_service_or_for_all() {
     let cluster = Cluster::start(1).await;
     let all = [
         receipt("redis", 3),
@@ -208,7 +209,7 @@ async fn receipts_come_of_one_service_or_of_all() {
 }
 
 #[tokio::test]
-async fn how_the_cluster_decides_by_itself_is_set_and_paused() {
+async fn automation_is_configured_and_paused() {
     let cluster = Cluster::start(1).await;
     let client = Client::connect([cluster.api(0)], options()).await.unwrap();
     let admin = client.admin();

@@ -1,4 +1,4 @@
-//! Reads: where they go, how old they may be; and what operators look at.
+//! The routing and the allowed age of reads, and the operators' queries.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by it")]
 

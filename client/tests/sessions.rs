@@ -156,7 +156,7 @@ async fn a_session_that_ends_is_opened_again_and_begins_with_the_latest_heartbea
 }
 
 #[tokio::test]
-async fn a_refusal_is_told_and_tried_again() {
+async fn a_refused_session_is_reported_and_retried() {
     let cluster = Cluster::start(1).await;
     let why = "hello.cluster: this server belongs to cluster \"other\"";
     cluster.lock().refused.insert(0, why.to_owned());
@@ -233,7 +233,7 @@ fn servers(revision: u64, named: &[(u64, &str, v1::ServerStatus)]) -> Watched {
 }
 
 #[tokio::test]
-async fn sessions_follow_which_servers_there_are() {
+async fn sessions_follow_changes_of_the_server_list() {
     let cluster = Cluster::start(3).await;
     let admitted = v1::ServerStatus::Admitted;
     let apis: Vec<String> = (0..3).map(|at| cluster.api(at)).collect();
@@ -246,7 +246,7 @@ async fn sessions_follow_which_servers_there_are() {
         ],
     );
     cluster.lock().watches.push_back(vec![now, Watched::Hang]);
-    // One server is enough to begin with, although it does not take part any more.
+    // One initial server is enough, even one that has left the cluster.
     let client = Client::new([cluster.api(0)], options()).unwrap();
     let sessions = Sessions::start(&client, member(), SESSION, "c");
     sessions.beat(beat(1));
@@ -317,7 +317,7 @@ async fn agents_ask_one_another_for_pledges() {
     assert!(!asker.ask(&there, &pledge_request(5), BOUND).await);
     assert!(!asker.ask(&there, &pledge_request(4), BOUND).await);
     let questions = answering.await.unwrap();
-    // Nobody takes the question: whoever asks goes on all the same.
+    // No agent takes this request, so it times out.
     let short = Duration::from_millis(20);
     assert!(!asker.ask(&there, &pledge_request(4), short).await);
     drop(questions);
@@ -326,7 +326,7 @@ async fn agents_ask_one_another_for_pledges() {
     assert!(!asker.ask(&nobody, &pledge_request(4), BOUND).await);
 }
 
-/// One that is slow has pledged all the same; meanwhile others are asked over another connection.
+/// A slow answer still counts as a pledge. Meanwhile, later requests use another connection.
 #[tokio::test]
 async fn an_answer_that_takes_long_counts() {
     let listen = "127.0.0.1:0".parse().unwrap();
@@ -334,7 +334,7 @@ async fn an_answer_that_takes_long_counts() {
     let there = Endpoint::new(&questions.address().to_string()).unwrap();
     let answering = tokio::spawn(async move {
         let slow = questions.next().await.unwrap();
-        // It has not heard of the later one before that is asked.
+        // Answer the later request first.
         questions.next().await.unwrap().answer(true);
         slow.answer(true);
         questions
@@ -343,7 +343,7 @@ async fn an_answer_that_takes_long_counts() {
     let within = Duration::from_secs(2);
     let early = pledge_request(4);
     let late = async {
-        // Longer than a quarter of it.
+        // Longer than a quarter of `within`.
         tokio::time::sleep(Duration::from_millis(600)).await;
         asker.ask(&there, &pledge_request(4), within).await
     };

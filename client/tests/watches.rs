@@ -156,7 +156,7 @@ async fn a_compacted_watch_says_so_and_starts_over_and_never_goes_backwards() {
 }
 
 #[tokio::test]
-async fn silent_and_outdated_servers_are_left() {
+async fn the_watch_leaves_silent_and_outdated_servers() {
     let cluster = Cluster::start(3).await;
     cluster.lock().watches.extend([
         vec![part(6, vec![], true, true), Watched::Hang],
@@ -206,7 +206,7 @@ async fn a_dropped_wait_loses_nothing() {
 }
 
 #[tokio::test]
-async fn what_is_refused_for_good_ends_the_watch() {
+async fn a_permanent_refusal_ends_the_watch() {
     let cluster = Cluster::start(2).await;
     let client = Client::connect([cluster.api(0)], options()).await.unwrap();
     let services = [ServiceName::new("forbidden").unwrap()].into();

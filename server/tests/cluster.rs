@@ -68,7 +68,7 @@ async fn a_crashed_leader_is_replaced_and_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_goes_where_it_is_sent() {
+async fn leadership_is_transferred_to_the_named_server() {
     let cluster = Cluster::formed(3).await;
     let from = cluster.leader().await;
     let to = from % 3 + 1;

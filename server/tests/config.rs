@@ -1,4 +1,4 @@
-//! Configurations that are refused, and what is said about them.
+//! Invalid configurations, and their errors.
 #![allow(missing_docs)]
 
 use std::path::Path;
@@ -41,7 +41,7 @@ fn the_example_is_accepted() {
     assert_eq!(config.cluster(), "site-1");
 }
 
-/// What is replaced in the example, by what, and what must be said of it.
+/// Each mistake: the text in the example, its replacement, and the expected error.
 const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "cluster = \"site-1\"",
@@ -123,7 +123,7 @@ fn each_mistake_is_named_with_its_key_and_value() {
 }
 
 #[test]
-fn an_address_that_nobody_can_reach_needs_another_to_advertise() {
+fn a_wildcard_address_needs_an_advertised_address() {
     let text = r#"
 cluster = "site-1"
 server = 4

@@ -14,7 +14,7 @@ fn reason(status: &Status) -> Reason {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_placed_and_written_is_located_at_every_server() {
+async fn every_server_locates_placed_and_written_items() {
     let cluster = Cluster::formed(3).await;
     let _members = site(&cluster, 5, policy(3, 0)).await;
     let mut leader = copies(&cluster).await;
@@ -69,7 +69,7 @@ async fn what_was_placed_and_written_is_located_at_every_server() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_cannot_be_right_is_refused_item_by_item_and_requests_are_bounded() {
+async fn invalid_items_are_refused_one_by_one_and_requests_are_bounded() {
     let cluster = Cluster::formed(3).await;
     let _members = site(&cluster, 4, policy(3, 0)).await;
     let mut leader = copies(&cluster).await;

@@ -1,5 +1,5 @@
-//! Copies that are lost, wanted elsewhere, or not what they should be: orders to members that carry them out in memory, over
-//! three servers in one process.
+//! Repair of lost, misplaced and corrupt copies. Three servers in one process give orders to
+//! in-memory holders.
 #![allow(missing_docs)]
 
 use crate::support;
@@ -26,7 +26,7 @@ struct World {
 }
 
 impl World {
-    /// So many nodes, and items that are written to all of their copies.
+    /// A cluster with `nodes` nodes and `items` items, each written to all its copies.
     async fn new(nodes: u64, copies_each: u32, items: usize) -> World {
         let cluster = Cluster::formed(3).await;
         let members = site(&cluster, nodes, policy(copies_each, 0)).await;
@@ -86,7 +86,8 @@ impl World {
         Some(leader.status(status).await.ok()?.into_inner())
     }
 
-    /// Every item has its fresh copies, none of them on these nodes, and nothing else is left anywhere.
+    /// Waits until every item has its fresh copies, none on the nodes in `without`, and no extra
+    /// copy remains.
     async fn whole(&self, copies: usize, without: &[u64]) {
         eventually("every item is whole", || async {
             let status = self.status().await?;
@@ -159,7 +160,7 @@ fn set(node: u64, expected: Revision, to: Lifecycle) -> Command {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_that_is_gone_is_made_up_for_and_tidied_away_when_it_returns() {
+async fn copies_of_a_lost_holder_are_replaced_and_cleaned_up_when_it_returns() {
     let world = World::new(5, 3, 200).await;
     world.whole(3, &[]).await;
     world.set(
@@ -183,7 +184,7 @@ async fn a_holder_that_is_gone_is_made_up_for_and_tidied_away_when_it_returns() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_drained_node_is_emptied_and_one_too_many_is_refused_with_the_items() {
+async fn a_drain_empties_the_node_and_an_unsafe_drain_is_refused_with_the_items() {
     let world = World::new(4, 3, 60).await;
     world.whole(3, &[]).await;
     assert_eq!(world.lifecycle(1, Lifecycle::Draining).await, Ok(()));
@@ -236,7 +237,7 @@ async fn a_drained_node_is_emptied_and_one_too_many_is_refused_with_the_items() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_that_rots_is_found_by_verification_and_made_anew() {
+async fn verification_finds_a_corrupt_copy_and_it_is_replaced() {
     let world = World::new(4, 3, 40).await;
     let at = world.located().await.expect("located")[7].fresh[0];
     let rotten = (1, sum("rot", 1));
@@ -268,7 +269,7 @@ async fn a_copy_that_rots_is_found_by_verification_and_made_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_claims_what_it_has_not_got_is_not_believed() {
+async fn a_false_report_of_a_holder_is_not_believed() {
     let world = World::new(4, 3, 20).await;
     world.whole(3, &[]).await;
     let spare = (1..=4).collect::<Vec<u64>>();
@@ -325,7 +326,7 @@ async fn a_node_that_returns_with_another_disk_is_filled_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rebalance_fills_a_node_that_joined_and_ends_also_when_its_leader_does() {
+async fn a_rebalance_fills_a_new_node_and_survives_the_loss_of_the_leader() {
     let mut world = World::new(4, 2, 300).await;
     world.whole(2, &[]).await;
     let more = support::member::Member::join(&world.cluster, "git-5", &[1, 2, 3]).await;

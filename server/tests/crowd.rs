@@ -68,7 +68,7 @@ async fn an_agent_gets_in_and_stays_although_the_port_is_full() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_at_the_port_for_servers_go_and_a_server_stays() {
+async fn the_raft_port_drops_strangers_and_keeps_servers() {
     let _alone = LIMIT.lock().await;
     let usual = getrlimit(Resource::Nofile).current;
     limit_files(Some(FILES));

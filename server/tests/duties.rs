@@ -25,7 +25,7 @@ async fn new_servers_allow_the_newest_commands_by_themselves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_commands_wait_for_a_server_that_has_not_said_what_it_understands() {
+async fn new_commands_wait_until_every_server_has_reported_its_feature_level() {
     let mut cluster = Cluster::new(3);
     cluster.start(1).await;
     cluster.start(2).await;
@@ -47,7 +47,7 @@ async fn new_commands_wait_for_a_server_that_has_not_said_what_it_understands() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pause_that_is_over_is_taken_away_and_one_that_is_not_stays() {
+async fn only_expired_pauses_are_removed() {
     let cluster = Cluster::formed(1).await;
     newest_level(&cluster, 1).await;
     let pause = |scope, until| Command::SetPause {

@@ -1,5 +1,5 @@
-//! What operators ask of the leader, and a primary that goes: over the API of three servers in one
-//! process, with members that do in memory what they are told.
+//! Operators' requests and the loss of a primary, over the API of three servers in one process. The
+//! members obey in memory.
 #![allow(missing_docs)]
 
 use crate::support;
@@ -29,8 +29,8 @@ async fn admin(cluster: &Cluster, server: u64) -> AdminClient<Channel> {
         .expect("an API")
 }
 
-/// Asks a server until it answers, or refuses for good: on a busy machine leaders change, and a quorum
-/// may be late. Asks whoever leads when no server is named.
+/// Retries a call until it gets an answer or a permanent refusal. On a busy machine, leaders change
+/// and a quorum may be late. Without `server`, asks the leader.
 async fn asked<T, F: Future<Output = Result<Response<T>, Status>>>(
     cluster: &Cluster,
     server: Option<u64>,
@@ -55,7 +55,7 @@ fn reason(status: &Status) -> Reason {
     refusal(status).expect("a typed refusal").reason()
 }
 
-/// Commits a command, which may have been committed by an attempt before.
+/// Commits a command. An earlier attempt may have committed it already.
 async fn commit(cluster: &Cluster, command: Command) {
     eventually("a command is committed", || async {
         let leader = cluster.consensus(cluster.leader().await);
@@ -167,7 +167,7 @@ async fn receipts(cluster: &Cluster, server: u64) -> Vec<v1::Receipt> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_whose_process_goes_is_replaced_with_a_receipt() {
+async fn a_primary_that_exits_is_replaced_with_a_receipt() {
     let cluster = Cluster::formed(3).await;
     let nodes = Nodes::of(&cluster, &["a", "b"]).await;
     let [a, b] = nodes.ids[..] else {
@@ -252,7 +252,7 @@ async fn the_leader_explains_and_holds_and_names_who_asked() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_names_the_leader_in_place_of_moving_primaries() {
     let cluster = Cluster::formed(3).await;
-    // Asked anew should leadership move meanwhile.
+    // Retry, because the leadership may move meanwhile.
     eventually("a follower names the leader", || async {
         let leader = cluster.leader().await;
         let mut other = admin(&cluster, leader % 3 + 1).await;
@@ -274,7 +274,7 @@ async fn a_follower_names_the_leader_in_place_of_moving_primaries() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_not_there_and_what_cannot_be_right_is_refused() {
+async fn unknown_names_and_invalid_requests_are_refused() {
     let cluster = Cluster::formed(1).await;
     let ask = |mut admin: AdminClient<Channel>| async move { admin.explain(explain()).await };
     let refused = asked(&cluster, None, ask).await;

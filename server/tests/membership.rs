@@ -1,4 +1,4 @@
-//! Servers that are added, removed, or not what they say.
+//! Adding and removing servers, and servers with a wrong identity.
 #![allow(missing_docs)]
 
 use crate::support;
@@ -10,7 +10,7 @@ use support::{Cluster, add_node, eventually, peer};
 use tenure_core::{Reject, RejectCode, ServerId};
 use tenure_server::{Config, MembershipError, Peer, ProposeError, Server};
 
-/// Adds a server through whoever leads.
+/// Adds a server through the current leader.
 async fn add(cluster: &Cluster, peer: &Peer, learner: bool) -> Result<bool, MembershipError> {
     eventually("a server is added", || async {
         let leader = cluster.leader().await;
@@ -29,7 +29,7 @@ async fn add(cluster: &Cluster, peer: &Peer, learner: bool) -> Result<bool, Memb
     .await
 }
 
-/// Removes a server through whoever leads, also when that is the server itself.
+/// Removes a server through the current leader, which may be that server itself.
 async fn remove(cluster: &Cluster, id: u64) {
     eventually("a server is removed", || async {
         let leader = cluster.leader().await;
@@ -187,8 +187,7 @@ async fn a_server_of_another_cluster_is_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_server_at_an_address_is_not_taken_for_the_right_one() {
     let mut cluster = Cluster::formed(3).await;
-    // Server 4 really listens where nobody was told of it; its address in the group is server 1's
-    // neighbour, which is no server of Tenure at all.
+    // Try to add server 5 at the Raft address where server 4 listens.
     let real = cluster.start_joining(4).await;
     let mut wrong = peer(5);
     wrong.raft.clone_from(&real.raft);

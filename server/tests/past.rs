@@ -48,7 +48,7 @@ async fn with_old_copy() -> (Cluster, tempfile::TempDir) {
     let kept = tempfile::tempdir().expect("temp");
     copy(&cluster.data_dir(3), kept.path());
     cluster.start(3).await;
-    // A leader has seen those that follow it.
+    // Make server 1 the leader, because a leader learns its followers' progress.
     if cluster.leader().await != 1 {
         eventually("server 1 leads", || async {
             let leader = cluster.leader().await;
@@ -81,11 +81,13 @@ async fn an_old_copy_and_a_server_that_was_away_do_not_erase_changes() {
     cluster.stop_all().await;
 }
 
-/// What looks like the original: a machine that was set back to a snapshot, or a wrong word of an operator.
+/// The copy looks like the original, as after a restored machine snapshot or an operator's wrong
+/// confirmation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_others_have_seen_get_further_stops_and_stays_away() {
+async fn a_server_whose_rollback_others_detect_stops_and_stays_down() {
     let (mut cluster, kept) = with_old_copy().await;
-    // Server 1 is away while the rest is written, and was restarted: it knows from its disk.
+    // Server 1 misses the later writes and restarts. It knows server 3's earlier progress from its
+    // disk.
     cluster.stop(1).await;
     cluster.write("late").await;
     cluster.stop(2).await;
@@ -102,7 +104,7 @@ async fn a_server_that_others_have_seen_get_further_stops_and_stays_away() {
     );
     assert!(!cluster.consensus(1).leads(), "it had voted");
     old.shutdown().await;
-    // Nobody has to be there the next time.
+    // The next start is refused even without another server.
     let refused = start(&cluster, 3).await.err().expect("marked");
     assert!(refused.to_string().contains("is older than"), "{refused}");
     cluster.start(2).await;
@@ -112,7 +114,7 @@ async fn a_server_that_others_have_seen_get_further_stops_and_stays_away() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn servers_that_all_lost_their_power_form_again_without_hands() {
+async fn servers_that_all_lost_power_recover_without_an_operator() {
     let mut cluster = Cluster::formed(3).await;
     for round in 0..3 {
         let name = format!("round-{round}");
@@ -139,7 +141,8 @@ async fn all_servers_are_set_back_together_when_an_operator_says_so() {
     let mut cluster = Cluster::formed(3).await;
     cluster.write("kept").await;
     let kept = tempfile::tempdir().expect("temp");
-    // One after the other, while the others go on: each has seen more of the others than they bring back.
+    // Copy the folders in turn while the cluster runs. So servers have seen progress that the
+    // others' copies lack.
     for id in 1..=3 {
         cluster.sees(id, "kept").await;
         cluster.stop(id).await;
@@ -164,7 +167,7 @@ async fn all_servers_are_set_back_together_when_an_operator_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_servers_under_one_id_one_is_left() {
+async fn only_one_of_two_servers_with_the_same_id_survives() {
     let mut cluster = Cluster::formed(3).await;
     cluster.write("a").await;
     cluster.stop(3).await;

@@ -1,5 +1,5 @@
-//! Sessions of members with three servers in one process: who is let in, what ends a session, and that
-//! grants find their way to members through any server.
+//! Members' sessions with three servers in one process: admission, the end of a session, and grants
+//! through any server.
 #![allow(missing_docs)]
 
 use crate::support;
@@ -23,7 +23,7 @@ fn api(cluster: &Cluster, server: u64) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_does_not_say_who_it_is_is_refused_with_a_sentence() {
+async fn an_invalid_hello_is_refused_with_the_reason() {
     let cluster = Cluster::formed(1).await;
     let api = api(&cluster, 1);
     let elsewhere = v1::Hello {
@@ -56,7 +56,7 @@ async fn whoever_does_not_say_who_it_is_is_refused_with_a_sentence() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_beat_that_cannot_be_right_ends_the_session_with_what_is_wrong() {
+async fn an_invalid_heartbeat_ends_the_session_with_the_reason() {
     let cluster = Cluster::formed(1).await;
     let api = api(&cluster, 1);
     let nonsense = v1::Sign {
@@ -81,7 +81,7 @@ async fn a_beat_that_cannot_be_right_ends_the_session_with_what_is_wrong() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_process_that_connects_again_takes_its_place_and_another_one_is_refused() {
+async fn a_reconnect_replaces_its_session_and_a_second_process_is_refused() {
     let cluster = Cluster::formed(1).await;
     let api = api(&cluster, 1);
     let (mut older, _) = Session::welcomed(&api, hello(1, 7)).await;
@@ -93,7 +93,7 @@ async fn a_process_that_connects_again_takes_its_place_and_another_one_is_refuse
     let refused = older.refusal().await;
     assert_eq!(refused.code(), Code::Aborted, "{refused}");
     assert!(refused.message().contains("a newer session of node 1"));
-    // Those that stand end with the server, and not before.
+    // The open sessions end only when the server stops.
     cluster.stop_all().await;
     for session in [&mut another, &mut newer] {
         let refused = session.refusal().await;

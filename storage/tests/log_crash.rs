@@ -1,4 +1,4 @@
-//! Power cuts at every boundary of the log's writes and syncs: whatever was acknowledged is there.
+//! Cuts the power at every write and sync of the log. All acknowledged data must survive.
 
 use crate::common;
 
@@ -21,7 +21,8 @@ struct Known {
     entries: BTreeMap<u64, Entry>,
 }
 
-/// A state that was asked for: from which change on it may be seen, from which it must be.
+/// A requested state. It may be visible from change `asked_at` on, and must be from `durable_at`
+/// on.
 #[derive(Debug, Clone)]
 struct Step {
     asked_at: usize,
@@ -218,7 +219,7 @@ fn acknowledged_entries_and_votes_survive_a_power_cut_anywhere() {
 }
 
 #[test]
-fn a_power_cut_while_a_torn_end_is_mended_is_mended_too() {
+fn the_repair_of_a_torn_end_survives_another_power_cut() {
     let history = runtime().block_on(a_busy_life());
     let changes = history.disk.recorded();
     let cut = changes
@@ -242,7 +243,7 @@ fn a_power_cut_while_a_torn_end_is_mended_is_mended_too() {
 }
 
 #[test]
-fn what_is_read_at_start_was_made_durable_first() {
+fn opening_makes_the_recovered_data_durable() {
     let history = runtime().block_on(a_busy_life());
     let changes = history.disk.recorded();
     let none = BTreeMap::new();
@@ -270,7 +271,7 @@ fn what_is_read_at_start_was_made_durable_first() {
 
 #[test]
 fn operations_queued_together_keep_their_order_through_a_cut() {
-    // Many operations in few batches: after a cut, what is found is a prefix of what was asked.
+    // Many operations share few batches. After a cut, the log must hold a prefix of the operations.
     for seed in 0..6 {
         let disk = MemoryDisk::default();
         segment::create(&disk, &dir(), STORE).expect("create");

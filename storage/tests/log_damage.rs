@@ -35,7 +35,7 @@ fn closed_log(entries: u64) -> Files {
     disk.files()
 }
 
-/// Opens `files`; returns what was said and what the files are afterwards.
+/// Opens `files`. Returns the result and the disk.
 fn try_open(files: Files) -> (Result<LogStore, OpenError>, MemoryDisk) {
     let disk = MemoryDisk::with_files(files);
     let log = LogStore::open_on(Arc::new(disk.clone()), &dir(), STORE, small());
@@ -91,7 +91,7 @@ fn a_flip_before_the_last_batch_is_refused_wherever_it_is() {
 }
 
 #[test]
-fn damage_is_said_to_be_where_the_batch_begins() {
+fn damage_is_reported_at_the_start_of_its_batch() {
     let files = closed_log(5);
     let start = batches(&files[FIRST])[3];
     let mut damaged = files.clone();
@@ -105,7 +105,7 @@ fn damage_is_said_to_be_where_the_batch_begins() {
 }
 
 #[test]
-fn a_seal_makes_damage_to_the_last_entry_known() {
+fn a_seal_makes_damage_to_the_last_entry_detectable() {
     let files = closed_log(3);
     let starts = batches(&files[FIRST]);
     let last_entry = starts[starts.len() - 3];
@@ -295,7 +295,7 @@ fn the_log_of_another_store_is_refused() {
 }
 
 #[test]
-fn what_an_interrupted_rotation_leaves_is_removed() {
+fn the_leftover_of_an_interrupted_rotation_is_removed() {
     let mut files = closed_log(5);
     let new = "00000000000000000002.wal.new";
     files.insert(new.to_owned(), b"TENUREWL half of it".to_vec());

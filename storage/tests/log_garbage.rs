@@ -1,5 +1,5 @@
-//! The files of the log in any shape: damaged anywhere, and written with right checksums by a program that errs.
-//! Opening refuses with a sentence and writes nothing, or gives what was written and goes on from there.
+//! Log files with any damage, or with valid checksums over wrong contents. Opening must either
+//! refuse and write nothing, or return the written data and stay usable.
 
 use crate::common;
 
@@ -62,9 +62,9 @@ fn closed_log() -> Files {
 enum Mishap {
     Edited(Index, Vec<Edit>),
     Gone(Index),
-    /// One holds what another held.
+    /// One file gets the contents of another.
     Copied(Index, Index),
-    /// What lies in one is put into the midst of another.
+    /// Bytes of one file are inserted into another.
     Spliced(Index, Index, Index),
 }
 
@@ -102,7 +102,7 @@ impl Mishap {
     }
 }
 
-/// Opens the files; when they are refused nothing was written.
+/// Opens the files, and checks that a refusal wrote nothing.
 fn try_open(files: Files) -> Option<(LogStore, MemoryDisk)> {
     let held: usize = files.values().map(Vec::len).sum();
     let disk = MemoryDisk::with_files(files);
@@ -125,7 +125,7 @@ fn last(log: &mut LogStore) -> Option<LogId> {
 
 proptest! {
     #[test]
-    fn garbage_in_a_log_is_refused_or_leaves_the_beginning_of_what_it_was(mishap in mishap()) {
+    fn garbage_in_a_log_is_refused_or_leaves_a_prefix(mishap in mishap()) {
         let mut files = closed_log();
         mishap.befall(&mut files);
         let Some((mut log, disk)) = try_open(files) else {
@@ -144,12 +144,12 @@ proptest! {
     }
 }
 
-/// What an erring program may have written with a right checksum.
+/// A record that a buggy program might write with a valid checksum.
 #[derive(Debug, Clone)]
 enum Written {
-    /// The next entry, or one that leaves some out.
+    /// The next entry, or an entry after a gap.
     Entry(u64, Shape),
-    /// So many entries are taken back, or given away.
+    /// Truncates or purges this many entries.
     Truncate(u64),
     Purge(u64),
     State(Record),
@@ -227,7 +227,7 @@ fn records() -> BoxedStrategy<Vec<u8>> {
     prop_oneof![of_state, of_entry].boxed()
 }
 
-/// Kind and body as they are, under a head that fits them.
+/// Adds a valid header to any kind and body.
 fn sealed(kind_and_body: &[u8]) -> Vec<u8> {
     let length = u32::try_from(kind_and_body.len().saturating_sub(1)).expect("it is short");
     let mut bytes = length.to_le_bytes().to_vec();
@@ -316,9 +316,9 @@ fn checkpoints() -> impl Strategy<Value = Checkpoint> {
     ]
 }
 
-/// Found by the test below: each was opened once, or ended the program.
+/// The test below found these cases. Each was once accepted, or crashed the program.
 #[test]
-fn numbers_that_no_log_has_are_refused() {
+fn impossible_numbers_are_refused() {
     let at = |purged: Option<u64>, last: Option<u64>| Checkpoint {
         purged: purged.map(|index| log_id(1, index)),
         last: last.map(|index| log_id(1, index)),
@@ -339,7 +339,7 @@ fn numbers_that_no_log_has_are_refused() {
 
 proptest! {
     #[test]
-    fn garbage_that_was_written_is_refused_or_gone_on_from(
+    fn garbage_with_valid_checksums_is_refused_or_leaves_a_usable_log(
         begin in checkpoints(),
         number in prop_oneof![Just(1_u32), Just(2), Just(u32::MAX / 2)],
         first_seq in prop_oneof![4 => Just(1_u64), 1 => (u64::MAX - 5)..=u64::MAX, 1 => 0..2_u64],
@@ -360,7 +360,7 @@ proptest! {
         }
         if let Some(next) = last.map_or(Some(0), |last| last.index.checked_add(1)) {
             let wanted = vec![entry(4, next, 10)];
-            // A log whose numbers are used up may say so; it must not do anything else.
+            // A log whose numbers are exhausted may return an error, but must not panic.
             let told = runtime().block_on(async {
                 common::start_append(&mut log, wanted).await.await
             });
@@ -369,7 +369,7 @@ proptest! {
     }
 
     #[test]
-    fn garbage_for_a_record_is_read_as_what_it_says_or_refused(bytes in prop_oneof![
+    fn garbage_for_a_record_is_decoded_faithfully_or_refused(bytes in prop_oneof![
         garbled(records()),
         resealed(),
     ]) {

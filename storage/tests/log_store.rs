@@ -103,7 +103,8 @@ fn memory_holds_recent_entries_and_files_the_rest() {
         for index in 0..100 {
             append(&mut log, vec![entry(1, index, 500)]).await;
         }
-        // The last completion comes before its entries may leave memory: one more makes sure.
+        // An append completes before its entries leave the cache. Further writes wait for that
+        // eviction.
         log.save_vote(&Vote::new(2, 1)).await.expect("vote");
         log.save_vote(&Vote::new(3, 1)).await.expect("vote");
         let stats = log.stats();
@@ -118,7 +119,7 @@ fn memory_holds_recent_entries_and_files_the_rest() {
 }
 
 #[test]
-fn segments_go_once_all_they_hold_is_purged_or_replaced() {
+fn a_segment_is_deleted_once_all_its_entries_are_purged_or_replaced() {
     let (disk, mut log) = in_memory();
     runtime().block_on(async {
         for index in 0..90 {
@@ -318,7 +319,7 @@ fn after_a_failed_write_or_sync_nothing_is_acknowledged_any_more() {
 }
 
 #[test]
-fn what_queues_up_behind_a_slow_disk_shares_a_few_batches() {
+fn appends_queued_behind_a_slow_disk_share_a_few_batches() {
     let (disk, mut log) = in_memory();
     runtime().block_on(async {
         append(&mut log, vec![entry(1, 0, 20)]).await;
@@ -340,7 +341,7 @@ fn what_queues_up_behind_a_slow_disk_shares_a_few_batches() {
         for durable in told {
             durable.await.expect("told").expect("durable");
         }
-        // The one that was under way, and all that had queued up by then.
+        // One batch was in progress, and one takes the whole queue.
         let batches = log.stats().batches - before;
         assert!(batches <= 2, "{batches} batches for 300 appends");
     });

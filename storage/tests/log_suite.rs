@@ -1,4 +1,4 @@
-//! openraft's own suite on the log, with the least state machine that it can do with.
+//! Runs openraft's test suite on the log, with a minimal state machine.
 
 use crate::common;
 

@@ -1,4 +1,4 @@
-//! The whole store: what it keeps over a restart, sends to others and refuses.
+//! The whole store: restarts, snapshots and refusals.
 
 #[path = "store/checkpoints.rs"]
 mod checkpoints;

@@ -1,4 +1,4 @@
-//! A client of Redis that hides nothing: what is sent and what is answered, apart from one another.
+//! A raw Redis client, with separate calls to send and to receive.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -87,7 +87,7 @@ impl Client {
                 text.push_str(&format!("${}\r\n{word}\r\n", word.len()));
             }
         }
-        // Whoever cannot be written to is read as ended.
+        // A failed write shows up as `Ended` at the next read.
         let _ = self.stream.get_mut().write_all(text.as_bytes());
     }
 
@@ -127,7 +127,7 @@ impl Client {
         self.answer()
     }
 
-    /// Whether nothing was answered yet, looked at for a moment.
+    /// Whether no answer arrives within 50 ms.
     pub fn is_silent(&mut self) -> bool {
         let stream = self.stream.get_mut();
         stream

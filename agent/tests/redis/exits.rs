@@ -1,4 +1,4 @@
-//! The notice that a process went, and what is made of one that came back.
+//! How the driver detects an exit, and how it handles a restarted process.
 
 use std::time::{Duration, Instant};
 
@@ -30,7 +30,7 @@ async fn running() -> (Server, Box<dyn Driver>, PresenceWatch) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_process_is_told_of_at_once_and_again_when_it_is_back() {
+async fn a_kill_and_the_restart_are_reported_at_once() {
     let (mut server, mut driver, mut watch) = running().await;
     let mut took = Vec::new();
     for _ in 0..5 {
@@ -70,7 +70,7 @@ async fn a_killed_process_is_told_of_at_once_and_again_when_it_is_back() {
 }
 
 #[tokio::test]
-async fn a_process_that_dies_while_a_child_keeps_its_connections_is_told_of() {
+async fn an_exit_is_reported_although_a_child_keeps_the_connections_open() {
     let (mut server, mut driver, mut watch) = running().await;
     let mut client = server.client();
     // A save that takes longer than this test: the child holds every connection of its parent open.
@@ -122,7 +122,7 @@ async fn a_connection_that_is_closed_is_no_exit() {
 }
 
 #[tokio::test]
-async fn a_restart_that_nobody_saw_is_another_run_and_what_came_up_is_fenced() {
+async fn an_unobserved_restart_is_a_new_run_and_gets_fenced() {
     let (mut server, mut driver, _) = running().await;
     let before = driver.observe().await.run;
     assert!(before != 0);
@@ -159,7 +159,7 @@ async fn replicas_are_not_emptied_by_a_primary_that_came_back_empty() {
     servers[0].kill();
     servers[0].launch();
     drivers[0].observe().await;
-    // Redis tries again each second, and is refused: nobody made its user anew.
+    // Redis retries every second and is refused, because the restarted primary lacks its account.
     let refused = "Unable to AUTH to MASTER";
     let until = Instant::now() + BOUND;
     while !servers[1].log().contains(refused) {
@@ -170,7 +170,7 @@ async fn replicas_are_not_emptied_by_a_primary_that_came_back_empty() {
     assert!(servers[1].client().ask(&["GET", "a"]).is("1"));
 }
 
-/// What the driver keeps is written beside its actions.
+/// Waits for the driver's state file, which is written in the background.
 async fn until_kept(server: &Server) -> String {
     let path = server.path().join("agent").join("redis-server.redis");
     let until = Instant::now() + BOUND;
@@ -184,7 +184,7 @@ async fn until_kept(server: &Server) -> String {
 }
 
 #[tokio::test]
-async fn an_agent_that_is_started_anew_finds_a_primary_as_it_left_it() {
+async fn a_restarted_agent_finds_the_primary_unchanged() {
     let (server, driver, _) = running().await;
     until_kept(&server).await;
     drop(driver);
@@ -198,7 +198,7 @@ async fn an_agent_that_is_started_anew_finds_a_primary_as_it_left_it() {
 }
 
 #[tokio::test]
-async fn what_an_operator_told_how_to_start_is_started_and_fenced() {
+async fn an_instance_with_a_start_command_is_started_and_fenced() {
     let mut server = Server::stopped(&["--save", "", "--daemonize", "yes", "--pidfile", "pid"]);
     let program = format!("{:?}", server.command());
     let mut driver = driver(&server, &format!("start = {program}"));
@@ -227,7 +227,7 @@ async fn what_an_operator_told_how_to_start_is_started_and_fenced() {
 }
 
 #[tokio::test]
-async fn a_start_that_fails_is_said() {
+async fn a_failed_start_is_reported() {
     let server = Server::stopped(&[]);
     let start = "start = ['sh', '-c', 'echo it is broken >&2; exit 3']";
     let mut driver = driver(&server, start);
@@ -238,7 +238,7 @@ async fn a_start_that_fails_is_said() {
 }
 
 #[tokio::test]
-async fn fencing_what_is_gone_is_done() {
+async fn fencing_an_exited_process_succeeds() {
     let (mut server, mut driver, _) = running().await;
     server.kill();
     let feat = driver.act(FENCE).await;
@@ -246,7 +246,7 @@ async fn fencing_what_is_gone_is_done() {
 }
 
 #[tokio::test]
-async fn one_with_a_file_comes_up_fenced_whoever_starts_it() {
+async fn an_instance_with_a_configuration_file_always_starts_fenced() {
     let mut server = Server::stopped(&[]);
     let file = server.path().join("redis.conf");
     std::fs::write(&file, "save \"\"\n").unwrap();
@@ -260,7 +260,7 @@ async fn one_with_a_file_comes_up_fenced_whoever_starts_it() {
     drop(driver);
     server.kill();
     server.launch();
-    // Nobody has told it anything yet.
+    // The new process has had no command from the driver yet.
     let mut client = server.client();
     assert!(
         client
@@ -282,7 +282,7 @@ async fn one_with_a_file_comes_up_fenced_whoever_starts_it() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_to_be_left_alone_is() {
+async fn the_configuration_file_stays_unchanged_if_so_configured() {
     let mut server = Server::stopped(&[]);
     let file = server.path().join("redis.conf");
     std::fs::write(&file, "save \"\"\n").unwrap();

@@ -1,4 +1,4 @@
-//! Fences in every state: asleep, as a replica, in a handover, and as a last resort.
+//! Fences in every state: frozen, as a replica, in a handover, and as a last resort.
 
 use std::time::{Duration, Instant};
 
@@ -55,7 +55,7 @@ async fn writes_acknowledged_after_waking(early: bool) -> (usize, usize) {
         .iter_mut()
         .filter_map(|it| wrote(&it.answer()).then_some(()))
         .count();
-    // And whoever comes later, for as long as its replicas could still count as recently heard.
+    // Keep writing for as long as Redis might still count its replicas as recently heard.
     let until = Instant::now() + Duration::from_secs(4);
     let mut later = 0;
     while Instant::now() < until {
@@ -66,7 +66,7 @@ async fn writes_acknowledged_after_waking(early: bool) -> (usize, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_that_slept_acknowledges_nothing_that_came_after_its_replicas_left() {
+async fn a_thawed_primary_acknowledges_no_write_sent_after_its_replicas_left() {
     let early = writes_acknowledged_after_waking(true).await;
     let late = writes_acknowledged_after_waking(false).await;
     println!(
@@ -103,7 +103,7 @@ async fn a_fence_works_on_a_replica_and_may_be_repeated() {
         drivers[1].observe().await.role,
         Observed::Following { linked: false }
     );
-    // Whoever makes it a primary by hand gets no writes out of it either.
+    // A promotion by hand does not make the instance writable either.
     assert!(client.ask(&["REPLICAOF", "NO", "ONE"]).is("OK"));
     assert!(
         client
@@ -114,7 +114,7 @@ async fn a_fence_works_on_a_replica_and_may_be_repeated() {
 }
 
 #[tokio::test]
-async fn nobody_attaches_to_a_fenced_primary_and_nobody_is_told_that_he_did() {
+async fn a_fenced_primary_accepts_no_new_replica_and_reports_none() {
     let Group {
         servers,
         mut drivers,
@@ -145,7 +145,7 @@ async fn nobody_attaches_to_a_fenced_primary_and_nobody_is_told_that_he_did() {
     }
     assert_eq!(servers[0].client().info("connected_slaves"), "0");
     assert_eq!(drivers[0].observe().await.role, Observed::Fenced);
-    // It goes on where it was, and its replica too.
+    // The primary and its replica resume where they stopped.
     lead(&mut *drivers[0], 2, &servers).await;
     assert!(servers[0].client().ask(&["SET", "a", "1"]).is("OK"));
     let feat = drivers[1].act(following(2, &servers[0])).await;
@@ -180,7 +180,7 @@ async fn in_a_handover_a_replica_still_gets_the_last_bytes() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_told_is_killed_only_where_that_is_allowed() {
+async fn an_unresponsive_instance_is_killed_only_if_allowed() {
     let hasty = "answer_within = 100\nfence_within = 100";
     let Group {
         servers,
@@ -208,7 +208,7 @@ async fn what_cannot_be_told_is_killed_only_where_that_is_allowed() {
 }
 
 #[tokio::test]
-async fn an_operators_own_way_to_stop_comes_before_killing() {
+async fn the_stop_command_is_tried_before_a_kill() {
     let Group {
         servers,
         drivers: _drivers,
@@ -227,7 +227,7 @@ async fn an_operators_own_way_to_stop_comes_before_killing() {
 }
 
 #[tokio::test]
-async fn a_promotion_that_was_given_up_is_not_obeyed_after_a_fence() {
+async fn an_abandoned_promotion_does_not_run_after_a_fence() {
     let hasty = "answer_within = 50\nfence_within = 20000";
     let Group {
         servers,

@@ -12,15 +12,15 @@ use super::setup::{FENCE, Group, ORDERLY, PLAIN, position};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Nothing,
-    /// What the driver does when the authority of a primary ends.
+    /// The driver's fence when a primary's authority ends.
     Fence,
-    /// What it does in the course of a switchover.
+    /// The driver's fence during a switchover.
     Orderly,
-    /// What it does before that, for as long as that lasts.
+    /// The pause of writes before an orderly fence.
     Pause,
 }
 
-/// What one client met with.
+/// One client's action, and the answer that it got.
 type Row = (&'static str, String);
 
 async fn fence(driver: &mut dyn Driver, kind: Kind) {
@@ -50,7 +50,7 @@ impl Before {
             multi: primary.client(),
         };
         before.blocked.send(&["BLPOP", "list", "0"]);
-        // More replicas than there are: it waits until it is told otherwise.
+        // Ask for more replicas than exist, so that `WAIT` blocks.
         let wait: [&[&str]; 2] = [&["SET", "w", "1"], &["WAIT", "9", "1500"]];
         before.waiting.send_all(&wait);
         assert!(before.waiting.answer().is("OK"));
@@ -141,7 +141,7 @@ async fn what_clients_can_still_do() {
     });
 }
 
-/// That nothing was written, and that readers were answered.
+/// Checks that no write succeeded, and that reads were answered.
 fn expect(rows: &[Row], refusal: &str, other: impl Fn(&str) -> Option<&'static str>) {
     for (what, answer) in rows {
         let fits = match *what {

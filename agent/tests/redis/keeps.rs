@@ -1,4 +1,4 @@
-//! What the agent has set, and somebody else changed: each look puts it right.
+//! At each observation, the agent restores its settings that somebody else has changed.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +26,7 @@ fn accounts(server: &Server) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn settings_that_an_operator_changed_are_put_right_and_named() {
+async fn settings_that_an_operator_changed_are_restored_and_named() {
     let Group {
         servers,
         mut drivers,
@@ -90,7 +90,7 @@ async fn accounts_that_were_deleted_are_made_again() {
     }
 }
 
-/// Nothing in Tenure's source, and nothing that a replica still has, opens an account.
+/// No secret in Tenure's source or left on a replica opens an account.
 #[tokio::test]
 async fn nobody_can_log_in_as_a_replica() {
     let Group {
@@ -134,7 +134,7 @@ async fn a_stranger_under_the_address_of_a_member_is_detached() {
     see_linked(&mut *drivers[1]).await;
 }
 
-/// A set of replicas that an operator made: each moves to an account of its own and keeps its data.
+/// An operator set up these replicas. Each moves to its own account and keeps its data.
 #[tokio::test]
 async fn replicas_that_were_attached_by_hand_stay_attached() {
     let servers: Vec<Server> = (0..3).map(|_| Server::start()).collect();
@@ -169,7 +169,7 @@ async fn replicas_that_were_attached_by_hand_stay_attached() {
         see_linked(&mut **driver).await;
     }
     let lost = || servers[0].log().matches("Connection with replica").count();
-    // Long enough for the accounts of all connections to be looked at.
+    // Run long enough for the driver to check the accounts of all connections.
     let (before, began) = (lost(), Instant::now());
     while began.elapsed() < Duration::from_millis(1_500) {
         drivers[0].observe().await;
@@ -183,7 +183,7 @@ async fn replicas_that_were_attached_by_hand_stay_attached() {
     }
 }
 
-/// Otherwise the missing command is noticed when the role is to move.
+/// Otherwise the missing command would show only during a failover.
 #[tokio::test]
 async fn a_command_that_was_renamed_is_named() {
     let mut server = Server::stopped(&["--save", ""]);

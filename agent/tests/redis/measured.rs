@@ -1,4 +1,4 @@
-//! How long each thing takes, printed; nothing here fails by a time.
+//! Prints how long each action takes. No test here fails because of a time.
 
 use std::time::{Duration, Instant};
 

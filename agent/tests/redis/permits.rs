@@ -1,4 +1,4 @@
-//! Only members acknowledge: whoever else is attached is detached, and kept away.
+//! Only members may acknowledge. The driver detaches other replicas and keeps them out.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ fn lost(server: &Server, replica: &Server) -> usize {
 }
 
 #[tokio::test]
-async fn members_stay_and_say_where_they_are() {
+async fn permitting_members_keeps_them_attached_and_returns_the_position() {
     let Group {
         servers,
         mut drivers,
@@ -39,14 +39,14 @@ async fn members_stay_and_say_where_they_are() {
 }
 
 #[tokio::test]
-async fn whoever_is_no_member_any_more_is_kept_away_and_acknowledges_nothing() {
+async fn a_former_member_is_kept_out_and_acknowledges_nothing() {
     let Group {
         servers,
         mut drivers,
     } = Group::start(3, PLAIN).await;
     let feat = drivers[0].act(permission([&servers[2]])).await;
     assert!(matches!(feat, Ok(Feat::Permits(Some(_)))), "{feat:?}");
-    // It tries again, and its agent too, who was told nothing else.
+    // The replica retries. So does its agent, which has no new directive.
     let refused = |server: &Server| server.log().matches("Unable to AUTH to MASTER").count();
     let until = Instant::now() + BOUND;
     while refused(&servers[1]) < 2 {
@@ -59,7 +59,7 @@ async fn whoever_is_no_member_any_more_is_kept_away_and_acknowledges_nothing() {
     assert!(client.ask(&["SET", "a", "1"]).is("OK"));
     assert_eq!(client.ask(&["WAIT", "1", "100"]).number(), 0);
     servers[2].thaw();
-    // Once it is let in again it goes on where it was.
+    // Once permitted again, the replica resumes where it stopped.
     position(drivers[0].act(permission(&servers)).await);
     let feat = drivers[1].act(following(1, &servers[0])).await;
     assert_eq!(feat, Ok(Feat::Follows(None)));
@@ -103,7 +103,7 @@ async fn a_stranger_comes(
 }
 
 #[tokio::test]
-async fn a_replica_that_nobody_knows_is_detached_each_time_it_is_seen() {
+async fn an_unknown_replica_is_detached_each_time_it_is_seen() {
     let Group {
         servers,
         mut drivers,
@@ -115,7 +115,7 @@ async fn a_replica_that_nobody_knows_is_detached_each_time_it_is_seen() {
 }
 
 #[tokio::test]
-async fn with_one_login_for_all_strangers_are_told_by_their_address() {
+async fn with_a_shared_login_strangers_are_recognised_by_address() {
     let shared = format!("{PLAIN}\nreplication_username = 'all'\nreplication_password = 'x'");
     let servers: Vec<Server> = (0..2).map(|_| Server::start()).collect();
     for server in &servers {
@@ -150,7 +150,7 @@ async fn a_replica_that_follows_before_it_is_let_in_is_linked_soon_after() {
     let mut first = drivers.remove(0);
     let (followed, ()) = tokio::join!(own.act(following(1, &servers[0])), async {
         let until = Instant::now() + BOUND;
-        // It asks whether it has an account there.
+        // The replica's driver asks the primary whether its account exists.
         let mut client = servers[0].client();
         let mut asks = || client.ask(&["CLIENT", "LIST"]).text().contains("cmd=acl");
         while !asks() {
@@ -164,7 +164,7 @@ async fn a_replica_that_follows_before_it_is_let_in_is_linked_soon_after() {
 }
 
 #[tokio::test]
-async fn a_replica_says_nobody_who_may_acknowledge() {
+async fn a_replica_refuses_the_permit_action() {
     let Group {
         servers,
         mut drivers,

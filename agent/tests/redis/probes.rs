@@ -1,4 +1,4 @@
-//! Instances that answer, or at least stand, and take no write: what is seen of them, and why.
+//! How the driver reports instances that run but take no writes.
 
 use tenure_core::agent::{Action, Observed};
 use tenure_core::{Health, Millis, Presence};
@@ -8,11 +8,11 @@ use super::setup::{FENCE, Group, PLAIN, driver, position, promote, see};
 
 const STALL: Millis = Millis(100);
 
-/// One that gives up waiting for an answer soon.
+/// Settings with a short timeout for answers.
 const HASTY: &str = "probe_every = 20\nanswer_within = 50";
 
 #[tokio::test]
-async fn a_frozen_process_stands_and_stalls_until_it_wakes() {
+async fn a_frozen_process_counts_as_running_and_stalled_until_it_thaws() {
     let Group {
         servers,
         mut drivers,
@@ -124,7 +124,7 @@ async fn a_script_that_does_not_end_is_seen_and_a_fence_ends_it() {
 }
 
 #[tokio::test]
-async fn a_limit_of_memory_is_trouble_that_another_instance_would_have_too() {
+async fn a_memory_limit_is_no_reason_for_a_failover() {
     let Group {
         servers,
         mut drivers,
@@ -159,7 +159,7 @@ async fn a_replica_that_would_refuse_writes_reports_a_high_load() {
 }
 
 #[tokio::test]
-async fn one_that_loads_its_data_is_starting() {
+async fn an_instance_that_loads_its_data_is_starting() {
     let mut server = Server::with(&["--appendonly", "yes"]);
     let mut client = server.client();
     for key in 0..2_000 {

@@ -1,4 +1,5 @@
-//! A former primary that is told to follow: how its history compares, and what is saved of it.
+//! A former primary becomes a replica: the driver compares the histories, and saves writes that
+//! exist only there.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -11,7 +12,7 @@ use tenure_core::agent::{Action, Feat, Observed};
 use super::server::Server;
 use super::setup::{FENCE, Group, PLAIN, following, permission, position, see_linked};
 
-/// A probe of the agent's own would count as a write of the successor's.
+/// Makes probes rare, because a probe would count as a write of the successor.
 pub fn quiet(more: &str) -> String {
     format!(
         "{}\n{more}",
@@ -24,7 +25,7 @@ pub struct Pair {
     pub old: Server,
     pub new: Server,
     pub driver: Box<dyn Driver>,
-    /// Of the new one.
+    /// The driver of `new`.
     other: Box<dyn Driver>,
 }
 
@@ -80,7 +81,7 @@ pub fn saved(server: &Server) -> Vec<PathBuf> {
     files.map(|file| file.unwrap().path()).collect()
 }
 
-/// A server that had nothing and was fed a saved tail, and what it answered.
+/// Feeds a saved tail to an empty server. Returns the server and its answers.
 pub fn fed(path: &Path) -> (Server, String) {
     let server = Server::start();
     let mut stream = TcpStream::connect(("127.0.0.1", server.port)).unwrap();
@@ -132,7 +133,7 @@ async fn ahead_and_diverged_are_saved_and_can_be_replayed() {
     for (more, expected) in [(false, Rejoin::Ahead), (true, Rejoin::Diverged)] {
         let mut pair = Pair::start(&quiet(""), &["--save", ""]).await;
         let mut client = pair.old.client();
-        // The tail begins in this database, and says so nowhere itself.
+        // The tail begins in this database, but has no `SELECT` for it.
         assert!(client.ask(&["SELECT", "3"]).is("OK"));
         assert!(client.ask(&["SET", "before", "1"]).is("OK"));
         assert_eq!(client.ask(&["WAIT", "1", "20000"]).number(), 1);
@@ -172,7 +173,7 @@ async fn ahead_and_diverged_are_saved_and_can_be_replayed() {
 }
 
 #[tokio::test]
-async fn signs_of_life_and_probes_are_nothing_to_save() {
+async fn pings_and_probes_are_not_saved() {
     let mut pair = Pair::start(&quiet(""), &["--save", ""]).await;
     pair.part().await;
     set(&pair.old, "tenure:probe:redis-server", "1:77");
@@ -185,7 +186,7 @@ async fn signs_of_life_and_probes_are_nothing_to_save() {
 }
 
 #[tokio::test]
-async fn what_the_backlog_does_not_reach_is_saved_whole() {
+async fn all_data_are_saved_if_the_backlog_is_too_short() {
     let small = ["--save", "", "--repl-backlog-size", "16kb"];
     let mut pair = Pair::start(&quiet(""), &small).await;
     pair.part().await;
@@ -207,7 +208,7 @@ async fn what_the_backlog_does_not_reach_is_saved_whole() {
 }
 
 #[tokio::test]
-async fn one_that_was_killed_and_kept_its_data_is_saved_whole_when_nobody_knows_its_history() {
+async fn a_restarted_primary_with_an_unknown_history_is_saved_whole() {
     let mut pair = Pair::start(&quiet(""), &["--appendonly", "yes", "--save", ""]).await;
     pair.part().await;
     set(&pair.old, "only", "here");
@@ -229,7 +230,7 @@ async fn one_that_was_killed_and_kept_its_data_is_saved_whole_when_nobody_knows_
 }
 
 #[tokio::test]
-async fn one_that_was_killed_and_lost_its_data_has_nothing_to_save() {
+async fn a_primary_that_restarts_empty_has_nothing_to_save() {
     let mut pair = Pair::start(&quiet(""), &["--save", ""]).await;
     pair.part().await;
     set(&pair.old, "only", "here");
@@ -243,7 +244,7 @@ async fn one_that_was_killed_and_lost_its_data_has_nothing_to_save() {
 }
 
 #[tokio::test]
-async fn one_that_saved_its_place_in_the_history_is_known_by_it() {
+async fn a_restarted_primary_is_compared_by_its_saved_position() {
     let mut pair = Pair::start(&quiet(""), &["--save", "3600 1000000"]).await;
     assert!(pair.old.client().ask(&["SAVE"]).is("OK"));
     pair.part().await;

@@ -1,4 +1,4 @@
-//! A primary that was restarted, maybe empty, while nobody looked: its replicas keep what they have.
+//! A primary restarts unobserved, possibly empty. Its replicas must keep their data.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use super::setup::{
     BOUND, Group, PLAIN, driver, endpoint, following, permission, promote, see, see_linked,
 };
 
-/// Shorter waits for a link: what is tried here never comes up.
+/// A short timeout for links, because the links in these tests never come up.
 fn hasty(more: &str) -> String {
     format!(
         "{}\n{more}",
@@ -43,7 +43,7 @@ async fn follows_no_more(driver: &mut dyn Driver, primary: &Server) -> String {
     refused.expect_err("nobody has looked at it").to_string()
 }
 
-/// Whoever has the file written takes the fence out of it, and leaves the accounts of replicas in it.
+/// A rewrite of the file removes the fence, and leaves the replicas' accounts in it.
 #[tokio::test]
 async fn an_empty_primary_without_its_agent_empties_no_replica_after_its_file_was_rewritten() {
     let servers = (0..3).map(|_| with_file()).collect();
@@ -60,7 +60,7 @@ async fn an_empty_primary_without_its_agent_empties_no_replica_after_its_file_wa
     drop(primary);
     servers[0].kill();
     servers[0].launch();
-    // One replica is without an agent too; the other's is told to follow, as before.
+    // One replica has no agent either. The other replica's agent still has the directive to follow.
     drop(drivers.remove(1));
     let probe = Action::Probe {
         primary: endpoint(&servers[0]),
@@ -75,7 +75,7 @@ async fn an_empty_primary_without_its_agent_empties_no_replica_after_its_file_wa
         refused(replica).await;
         assert!(replica.client().ask(&["GET", "a"]).is("1"));
     }
-    // Its agent looks at it, and decides that it goes on as it is.
+    // The primary's agent observes it, and promotes it with the data that it has.
     let mut primary = driver(&servers[0], PLAIN);
     primary.observe().await;
     promote(&mut *primary, 1).await;
@@ -85,9 +85,9 @@ async fn an_empty_primary_without_its_agent_empties_no_replica_after_its_file_wa
     see_linked(&mut *drivers[0]).await;
 }
 
-/// With one login for all replicas no account tells whether the primary's agent has looked.
+/// With a shared login, no account shows whether the primary's agent has seen the restart.
 #[tokio::test]
-async fn with_one_login_for_all_a_restarted_primary_with_less_is_not_followed() {
+async fn with_a_shared_login_a_restarted_primary_with_less_data_is_not_followed() {
     let settings = "replication_username = 'all'\nreplication_password = 'x'";
     let user = [
         "ACL",
@@ -116,13 +116,13 @@ async fn with_one_login_for_all_a_restarted_primary_with_less_is_not_followed() 
     let why = follows_no_more(&mut *drivers[1], &servers[0]).await;
     assert!(why.contains("was restarted and has less"), "{why}");
     assert!(servers[1].client().ask(&["GET", "a"]).is("1"));
-    // Another epoch is another decision.
+    // A new epoch is a new decision of the leader, so the replica follows.
     let feat = drivers[1].act(following(2, &servers[0])).await;
     assert!(matches!(feat, Ok(Feat::Follows(_))), "{feat:?}");
 }
 
 #[tokio::test]
-async fn a_broken_link_is_made_again_by_the_replicas_agent_also_without_that_of_the_primary() {
+async fn the_agent_of_a_replica_repairs_a_link_without_the_agent_of_the_primary() {
     let Group {
         servers,
         mut drivers,
@@ -143,7 +143,8 @@ async fn a_broken_link_is_made_again_by_the_replicas_agent_also_without_that_of_
     }
 }
 
-/// The agent may be another user than Redis, or not see its file: Redis writes the fence itself.
+/// The agent may run as another user than Redis, or not see its file. Then Redis writes the fence
+/// itself.
 #[tokio::test]
 async fn redis_writes_the_fence_where_the_agent_cannot() {
     let mut server = with_file();
@@ -193,7 +194,7 @@ async fn an_operator_is_told_of_a_file_that_nobody_can_write() {
     assert_eq!(seen.attributes.get("restart"), Some("unfenced"));
 }
 
-/// `CONFIG REWRITE` takes the fence away: the next look brings it back.
+/// `CONFIG REWRITE` removes the fence. The next observation restores it.
 #[tokio::test]
 async fn the_fence_is_back_in_the_file_right_after_a_rewrite() {
     let server = with_file();

@@ -1,4 +1,4 @@
-//! Following when it is not the plain case: replicas, policies, long saves and failing disks.
+//! Special cases of following: replicas, policies, long saves and failing disks.
 
 use std::time::{Duration, Instant};
 
@@ -63,7 +63,7 @@ async fn a_replica_that_has_more_than_the_one_promoted_is_saved_too() {
     );
 }
 
-/// Otherwise the leader leaves it out before the primary sends anything.
+/// Otherwise the leader would remove the replica before the primary sends anything.
 #[tokio::test]
 async fn a_replica_that_waits_for_a_full_resync_is_starting() {
     // Each attempt to follow would otherwise wait 10 s for the link.
@@ -96,7 +96,7 @@ async fn a_replica_that_waits_for_a_full_resync_is_starting() {
     assert_ne!(see_linked(&mut *own).await.health, Health::Starting);
 }
 
-/// Redis named the database too long ago, and the agent has written nothing since.
+/// The last `SELECT` is too far back in the stream, and the agent has written nothing since.
 #[tokio::test]
 async fn a_tail_for_an_unknown_database_is_not_replayed_into_another() {
     let large = ["--save", "", "--repl-backlog-size", "32mb"];
@@ -135,7 +135,7 @@ async fn a_tail_for_an_unknown_database_is_not_replayed_into_another() {
 }
 
 #[tokio::test]
-async fn where_an_operator_decides_it_stays_fenced_and_says_what_to_do() {
+async fn under_the_hold_setting_a_diverged_instance_stays_fenced_and_says_what_to_do() {
     let mut pair = Pair::start(&quiet("on_diverged = 'hold'"), &["--save", ""]).await;
     pair.part().await;
     set(&pair.old, "only", "here");
@@ -163,7 +163,7 @@ async fn where_an_operator_decides_it_stays_fenced_and_says_what_to_do() {
 }
 
 #[tokio::test]
-async fn a_long_save_is_waited_for_in_pieces_and_a_fence_comes_between() {
+async fn a_fence_can_interrupt_the_wait_for_a_long_save() {
     let small = ["--save", "", "--repl-backlog-size", "16kb"];
     let mut pair = Pair::start(&quiet(""), &small).await;
     pair.part().await;
@@ -198,13 +198,14 @@ async fn a_long_save_is_waited_for_in_pieces_and_a_fence_comes_between() {
         "{feat:?}"
     );
     assert_eq!(saved(&pair.old).len(), 1);
-    // The fence drops whoever is attached, also the one that saves: it begins anew.
+    // The fence drops all replica connections, including the one for the save. So the save
+    // restarts.
     let saves = pair.old.log().matches("Starting BGSAVE for SYNC").count();
     assert_eq!(saves, 3, "the first link, and two saves");
 }
 
 #[tokio::test]
-async fn a_disk_that_takes_no_tail_keeps_the_instance_from_discarding_it() {
+async fn the_tail_is_not_discarded_if_saving_it_fails() {
     let mut pair = Pair::start(&quiet("save_dir = '/proc/nowhere'"), &["--save", ""]).await;
     pair.part().await;
     set(&pair.old, "only", "here");
@@ -219,7 +220,7 @@ async fn a_disk_that_takes_no_tail_keeps_the_instance_from_discarding_it() {
 }
 
 #[tokio::test]
-async fn one_that_nobody_ever_told_anything_is_saved_before_it_is_overwritten() {
+async fn an_unmanaged_instance_is_saved_before_it_is_overwritten() {
     let (old, new) = (Server::start(), Server::start());
     set(&old, "precious", "1");
     lead(

@@ -11,7 +11,7 @@ use super::setup::{
 };
 
 #[tokio::test]
-async fn an_instance_that_was_told_nothing_is_left_alone() {
+async fn an_instance_that_got_no_action_is_left_alone() {
     let server = Server::start();
     let mut driver = driver(&server, PLAIN);
     let seen = driver.observe().await;
@@ -67,9 +67,10 @@ async fn promotion_follows_the_policy_and_may_be_repeated() {
     assert!(client.ask(&["SET", "a", "1"]).is("OK"));
 }
 
-/// What is decided on is what was seen: a process that came since may have lost what it was chosen for.
+/// Decisions rest on the observed process. A restarted process may have lost the data that it was
+/// chosen for.
 #[tokio::test]
-async fn one_that_was_started_anew_is_not_promoted_or_measured_before_it_was_seen() {
+async fn a_restarted_instance_is_not_promoted_or_measured_before_it_is_observed() {
     let Group {
         mut servers,
         mut drivers,
@@ -82,14 +83,14 @@ async fn one_that_was_started_anew_is_not_promoted_or_measured_before_it_was_see
         assert!(why.retry_helps());
         assert!(why.to_string().contains("was restarted"), "{why}");
     }
-    // Once it was seen, whoever decides knows of it.
+    // After an observation, the agent knows of the restart.
     let seen = driver.observe().await.role;
     assert_eq!(seen, Observed::Following { linked: false });
     assert_eq!(driver.act(promotion(2)).await, Ok(Feat::Done));
 }
 
 #[tokio::test]
-async fn detached_replicas_keep_their_place_and_the_second_resumes_at_the_first() {
+async fn detached_replicas_keep_their_position_and_one_resumes_from_the_other() {
     // The probe of the primary would write in between.
     let quiet = PLAIN.replace("probe_every = 20", "probe_every = 60000");
     let group = Group::start(3, &quiet).await;
@@ -142,7 +143,7 @@ async fn detached_replicas_keep_their_place_and_the_second_resumes_at_the_first(
 }
 
 #[tokio::test]
-async fn a_replica_that_is_told_again_is_not_disturbed() {
+async fn a_repeated_follow_does_not_disturb_the_replica() {
     let group = Group::start(2, PLAIN).await;
     let Group {
         servers,
@@ -163,7 +164,7 @@ async fn a_replica_that_is_told_again_is_not_disturbed() {
 }
 
 #[tokio::test]
-async fn following_one_that_was_not_promoted_yet_is_refused_and_may_be_tried_again() {
+async fn following_an_unpromoted_instance_fails_and_may_be_retried() {
     let group = Group::start(3, PLAIN).await;
     let Group {
         servers,
@@ -195,7 +196,7 @@ async fn detaching_a_primary_leaves_it_as_it_is() {
 }
 
 #[tokio::test]
-async fn a_probe_wants_an_answer_of_the_process_itself() {
+async fn a_probe_needs_an_answer_from_the_process_itself() {
     let (own, primary) = (Server::start(), Server::start());
     let mut driver = driver(&own, PLAIN);
     let probe = || Action::Probe {
@@ -232,7 +233,7 @@ async fn an_action_that_hangs_is_given_up_in_time_and_a_fence_takes_its_place() 
         servers[0].thaw();
         position(fencing.await);
     }
-    // The promotion that was given up was obeyed first.
+    // Redis ran the abandoned promotion before the fence.
     assert!(
         servers[0]
             .client()

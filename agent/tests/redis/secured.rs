@@ -1,4 +1,4 @@
-//! Instances that want a password, a user with no more rights than needed, or certificates.
+//! Instances that require a password, a user with minimal rights, or certificates.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ use super::setup::{FENCE, Group, PLAIN, driver, following, lead, position, promo
 const SECRET: &str = "a secret";
 
 #[tokio::test]
-async fn a_password_is_wanted_and_given_also_for_following() {
+async fn the_password_is_required_and_also_used_for_following() {
     let servers: Vec<Server> = (0..2)
         .map(|_| Server::secured(&["--save", ""], SECRET))
         .collect();
@@ -97,14 +97,15 @@ fn write_certificate(folder: &Path, issuer: &CertifiedIssuer<'_, KeyPair>) {
 fn authority() -> CertifiedIssuer<'static, KeyPair> {
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    // Or else the issuer and what it issues would have one name, and be taken for one.
+    // Otherwise issuer and certificate would share a name, and the certificate would look
+    // self-signed.
     params
         .distinguished_name
         .push(DnType::CommonName, "authority");
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-/// A server with a port for TLS beside its own, and the driver that uses it alone.
+/// A server with an extra port for TLS, and the endpoint of that port.
 fn secured(issuer: &CertifiedIssuer<'_, KeyPair>) -> (Server, Endpoint) {
     let mut server = Server::stopped(&["--save", ""]);
     write_certificate(server.path(), issuer);
@@ -199,7 +200,7 @@ async fn everything_goes_over_tls_the_tail_too() {
 }
 
 #[tokio::test]
-async fn whoever_shows_the_certificate_of_another_is_not_spoken_with() {
+async fn a_certificate_from_another_authority_is_refused() {
     let (server, at) = secured(&authority());
     let stranger = tempfile::tempdir().unwrap();
     write_certificate(stranger.path(), &authority());

@@ -1,4 +1,4 @@
-//! A `redis-server` of a test's own.
+//! A `redis-server` process that belongs to one test.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::linux::net::SocketAddrExt as _;
@@ -13,14 +13,14 @@ use tempfile::TempDir;
 
 use super::client::Client;
 
-/// Below the range of outgoing connections, one of which could otherwise take the port of a server that
-/// is down for a moment.
+/// Below the ephemeral range. Otherwise an outgoing connection could take the port of a server that
+/// is briefly down.
 const PORTS: std::ops::Range<u16> = 12_000..32_768;
 const UP_WITHIN: Duration = Duration::from_secs(20);
 /// The state of a socket that listens, in `/proc/net/tcp`.
 const LISTENS: &str = "0A";
 
-/// A port that no other test process asking in the same way gets while this one lives.
+/// Reserves a port against other test processes, until this process exits.
 pub fn free_port() -> u16 {
     static RESERVED: Mutex<Vec<UnixListener>> = Mutex::new(Vec::new());
     let span = u32::from(PORTS.end - PORTS.start);
@@ -67,7 +67,7 @@ impl Server {
         server
     }
 
-    /// One that is not running yet.
+    /// A server that is not running yet.
     pub fn stopped(arguments: &[&str]) -> Self {
         Self {
             port: free_port(),
@@ -89,12 +89,12 @@ impl Server {
         server
     }
 
-    /// Started with this file from now on.
+    /// Uses this configuration file from the next start on.
     pub fn configured_by(&mut self, file: &Path) {
         self.file = Some(file.display().to_string());
     }
 
-    /// How it is started, the program first.
+    /// The command line, with the program first.
     pub fn command(&self) -> Vec<String> {
         let program = ["redis-server".to_owned()]
             .into_iter()
@@ -130,7 +130,7 @@ impl Server {
     }
 
     pub fn spawn(&mut self) {
-        // A child of the one before may hold its port for a moment longer.
+        // A child of the previous process may hold the port a moment longer.
         let until = Instant::now() + UP_WITHIN;
         while TcpListener::bind((Ipv4Addr::LOCALHOST, self.port)).is_err() {
             assert!(Instant::now() < until, "port {} is not free", self.port);
@@ -169,7 +169,8 @@ impl Server {
         );
     }
 
-    /// How many bytes lie in its connections that it has not read: while it is frozen they do not get fewer.
+    /// The number of unread bytes in the server's sockets. It cannot fall while the server is
+    /// frozen.
     pub fn unread(&self) -> u64 {
         let text = std::fs::read_to_string("/proc/net/tcp").unwrap();
         let own = format!(":{:04X}", self.port);
@@ -233,13 +234,13 @@ impl Server {
     /// Kills it, and waits until it is gone.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // Gone already is what is wanted.
+            // The process may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 
-    /// Whether it was ended by somebody else. Waits for that.
+    /// Waits up to `bound` for the process to exit, and returns whether it did.
     pub fn ends_within(&mut self, bound: Duration) -> bool {
         let until = Instant::now() + bound;
         while Instant::now() < until {

@@ -1,4 +1,4 @@
-//! Drivers of servers, and waiting for what they see.
+//! Creates drivers for servers, and waits for their observations.
 
 use std::time::{Duration, Instant};
 
@@ -10,9 +10,9 @@ use super::server::Server;
 
 pub const BOUND: Duration = Duration::from_secs(20);
 
-/// As it is done when the authority of a primary ends.
+/// The fence when a primary's authority ends.
 pub const FENCE: Action = Action::Fence { orderly: false };
-/// As it is done in the course of a switchover.
+/// The fence during a switchover.
 pub const ORDERLY: Action = Action::Fence { orderly: true };
 
 pub fn endpoint(server: &Server) -> Endpoint {
@@ -70,7 +70,7 @@ pub fn position(feat: Result<Feat, DriverError>) -> Position {
     }
 }
 
-/// Looks until something is seen.
+/// Observes until `seen` is true.
 pub async fn see(
     driver: &mut dyn Driver,
     what: &str,
@@ -95,7 +95,7 @@ pub async fn see_linked(driver: &mut dyn Driver) -> Observation {
     see(driver, "a link", linked).await
 }
 
-/// One primary and its replicas, all of them told so by their drivers, and linked.
+/// One primary and its linked replicas, set up by their drivers.
 pub struct Group {
     pub servers: Vec<Server>,
     pub drivers: Vec<Box<dyn Driver>>,
@@ -121,7 +121,7 @@ impl Group {
             assert!(matches!(feat, Ok(Feat::Follows(_))), "{feat:?}");
             see_linked(&mut *group.drivers[index]).await;
         }
-        // A link is up before anything flows over it.
+        // A link counts as up before data flow, so wait for a write.
         group.write("setup", "done");
         for driver in &mut group.drivers {
             driver.observe().await;
@@ -139,6 +139,6 @@ impl Group {
     }
 }
 
-/// Patience that a machine busy with other things does not wear out.
+/// Timeouts that are long enough for a busy machine.
 pub const PLAIN: &str = "probe_every = 20\nanswer_within = 10000\nconnect_within = 10000\n\
                          fence_within = 20000\nlink_within = 10000";

@@ -1,4 +1,4 @@
-//! Holding writes back and handing over: what writers meet with.
+//! How writers experience a pause of writes and a handover.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ async fn a_replica_is_not_held_back() {
 }
 
 #[tokio::test]
-async fn blocked_writers_of_a_demoted_primary_are_told_and_nothing_is_executed() {
+async fn blocked_writers_of_a_demoted_primary_get_an_error_and_write_nothing() {
     let Group {
         servers,
         mut drivers,
@@ -77,7 +77,7 @@ async fn blocked_writers_of_a_demoted_primary_are_told_and_nothing_is_executed()
         blocked.push(client);
     }
     assert!(multi.is_silent());
-    // As the agent does it: a fence first, at once when its authority ends.
+    // Fence first, as the agent does when the primary's authority ends.
     assert_eq!(position(drivers[0].act(ORDERLY).await), at);
     lead(&mut *drivers[1], 2, &servers).await;
     let feat = drivers[0].act(following(2, &servers[1])).await;
@@ -95,8 +95,8 @@ async fn blocked_writers_of_a_demoted_primary_are_told_and_nothing_is_executed()
     }
 }
 
-/// A writer at one server: each value once, until it is refused. What was acknowledged, and what the
-/// answer was to the rest.
+/// Writes unique values until a write is refused. Returns the acknowledged values and the last
+/// reply.
 fn write_until_refused(mut client: Client, name: usize, stop: &AtomicBool) -> (Vec<String>, Reply) {
     let mut acknowledged = Vec::new();
     for count in 0.. {
@@ -191,7 +191,7 @@ async fn until_at(driver: &mut dyn tenure_agent::driver::Driver, at: &Position) 
 }
 
 #[tokio::test]
-async fn a_handover_that_is_taken_back_goes_on_as_before() {
+async fn writes_resume_after_a_handover_is_rolled_back() {
     let Group {
         servers,
         mut drivers,

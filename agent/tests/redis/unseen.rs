@@ -8,7 +8,7 @@ use super::client::Client;
 use super::server::Server;
 use super::setup::{PLAIN, driver, promote, see};
 
-/// A primary with a password that stands in the file `password`, and the settings that name it.
+/// A primary whose password is in the file `password`, and the settings that name this file.
 async fn secured() -> (Server, Box<dyn Driver>, String) {
     let server = Server::secured(&["--save", ""], "one");
     let file = server.path().join("password");
@@ -64,7 +64,7 @@ async fn a_primary_that_refuses_the_agents_login_keeps_its_role_while_it_lives()
         (Observed::Writable, run, Millis(0))
     );
     assert!(seen.note.as_str().contains("password_file"), "{seen:?}");
-    // The agent is restarted: the process is known by what the earlier agent has kept.
+    // The restarted agent recognises the process from its saved state.
     drop(before);
     let mut after = driver(&server, &settings);
     let seen = after.observe().await;
@@ -113,7 +113,7 @@ async fn connections_stay_free_for_replicas_and_the_agent() {
 }
 
 #[tokio::test]
-async fn a_long_command_is_no_standstill_and_is_named() {
+async fn a_long_command_is_named_and_does_not_count_as_a_stall() {
     let server = Server::start();
     let mut driver = driver(&server, "probe_every = 20\nanswer_within = 50");
     promote(&mut *driver, 1).await;

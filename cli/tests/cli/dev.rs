@@ -42,7 +42,8 @@ fn a_lost_leader_is_replaced_and_ctrl_c_leaves_nothing_behind() {
     stops_without_a_trace(dev, processes..=processes);
 }
 
-/// Nothing is left of it after Ctrl-C: no process of so many, and no file.
+/// Checks that Ctrl-C leaves no process and no file. `processes` is the expected number of started
+/// processes.
 pub fn stops_without_a_trace(mut dev: Dev, processes: RangeInclusive<usize>) {
     dev.signal(Signal::INT);
     assert_eq!(dev.ended(), Some(0));
@@ -59,7 +60,7 @@ pub fn stops_without_a_trace(mut dev: Dev, processes: RangeInclusive<usize>) {
     assert!(left.is_empty(), "files are left: {left:?}");
 }
 
-/// Into a pipe, or where the terminal has no size, what happens and what to try comes as lines.
+/// With a pipe, or a terminal without a size, `dev` prints events and hints as plain lines.
 #[test]
 fn without_a_terminal_it_tells_what_to_try() {
     let place = tempfile::tempdir().expect("a folder");
@@ -70,7 +71,7 @@ fn without_a_terminal_it_tells_what_to_try() {
         .spawn()
         .expect("dev can be started");
     let stdout = child.stdout.take().expect("stdout is piped");
-    // Should it say nothing, what watches over the test ends it.
+    // If `dev` prints nothing, the test runner's timeout ends the test.
     let mut lines = BufReader::new(stdout).lines().map_while(Result::ok);
     let hint = lines.find(|line| line.contains("kill -9 "));
     assert!(hint.is_some(), "it ended, and named no command to try");
@@ -80,7 +81,7 @@ fn without_a_terminal_it_tells_what_to_try() {
 }
 
 #[test]
-fn everything_ends_with_a_dev_that_was_killed() {
+fn killing_dev_ends_all_its_processes() {
     let mut dev = Dev::start(None);
     assert_eq!(dev.pids.len(), 3 + 3 + 3);
     assert!(dev.pids.iter().all(|pid| runs(*pid)));
@@ -90,7 +91,7 @@ fn everything_ends_with_a_dev_that_was_killed() {
 }
 
 #[test]
-fn a_kept_folder_is_gone_on_with() {
+fn dev_resumes_from_a_kept_folder() {
     let folder = tempfile::tempdir().unwrap();
     let mut dev = Dev::start(Some(folder.path()));
     let (code, added) = json(&dev.ask(&["node", "add", "db-4", "--zone", "b", "--json"]));
@@ -120,7 +121,7 @@ fn a_kept_folder_is_gone_on_with() {
     assert_eq!(again.ended(), Some(0));
 }
 
-/// Standard output as text, after the exit code was looked at.
+/// Runs a command, checks its exit code, and returns its stdout.
 fn text(dev: &Dev, code: i32, args: &[&str]) -> String {
     let output = dev.ask(args);
     let (out, err) = (
@@ -131,7 +132,7 @@ fn text(dev: &Dev, code: i32, args: &[&str]) -> String {
     format!("{out}{err}")
 }
 
-/// Every line ends with the exit code.
+/// Runs each command line, and checks its exit code.
 pub fn day(dev: &Dev, lines: &[(&str, i32)]) {
     for (line, code) in lines {
         let args: Vec<&str> = line.split_whitespace().collect();
@@ -259,7 +260,7 @@ fn a_topology_file_is_compared_and_applied() {
     let dev = Dev::start_with(None, &["--no-redis"]);
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("topology.toml");
-    // The example, with the instances of redis-server where they are.
+    // The example file, which has the real endpoints of the redis-server instances.
     let example = std::fs::read_dir(dev.temporary.path()).unwrap();
     let example = example.map(|entry| entry.unwrap().path().join("topology.toml"));
     let example = std::fs::read_to_string(example.last().unwrap()).unwrap();

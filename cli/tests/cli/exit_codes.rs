@@ -1,4 +1,4 @@
-//! How the binary ends when it cannot do what was asked, without a cluster.
+//! Exit codes and errors of the binary, without a cluster.
 
 use crate::launch::{run, tenure};
 use std::{path::Path, process::Output};
@@ -8,7 +8,7 @@ fn told(output: &Output) -> String {
 }
 
 #[test]
-fn nobody_answers() {
+fn an_unreachable_cluster_gives_exit_code_3() {
     let output = run(&["--server", "127.0.0.1:1", "--deadline", "1s", "status"]);
     assert_eq!(output.status.code(), Some(3), "{}", told(&output));
     assert!(told(&output).starts_with("error: no server could be reached, tried 127.0.0.1:1"));
@@ -34,7 +34,7 @@ fn errors_are_json_for_programs() {
 }
 
 #[test]
-fn a_line_that_makes_no_sense_is_no_alarm() {
+fn a_usage_error_gives_exit_code_3() {
     assert_eq!(run(&["stauts"]).status.code(), Some(3));
     assert_eq!(run(&["--help"]).status.code(), Some(0));
     assert_eq!(run(&["--version"]).status.code(), Some(0));
@@ -53,7 +53,7 @@ fn every_shell_gets_its_completion() {
 }
 
 #[test]
-fn a_topology_file_that_is_wrong_is_told_before_anything_is_asked() {
+fn an_invalid_topology_file_is_reported_before_any_request() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("t.toml");
     std::fs::write(&file, "[services.s]\nkind = \"primry\"\n").unwrap();
@@ -139,7 +139,7 @@ fn an_agent_that_cannot_start_says_why() {
 }
 
 #[test]
-fn an_end_that_has_passed_is_told_before_anything_is_asked() {
+fn an_end_time_in_the_past_is_reported_before_any_request() {
     let line = [
         "--server",
         "127.0.0.1:1",

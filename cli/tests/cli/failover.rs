@@ -1,4 +1,4 @@
-//! The primary of what is real under `tenure dev` is killed, and moved.
+//! Kills and switches over the primary of a running store under `tenure dev`.
 
 use crate::{
     dev::{day, stops_without_a_trace},
@@ -37,7 +37,7 @@ fn without_mariadb_it_says_how_to_install_it() {
     assert_eq!(output.status.code(), Some(3), "{told}");
 }
 
-/// The number of the last write that the primary has, as it says itself.
+/// Asks the primary for the number of its last write.
 pub fn written(dev: &Dev, service: &str) -> Option<u64> {
     let (_, primary) = json(&dev.ask(&["primary", service, "--json"]));
     let endpoint = primary["primary"]["endpoint"].as_str()?;
@@ -100,7 +100,7 @@ fn fails_over(mut dev: Dev, service: &str) {
         .as_i64()
         .and_then(|pid| i32::try_from(pid).ok());
     send(killed.expect("the primary has a process"), Signal::KILL);
-    // What was killed is started by its agent, and comes back as a replica.
+    // The agent restarts the killed store, which returns as a replica.
     let wanted = ["died", "started", "primary", "serves", "receipt", "resumed"];
     let told = all_of(&mut dev, &wanted);
     assert_eq!(told["started"]["node"], "db-1", "{told:#?}");
@@ -144,7 +144,7 @@ fn fails_over(mut dev: Dev, service: &str) {
             false
         },
     );
-    // One that was taken back let writes go on where they were.
+    // A switchover that was rolled back resumes writes on the old node, so wait for db-1.
     let resumed = dev.wait_for("resumed on db-1", |event| {
         event["event"] == "resumed" && event["node"] == "db-1"
     });
@@ -152,7 +152,7 @@ fn fails_over(mut dev: Dev, service: &str) {
         resumed["found"].as_u64() >= Some(found + ENOUGH),
         "{resumed}"
     );
-    // A MariaDB that had commits which nobody else has is given all data anew, and is started once more for that.
+    // A MariaDB with diverged commits gets a full resync, which needs one more restart.
     let (processes, anew) = (3 + 3 + 3 + 1, usize::from(service == "mysql-server"));
     stops_without_a_trace(dev, processes..=processes + anew);
 }

@@ -24,7 +24,7 @@ pub fn tenure() -> Command {
     command
 }
 
-/// Runs it to its end.
+/// Runs the binary until it exits.
 pub fn run(args: &[&str]) -> Output {
     tenure()
         .args(args)
@@ -46,9 +46,9 @@ pub struct Dev {
     events: Receiver<Value>,
     /// Where it keeps temporary data.
     pub temporary: TempDir,
-    /// All processes that it said it started.
+    /// All processes that `dev` reported as started.
     pub pids: Vec<i32>,
-    /// Where the servers are asked.
+    /// The endpoints of the servers.
     pub servers: String,
     /// The leader's process when it was ready.
     pub leader_pid: i32,
@@ -153,7 +153,7 @@ impl Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        // It may have ended, as it should have.
+        // The process may have exited already.
         let _ended = self.child.kill();
         let _status = self.child.wait();
     }
@@ -172,7 +172,7 @@ pub fn send(pid: i32, signal: Signal) {
     kill_process(pid, signal).expect("the process runs");
 }
 
-/// Whether a process runs; one that has ended and was not waited for does not.
+/// Whether a process runs. A zombie does not count.
 pub fn runs(pid: i32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let state = stat

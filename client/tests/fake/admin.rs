@@ -17,7 +17,7 @@ enum Then {
 }
 
 impl Server {
-    /// What comes of a command that reached this server.
+    /// Handles a command that reached this server.
     fn meet(&self, request: v1::ExecuteRequest) -> Result<Then, Status> {
         let mut inner = self.shared.lock();
         inner.executed_at.push(self.at);
@@ -57,7 +57,7 @@ impl Server {
         }
     }
 
-    /// A primary is asked to be moved; the test has written down what comes of it.
+    /// Answers a request to move a primary, as the test has scripted.
     fn moved(&self, asked: String) -> Answer<v1::MovedResponse> {
         let mut inner = self.shared.lock();
         if inner.leader != Some(self.at) {
@@ -152,7 +152,7 @@ impl Admin for Server {
         Ok(Response::new(v1::RaftStatusResponse {
             server: id(self.at).0,
             role: "follower".to_owned(),
-            // Nobody is named, so that the client has to find the leader by its answers.
+            // Name no leader, so that the client must find it from the answers.
             leader: 0,
             ..v1::RaftStatusResponse::default()
         }))

@@ -1,4 +1,4 @@
-//! The Discovery service of a fake server. Its watches do what the test wrote down.
+//! The Discovery service of a fake server. Its watches follow the test's script.
 
 use super::{Server, Watched};
 use std::pin::Pin;

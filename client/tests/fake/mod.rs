@@ -27,7 +27,7 @@ use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::Status;
 
-/// What the next command meets at the server that would apply it.
+/// The fault that hits the next command at the leader.
 #[derive(Debug)]
 pub enum Mishap {
     /// It is applied, and the answer is lost.
@@ -55,13 +55,13 @@ pub struct Inner {
     index: u64,
     /// Which server leads, if one does.
     pub leader: Option<usize>,
-    /// After so many refusals for want of a leader, this server leads.
+    /// The number of "not leader" refusals until an election, and the server that wins it.
     pub elect: Option<(usize, usize)>,
-    /// For the commands to come, in order. Registrations are left alone.
+    /// The faults for the next commands, in order. Registrations are exempt.
     pub mishaps: VecDeque<Mishap>,
     /// Whether every command that is no registration loses its answer.
     pub lose_every_answer: bool,
-    /// Requests that reached a leader, registrations not among them.
+    /// The requests that reached a leader, except registrations.
     pub requests: Vec<Option<RequestId>>,
     /// Which server each call of these kinds reached.
     pub executed_at: Vec<usize>,
@@ -69,7 +69,7 @@ pub struct Inner {
     /// Age of each server's state.
     pub ages: Vec<u64>,
     pub membership_calls: usize,
-    /// What the watches do, in the order in which they are opened.
+    /// The scripts of the watches, in the order in which they are opened.
     pub watches: VecDeque<Vec<Watched>>,
     /// Which server each watch reached, and after which revision it resumed.
     pub watched: Vec<(usize, Option<u64>)>,
@@ -77,15 +77,15 @@ pub struct Inner {
     pub hellos: Vec<(usize, v1::Hello)>,
     /// Which server each heartbeat reached.
     pub beats: Vec<(usize, v1::Heartbeat)>,
-    /// What the latest session with each server says back.
+    /// The reply channel of the latest session with each server.
     pub sayings: BTreeMap<usize, session::Saying>,
     /// Why each of these servers refuses sessions.
     pub refused: BTreeMap<usize, String>,
-    /// What operators asked to have moved.
+    /// The operators' requests to move a primary.
     pub asked_to_move: Vec<String>,
-    /// What is answered to that.
+    /// The scripted answers to those requests.
     pub moves: VecDeque<Result<v1::MovedResponse, Status>>,
-    /// What the leader says of a service, and of a node that would be lost.
+    /// The scripted answers to `explain` and `what-if`.
     pub explained: v1::ExplainResponse,
     pub foreseen: v1::WhatIfResponse,
     pub receipts: Vec<v1::Receipt>,
@@ -118,7 +118,7 @@ impl Shared {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What a server that does not lead says.
+    /// The refusal of a server that does not lead.
     fn not_leader(&self, inner: &mut Inner) -> Status {
         if let Some((left, next)) = &mut inner.elect {
             *left = left.saturating_sub(1);
@@ -158,7 +158,7 @@ impl Inner {
 }
 
 impl Cluster {
-    /// Starts so many servers, of which the first leads.
+    /// Starts `count` servers. The first one leads.
     pub async fn start(count: usize) -> Self {
         let mut listeners = Vec::new();
         for _ in 0..count {
@@ -240,7 +240,7 @@ pub async fn until(cluster: &Cluster, what: &str, mut seen: impl FnMut(&Inner) -
     assert!(looked.is_ok(), "{what}: never seen");
 }
 
-/// An endpoint that refuses connections as long as what comes with it is held.
+/// An endpoint that refuses connections while the returned socket is held.
 pub fn refusing() -> (tokio::net::TcpSocket, String) {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! What a watch at a fake server says.
+//! Messages for the watch scripts of a fake server.
 
 use super::Watched;
 use tenure_core::Record;

@@ -1,4 +1,5 @@
-//! The Session service of a fake server: notes what members say, and sends what the test tells it to.
+//! The Session service of a fake server. It records the members' messages, and sends the test's
+//! replies.
 
 use super::{Server, id};
 use std::pin::Pin;
@@ -8,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio_stream::{Stream, StreamExt, wrappers::UnboundedReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
-/// What a member's session with one server says back.
+/// The reply channel of one session.
 pub type Saying = mpsc::UnboundedSender<Result<v1::ServerMessage, Status>>;
 
 /// A message that grants.

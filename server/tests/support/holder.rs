@@ -10,16 +10,16 @@ use tenure_proto::v1::{self, order_report, standing};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// What lies on the disks: version and checksum.
+/// The contents of all disks: version and checksum by node and item.
 pub type Disks = Arc<Mutex<BTreeMap<(u64, String), (u64, Vec<u8>)>>>;
 
-/// How a holder is.
+/// The behaviour of a holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Way {
     pub runs: bool,
-    /// Names its data.
+    /// Identifies the holder's data folder.
     pub folder: u64,
-    /// Whether it says that it has what it was ordered, without having got it.
+    /// Whether the holder reports copies that it has not fetched.
     pub lies: bool,
 }
 
@@ -29,7 +29,7 @@ pub const WELL: Way = Way {
     lies: false,
 };
 
-/// Says and obeys until the sender is dropped.
+/// Sends heartbeats and carries out orders until the sender is dropped.
 pub fn hold(member: Member, disks: Disks) -> (watch::Sender<Way>, JoinHandle<()>) {
     let (way, ways) = watch::channel(WELL);
     let holder = Holder {

@@ -1,4 +1,4 @@
-//! A member that says what a test wants it to say.
+//! A member whose messages the test controls.
 #![allow(dead_code, missing_docs)]
 
 use super::{BOUND, Cluster, eventually, payload};
@@ -43,7 +43,7 @@ pub fn beat(session: u64, sequence: u64) -> v1::Heartbeat {
 }
 
 impl Session {
-    /// Opens a session; the refusal when there is none.
+    /// Opens a session, or returns the refusal.
     pub async fn open(api: &str, first: v1::MemberMessage) -> Result<Session, Status> {
         let endpoint = Endpoint::from_shared(format!("http://{api}")).expect("an address");
         let channel = endpoint.connect().await;
@@ -87,7 +87,7 @@ impl Session {
         self.beats.send(beat).await.is_ok()
     }
 
-    /// The refusal that the session ends with, after whatever is granted until then.
+    /// Skips grants, and returns the refusal that ends the session.
     pub async fn refusal(&mut self) -> Status {
         loop {
             match self.next().await {
@@ -99,19 +99,19 @@ impl Session {
     }
 }
 
-/// A member that beats to several servers and keeps what it is granted.
+/// A member that sends heartbeats to several servers and collects its grants.
 pub struct Member {
     pub session: u64,
     pub node: u64,
     sequence: u64,
     sessions: BTreeMap<u64, Session>,
-    /// What it says of its instances.
+    /// The signs of the member's instances.
     pub signs: Vec<v1::Sign>,
     /// The latest grant that it heard.
     heard: (u64, u64),
 }
 
-/// Adds a node and begins its first life.
+/// Adds a node and joins it.
 async fn joined(cluster: &Cluster, name: &str) -> u64 {
     cluster.write(name).await;
     eventually("a node has joined", || async {
@@ -127,7 +127,7 @@ async fn joined(cluster: &Cluster, name: &str) -> u64 {
             node: NodeRef::Id(node.id),
             last: node.incarnation,
         };
-        // What came of it is looked at.
+        // The next poll checks the outcome in the state.
         let _looked_at = consensus.propose(payload(join)).await;
         None
     })
@@ -138,7 +138,7 @@ async fn joined(cluster: &Cluster, name: &str) -> u64 {
 pub type Granted = (u64, v1::Grant);
 
 impl Member {
-    /// A new node of the cluster that attends these servers.
+    /// A new node with a session to each of these servers.
     pub async fn join(cluster: &Cluster, name: &str, servers: &[u64]) -> Member {
         let node = joined(cluster, name).await;
         let session = 1_000 + node;
@@ -184,7 +184,7 @@ impl Member {
         }
     }
 
-    /// Beats every 20 ms until a grant comes that is wanted.
+    /// Sends a heartbeat every 20 ms until a grant matches `wanted`.
     pub async fn granted(&mut self, wanted: impl Fn(&Granted) -> bool) -> Granted {
         let looking = async {
             loop {
@@ -198,7 +198,7 @@ impl Member {
         timeout(BOUND, looking).await.expect("a grant in time")
     }
 
-    /// What is granted within a time.
+    /// The grants that arrive within `time`.
     pub async fn heard_within(&mut self, time: Duration) -> Vec<Granted> {
         let mut heard = Vec::new();
         let listening = self
@@ -212,7 +212,7 @@ impl Member {
                             heard.push((*server, grant));
                         }
                     }
-                    // The session has ended; the others are listened to.
+                    // This session has ended. Keep listening to the others.
                     std::future::pending::<()>().await;
                 };
                 let _time_is_up = timeout(time, listen).await;

@@ -37,8 +37,8 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(
     }
 }
 
-/// A port that nobody listens on and that no outgoing connection is given: below the range that the
-/// system takes those from. Each is handed out once; processes begin at places of their own.
+/// A free port below the ephemeral range. Each port is handed out once, and each process starts at
+/// its own offset.
 fn free_port() -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let begin = std::process::id().wrapping_mul(97);
@@ -145,7 +145,7 @@ impl Cluster {
         .await
     }
 
-    /// Commits through whoever leads.
+    /// Commits through the current leader.
     pub async fn write(&self, name: &str) {
         eventually("a write is committed", || async {
             let leader = self.leader().await;

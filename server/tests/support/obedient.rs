@@ -1,4 +1,4 @@
-//! A member with one instance that does at once what it is told, in memory alone.
+//! A member with one in-memory instance that obeys each directive at once.
 #![allow(dead_code, missing_docs)]
 
 use super::member::Member;
@@ -7,14 +7,14 @@ use tenure_proto::v1::{self, directive::Wanted, standing};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// What became of the instance.
+/// The state of the instance's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
     Runs,
     Exited,
 }
 
-/// Says and obeys until the sender is dropped.
+/// Sends heartbeats and obeys grants until the sender is dropped.
 pub fn obey(member: Member, service: &str) -> (watch::Sender<Fate>, JoinHandle<()>) {
     let (fate, fated) = watch::channel(Fate::Runs);
     let instance = Instance {

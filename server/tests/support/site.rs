@@ -1,4 +1,4 @@
-//! A service that stores copies, on nodes that have joined, and what is asked of it over the API of the leader.
+//! Sets up a service with copies on joined nodes, and builds requests for the leader's API.
 #![allow(dead_code, missing_docs)]
 
 use super::member::Member;
@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 
 pub const SERVICE: &str = "git-server";
 
-/// Commits a command, which may have been committed by an attempt before.
+/// Commits a command. An earlier attempt may have committed it already.
 pub async fn commit(cluster: &Cluster, command: Command) {
     eventually("a command is committed", || async {
         let leader = cluster.consensus(cluster.leader().await);

@@ -1,4 +1,4 @@
-//! A disk in memory that records what is done to it, and can say what a power cut would leave.
+//! An in-memory disk that records all changes, and computes its state after a power cut.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -38,13 +38,13 @@ pub enum Change {
     SyncFolder,
 }
 
-/// What happens to what was not synced.
+/// The fate of unsynced changes.
 #[derive(Debug, Clone, Copy)]
 pub enum Unsynced {
     Dropped,
     Kept,
-    /// Each page of each write, each change of size and each prefix of the changes of names is
-    /// kept or not, by this seed.
+    /// The seed decides which written pages, which size changes and which prefix of the name
+    /// changes survive.
     InPart(u64),
 }
 
@@ -106,7 +106,7 @@ impl MemoryDisk {
             .expect("no test panics while it holds the disk")
     }
 
-    /// Nothing gets to this disk, or from it, until the guard is dropped.
+    /// Blocks all access to this disk until the guard is dropped.
     pub fn hold(&self) -> impl Sized + '_ {
         self.state()
     }
@@ -126,7 +126,7 @@ impl MemoryDisk {
         self.state().changes.clone()
     }
 
-    /// Fails every change from the one after the next `changes` on.
+    /// Lets `changes` more changes succeed, then fails all later ones.
     pub fn fail_after(&self, changes: usize, kind: io::ErrorKind) {
         self.state().fails = Some((changes, kind));
     }
@@ -301,7 +301,7 @@ pub fn image(
                     if keeps(durable, &mut random) {
                         write(contents.entry(*file).or_default(), from, page);
                     } else if keeps(false, &mut random) {
-                        // The size got there, the page did not.
+                        // The new size reached the disk, but the page did not.
                         let content = contents.entry(*file).or_default();
                         let end = from as usize + page.len();
                         content.resize(content.len().max(end), 0);
@@ -314,7 +314,7 @@ pub fn image(
                 }
             }
             Change::Create { .. } | Change::Rename { .. } | Change::Remove { .. } => {
-                // A journal keeps the order of changes of names: what is lost is the end of them.
+                // A journal keeps name changes in order, so only a suffix can be lost.
                 names_go_on = names_go_on && keeps(durable, &mut random);
                 if names_go_on {
                     rename(&mut names, change);

@@ -1,4 +1,4 @@
-//! What several test files need.
+//! Code that several test files share.
 #![allow(dead_code)] // each test file is a crate of its own and uses a part
 
 pub mod disk;
@@ -41,7 +41,7 @@ pub fn open(disk: Arc<dyn Disk>, dir: &Path) -> LogStore {
     LogStore::open_on(disk, dir, STORE, small()).expect("open the log")
 }
 
-/// Appends, and returns what is told once the entries are durable.
+/// Starts an append. The returned receiver fires once the entries are durable.
 pub async fn start_append(
     log: &mut LogStore,
     entries: Vec<Entry>,

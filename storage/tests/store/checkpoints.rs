@@ -1,4 +1,4 @@
-//! What was checkpointed is there after a restart, and nothing else.
+//! A restart restores exactly the latest checkpoint.
 
 use tenure_core::{Command, Revision};
 use tenure_storage::types::{Entry, EntryPayload, Membership, ServerAddr, log_id};
@@ -6,7 +6,7 @@ use tenure_storage::types::{Entry, EntryPayload, Membership, ServerAddr, log_id}
 use super::fixture::{Fixture, a_world, add_node, entry, remove_instance, request, service};
 
 #[tokio::test]
-async fn a_checkpoint_is_what_a_restart_finds() {
+async fn a_restart_restores_the_checkpoint() {
     let mut fixture = Fixture::new();
     fixture.apply(a_world(50)).await;
     let (state, digest) = (fixture.state(), fixture.store().reader.digest());
@@ -18,7 +18,7 @@ async fn a_checkpoint_is_what_a_restart_finds() {
 }
 
 #[tokio::test]
-async fn what_was_not_checkpointed_is_left_to_the_log() {
+async fn changes_after_the_checkpoint_are_left_to_the_log() {
     let mut fixture = Fixture::new();
     fixture.apply(a_world(3)).await;
     fixture.checkpoint().await;

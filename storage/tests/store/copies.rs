@@ -128,7 +128,7 @@ fn summary(state: &State) -> String {
 }
 
 #[tokio::test]
-async fn items_come_back_with_all_that_is_counted_of_them() {
+async fn items_and_their_counts_survive_a_restart() {
     let mut fixture = Fixture::new();
     fixture.apply(site()).await;
     fixture.checkpoint().await;

@@ -1,4 +1,4 @@
-//! A damaged or lost image is made anew from the log, or refused with what to do.
+//! A damaged or lost image is rebuilt from the log, or refused with advice.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,8 @@ use tenure_storage::{Probe, StoreError};
 
 use super::fixture::{Fixture, a_world, add_node, copy_folder, data, entry, envelope, open};
 
-/// The process that may die: an example of this package, which cargo builds together with the tests.
+/// The probe process, which may crash. It is an example of this package, which cargo builds with
+/// the tests.
 fn child() -> Probe {
     let own = std::env::current_exe().expect("this program");
     let built = own
@@ -28,7 +29,7 @@ fn child() -> Probe {
     }
 }
 
-/// A store with an image and, when asked, a log that no longer has its beginning.
+/// A store with an image. With `purge`, the start of its log is purged.
 async fn a_store(purge: bool) -> Fixture {
     let mut fixture = Fixture::new();
     fixture.apply(a_world(500)).await;
@@ -48,7 +49,7 @@ async fn a_store(purge: bool) -> Fixture {
     fixture
 }
 
-/// Takes a row away behind the image's back.
+/// Deletes a row directly in the database.
 fn damage(image: &Path) {
     let db = sled::Config::new()
         .path(image)
@@ -71,7 +72,7 @@ fn names(folder: &Path) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_whole_image_passes_the_trial() {
+async fn an_intact_image_passes_the_probe() {
     let fixture = a_store(true).await;
     let store = open(fixture.temp.path(), child()).expect("opens");
     assert_eq!(store.set_aside, None);
@@ -105,7 +106,7 @@ async fn a_damaged_image_is_refused_when_the_log_has_lost_its_beginning() {
     assert_eq!(names(&data), ["identity", "image", "log"]);
 }
 
-/// Segments of this size are counted wrongly once they are full: no image is kept in them.
+/// sled miscounts full segments of this size, so no image may use them.
 fn with_long_segments(image: &Path) {
     fs::remove_dir_all(image).expect("removed");
     let db = sled::Config::new().path(image).segment_size(16 << 20);
@@ -129,10 +130,10 @@ async fn an_image_with_long_segments_is_set_aside_or_refused() {
     assert!(said.contains("new server id"), "{said}");
 }
 
-/// The database forgets in silence what follows a damaged byte, or ends the process. Whatever it does,
-/// a server whose log cannot make up for it does not start with less than it had.
+/// After a damaged byte, sled silently drops the following data, or crashes. A server whose log
+/// cannot replace those data must not start.
 #[tokio::test]
-async fn no_flipped_byte_makes_a_server_start_with_less() {
+async fn no_flipped_byte_makes_a_server_start_with_less_data() {
     let fixture = a_store(true).await;
     let image = data(fixture.temp.path()).join("image");
     let good = fixture.temp.path().join("good");
@@ -169,7 +170,7 @@ fn last_run_of_content(bytes: &[u8]) -> usize {
 }
 
 #[tokio::test]
-async fn a_lost_image_is_missed() {
+async fn a_lost_image_is_detected() {
     for whole in [true, false] {
         let fixture = a_store(!whole).await;
         fs::remove_dir_all(data(fixture.temp.path()).join("image")).expect("remove");
@@ -187,7 +188,7 @@ async fn a_lost_image_is_missed() {
 }
 
 #[tokio::test]
-async fn an_emptied_image_does_not_meet_a_purged_log() {
+async fn an_empty_image_with_a_purged_log_is_refused() {
     let fixture = a_store(true).await;
     let image = data(fixture.temp.path()).join("image");
     fs::remove_dir_all(&image).expect("remove");
@@ -211,7 +212,7 @@ async fn the_image_of_another_folder_is_refused() {
 }
 
 #[tokio::test]
-async fn a_trial_that_cannot_be_started_is_no_damage() {
+async fn a_probe_that_cannot_start_does_not_count_as_damage() {
     let fixture = a_store(false).await;
     let probe = Probe::Command {
         program: fixture.temp.path().join("no-such-program"),

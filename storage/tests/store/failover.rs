@@ -1,4 +1,4 @@
-//! Receipts, pauses, automation and who is syncing are kept over a restart, and taken away.
+//! Receipts, pauses, automation and the `syncing` set survive a restart, and so does their removal.
 
 use tenure_core::{
     Account, Automation, Cause, Command, Completeness, Considered, Endpoint, Epoch, FenceProof,
@@ -128,7 +128,7 @@ fn remove_pauses(state: &State) -> Vec<Command> {
 }
 
 #[tokio::test]
-async fn what_came_with_failover_is_what_a_restart_finds() {
+async fn failover_records_survive_a_restart() {
     let mut fixture = Fixture::new();
     fixture.apply(a_world()).await;
     let state = fixture.state();

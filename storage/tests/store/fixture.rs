@@ -1,4 +1,4 @@
-//! A store in a folder that goes away, and commands for it.
+//! A store in a temporary folder, and commands for it.
 
 use std::path::{Path, PathBuf};
 
@@ -61,7 +61,7 @@ impl Fixture {
         self.store().reader.read(State::clone)
     }
 
-    /// Applies a blank entry first of all, as every log has one.
+    /// Applies commands. The first call starts with a blank entry, as every log does.
     pub async fn apply(&mut self, commands: impl IntoIterator<Item = Command>) {
         let mut entries = Vec::new();
         if self.next == 0 {
@@ -153,7 +153,7 @@ pub fn add_node(number: u64) -> Command {
     }
 }
 
-/// Adds the web server on the node that was added as this one, counted from 1.
+/// Adds a web server instance on the node with this id.
 pub fn add_instance(node: u64) -> Command {
     Command::AddInstance {
         service: service(),
@@ -181,7 +181,7 @@ pub fn a_world(count: u64) -> Vec<Command> {
         .collect()
 }
 
-/// Every file below a folder, with its bytes.
+/// Copies a folder recursively.
 pub fn copy_folder(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).expect("create");
     for found in std::fs::read_dir(from).expect("list") {

@@ -1,4 +1,5 @@
-//! A snapshot that is garbled on its way: refused, or what was sent. Nothing of it is seen before that is known.
+//! A snapshot that is garbled in transit is refused or arrives intact. No part of it is visible
+//! before that is decided.
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -15,9 +16,9 @@ use super::fixture::{Fixture, a_world};
 /// What happens to the chunks.
 #[derive(Debug, Clone)]
 enum Mishap {
-    /// One is garbled, and its checksum too.
+    /// A chunk is garbled after its checksum was computed.
     Edited(Index, Vec<Edit>),
-    /// One is garbled before its checksum is made.
+    /// A chunk is garbled before its checksum is computed.
     Wrong(Index, Vec<Edit>),
     Lost(Index),
     Twice(Index, Index),
@@ -81,7 +82,7 @@ async fn receive(to: &mut Fixture, chunks: &[Bytes]) -> Result<SnapshotData, Sna
     receiver.finish().await
 }
 
-/// Sends the garbled chunks; whoever took them has what was sent, or has what it had.
+/// Sends the garbled chunks. The receiver must end with the sent state or with its old state.
 async fn arrives(sent: &(State, SnapshotMeta, Vec<Bytes>), to: &mut Fixture, mishap: &Mishap) {
     let (state, meta, chunks) = sent;
     let mut chunks = chunks.clone();
@@ -100,14 +101,14 @@ async fn arrives(sent: &(State, SnapshotMeta, Vec<Bytes>), to: &mut Fixture, mis
             false
         }
     };
-    // What the first chunk says of the state's revision, with a right checksum, is believed.
+    // The receiver trusts the revision in the first chunk if the checksum is valid.
     let revised = matches!(mishap, Mishap::Wrong(at, _) if at.index(sent.2.len()) == 0);
     if installed {
         let got = to.state();
         assert!(revised || got == *state, "{mishap:?}");
         assert_eq!(got.nodes(), state.nodes(), "{mishap:?}");
     } else {
-        // After some errors the image is closed: it is as it was when it is opened again.
+        // Some errors close the image. After reopening, it must be unchanged.
         to.reopen();
         assert_eq!(to.state(), before, "{mishap:?}");
     }

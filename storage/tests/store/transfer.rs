@@ -22,7 +22,7 @@ async fn receive(to: &mut Fixture, chunks: &[Bytes]) -> Result<SnapshotData, Sna
 }
 
 #[tokio::test]
-async fn a_follower_becomes_what_the_leader_was() {
+async fn a_follower_gets_the_state_of_the_leader() {
     let (mut leader, mut follower) = (Fixture::new(), Fixture::new());
     leader.apply(a_world(3_000)).await;
     follower.apply(a_world(3)).await;
@@ -56,7 +56,7 @@ async fn a_follower_becomes_what_the_leader_was() {
 }
 
 #[tokio::test]
-async fn a_snapshot_stays_what_it_was_while_it_is_sent() {
+async fn a_snapshot_does_not_change_while_it_is_sent() {
     let (mut leader, mut follower) = (Fixture::new(), Fixture::new());
     leader.apply(a_world(2_000)).await;
     leader.checkpoint().await;

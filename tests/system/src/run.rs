@@ -1,4 +1,4 @@
-//! One run: a cluster forms, is used and put under faults, and must be whole again when they are over.
+//! One run: a cluster forms, works under load and faults, and must recover afterwards.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -28,23 +28,23 @@ use inflict::GoingOn;
 
 /// The hosts beside servers and nodes.
 const CLIENTS: [&str; 3] = ["c1", "c2", "library"];
-/// Between two moments of the stores.
+/// The interval between two steps of the stores.
 const DATA: u128 = 5;
-/// Within this the cluster has to form and take its first writes, while nothing is wrong.
+/// The time limit for forming the cluster and taking the first writes, without faults.
 const FORM_WITHIN: Duration = Duration::from_secs(30);
-/// Within this everything has to be whole again when nothing is wrong any more.
+/// The time limit for recovery after the last fault.
 const HEAL_WITHIN: Duration = Duration::from_secs(90);
-/// Within this clients have to notice that they are to end.
+/// The time limit for clients to stop.
 const END_WITHIN: Duration = Duration::from_secs(30);
 
-/// What a run is like.
+/// The settings of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Everything else follows from it.
+    /// The seed, which determines everything else.
     pub seed: u64,
     /// For how long there are faults.
     pub length: Duration,
-    /// Disks forget what they said was durable: this must be found out.
+    /// Makes disks forget synced data, which the checks must detect.
     pub lying_disk: bool,
     /// Shows what happens.
     pub told: bool,
@@ -202,7 +202,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Goes on until something is so.
+    /// Steps the simulation until `look` succeeds, for at most `within`.
     fn until(
         &mut self,
         what: &str,

@@ -1,4 +1,4 @@
-//! What a fault does to a run, and how it ends.
+//! Injects faults into a run, and ends them.
 
 use std::io;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::links::State;
 use crate::nodes::{self, NODES};
 use crate::servers::{self, SERVERS, host};
 
-/// A fault that goes on.
+/// An active fault.
 pub(super) struct GoingOn {
     until: Duration,
     links: Vec<Cut>,
@@ -26,7 +26,7 @@ pub(super) struct GoingOn {
 /// Two hosts, and what is wrong with the link between them.
 type Cut = (usize, usize, State);
 
-/// A fault that is ended by what began it.
+/// The end time of a fault that its caller ends explicitly.
 const OPEN: Duration = Duration::MAX;
 
 impl Run<'_> {
@@ -92,7 +92,8 @@ impl Run<'_> {
             return Ok(());
         };
         let mut stores = nodes::lock(&self.stores);
-        // Whoever loses the processes of all who may have a write has to decide what is lost: no run can go on.
+        // Kill a store only while all are well. Losing every copy of a write would need an
+        // operator's decision.
         if stores.is_whole().is_err() {
             return Ok(());
         }
@@ -131,7 +132,7 @@ impl Run<'_> {
     }
 
     fn operate(&mut self, hands_over: bool) -> Result<(), Failure> {
-        // What an operator asks for need not come about while something is wrong.
+        // An operator's request may fail during a fault.
         self.sim
             .client(format!("operator-{}", self.tally.faults), async move {
                 let client = library::client()?;
