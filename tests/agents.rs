@@ -1,5 +1,5 @@
-//! Agents under servers: nodes join, a primary is chosen, and whatever goes away, writes go on and none
-//! that was acknowledged is lost. Stores are in memory.
+//! Agents and servers with in-memory stores. Nodes join and a primary is chosen. After any loss,
+//! writes resume and no acknowledged write is lost.
 #![allow(missing_docs)]
 
 mod site;
@@ -92,7 +92,7 @@ async fn a_switchover_loses_and_refuses_no_write() {
     let mut value = 0;
     let mut acknowledged = Vec::new();
     let mut last = None;
-    // A client that follows the primary, and tries again what was certainly not done.
+    // The client follows the primary, and retries writes that certainly did not happen.
     while !moving.is_finished() || last.as_ref() == Some(&first.endpoint) {
         let now = follow.serving().await.expect("it is watched");
         match site.world.write(&now.endpoint, value) {
@@ -119,7 +119,7 @@ async fn a_switchover_loses_and_refuses_no_write() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_agent_that_is_started_anew_leaves_its_primary_alone() {
+async fn a_restarted_agent_leaves_its_primary_alone() {
     let mut site = Site::start().await;
     let (follow, primary) = site.settled().await;
     let at = site.at(&primary.endpoint);
@@ -129,7 +129,7 @@ async fn an_agent_that_is_started_anew_leaves_its_primary_alone() {
     let agent = site.agents[at].as_mut().expect("it runs");
     let member = tokio::time::timeout(BOUND, agent.member()).await;
     assert_eq!(member.expect("it has joined"), Some(primary.member));
-    // It serves on, by the same epoch, and has not been touched.
+    // The primary still serves in the same epoch, and got no action.
     let checks = agent.checks().expect("it listens");
     eventually("the check says yes", async || {
         let answer = ask(checks, "/primary/store").await;
@@ -168,7 +168,7 @@ async fn the_loss_of_the_leader_moves_no_primary() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_loss_of_all_servers_stops_no_primary_that_is_pledged_to() {
+async fn a_primary_serves_on_pledges_after_the_loss_of_all_servers() {
     let mut site = Site::start().await;
     let (follow, primary) = site.settled().await;
     for at in 0..3 {
@@ -197,7 +197,7 @@ async fn the_loss_of_all_servers_stops_no_primary_that_is_pledged_to() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_whose_fellows_are_gone_too_stops_in_time() {
+async fn a_primary_without_servers_and_pledges_stops_in_time() {
     let mut site = Site::start().await;
     let (_follow, primary) = site.settled().await;
     let at = site.at(&primary.endpoint);
@@ -215,7 +215,7 @@ async fn a_primary_whose_fellows_are_gone_too_stops_in_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_left_hands_over_first() {
+async fn a_node_that_leaves_hands_over_first() {
     let mut site = Site::start().await;
     let (mut follow, primary) = site.settled().await;
     let at = site.at(&primary.endpoint);
@@ -268,7 +268,7 @@ async fn an_agent_that_does_not_belong_here_is_told_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_instance_stands_where_its_agent_says() {
+async fn the_agent_sets_the_endpoint_of_its_instance() {
     let mut site = Site::start().await;
     let (_follow, primary) = site.settled().await;
     let at = (site.at(&primary.endpoint) + 1) % 3;

@@ -1,4 +1,5 @@
-//! What people, disks and strangers get wrong: a clear error each, nothing lost, nothing changed, no panic.
+//! Bad input from people, disks and strangers. Each case must give a clear error, with no loss,
+//! change or panic.
 
 mod attempt;
 mod configuration;

@@ -124,7 +124,7 @@ async fn nothing_acknowledged_is_lost_and_nothing_is_applied_twice() {
     cluster.stop().await.expect("a clean end");
 }
 
-/// What a client can list of the state.
+/// The state, as far as a client can list it.
 async fn everything(cluster: &Cluster, applied: u64) -> State {
     let options = ClientOptions {
         deadline: Duration::from_secs(60),
@@ -194,7 +194,8 @@ async fn no_client_is_told_that_nothing_happened_when_it_may_have() {
     }
     stop.store(true, Ordering::Relaxed);
     let denied: Vec<String> = writers.join_all().await.into_iter().flatten().collect();
-    // Every write was sent to a server that takes writes: whoever was not answered cannot know.
+    // Every write went to a server that takes writes. So an unanswered write has an unknown
+    // outcome.
     assert!(
         denied.is_empty(),
         "{} writes were said not to have happened: {}",
@@ -209,7 +210,7 @@ async fn no_client_is_told_that_nothing_happened_when_it_may_have() {
     cluster.stop().await.expect("a clean end");
 }
 
-/// Many calls that are given up before they can be answered.
+/// Makes many calls, and cancels them before they can be answered.
 async fn be_impatient(client: &Client, round: u64) {
     let calls =
         (0..60).map(|at| {
@@ -222,7 +223,7 @@ async fn be_impatient(client: &Client, round: u64) {
     futures::future::join_all(calls).await;
 }
 
-/// Adds nodes until told to stop. Answers with what it was told of those that were said not to have been added.
+/// Adds nodes until stopped. Returns the errors that claimed that nothing happened.
 async fn write_nodes(client: Client, writer: u64, stop: Arc<AtomicBool>) -> Vec<String> {
     let mut denied = vec![];
     let mut number = 0;

@@ -1,10 +1,9 @@
-//! What the client library shows: no type of openraft, of the generated protocol or of its
-//! transport, so that each can change without the programs of our users.
+//! The client library's API shows no type of openraft, the generated protocol or its transport. So
+//! those can change without breaking our users' programs.
 //!
-//! This reads text, not types. It sees every item and field that says `pub` (whether its
-//! module is public or not: inside, say `pub(crate)`), with the names that the file imports
-//! from the crates in question. It does not see implementations of traits, nor an alias that
-//! another file made.
+//! This check reads text, not types. It sees every `pub` item and field, even in a private module;
+//! use `pub(crate)` there. It follows each file's imports. It misses trait implementations, and
+//! aliases from other files.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -74,8 +73,8 @@ fn leaves(tree: &str) -> Vec<String> {
     names
 }
 
-/// Every public signature of `code`, as far as it can be seen from outside: of functions
-/// without their bodies, of structs their public fields, of enums and traits everything.
+/// The public signatures of `code`: functions without bodies, public fields of structs, and whole
+/// enums and traits.
 fn signatures(code: &str) -> Vec<&str> {
     code.match_indices("pub")
         .filter(|(at, _)| !code[..*at].ends_with(is_word))
@@ -172,7 +171,7 @@ fn a_signature_that_shows_too_much_is_found() {
 }
 
 #[test]
-fn what_stays_inside_is_left_alone() {
+fn private_uses_are_allowed() {
     for hidden in [
         "pub fn a(x: u8) -> Vec<u8> { tonic::b() }",
         "pub(crate) fn a(x: tonic::Status) {}",

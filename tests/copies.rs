@@ -1,6 +1,6 @@
-//! The example store on a real cluster: writers and readers go on while nodes are lost, return, drain, join and go, and a
-//! leader dies in the middle of each. Afterwards every item is at three fresh copies, and each of them holds what was
-//! acknowledged last.
+//! The example store on a real cluster, under load. Nodes are lost, return, drain, join and are
+//! removed, and a leader dies during each event. Afterwards every item must have three fresh copies
+//! of its last acknowledged write.
 
 mod operators;
 mod site;
@@ -13,7 +13,7 @@ use traffic::Traffic;
 const ITEMS: &str = "TENURE_COPIES_ITEMS";
 const ITEMS_IN_GATE: usize = 150;
 
-/// Reads and writes that go on after each event.
+/// The number of reads and writes to wait for after each event.
 const MORE: u64 = 20;
 
 const FIVE: [&str; 5] = ["a", "a", "b", "b", "c"];
@@ -34,7 +34,7 @@ async fn set_up(zones: &[&str]) -> (Site, Traffic) {
     (site, traffic)
 }
 
-/// Waits until everything is in order, and looks at all of it.
+/// Stops the traffic, waits for all repairs, and checks every copy.
 async fn judge(site: Site, traffic: Traffic) {
     let acknowledged = traffic.stop().await;
     site.whole().await;
@@ -54,7 +54,7 @@ async fn a_node_that_is_lost_for_good_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_returns_with_old_data_is_brought_up() {
+async fn a_node_that_returns_with_old_data_catches_up() {
     let (mut site, traffic) = set_up(&FIVE).await;
     site.kill_store(0);
     traffic.speak_with(site.endpoints());

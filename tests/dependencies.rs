@@ -163,7 +163,7 @@ fn everything_comes_from_one_registry() {
 }
 
 #[test]
-fn what_changes_under_our_feet_is_pinned_exactly() {
+fn unstable_dependencies_are_pinned_exactly() {
     for (name, version) in [("openraft", None), ("bincode", Some("=2.0.1"))] {
         let mut seen = 0;
         for package in packages().iter().filter(|package| is_ours(package)) {

@@ -23,7 +23,7 @@ fn root() -> PathBuf {
         .to_path_buf()
 }
 
-/// What of the repository can be named.
+/// The names in the repository that a page may use.
 struct Repository {
     root: PathBuf,
     top: BTreeSet<String>,

@@ -1,6 +1,5 @@
-//! Who may depend on whom. A crate edge is the only boundary that a compiler keeps, so the
-//! manifests are checked against the table of the design; what no edge can keep (the purity
-//! of the core, what the client shows) is checked in the sources, as far as text can tell.
+//! Checks the crates' manifests against the table of allowed dependencies. Rules that no manifest
+//! can express, such as the purity of the core, are checked in the source text.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,8 +10,8 @@ use xtask::source::{self, SourceFile};
 #[path = "layering/circles.rs"]
 mod circles;
 
-/// Folder, and the folders it may depend on in any way (to build, to run, to be tested).
-/// What needs more than its row allows is a test that belongs in `tests`.
+/// Each folder, and the folders that it may depend on, also for builds and tests. A test that needs
+/// more belongs in `tests`.
 const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("core", &[]),
     ("proto", &["core", GARBLE]),
@@ -28,7 +27,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     (GARBLE, &[]),
     ("benches", EVERYTHING),
     ("xtask", &[]),
-    // What users copy: the client library has to be enough.
+    // Users copy this example, so the client library must be enough.
     ("examples/blobstore", &["client"]),
 ];
 
@@ -53,7 +52,7 @@ const EVERYTHING: &[&str] = &[
     "examples/blobstore",
 ];
 
-/// A crate of others, and the only folders whose manifests may name it.
+/// A third-party crate, and the only folders whose manifests may name it.
 const OWNED: &[(&str, &[&str])] = &[
     ("openraft", &["storage", "server", "tests"]),
     ("sled", &["storage"]),
@@ -222,7 +221,7 @@ fn the_core_names_serde_alone() {
 }
 
 #[test]
-fn crates_of_others_stay_with_their_owners() {
+fn third_party_crates_stay_with_their_owners() {
     let mut complaints = Vec::new();
     for manifest in manifests() {
         for Dependency { package, table } in &manifest.dependencies {
@@ -241,8 +240,8 @@ fn crates_of_others_stay_with_their_owners() {
     nothing(&complaints);
 }
 
-/// Where the server may speak of openraft: the network, the face of consensus, which shows none of it, and
-/// what sets both up.
+/// The server's modules that may use openraft: the network, the facade of consensus, and their
+/// setup.
 const OPENRAFT_HOMES: &[&str] = &[
     "server/src/raft/",
     "server/src/consensus/",
@@ -252,7 +251,7 @@ const OPENRAFT_HOMES: &[&str] = &[
 ];
 
 #[test]
-fn openraft_is_spoken_in_the_servers_raft_and_consensus_alone() {
+fn the_server_uses_openraft_only_in_raft_and_consensus() {
     let mut complaints = Vec::new();
     for file in sources("server/src") {
         let home = OPENRAFT_HOMES
@@ -269,8 +268,7 @@ fn openraft_is_spoken_in_the_servers_raft_and_consensus_alone() {
     nothing(&complaints);
 }
 
-/// Folders in which a command is matched without being given a meaning: it is translated, or is a
-/// command of the command line.
+/// Folders that match on a command only to translate it, or on a command of the CLI.
 const COMMANDS_IN_PASSING: &[&str] = &[
     "storage/src/format/",
     "proto/src/convert/",
@@ -335,7 +333,7 @@ fn the_core_denies_what_would_make_it_impure() {
 }
 
 #[test]
-fn the_core_neither_waits_nor_excuses_itself() {
+fn the_core_has_no_async_code_and_no_lint_exceptions() {
     let mut complaints = Vec::new();
     for file in sources("core/src") {
         let code = source::parts(&file.text).code;

@@ -1,5 +1,6 @@
-//! Reads and conditional writes through all servers are linearizable while leaders are killed, frozen and replaced;
-//! local reads tell their age and respect the bound. The checker is shown a stale read in a real history.
+//! Reads and conditional writes through all servers are linearizable while leaders are killed,
+//! frozen and replaced. Local reads report their age and respect the bound. A stale read, planted
+//! in a real history, tests the checker.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ mod local;
 const CLIENTS: u64 = 8;
 const REGISTERS: usize = 4;
 const PAUSE: Duration = Duration::from_millis(5);
-/// Answers between two faults, so that each falls into a busy time.
+/// The number of answers between two faults, so that each fault hits under load.
 const ANSWERS_BETWEEN: u64 = 150;
 
 /// What happens while the clients work.
@@ -173,7 +174,7 @@ fn summary(history: &[Recorded], changes: u64) {
     }
 }
 
-/// The history with one read answered by what was true before a write that had been acknowledged when it began.
+/// The history with one read made stale: it misses a write that was acknowledged before it began.
 fn with_a_stale_read(register: &Register, operations: &[Operation]) -> Vec<Operation> {
     let acknowledged_before = |read: &Operation| {
         operations
@@ -191,7 +192,7 @@ fn with_a_stale_read(register: &Register, operations: &[Operation]) -> Vec<Opera
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_thawed_leader_does_not_answer_with_what_was_true_before() {
+async fn a_thawed_leader_serves_no_stale_read() {
     let mut cluster = Cluster::start(Options::default()).await.expect("a cluster");
     let registers = cluster
         .make_registers("registers", 1)
@@ -222,7 +223,8 @@ async fn a_thawed_leader_does_not_answer_with_what_was_true_before() {
         });
         version = done.await.expect("a write at a new leader").revision;
 
-        // Asked while it is frozen: it finds the questions when it wakes and still takes itself for the leader.
+        // Send the reads during the freeze. The old leader finds them while it still believes that
+        // it leads.
         let ask = |_| {
             let (calls, register) = (cluster.calls(old).clone(), register.clone());
             tokio::spawn(async move { register.read(&calls, None).await })
@@ -231,7 +233,7 @@ async fn a_thawed_leader_does_not_answer_with_what_was_true_before() {
         tokio::task::yield_now().await;
         cluster.thaw(old).expect("thawed");
         for read in asked {
-            // A refusal is a good answer; an old value is none.
+            // A refusal is fine; a stale value is not.
             if let Ok((read, value, _)) = read.await.expect("the reader ran") {
                 answered += 1;
                 assert!(

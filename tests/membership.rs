@@ -1,4 +1,4 @@
-//! Servers that come, go, were away and come back, under load.
+//! Servers join, leave and return under load.
 
 use std::time::Instant;
 
@@ -12,7 +12,7 @@ const AWAY_ENTRIES: &str = "TENURE_AWAY_ENTRIES";
 const AWAY_ENTRIES_IN_GATE: u64 = 10_000;
 const WRITERS: usize = 96;
 
-/// Little log is kept: whoever was away needs a snapshot.
+/// Keeps little log, so that a returning server needs a snapshot.
 const KEEPING: Keeping = Keeping {
     checkpoint_entries: 2_000,
     log_keep_entries: 500,
@@ -98,7 +98,7 @@ fn say(what: &str) {
     println!("away: {what}");
 }
 
-/// The leader can send what the one that is away lacks as a snapshot only.
+/// Waits until the leader has purged entries that the absent server lacks.
 async fn wait_for_purge(cluster: &Cluster, leader: usize, left_at: u64) {
     let what = format!("a log that begins after entry {left_at}");
     let purged = until(what, SETTLE_BOUND, async || {
@@ -142,7 +142,7 @@ async fn servers_join_and_leave_under_load_and_ids_are_never_used_again() {
         .await
         .expect("registers");
     let pump = Pump::start(&cluster, &registers, 16);
-    // Enough for the log to begin after its first entry: who joins needs a snapshot.
+    // Write enough for a purge, so that a joining server needs a snapshot.
     pump.progress(3_000)
         .await
         .expect("writes with three servers");
@@ -172,7 +172,7 @@ async fn servers_join_and_leave_under_load_and_ids_are_never_used_again() {
     refuse_the_removed_id(&mut cluster).await;
     refuse_the_removed_server(&mut cluster, &pump).await;
 
-    // Of five servers without the first, two may fail.
+    // Four servers are left, so one may fail.
     let leader = cluster.wait_for_leader().await.expect("a leader");
     cluster.kill(leader).expect("killed");
     pump.progress(300)
@@ -187,7 +187,7 @@ async fn servers_join_and_leave_under_load_and_ids_are_never_used_again() {
     cluster.stop().await.expect("a clean end");
 }
 
-/// Another server under the id that was removed is not taken, wherever it is.
+/// A new server with the removed id is refused, at any address.
 async fn refuse_the_removed_id(cluster: &mut Cluster) {
     let again = cluster.extend_as(1).expect("prepared");
     let listed = cluster.servers()[again].listed.clone();
@@ -210,7 +210,8 @@ async fn refuse_the_removed_id(cluster: &mut Cluster) {
     assert_eq!(reject.code, RejectCode::ServerIdUsed, "{reject}");
 }
 
-/// The removed server itself, with its data, leads nobody, disturbs nobody and is told why.
+/// The removed server restarts with its data. It must not lead or disturb the cluster, and must
+/// learn why.
 async fn refuse_the_removed_server(cluster: &mut Cluster, pump: &Pump) {
     let leader = cluster.wait_for_leader().await.expect("a leader");
     let term = status(cluster, leader).await.term;
@@ -274,7 +275,7 @@ async fn a_wiped_server_is_refused_and_told_what_to_do() {
     }
     pump.progress(200).await.expect("writes with two servers");
 
-    // What it is told works.
+    // The advice in the error works.
     cluster.dismiss(id).await.expect("removed");
     let new = cluster.extend().expect("prepared");
     cluster.launch(new).expect("started");
@@ -294,7 +295,7 @@ async fn a_wiped_server_is_refused_and_told_what_to_do() {
     cluster.stop().await.expect("a clean end");
 }
 
-/// From then on the cluster knows each server by its data folder.
+/// Waits until every server is bound to its data folder.
 async fn wait_for_bound_folders(cluster: &Cluster) {
     let client = Client::connect(cluster.endpoints(), ClientOptions::default()).await;
     let client = client.expect("a client");
@@ -359,7 +360,8 @@ async fn end_the_leader(cluster: &mut Cluster) {
     let before = status(cluster, leader).await;
     cluster.terminate(leader).expect("asked to end");
     let code = cluster.wait_for_end(leader).await.expect("it ends");
-    // Its end is seen at once, and an election by timeout takes longer than these two questions.
+    // An election by timeout takes longer than these two queries. So a leader here proves a
+    // handover.
     let mut leaders = vec![];
     for at in cluster.running() {
         let now = status(cluster, at).await;

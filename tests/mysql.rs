@@ -1,6 +1,8 @@
-//! Real `mariadbd` processes under agents and servers of this build: what befalls a primary and its replicas, what is
-//! decided about it and why, and that nothing that was committed is lost. Each fault comes once or twice, or as often as
-//! `TENURE_MYSQL_ROUNDS` says, from equal footing each time; a line that begins with `TALLY` says what came of it.
+//! Real `mariadbd` processes under this build's agents and servers. Each test injects a fault,
+//! checks the decision, and checks that no commit is lost.
+//!
+//! Each fault occurs once or twice, or `TENURE_MYSQL_ROUNDS` times, always from a healthy state. A
+//! line that begins with `TALLY` has the results.
 #![allow(
     clippy::print_stdout,
     reason = "a row of the table says what it saw, and the runner shows that of a row that failed"

@@ -1,5 +1,6 @@
-//! Real `tenure` and `redis-server` processes, every machine in a network namespace of its own: cut off, one way or both,
-//! killed and stalled, also several at once. Everything acknowledged is read back at the end of each trial.
+//! Real `tenure` and `redis-server` processes, each machine in its own network namespace. Machines
+//! are cut off, killed and stalled, also several at once. Each trial ends by reading back every
+//! acknowledged write.
 #![allow(
     clippy::print_stdout,
     reason = "how long each thing took is read in the tests' output"

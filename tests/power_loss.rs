@@ -23,17 +23,17 @@ use tenure_tests::power_loss::{
     trace::{Kind, Record},
 };
 
-/// The program that is cut off.
+/// The program whose power is cut.
 fn load() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_power_loss_load"))
 }
 
-/// The ways in which the power can go at one point: always without and with all that was not synced, and in part.
+/// The treatments at one point: none, all and some of the unsynced data survive.
 fn ways(after: usize) -> Vec<Treatment> {
     some_ways(after, if full() { 16 } else { 4 })
 }
 
-/// Fewer ways, for what takes long to open.
+/// Fewer treatments, for subjects that are slow to open.
 fn few_ways(after: usize) -> Vec<Treatment> {
     some_ways(after, if full() { 6 } else { 1 })
 }
@@ -87,13 +87,13 @@ fn the_bench_catches_a_folder_that_was_not_synced() {
 }
 
 #[test]
-fn the_bench_catches_a_name_given_before_the_sync() {
+fn the_bench_catches_a_rename_before_the_sync() {
     let report = sweep_files(Fault::EarlyRename);
     assert!(report.counts.refused > 0, "{:#?}", report);
 }
 
 #[test]
-fn the_bench_notices_a_call_that_went_past_the_recorder() {
+fn the_bench_notices_a_call_that_bypassed_the_recorder() {
     let error = traced(load(), &["files", "unseen-call", "2"], &Image::default()).unwrap_err();
     assert!(
         error.to_string().contains("log/copy: absent and a file"),
@@ -168,7 +168,7 @@ fn after_writes(trace: &[Record], count: usize) -> Vec<usize> {
 }
 
 #[test]
-fn the_log_survives_a_power_cut_in_the_start_after_a_power_cut() {
+fn the_log_survives_a_power_cut_during_recovery_from_a_power_cut() {
     let (run, log) = honest_log();
     let mut total = Report::default();
     for after in after_writes(&run.trace, if full() { 300 } else { 12 }) {
@@ -195,8 +195,8 @@ fn the_log_survives_a_power_cut_in_the_start_after_a_power_cut() {
     );
 }
 
-/// Kills the load after a write, at `count` places of the trace of `run`, and cuts the power in the start after that: what
-/// was written and not synced is there for the start to read, and is lost afterwards.
+/// Kills the load after a write, at `count` points of its trace, then cuts the power during the
+/// restart. The restart can read unsynced data, which the cut then loses.
 fn cuts_after_kills<S: Subject>(
     run: &Traced,
     subject: &S,
@@ -205,7 +205,7 @@ fn cuts_after_kills<S: Subject>(
     (count, ways): (usize, fn(usize) -> Vec<Treatment>),
 ) -> Report {
     let mut total = Report::default();
-    // How the log groups its writes depends on the moment: another run may make fewer records.
+    // The log's batching depends on timing, so another run may make fewer records.
     let most = &run.trace[..run.trace.len() / 4 * 3];
     for after in after_writes(most, count) {
         let run = traced_twice(load(), load_words, after, &[open]).unwrap();
@@ -222,7 +222,7 @@ fn cuts_after_kills<S: Subject>(
 }
 
 #[test]
-fn the_log_survives_a_power_cut_in_the_start_after_a_kill() {
+fn the_log_survives_a_power_cut_during_recovery_from_a_kill() {
     let (run, log) = honest_log();
     let length = log_length().to_string();
     let words = ["log", "none", "1", &length];
@@ -284,7 +284,7 @@ fn the_store_keeps_what_it_acknowledged_through_every_power_cut() {
 }
 
 #[test]
-fn the_store_keeps_it_when_the_image_is_many_segments_long() {
+fn the_store_keeps_acknowledged_data_with_an_image_of_many_segments() {
     let (length, count) = if full() { (300, 200) } else { (36, 5) };
     let words = ["store", "heavy", "2", &length.to_string()];
     let run = traced(load(), &words, &Image::default()).unwrap();
@@ -307,7 +307,7 @@ fn the_store_keeps_it_when_the_image_is_many_segments_long() {
 }
 
 #[test]
-fn the_store_survives_a_power_cut_in_the_start_after_a_kill() {
+fn the_store_survives_a_power_cut_during_recovery_from_a_kill() {
     let (run, store) = honest_store(Probe::None);
     let total = cuts_after_kills(
         &run,
@@ -341,7 +341,7 @@ fn the_bench_catches_an_image_that_is_flushed_but_not_synced() {
 }
 
 #[test]
-fn a_damaged_image_is_refused_or_made_anew_and_never_believed() {
+fn a_damaged_image_is_refused_or_rebuilt_and_never_trusted() {
     let trial = Probe::Command {
         program: load().to_owned(),
         args: vec!["probe".into()],

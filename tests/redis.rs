@@ -1,5 +1,5 @@
-//! Real `redis-server` processes under agents and servers of this build, all in one process over
-//! loopback: what kills a primary, and what its clients see.
+//! Real `redis-server` processes under in-process agents and servers, over loopback. The tests make
+//! a primary fail, and check what its clients see.
 
 mod fenced;
 mod looks;
@@ -95,7 +95,7 @@ async fn without_any_server_a_primary_goes_on_by_the_pledges_of_its_replicas() {
     // Longer than any lease: a write takes a millisecond at least.
     writer.acknowledged(3_000).await;
     println!("without servers: longest gap {:?}", writer.longest_gap());
-    // One that is started anew knows whom to ask.
+    // A restarted agent remembers whom to ask for pledges.
     site.stop_agent(primary).await;
     site.restart_agent(primary).await;
     writer.acknowledged(2_000).await;
@@ -105,7 +105,8 @@ async fn without_any_server_a_primary_goes_on_by_the_pledges_of_its_replicas() {
     println!("after: longest gap {:?}", writer.longest_gap());
     assert_eq!(site.primary().await, (primary, epoch));
     writer.stop().await;
-    // A primary that stops refuses. A replica that is late to acknowledge is none of its doing.
+    // A fenced primary would refuse writes. A late acknowledgement by a replica is not the
+    // primary's fault.
     println!("late: {:?}", writer.late());
     assert_eq!(writer.refused(), Vec::<u64>::new());
     assert_eq!(writer.failed(), Vec::<String>::new());

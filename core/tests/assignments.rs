@@ -27,7 +27,7 @@ fn in_sync(nodes: &[u64]) -> std::collections::BTreeSet<NodeId> {
     nodes.iter().copied().map(NodeId).collect()
 }
 
-/// Three with instances, of which the primary says that it serves.
+/// Makes the primary of `sql` report that it serves.
 fn serving(mut world: World) -> World {
     let member = now(&world, "sql").primary.expect("it has one");
     let said = Report {
@@ -38,9 +38,9 @@ fn serving(mut world: World) -> World {
     world
 }
 
-/// From level 2 on agents report roles, and hold what only the leader knows of.
+/// From level 2 on, agents report roles and hold leases that only the leader knows of.
 #[test]
-fn what_rests_on_no_proof_has_no_place_beside_agents() {
+fn commands_without_a_proof_are_rejected_once_agents_report_roles() {
     let commands = |world: &World| {
         let at = world.at_assignment("sql");
         [set_in_sync("sql", 1, at, &[1]), set_primary("sql", 2, 1)]
@@ -164,7 +164,7 @@ fn of_two_changes_decided_on_the_same_epoch_one_happens() {
 }
 
 #[test]
-fn the_same_machine_in_a_new_life_needs_a_new_epoch() {
+fn a_new_incarnation_of_the_same_node_needs_a_new_epoch() {
     let mut world = World::small();
     world.must(join(1, 1));
     assert_eq!(now(&world, "sql").primary, Some(member(1, 1)));
@@ -252,7 +252,8 @@ fn stating_who_is_in_sync() {
     ]);
 }
 
-/// A removal of an instance takes it out of the set by itself: a set decided before names a stranger.
+/// Removing an instance also removes it from the set. So a set from before then names an unknown
+/// instance.
 #[test]
 fn a_set_decided_before_a_change_of_primary_is_rejected() {
     let mut world = World::small();

@@ -1,4 +1,4 @@
-//! Commands on how the cluster decides by itself, on pauses of it, and the level that all of these need.
+//! Commands on automation and pauses, and the feature level that they need.
 
 use crate::{fixture::*, promotions::said};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ fn on_node(node: u64) -> Scope {
     Scope::Node(NodeId(node))
 }
 
-/// I20: what was granted by a longer lease may still run.
+/// I20: a lease granted under an earlier, longer setting may still run.
 #[test]
 fn the_longest_lease_is_remembered() {
     let mut world = risen();
@@ -47,7 +47,7 @@ fn the_longest_lease_is_remembered() {
         (500, 4_000),
     ] {
         let at = world.state.automation().modified;
-        // What somebody says of it is left aside.
+        // `apply` ignores the caller's value of `earlier_lease`.
         world.must(set(at.0, |it| {
             (it.fast_lease, it.earlier_lease) = (Millis(lease), Millis(7));
             it.fast_heartbeat = Millis(100);
@@ -59,7 +59,7 @@ fn the_longest_lease_is_remembered() {
 }
 
 #[test]
-fn how_the_cluster_decides() {
+fn setting_the_automation() {
     let invalid = || Rejects(RejectCode::Invalid, "automation", None);
     table_on(
         &risen(),
@@ -120,7 +120,7 @@ fn how_the_cluster_decides() {
 }
 
 #[test]
-fn a_change_says_when_it_was_made() {
+fn a_change_records_its_revision() {
     let mut world = risen();
     world.must(set(0, |it| it.storm_budget = 3));
     let at = world.at(&Key::Automation);
@@ -234,9 +234,9 @@ fn resuming() {
     );
 }
 
-/// I19: what is gone is not paused.
+/// I19: a removed service or node has no pause.
 #[test]
-fn a_pause_goes_with_what_it_is_of() {
+fn a_pause_is_removed_with_its_service_or_node() {
     let mut world = risen();
     for scope in [on_service("git"), on_node(4)] {
         world.must(pause(scope, None, ""));
@@ -284,7 +284,7 @@ fn pauses_are_bounded() {
     );
 }
 
-/// A server that does not know them would stop: below level 2 none of them gets into the state.
+/// A server that does not know these commands would stop. So they are rejected below level 2.
 #[test]
 fn below_level_2_all_of_these_are_rejected() {
     let at = World::small().at_assignment("sql");

@@ -75,7 +75,7 @@ fn a_reject_says_which_command_of_the_batch_it_was() {
 }
 
 #[test]
-fn what_a_batch_undoes_itself_is_no_change() {
+fn a_batch_that_undoes_itself_changes_nothing() {
     let mut world = World::small();
     let batch = Command::Batch(vec![
         Command::SetPin {
@@ -136,7 +136,7 @@ fn a_batch_may_hand_over_and_begin_maintenance() {
 }
 
 #[test]
-fn the_history_tells_of_a_batch_in_one_entry() {
+fn the_history_has_one_entry_for_a_batch() {
     let mut world = World::small();
     let before = world.state.history().len();
     world.must(Command::Batch(vec![

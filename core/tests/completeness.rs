@@ -1,5 +1,4 @@
-//! What proves that nothing acknowledged is missing: the rule of the assignment against every way in
-//! which a write can have been acknowledged.
+//! Checks the completeness proof against every way in which a write can have been acknowledged.
 
 use crate::{
     fixture::*,
@@ -33,8 +32,9 @@ fn assignment(in_sync: &BTreeSet<NodeId>, syncing: &BTreeSet<NodeId>) -> Assignm
     }
 }
 
-/// A write that was acknowledged before the in-sync set was stated is on all of it; one that was since
-/// is on some of those who may acknowledge, as many as are asked for. Is each on somebody heard from?
+/// Whether every acknowledged write is on some instance in `heard`. Writes from before the in-sync
+/// set was committed are on the whole set. Later writes are on any `write_acks` of the
+/// acknowledgers.
 fn is_covered(now: &Assignment, heard: &BTreeSet<NodeId>, write_acks: usize) -> bool {
     let others: BTreeSet<NodeId> = now.acknowledgers().collect();
     let older = now
@@ -49,7 +49,7 @@ fn is_covered(now: &Assignment, heard: &BTreeSet<NodeId>, write_acks: usize) -> 
 }
 
 #[test]
-fn proven_is_what_no_acknowledged_write_can_escape() {
+fn completeness_is_proven_only_if_no_acknowledged_write_can_be_missing() {
     let others = nodes(&[2, 3, 4, 5]);
     let (mut proven, mut cases) = (0, 0);
     for in_sync in subsets(&others) {
@@ -75,7 +75,7 @@ fn proven_is_what_no_acknowledged_write_can_escape() {
 }
 
 #[test]
-fn what_the_old_primary_says_of_itself_proves_nothing() {
+fn the_answer_of_the_old_primary_proves_nothing() {
     let now = assignment(&nodes(&[2]), &nodes(&[]));
     assert!(!now.proves_complete(&nodes(&[1]), 1));
     assert!(now.proves_complete(&nodes(&[1, 2]), 1));
@@ -123,7 +123,8 @@ fn takes_over(mut world: World, of: &[u64]) -> bool {
     matches!(world.apply(command).outcome, Outcome::Done(_))
 }
 
-/// Promise 3, under `never`: who acknowledges, in sync and syncing; of whom was heard; what is decided.
+/// Promise 3, under `never`. Each case: `write_acks`, in sync, syncing, heard from, and the
+/// verdict.
 #[test]
 fn apply_counts_who_was_heard_from() {
     type Case = (u32, &'static [u64], &'static [u64], &'static [u64], bool);

@@ -11,14 +11,14 @@ use tenure_core::{
     PinKind, Policy, PrimaryPolicy, Revision, Scope, State, invariants,
 };
 
-/// Commands in each sequence when every sequence is tried.
+/// The length of the sequences when all are tried.
 const LENGTH: usize = 3;
-/// Commands in each sequence when those that lead to the same state are followed once.
+/// The length of the sequences when each distinct state is explored once.
 const DEPTH: usize = 9;
-/// The same, of decisions: each of them makes an epoch, so that hardly any two states are alike.
+/// The same for decisions. Each makes a new epoch, so few states are equal.
 const DECISIONS_DEPTH: usize = 6;
 
-/// A command as whoever knows the state would send it; a stale one knows an earlier state.
+/// Builds a command from the current state. A stale command acts on an earlier state.
 type Letter = fn(&State) -> Command;
 
 fn at(state: &State, key: &Key) -> Revision {
@@ -113,7 +113,7 @@ const LETTERS: &[Letter] = &[
     },
 ];
 
-/// What leaders decide, on evidence that fits and that does not, and what operators do meanwhile.
+/// Decisions of leaders, with valid and invalid evidence, and commands of operators.
 const DECISIONS: &[Letter] = &[
     |state| decided(state, 1, FenceProof::Exited, heard(&[1])),
     |state| decided(state, 2, FenceProof::Exited, heard(&[2])),
@@ -186,7 +186,7 @@ fn members(state: &State, in_sync: &[u64], syncing: &[u64]) -> Command {
     }
 }
 
-/// What a state says, without when it came to say so.
+/// The contents of a state, without revisions.
 fn shape(state: &State) -> String {
     let nodes = state.nodes().values();
     let nodes: Vec<_> = nodes.map(|n| (n.id, n.incarnation, n.lifecycle)).collect();
@@ -203,7 +203,7 @@ fn shape(state: &State) -> String {
     format!("{nodes:?} {services:?} {instances:?} {now:?} {pins:?} {pauses:?} {receipts:?}")
 }
 
-/// Applies a letter and checks what came of it. Says whether it was rejected.
+/// Applies a letter and checks the invariants. Also returns whether the command was rejected.
 fn apply(state: &State, letter: Letter) -> (State, bool) {
     let mut after = state.clone();
     let envelope = envelope(None, letter(state));
@@ -214,7 +214,7 @@ fn apply(state: &State, letter: Letter) -> (State, bool) {
     (after, applied.outcome.into_result().is_err())
 }
 
-/// Nothing; and two nodes with an instance each, of which the first is primary.
+/// The start states: an empty one, and two nodes with an instance each, the first as primary.
 fn beginnings() -> [State; 2] {
     let mut world = World::empty();
     world.must(add_node("a"));
@@ -226,7 +226,7 @@ fn beginnings() -> [State; 2] {
     [World::empty().state, world.state]
 }
 
-/// The same, where every server understands commands of level 2.
+/// `state` at feature level 2.
 fn raised(state: &State) -> State {
     let mut world = World {
         state: state.clone(),
@@ -235,7 +235,7 @@ fn raised(state: &State) -> State {
     world.state
 }
 
-/// Tries every sequence. `holders` says who was primary by which epoch on the way here.
+/// Tries every sequence. `holders` has the primary of each epoch so far.
 fn explore(
     letters: &[Letter],
     state: &State,
@@ -270,8 +270,8 @@ fn every_short_sequence_gives_an_epoch_to_one_primary() {
     }
 }
 
-/// Two states of one shape answer every letter alike, as every letter takes its revisions from the state.
-/// Follows every state once; says how many there are, how many entries were tried, and rejected.
+/// Explores each shape once. That is enough, because every letter takes its revisions from the
+/// state. Returns the numbers of states, entries and rejects.
 fn reach(letters: &[Letter], beginnings: Vec<State>, depth: usize) -> (usize, usize, usize) {
     let mut seen: BTreeSet<String> = BTreeSet::new();
     let mut frontier = beginnings;

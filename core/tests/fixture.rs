@@ -8,7 +8,7 @@ use tenure_core::{
     State, Timestamp, Zone, invariants,
 };
 
-/// A state with the log that it stands in.
+/// A state to which tests apply log entries.
 #[derive(Clone)]
 pub struct World {
     pub state: State,
@@ -101,10 +101,13 @@ impl World {
         }
     }
 
-    /// Nodes 1 `a`, 2 `b`, 3 `c` (active), 4 `d` (joining), 5 (removed). `sql`, which may lose 10:
-    /// on a (primary by epoch 1), b (in sync), c and d (preference 0). `safe`, which may lose nothing:
-    /// on a (primary) and b (not in sync). `web` (peers) on a; `git` (copies) nowhere; `idle` (primary)
-    /// on b without a primary. Server 1 bound to folder 7, 2 retired, 3 not bound yet. c is pinned up.
+    /// The small world:
+    ///
+    /// - Nodes: 1 `a`, 2 `b`, 3 `c` (all active), 4 `d` (joining), 5 (removed). c is pinned up.
+    /// - `sql` may lose 10: on a (primary in epoch 1), b (in sync), c and d (preference 0).
+    /// - `safe` may lose nothing: on a (primary) and b (not in sync).
+    /// - `web` (peers) is on a. `git` (copies) has no instance. `idle` is on b, without a primary.
+    /// - Servers: 1 is bound to folder 7, 2 is retired, 3 is not bound yet.
     pub fn small() -> Self {
         let mut world = Self::empty();
         for name in ["a", "b", "c", "d", "e"] {
@@ -174,7 +177,7 @@ pub enum Expect {
     Rejects(RejectCode, &'static str, Option<(u64, u64)>),
 }
 
-/// What is tried, the command, and what it is expected to do.
+/// A label, the command, and its expected effect.
 pub type Row = (&'static str, Command, Expect);
 
 /// Tries each command by itself on the small world.

@@ -206,7 +206,7 @@ fn reporting() {
 }
 
 #[test]
-fn a_repeated_report_changes_nothing_until_the_node_lives_again() {
+fn a_repeated_report_changes_nothing_until_the_next_incarnation() {
     let mut world = World::small();
     world.must(report("sql", member(1, 1), None, healthy()));
     let at = world.at_instance("sql", 1);

@@ -1,4 +1,4 @@
-//! Each invariant is shown to fail: a violation is planted, and found under its number and no other.
+//! Each invariant can fail: a planted violation is found under that invariant's number only.
 
 use crate::{
     fixture::*,
@@ -15,7 +15,7 @@ use tenure_core::{
     RejectCode, Revision, State, invariants::check_step, limits::IN_SYNC_MAX,
 };
 
-/// What differs, as `apply` would report it.
+/// The differences between two states, as `apply` would report them.
 fn difference(before: &State, after: &State) -> (Vec<Event>, Vec<Key>) {
     let rows = |state: &State| -> BTreeMap<Key, Record> {
         state.records().map(|r| (r.key(), r)).collect()
@@ -33,7 +33,7 @@ fn difference(before: &State, after: &State) -> (Vec<Event>, Vec<Key>) {
     (seen.into_iter().map(event).collect(), unseen)
 }
 
-/// An entry that makes of `before` what `plant` says, and reports it truly.
+/// An entry that applies `plant` to `before`, and reports its changes correctly.
 fn entry(before: &State, plant: impl FnOnce(&mut State)) -> (State, Applied) {
     let mut after = before.clone();
     plant(&mut after);
@@ -113,7 +113,7 @@ fn a_planted_violation_is_found_under_its_number() {
     }
 }
 
-/// What no single state shows: an entry that is reported falsely, or does not move on.
+/// Violations that no single state shows: an entry reports wrong changes, or does not advance.
 #[test]
 fn a_false_report_of_an_entry_is_found() {
     let before = before();

@@ -28,7 +28,7 @@ fn now(world: &World) -> Assignment {
 }
 
 #[test]
-fn stating_who_may_acknowledge() {
+fn setting_the_members() {
     let world = risen();
     let at = world.at_assignment("sql");
     table_on(
@@ -60,7 +60,7 @@ fn stating_who_may_acknowledge() {
 }
 
 #[test]
-fn stating_what_cannot_be() {
+fn invalid_members_are_rejected() {
     let world = risen();
     let at = world.at_assignment("sql");
     let idle = world.at_assignment("idle");
@@ -130,7 +130,7 @@ fn stating_what_cannot_be() {
 
 /// Otherwise two decisions on the same members could both be committed.
 #[test]
-fn a_change_of_the_members_outdates_what_was_decided_before_it() {
+fn a_change_of_the_members_outdates_earlier_decisions() {
     let mut world = risen();
     let at = world.at_assignment("sql");
     world.must(set("sql", 1, at, &[1, 2], &[3]));
@@ -139,7 +139,7 @@ fn a_change_of_the_members_outdates_what_was_decided_before_it() {
 }
 
 #[test]
-fn who_is_stated_to_be_in_sync_by_hand_syncs_no_more() {
+fn an_instance_set_in_sync_by_hand_leaves_syncing() {
     let mut world = risen();
     world.must(set("sql", 1, world.at_assignment("sql"), &[1], &[2, 3]));
     world.must(set_in_sync("sql", 1, world.at_assignment("sql"), &[1, 2]));
@@ -167,7 +167,7 @@ fn an_instance_that_is_removed_acknowledges_no_more() {
 }
 
 #[test]
-fn a_successor_by_hand_is_not_left_among_those_who_sync() {
+fn a_primary_named_by_hand_leaves_syncing() {
     let mut world = risen();
     world.must(set("sql", 1, world.at_assignment("sql"), &[1, 2], &[3]));
     world.must(set_primary("sql", 2, 1));
@@ -198,7 +198,7 @@ fn promoted() -> World {
 
 /// Older writes may be on fewer replicas than the new rule says, or only on the removed one.
 #[test]
-fn only_the_primary_stays_in_sync_when_acknowledgements_are_worth_less() {
+fn only_the_primary_stays_in_sync_after_a_removal_or_higher_write_acks() {
     let mut world = promoted();
     world.must(set("sql", 2, world.at_assignment("sql"), &[1, 2], &[3]));
     let mut removed = world.clone();
@@ -218,9 +218,9 @@ fn only_the_primary_stays_in_sync_when_acknowledgements_are_worth_less() {
     );
 }
 
-/// Their agents may be silent, and a primary live on pledges, of which no report speaks.
+/// The agents may be silent while a primary serves on pledges, and no report shows that.
 #[test]
-fn nobody_is_named_where_agents_have_moved_the_primary() {
+fn manual_commands_are_rejected_once_agents_have_moved_the_primary() {
     let mut world = promoted();
     let moved = now(&world);
     let (to, at) = (moved.primary.expect("there is one").node, moved.modified);
@@ -301,7 +301,7 @@ fn a_return_and_an_acknowledgement_are_noted() {
 }
 
 #[test]
-fn what_has_no_receipt_gets_none() {
+fn updates_of_a_missing_receipt_are_rejected() {
     let missing = |epoch| match epoch {
         1 => Rejects(RejectCode::NotFound, "receipt of sql at epoch 1", None),
         _ => Rejects(RejectCode::NotFound, "receipt of sql at epoch 3", None),

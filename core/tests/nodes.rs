@@ -78,7 +78,7 @@ fn adding_and_changing() {
 }
 
 #[test]
-fn a_new_life_is_another_member() {
+fn a_new_incarnation_is_another_member() {
     table([
         ("again", join(1, 1), Changes("node 1")),
         ("first", join(4, 0), Changes("node 4")),
@@ -213,7 +213,7 @@ fn removing() {
 }
 
 #[test]
-fn a_removed_node_leaves_its_pin_and_its_name_but_not_its_id() {
+fn a_removed_node_loses_its_pin_and_frees_its_name_but_not_its_id() {
     let mut world = World::small();
     let remove = Command::RemoveInstance {
         service: service("sql"),

@@ -1,4 +1,4 @@
-//! Violations to plant: what `put` can make of a state that `apply` never would.
+//! Violations to plant: states that `put` can make but `apply` never would.
 
 use crate::{
     fixture::*,
@@ -64,8 +64,8 @@ pub fn client(state: &mut State, id: u64, last_active: u64, first_incomplete: u6
     })));
 }
 
-/// The numbers under which it is found, what it is, and how it is planted into the small world with a
-/// removed service `left`.
+/// The numbers of the broken invariants, a label, and the function that plants the violation. The
+/// base is the small world with a removed service `left`.
 pub type Plant = (&'static [u32], &'static str, fn(&mut State));
 
 pub const ASSIGNMENTS: &[Plant] = &[

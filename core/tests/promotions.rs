@@ -1,4 +1,4 @@
-//! Changes of primary that rest on evidence: what `apply` checks again of what a leader decided.
+//! Promotions: the parts of a leader's decision that `apply` checks again.
 
 use crate::fixture::*;
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use tenure_core::{
 
 use Expect::{Changes, Rejects};
 
-/// What a promotion says, before it is made worse.
+/// The fields of a valid promotion, which tests then alter.
 #[derive(Clone)]
 pub struct Said {
     pub service: &'static str,
@@ -85,7 +85,7 @@ pub fn now(world: &World, name: &str) -> Assignment {
 }
 
 #[test]
-fn a_promotion_names_what_is_there() {
+fn a_promotion_must_match_the_current_state() {
     table_on(
         &risen(),
         [
@@ -130,7 +130,7 @@ fn a_promotion_names_what_is_there() {
 }
 
 #[test]
-fn what_is_not_there_is_not_promoted() {
+fn a_missing_instance_is_not_promoted() {
     table_on(
         &risen(),
         [
@@ -172,7 +172,7 @@ fn what_is_not_there_is_not_promoted() {
 }
 
 #[test]
-fn a_promotion_names_who_follows() {
+fn a_promotion_names_the_replicas() {
     let many: Vec<u64> = (1..=IN_SYNC_MAX as u64 + 1).collect();
     let most = IN_SYNC_MAX as u64;
     table_on(
@@ -271,7 +271,7 @@ fn a_node_that_takes_no_roles_is_not_promoted() {
 }
 
 #[test]
-fn the_same_machine_in_a_new_life_may_be_promoted() {
+fn a_new_incarnation_of_the_same_node_may_be_promoted() {
     let mut world = risen();
     world.must(policy_of(&world, LossPolicy::Available, 1));
     world.must(join(1, 1));

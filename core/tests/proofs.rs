@@ -1,4 +1,4 @@
-//! Promotions: the fence proof that one must rest on, and what it must prove of completeness.
+//! Promotions need a fence proof and a proof of completeness.
 
 use crate::{
     fixture::*,
@@ -11,7 +11,7 @@ use tenure_core::{
 
 use Expect::{Changes, Rejects};
 
-/// Promise 2: a proof, and one that fits.
+/// Promise 2: a promotion needs a valid fence proof.
 #[test]
 fn a_promotion_rests_on_a_fence_proof_that_fits() {
     let silent = Millis(1_100);
@@ -102,9 +102,9 @@ fn a_first_promotion_needs_no_fence_proof() {
     );
 }
 
-/// Promise 3, by what the policy of `sql` (may lose 10) and of `safe` (may lose nothing) say.
+/// Promise 3, under the policies of `sql` (may lose 10) and `safe` (may lose nothing).
 #[test]
-fn a_promotion_is_complete_as_the_policy_wants_it() {
+fn a_promotion_must_be_as_complete_as_the_policy_requires() {
     let unproven = || Rejects(RejectCode::NotProven, "sql on node 2", None);
     let exited = |completeness| resting_on(FenceProof::Exited, completeness);
     let lease_over = || FenceProof::LeaseOver {
@@ -163,7 +163,7 @@ fn a_promotion_is_complete_as_the_policy_wants_it() {
 
 /// Another replica proves that nothing is missing, but not that the new primary has it.
 #[test]
-fn a_promotion_needs_the_word_of_the_new_primary() {
+fn a_promotion_needs_the_answer_of_the_new_primary() {
     let mut world = risen();
     let sql = now(&world, "sql");
     world.must(Command::SetMembers {
@@ -179,7 +179,7 @@ fn a_promotion_needs_the_word_of_the_new_primary() {
 }
 
 #[test]
-fn a_promotion_loses_what_the_policy_lets_it_lose() {
+fn a_promotion_loses_no_more_than_the_policy_allows() {
     let forbidden = |subject| Rejects(RejectCode::LossForbidden, subject, None);
     let exited = |completeness| resting_on(FenceProof::Exited, completeness);
     let safe = |completeness| {

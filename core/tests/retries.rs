@@ -101,7 +101,7 @@ fn a_settled_request_is_not_answered_again() {
 }
 
 #[test]
-fn a_client_that_settles_the_request_it_makes_is_refused_before_anything_happens() {
+fn a_request_that_settles_itself_is_refused_without_effect() {
     let mut world = World::small();
     let client = world.client();
     let reject = rejected(world.apply_as(request(client, 4, 5), add_node("f")).outcome);
@@ -123,8 +123,8 @@ fn an_unknown_client_is_told_so() {
     assert_eq!(world.state.find_node(&named("f")), None);
 }
 
-/// A full window is told, and neither kept as the answer nor taken for activity: once the client has
-/// settled something, the same request goes through.
+/// The reject for a full window is not stored as the answer, and does not count as activity. Once
+/// the client settles a request, the retry succeeds.
 #[test]
 fn the_window_of_a_client_is_bounded() {
     let mut world = World::empty();
@@ -150,7 +150,7 @@ fn the_window_of_a_client_is_bounded() {
     );
 }
 
-/// Rejects that say much fill a client's record before they are many.
+/// A few long rejects can fill a client's record.
 #[test]
 fn the_text_kept_for_a_client_is_bounded() {
     let mut world = World::empty();

@@ -1,4 +1,4 @@
-//! Commands on what is remembered of servers.
+//! Commands on the records of servers.
 
 use crate::fixture::*;
 use tenure_core::{Command, Key, Record, RejectCode, ServerId, ServerStatus, limits::SERVERS_MAX};
@@ -19,7 +19,7 @@ fn retire(server: u64) -> Command {
 }
 
 #[test]
-fn servers_come_are_bound_and_go_for_good() {
+fn servers_are_admitted_bound_and_retired_for_good() {
     table([
         ("admitted", admit(4, 4), Changes("server 4")),
         ("moved", admit(1, 9), Changes("server 1")),

@@ -195,7 +195,7 @@ fn a_service_that_comes_back_goes_on_counting_epochs() {
     assert_eq!(now.epoch, Epoch(2));
 }
 
-/// Without check of the invariants after each entry, which would be quadratic.
+/// Skips the invariant check after each entry, which would take quadratic time.
 #[test]
 fn neither_services_nor_remembered_epochs_grow_without_bound() {
     let mut state = World::empty().state;

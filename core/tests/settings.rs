@@ -88,7 +88,7 @@ fn a_smaller_history_is_cut_at_once() {
 }
 
 #[test]
-fn fewer_registrations_are_kept_at_once() {
+fn a_lower_client_limit_applies_at_once() {
     let mut world = World::small();
     let clients: Vec<_> = (0..20).map(|_| world.client()).collect();
     let applied = world.apply(set(0, 1_000, 16));

@@ -1,4 +1,4 @@
-//! What is found wrong with a state.
+//! The findings that `status` reports for a state.
 
 use crate::fixture::*;
 use tenure_core::{
@@ -80,7 +80,7 @@ fn a_service_with_a_primary() {
 }
 
 #[test]
-fn a_report_of_an_earlier_life_says_nothing_about_this_one() {
+fn a_report_of_an_earlier_incarnation_does_not_count() {
     let mut world = primary();
     world.must(set_primary("it", 1, 0));
     world.must(set_in_sync("it", 1, world.at_assignment("it"), &[1, 2, 3]));
@@ -99,7 +99,7 @@ fn a_report_of_an_earlier_life_says_nothing_about_this_one() {
 
 /// A store that comes up taking writes without its agent looks healthy until it does.
 #[test]
-fn what_an_instance_warns_of_is_shown() {
+fn the_warning_of_an_instance_is_shown() {
     let mut world = one(Policy::default_for(Kind::Peers));
     let mut warns = |warning: Option<&str>| {
         let warning = warning.map(|it| ("warning".to_owned(), it.to_owned()));
@@ -163,7 +163,7 @@ fn peers_and_copies() {
 }
 
 #[test]
-fn nodes_that_are_worked_on_and_the_order() {
+fn findings_on_node_lifecycles_and_their_order() {
     let mut world = one(Policy::default_for(Kind::Copies));
     world.must(set_lifecycle(1, world.at_node(1), Lifecycle::Maintenance));
     world.must(join(2, 0));

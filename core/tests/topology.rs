@@ -135,7 +135,7 @@ fn only_what_differs_is_changed() {
 }
 
 #[test]
-fn a_step_that_was_decided_on_something_else_is_rejected() {
+fn a_step_planned_on_an_older_state_is_rejected() {
     let mut world = set_up();
     let mut other = wanted();
     other.nodes.get_mut(&node_name("b")).unwrap().weight = 7;
@@ -145,7 +145,7 @@ fn a_step_that_was_decided_on_something_else_is_rejected() {
     assert_eq!(reject.code, tenure_core::RejectCode::Changed);
 }
 
-/// What the topology no longer names: node c, the store, and the second web server.
+/// The topology without node c, the store and the second web server.
 fn smaller() -> Topology {
     let mut smaller = wanted();
     smaller.nodes.remove(&node_name("c"));
@@ -288,7 +288,7 @@ fn instances_that_cannot_be_placed_are_held() {
 
 /// One row per reason for which `apply` would reject the first primary: the plan holds it instead.
 #[test]
-fn a_first_primary_that_cannot_be_is_held() {
+fn an_invalid_first_primary_is_held() {
     let only = |first: &str, preference: u32, kind: Kind| {
         let mut topology = wanted();
         let mut db = wanted_service(kind, &["a", "b"], Some(first));

@@ -1,4 +1,4 @@
-//! What people are told: every sentence says what it is about, and no two things are called the same.
+//! Messages for people: each names its subject, and no two things share a word.
 
 use crate::fixture::*;
 use std::{collections::BTreeSet, fmt::Display};
@@ -8,7 +8,7 @@ use tenure_core::{
     State, Zone, agent::Observed,
 };
 
-/// The words for each of some things, of which no two are alike.
+/// The display text of each thing. Checks that all differ.
 fn words<T: Display>(things: &[T]) -> Vec<String> {
     let words: Vec<String> = things.iter().map(ToString::to_string).collect();
     let distinct: BTreeSet<&String> = words.iter().collect();

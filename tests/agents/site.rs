@@ -146,7 +146,7 @@ impl Site {
         (follow, primary)
     }
 
-    /// Waits until all that live follow the primary, and the log says that they hold everything.
+    /// Waits until all running stores follow the primary, and the log has them in sync.
     pub async fn replicated(&self, primary: &Primary) {
         let all = self.world.lock().len();
         let discovery = self.client.discovery();
@@ -158,7 +158,7 @@ impl Site {
         .await;
     }
 
-    /// What the leader and the agents say, for a failure.
+    /// The views of the leader and the agents, for a failure message.
     pub async fn story(&self) -> String {
         let explained = self.client.admin().explain(&service()).await;
         let mut story = format!("{explained:#?}\n");
@@ -235,7 +235,7 @@ fn server(place: &Path, ports: &[u16], at: usize) -> String {
     text
 }
 
-/// What the checks of an agent answer.
+/// Gets `path` from an agent's HTTP checks.
 pub async fn ask(at: std::net::SocketAddr, path: &str) -> String {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let asked = async {

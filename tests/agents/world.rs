@@ -1,4 +1,4 @@
-//! Stores in memory, which replicate as they are told to, and a driver for each.
+//! In-memory stores that replicate as directed, and a driver for each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,11 +17,11 @@ pub struct Store {
     pub paused: bool,
     pub follows: Option<Endpoint>,
     permitted: Option<BTreeSet<Endpoint>>,
-    /// What it was told, in order.
+    /// The actions received, in order.
     pub told: Vec<Action>,
 }
 
-/// All stores, by where they are reached.
+/// All stores, by endpoint.
 #[derive(Clone, Default)]
 pub struct World {
     stores: Arc<Mutex<BTreeMap<Endpoint, Store>>>,
@@ -33,9 +33,9 @@ pub struct World {
 pub enum Refused {
     /// No such store runs, or it takes no writes.
     NotPrimary,
-    /// Its writes are held back: it was not done, and may be tried again.
+    /// Writes are paused. The write did not happen, and may be retried.
     Paused,
-    /// Too few replicas have it: it was done, and may be lost.
+    /// The write happened, but reached too few replicas and may be lost.
     TooFew,
 }
 
@@ -97,7 +97,7 @@ impl World {
         }
     }
 
-    /// What a store was told that is not a question.
+    /// The actions that a store received, except `Measure` and `Probe`.
     pub fn told(&self, at: &Endpoint) -> Vec<Action> {
         let stores = self.lock();
         let Some(store) = stores.get(at) else {

@@ -1,4 +1,4 @@
-//! Attempts to start a server that have to fail, and what they leave behind.
+//! Server starts that must fail, and checks of the files afterwards.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -15,12 +15,12 @@ use tenure_tests::ports::free_ports;
 const BOUND: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(10);
 
-/// Exit code for a configuration that cannot be right.
+/// Exit code for an invalid configuration.
 pub const INVALID: i32 = 3;
 /// Exit code for a server that cannot start.
 pub const CRITICAL: i32 = 2;
 
-/// How a server ended that was not to start.
+/// The exit of a server that refused to start.
 #[derive(Debug)]
 pub struct Refusal {
     /// Its exit code; None when a signal ended it.
@@ -56,7 +56,7 @@ impl Drop for Running {
     }
 }
 
-/// Runs a server that has to refuse, to its end.
+/// Runs a server that must refuse to start, until it exits.
 pub fn attempt(config: &Path) -> Refusal {
     let log = config.with_extension("attempt.log");
     let output = File::create(&log).expect("a file for the output");
@@ -83,7 +83,7 @@ fn said(log: &Path) -> String {
     String::from_utf8_lossy(&fs::read(log).expect("the output")).into_owned()
 }
 
-/// A server alone, on ports of its own, with a data folder of the caller's.
+/// A single server on its own ports. The caller supplies the data folder.
 pub struct Alone {
     /// Its cluster.
     pub cluster: String,

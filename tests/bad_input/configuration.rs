@@ -1,4 +1,4 @@
-//! Configurations that cannot be right: the file, the key, the value, and what would be right.
+//! Invalid configurations. The error names the file, the key, the value and the remedy.
 
 use std::fs;
 use std::net::TcpListener;
@@ -25,7 +25,7 @@ raft = "127.0.0.1:7411"
 api = "127.0.0.1:7410"
 "#;
 
-/// What is replaced in the good one, by what, and what the error has to say.
+/// Each mistake: the text in the valid file, its replacement, and the expected parts of the error.
 const WRONG: [(&str, &str, &[&str]); 22] = [
     ("cluster = \"test\"", "cluster = ", &["line 1"]),
     ("server = 1\n", "", &["missing field `server`"]),
@@ -156,7 +156,7 @@ fn contradictions_are_refused_with_key_and_value() {
 }
 
 #[test]
-fn what_cannot_be_read_is_refused() {
+fn an_unreadable_configuration_is_refused() {
     let dir = tempfile::tempdir().expect("a temp folder");
     write(dir.path(), b"\xff\xfe\x00binary").check(INVALID, &["cannot read the configuration"]);
     write(dir.path(), b"").check(INVALID, &["missing field"]);

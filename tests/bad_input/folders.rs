@@ -11,7 +11,7 @@ use tenure_tests::watches::content::{add_nodes, patient};
 use super::attempt::{Alone, CRITICAL, attempt, copy, refused};
 use super::one_server;
 
-/// A data folder that a server was using when it was killed, and the server whose it was.
+/// The data folder of a killed server, and that server's id and addresses.
 struct Used {
     cluster: Cluster,
     own: Listed,
@@ -37,7 +37,7 @@ impl Used {
     fn copy(&self, name: &str) -> PathBuf {
         let folder = self.cluster.dir().join(name);
         copy(self.cluster.servers()[0].data(), &folder);
-        // A copy is refused before anything else is read.
+        // Otherwise the server would refuse the copy before it finds the damage.
         accept_copy(&folder, Accept::Moved).expect("it is taken for the server's own");
         folder
     }

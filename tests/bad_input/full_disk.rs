@@ -16,7 +16,7 @@ const WRITES: u64 = 50;
 /// Nodes whose addition takes 1.6 MB of log.
 const LARGE_NODES: usize = 200;
 const LARGE_BYTES: usize = 8_000;
-/// What the operating system says.
+/// The operating system's error message.
 const NO_ROOM: &str = "No space left on device";
 
 /// Which server's disk is small.
@@ -58,7 +58,7 @@ async fn full(whose: Whose) {
         .await
         .expect("writes with room left");
     disk.fill(32 << 10);
-    // More than the log has room for that it took before.
+    // Write more than the log has preallocated.
     let large = add_nodes(&client, LARGE_NODES, LARGE_BYTES).await;
     large.expect("writes go on through the others");
     let said = end_of(&mut cluster, small).await;

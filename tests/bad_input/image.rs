@@ -1,4 +1,4 @@
-//! Damage to the image of the state: made anew from the log where that is complete, refused where it is not.
+//! A damaged image is rebuilt from a complete log, and refused otherwise.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,7 @@ use tenure_tests::watches::content::{execute, list, patient};
 
 use super::attempt::{CRITICAL, attempt, copy};
 
-/// Changes after which every server has written a checkpoint when that is due each 100 entries.
+/// Enough changes for a checkpoint on every server, with one due every 100 entries.
 const CHANGES: usize = 250;
 
 async fn with_image(keeping: Option<Keeping>) -> Cluster {
@@ -30,7 +30,7 @@ async fn with_image(keeping: Option<Keeping>) -> Cluster {
     cluster
 }
 
-/// Ends a server in order, so that its image is written.
+/// Stops the server gracefully, so that it writes its image.
 async fn end(cluster: &mut Cluster) {
     cluster.terminate(0).expect("asked to stop");
     cluster.wait_for_end(0).await.expect("it stops");
@@ -46,7 +46,7 @@ fn ruin(data: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_ruined_image_is_set_aside_and_made_anew_from_a_complete_log() {
+async fn a_ruined_image_is_set_aside_and_rebuilt_from_a_complete_log() {
     let mut cluster = with_image(None).await;
     let before = list(&patient(&cluster.endpoints()).await.expect("a client"))
         .await
@@ -92,7 +92,7 @@ async fn a_ruined_image_is_refused_where_the_log_does_not_reach_back() {
     ];
     attempt(&cluster.dir().join("server-1.toml")).check(CRITICAL, &texts);
 
-    // Nothing was lost by the attempt: with the right image all is there again.
+    // The failed start lost nothing: with the intact image, all data are back.
     fs::remove_dir_all(data.join("image")).expect("the ruins are removed");
     copy(&spare, &data.join("image"));
     cluster.launch(0).expect("started again");

@@ -1,4 +1,4 @@
-//! Servers that were told wrong things about each other.
+//! Servers whose configuration is wrong about the other servers.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use tenure_tests::watches::content::{execute, list, patient};
 
 use super::attempt::CRITICAL;
 
-/// Gives the server at a place another configuration before it is started.
+/// Replaces the configuration of server `at` before its start.
 fn configure(cluster: &Cluster, at: usize, name: &str, own: &Listed, servers: &[Listed]) {
     let text = ServerConfig {
         cluster: name,
@@ -79,7 +79,8 @@ async fn a_server_of_another_cluster_is_kept_out_and_both_say_why() {
     let (revision, _) = list(&client).await.expect("a list");
     assert!(revision >= written);
 
-    // With its configuration corrected it needs another folder: this one is of the other cluster.
+    // Even with a corrected configuration, the server refuses its folder, which belongs to the
+    // other cluster.
     cluster.kill(2).expect("killed");
     configure(&cluster, 2, "test", &own, cluster.forming());
     cluster.launch(2).expect("started");

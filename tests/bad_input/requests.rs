@@ -1,4 +1,4 @@
-//! Requests that cannot be right.
+//! Invalid requests.
 
 use tenure_core::Key;
 use tenure_proto::v1::command::Kind;
@@ -45,7 +45,7 @@ fn batch(commands: impl IntoIterator<Item = Kind>) -> Kind {
     })
 }
 
-/// A command that cannot be right, and what the answer has to name.
+/// An invalid command, and the text that its error must contain.
 type Wrong = (Option<Kind>, &'static str);
 
 fn wrong_nodes() -> Vec<Wrong> {
@@ -160,7 +160,7 @@ fn check_invalid(status: &Status, text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_that_cannot_be_right_are_refused_with_the_field() {
+async fn invalid_commands_are_refused_with_the_field() {
     let mut cluster = one_server().await;
     let mut admin = AdminClient::new(connect(&cluster.endpoints()[0]).await);
     for (kind, text) in wrong_nodes()
@@ -220,7 +220,7 @@ async fn commands_that_cannot_be_right_are_refused_with_the_field() {
     cluster.stop().await.expect("a clean end");
 }
 
-/// So that the batch is larger than a log entry may be, and smaller than a message may be.
+/// Filler that makes the batch too large for a log entry, but small enough for a message.
 fn some_more() -> impl Iterator<Item = Kind> {
     (0..60).map(|at| {
         let labels = (0..8)
@@ -234,7 +234,7 @@ fn some_more() -> impl Iterator<Item = Kind> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_that_cannot_be_right_are_refused_with_the_field() {
+async fn invalid_reads_are_refused_with_the_field() {
     let cluster = one_server().await;
     let channel = connect(&cluster.endpoints()[0]).await;
     let mut discovery = DiscoveryClient::new(channel.clone());

@@ -1,4 +1,4 @@
-//! Strangers on the port that is for servers.
+//! Strangers on the Raft port.
 
 use futures::stream;
 use tenure_core::Record;
@@ -28,7 +28,7 @@ fn identity(cluster: &str, from: u64, to: u64, store: usize) -> Option<pb::Ident
     })
 }
 
-/// What a server says to a caller with this identity.
+/// The server's refusal of a caller with this identity.
 async fn link(client: &mut RaftClient<Channel>, identity: Option<pb::Identity>) -> Status {
     let first = pb::LinkRequest {
         identity,
@@ -41,7 +41,7 @@ async fn link(client: &mut RaftClient<Channel>, identity: Option<pb::Identity>) 
         .expect_err("a stranger is not let in")
 }
 
-/// A cluster whose servers know each other by their data folders, which takes a moment after they have formed.
+/// Starts a cluster, and waits until every server is bound to its data folder.
 async fn start() -> Cluster {
     let mut cluster = Cluster::start(Options::default()).await.expect("a cluster");
     let client = patient(&cluster.endpoints()).await.expect("a client");
@@ -114,7 +114,7 @@ async fn a_caller_that_is_no_server_of_the_cluster_is_told_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn snapshots_of_strangers_are_not_taken_in() {
+async fn snapshots_of_strangers_are_refused() {
     let mut cluster = start().await;
     let before = cluster
         .wait_for_equal_digests()
@@ -191,7 +191,7 @@ async fn a_flood_of_strangers_does_not_stop_the_cluster() {
     let mut streams = tokio::task::JoinSet::new();
     for _ in 0..STREAMS {
         let mut client = client.clone();
-        // It never says who it is, and never ends by itself.
+        // This stream sends no identity, and never ends by itself.
         streams.spawn(async move { client.link(stream::pending()).await.map(drop) });
     }
     for at in 0..20 {

@@ -5,7 +5,7 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-/// Bytes as they are.
+/// A codec that passes bytes through.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Plain;
 

@@ -1,4 +1,4 @@
-//! What operators do to the nodes, by the command line: drained, removed, joined and given their share, verified.
+//! Operators' commands on nodes with copies: drain, remove, rebalance and verify.
 
 use std::process::Output;
 
@@ -17,7 +17,7 @@ fn json(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap_or_else(|why| panic!("{why}: {}", told(output)))
 }
 
-/// Runs a command of which this exit code is expected.
+/// Runs a command, and checks its exit code.
 async fn tenure(site: &Site, args: &[&str], code: i32) -> Output {
     let output = site.tenure(args).await;
     let ended = output.status.code();
@@ -106,7 +106,7 @@ async fn a_node_that_joins_is_given_its_share() {
     judge(site, traffic).await;
 }
 
-/// Rebalancing begun, told to wait, let go on and ended, while a pause keeps it from moving anything.
+/// Starts, suspends, resumes and ends a rebalance, while a pause prevents all moves.
 async fn begin_wait_and_end(site: &Site) {
     tenure(site, &["pause", "blobs", "--reason", "a look at it"], 0).await;
     let step = async |flag: &[&str]| {
@@ -121,7 +121,7 @@ async fn begin_wait_and_end(site: &Site) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_that_differs_is_found_and_made_anew() {
+async fn a_corrupt_copy_is_found_and_replaced() {
     let (site, traffic) = set_up(&["a", "b", "c"]).await;
     let acknowledged = traffic.stop().await;
     site.whole().await;

@@ -14,13 +14,13 @@ use tenure_tests::ports::free_ports;
 use tenure_tests::process::{Process, ProcessError};
 use tokio::task::JoinHandle;
 
-/// How long everything may take to be in order again, on a machine that is busy.
+/// The time limit for all repairs, on a busy machine.
 fn whole_within() -> Duration {
     let items = u32::try_from(super::items()).expect("not that many");
     Duration::from_secs(120) + items * Duration::from_millis(100)
 }
 
-/// How long a lost node is waited for.
+/// The grace before the copies of a lost node are replaced.
 const GRACE: Millis = Millis(500);
 
 /// A node of the store.
@@ -75,10 +75,10 @@ impl Site {
         site
     }
 
-    /// Nodes that do not hold a primary are judged sooner than by default, so that a test need not wait.
+    /// Shortens the intervals of nodes without a primary, so that the test need not wait.
     async fn quicken(&self) {
         let admin = self.client.admin();
-        // The servers have to find out first that all of them understand it.
+        // Retry until the servers have raised the feature level.
         let set = until("the settings are taken", SETTLE_BOUND, async || {
             let now = admin.automation(Consistency::Linearizable).await;
             let now = now.map_err(|why| why.to_string())?;
@@ -122,7 +122,7 @@ impl Site {
         });
     }
 
-    /// Waits until so many nodes hold copies, or may.
+    /// Waits until `nodes` nodes can hold copies.
     pub async fn joined(&self, nodes: usize) {
         self.wait("all nodes have joined", async || {
             let status = self.status().await?;
@@ -146,12 +146,12 @@ impl Site {
         store.runs = true;
     }
 
-    /// Takes the data of a node that does not run away.
+    /// Deletes the data of a stopped node.
     pub fn wipe_store(&mut self, at: usize) {
         std::fs::remove_dir_all(&self.stores[at].data).expect("it can be removed");
     }
 
-    /// Where the nodes are reached that run.
+    /// The endpoints of the running nodes.
     pub fn endpoints(&self) -> Vec<Endpoint> {
         let running = self.stores.iter().filter(|store| store.runs);
         running.map(|store| store.endpoint.clone()).collect()
@@ -162,7 +162,7 @@ impl Site {
         status.map_err(|why| why.to_string())
     }
 
-    /// Waits until a node's process has ended by itself, as one does that was removed.
+    /// Waits until a node's process exits by itself, as it does after its removal.
     pub async fn store_ends(&mut self, at: usize) {
         let store = &mut self.stores[at];
         let ended = until("the end of the process", SETTLE_BOUND, async || match store
@@ -238,7 +238,7 @@ impl Site {
         self.cluster.launch(leader).expect("it starts again");
     }
 
-    /// Begins `tenure` with these arguments.
+    /// Starts `tenure` with these arguments in the background.
     pub fn begin(&self, args: &[&str]) -> JoinHandle<Output> {
         let program = binary::tenure().expect("it is built");
         let servers = self.cluster.endpoints().join(",");
@@ -254,7 +254,7 @@ impl Site {
         self.begin(args).await.expect("nothing panics")
     }
 
-    /// Ends everything, and looks whether anything had ended by itself.
+    /// Stops all processes, and checks that none had exited by itself.
     pub async fn stop(mut self) {
         for store in &mut self.stores {
             if store.runs {

@@ -1,4 +1,5 @@
-//! Users of the store: writers that note what was acknowledged, and readers that are never told less.
+//! Users of the store. Writers record their acknowledged writes, and readers must never get older
+//! data.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,18 +10,19 @@ use tenure_blobstore::remote::{self, RemoteError};
 use tenure_core::Endpoint;
 use tokio::task::JoinSet;
 
-/// How long a user tries one node after the other before that counts as an error. Longer than a node tries by itself.
+/// How long a user retries across nodes before that counts as an error. Longer than a node's own
+/// retries.
 const TRIES_FOR: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(20);
-/// Between two requests of one user: the machine has other things to do.
+/// The pause between two requests of one user, which leaves CPU time for the cluster.
 const THINKS: Duration = Duration::from_millis(10);
 
 /// What is known of an item's writes.
 #[derive(Debug, Clone, Copy, Default)]
 struct Written {
-    /// The last that was acknowledged; 0 when none was.
+    /// The last acknowledged write, or 0.
     acknowledged: u64,
-    /// The last that was begun.
+    /// The last started write.
     begun: u64,
 }
 
@@ -42,7 +44,7 @@ pub struct Traffic {
     users: JoinSet<()>,
 }
 
-/// The data of one write of an item: nobody else's, and of a length of its own.
+/// Unique data for one write of an item, with a varying length.
 fn data(item: &str, number: u64) -> Vec<u8> {
     let mut data = format!("{item} {number}\n").into_bytes();
     let mut state = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
@@ -56,7 +58,7 @@ fn data(item: &str, number: u64) -> Vec<u8> {
     data
 }
 
-/// Which write these data are of, if of any.
+/// The number of the write that produced these data, if any.
 fn number(item: &str, found: &[u8]) -> Option<u64> {
     let line = found.split(|byte| *byte == b'\n').next()?;
     let text = std::str::from_utf8(line).ok()?;
@@ -114,7 +116,8 @@ impl Ground {
         let found = loop {
             match remote::get_item(&self.node(), item).await {
                 Ok((_, found)) => break Ok(found),
-                // A node that is there finds a copy by itself; only one that was killed is turned away from.
+                // A running node finds a copy by itself. Retry elsewhere only if the node was
+                // killed.
                 Err(why @ (RemoteError::Absent { .. } | RemoteError::Refused { .. })) => {
                     break Err(why);
                 }
@@ -138,7 +141,7 @@ impl Ground {
 }
 
 impl Traffic {
-    /// Writes so many items once, by a few users at a time, and goes on with writers and readers of them.
+    /// Writes `items` items once, then starts continuous writers and readers.
     pub async fn start(nodes: Vec<Endpoint>, items: usize) -> Self {
         let ground = Arc::new(Ground::default());
         *lock(&ground.nodes) = nodes;
@@ -156,7 +159,7 @@ impl Traffic {
             done.expect("no user dies");
         }
         let mut users = JoinSet::new();
-        // Each item has one writer, so that what it holds last is known.
+        // Each item has one writer, so its final contents are known.
         for part in names.chunks(items.div_ceil(2).max(1)) {
             let (ground, part) = (ground.clone(), part.to_vec());
             users.spawn(async move {
@@ -185,7 +188,7 @@ impl Traffic {
         Self { ground, users }
     }
 
-    /// From now on users speak with these nodes, which run.
+    /// Sends the users to these running nodes from now on.
     pub fn speak_with(&self, nodes: Vec<Endpoint>) {
         *lock(&self.ground.nodes) = nodes;
     }
@@ -202,7 +205,7 @@ impl Traffic {
         assert!(wrong.is_empty(), "\n  {}\n", wrong.join("\n  "));
     }
 
-    /// Waits until there were so many more reads and writes.
+    /// Waits for `more` further reads and writes.
     pub async fn goes_on(&self, more: u64) {
         let (reads, writes) = self.so_far();
         let deadline = Instant::now() + TRIES_FOR * 2;
@@ -217,7 +220,7 @@ impl Traffic {
         }
     }
 
-    /// Ends the users. Gives what each item has to hold.
+    /// Stops the users. Returns the last acknowledged write of each item.
     pub async fn stop(mut self) -> Vec<(String, u64)> {
         self.ground.ended.store(true, Ordering::Relaxed);
         while let Some(done) = self.users.join_next().await {

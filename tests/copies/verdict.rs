@@ -1,4 +1,4 @@
-//! What must hold in the end: every item has its fresh copies, and each of them holds what was acknowledged last.
+//! The final check: every item has its fresh copies, each with the last acknowledged write.
 
 use std::collections::BTreeSet;
 

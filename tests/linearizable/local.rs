@@ -103,7 +103,7 @@ async fn read(run: Arc<Run>, register: Register, calls: Calls, at: usize) {
             Err(error) if error.reason() == Some(Reason::TooStale) => {
                 run.servers[at].too_old.fetch_add(1, Ordering::Relaxed);
             }
-            // A frozen server does not answer: that is no matter of age.
+            // A frozen server does not answer, which says nothing about age.
             Err(_) => {}
         }
         tokio::time::sleep(Duration::from_millis(2)).await;
@@ -129,7 +129,7 @@ async fn faults(cluster: &mut Cluster, run: &Run) {
     isolate(cluster, run, leader).await;
 }
 
-/// A leader that hears nobody: its state grows old, and it says so.
+/// Isolates the leader. Its state ages, and it must report that.
 async fn isolate(cluster: &mut Cluster, run: &Run, leader: usize) {
     run.progress(30).await;
     let others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
@@ -149,7 +149,7 @@ async fn isolate(cluster: &mut Cluster, run: &Run, leader: usize) {
                 .last()
                 .map(|a| a.age_ms);
             let more = seen.too_old.load(Ordering::Relaxed) > refused + 5;
-            // It still answers who allows more, with an age that grows.
+            // The leader still answers reads that allow a higher age, and the age grows.
             let aged = old.is_some_and(|age| age > 400);
             if more && aged {
                 Ok(())

@@ -1,4 +1,4 @@
-//! A set of replicas that somebody has made by hand is adopted while it serves, as the page for operators says it.
+//! Tenure adopts a hand-made replica set while it serves, by the steps in the documentation.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,7 +18,7 @@ use tenure_tests::mariadb::dialect::Dialect;
 
 const PRIMARY: u64 = 1;
 
-/// As somebody has it who has not heard of Tenure.
+/// A typical configuration from before Tenure.
 fn by_hand(dialect: Dialect) -> &'static str {
     match dialect {
         Dialect::MariaDb => "gtid-strict-mode = 0\nread-only = 0",
@@ -26,7 +26,7 @@ fn by_hand(dialect: Dialect) -> &'static str {
     }
 }
 
-/// What an operator adds to the file.
+/// The lines that an operator adds to the configuration file.
 fn in_the_file(dialect: Dialect) -> &'static str {
     match dialect {
         Dialect::MariaDb => "gtid-strict-mode = 1\nread-only = 1",
@@ -40,7 +40,7 @@ impl Site {
         told.unwrap_or_else(|error| panic!("node {node}: {error}"));
     }
 
-    /// One primary, and two replicas that follow it by an account of their operator's.
+    /// Sets up one primary, and two replicas that use the operator's own account.
     async fn made_by_hand(&self) {
         for node in ALL {
             let account = [
@@ -78,7 +78,7 @@ impl Site {
         self.all_alike().await;
     }
 
-    /// Which process of each server runs, and since when it does.
+    /// The process id of each server.
     fn processes(&self) -> BTreeMap<u64, Option<u32>> {
         let pids = self.stores.iter();
         pids.map(|(node, store)| (*node, store.pid())).collect()

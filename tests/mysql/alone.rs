@@ -1,4 +1,4 @@
-//! A primary whose replicas are away: its commits wait, and whatever becomes of it, nobody is told that they succeeded.
+//! A primary without replicas: its commits wait, and no client may be told that they succeeded.
 
 use std::time::Duration;
 
@@ -25,7 +25,8 @@ impl Site {
     }
 }
 
-/// Stopped in order, as by `systemctl stop`: MySQL by itself tells all who wait that their commits succeeded.
+/// A graceful stop, as by `systemctl stop`. By itself, MySQL would report success for all waiting
+/// commits.
 pub async fn a_primary_stopped_while_its_replicas_are_away_confirms_nothing(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;
     let (primary, epoch) = site.primary().await;
@@ -33,7 +34,7 @@ pub async fn a_primary_stopped_while_its_replicas_are_away_confirms_nothing(dial
     for replica in replicas {
         site.freeze(replica);
     }
-    // What lies in their sockets they would still read.
+    // Otherwise the replicas would later read the write from their socket buffers.
     site.end_dumps(primary).await;
     let address = site.address(primary);
     let mut waiting = JoinSet::new();
@@ -87,14 +88,15 @@ async fn is_guarded(site: &Site, dialect: Dialect, primary: u64) -> bool {
     count.is_ok_and(|count| count == "2")
 }
 
-/// The copies wait for the commits, and these for the replicas that the copies are to become.
+/// A possible deadlock: the copies wait for the commits, and the commits wait for the replicas
+/// being copied.
 pub async fn two_replicas_are_copied_from_a_primary_whose_commits_wait_for_them(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;
     let load = site.load().await;
     load.acknowledged(300).await;
     let (primary, _) = site.primary().await;
     let replicas = [primary % 3 + 1, (primary + 1) % 3 + 1];
-    // An empty server would have it all from the beginning.
+    // Otherwise an empty server could replay the whole binary log, and would need no copy.
     site.purge(primary).await;
     for replica in replicas {
         site.kill(replica);

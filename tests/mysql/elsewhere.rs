@@ -1,5 +1,5 @@
-//! Data that are copied from a primary on another machine: by what an operator's program brings from there, or by a
-//! program of his that does all of it.
+//! Copying data from a primary on another machine. An operator's program either fetches the backup
+//! or does the whole copy.
 
 use std::path::Path;
 
@@ -9,12 +9,12 @@ use tenure_tests::mariadb::config::AGENT;
 use super::site::{Plan, Site, eventually, rounds};
 use super::tally::Tally;
 
-/// The primary, whose process the agents do not find on this machine, and one whose data are copied.
+/// The primary, whose process the agents cannot find locally, and the replica that needs a copy.
 const PRIMARY: u64 = 1;
 const LATE: u64 = 2;
 
 impl Site {
-    /// A set whose primary is on another machine, as far as anybody can see.
+    /// A site whose primary appears to run on another machine.
     async fn with_primary_elsewhere() -> Site {
         let mut site = Site::unattended(Plan::default()).await;
         let pid = site.stores[&PRIMARY].files.folder.join("pid");
@@ -26,14 +26,14 @@ impl Site {
         site
     }
 
-    /// A program that lies beside the servers' folders, as the arguments that run it.
+    /// Writes a script beside the servers' folders, and returns its command line.
     fn program(&self, name: &str, text: &str) -> String {
         let path = self.folder.path().join(name);
         std::fs::write(&path, format!("set -eu\n{text}")).expect("written");
         format!("[\"sh\", {:?}]", path.display().to_string())
     }
 
-    /// What makes a backup of the primary there where it runs. It refuses to if it is asked for another.
+    /// A script that backs up the primary on its machine. It refuses any other server.
     fn backup_there(&self) -> String {
         let store = &self.stores[&PRIMARY];
         let (ip, port) = (store.address.ip(), store.address.port());
@@ -57,7 +57,7 @@ impl Site {
         self.start_store(LATE);
     }
 
-    /// The agent of the late one is started anew with more settings.
+    /// Restarts the late replica's agent with more settings.
     async fn told_how(&mut self, settings: String) {
         self.plan.agent = settings;
         self.drop_agent(LATE);
@@ -66,7 +66,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_are_copied_from_another_machine_by_what_an_operator_has_named() {
+async fn an_operator_program_fetches_the_backup_from_another_machine() {
     let mut site = Site::with_primary_elsewhere().await;
     let mut tally = Tally::of("data are copied from another machine");
     let load = site.load().await;
@@ -100,7 +100,7 @@ async fn data_are_copied_from_another_machine_by_what_an_operator_has_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_program_of_the_operators_copies_data_by_itself() {
+async fn an_operator_program_does_the_whole_copy() {
     let mut site = Site::with_primary_elsewhere().await;
     let mut tally = Tally::of("a program of the operator's copies data");
     let load = site.load().await;
@@ -130,7 +130,7 @@ async fn a_program_of_the_operators_copies_data_by_itself() {
     site.stop().await;
 }
 
-/// Copies, stops the server in this folder, and puts the copy in the place of its data.
+/// A script that makes a backup, stops the server in `own`, and replaces its data.
 fn copying(own: &Path) -> String {
     format!(
         "copy=\"$TENURE_DATADIR.copy\"\nrm -rf \"$copy\"\nbackup --target-dir=\"$copy\"\n\

@@ -1,4 +1,4 @@
-//! A disk that has no room left under the primary.
+//! The primary's disk fills up.
 
 use tenure_core::Cause;
 use tenure_tests::failover::moment::Moment;
@@ -7,10 +7,10 @@ use tenure_tests::small_disk::SmallDisk;
 use super::site::{Plan, Site, rounds};
 use super::tally::Tally;
 
-/// The first data take a third of it, and a copy that is being made as much again.
+/// The initial data take a third of the disk, and a copy in progress takes another third.
 const DISK_MIB: u32 = 192;
 
-/// The one with the small disk.
+/// The node with the small disk.
 const SMALL: u64 = 1;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -42,7 +42,7 @@ async fn a_primary_whose_disk_is_full_is_replaced_and_follows_when_there_is_room
         tally.moved(&receipt);
         tally.gap(&load, before);
         println!("{:?}", receipt.account.evidence);
-        // Some versions wait for room, and some end themselves.
+        // Some versions wait for free space, and some exit.
         let cause = receipt.account.cause;
         assert!(matches!(cause, Cause::Stuck | Cause::Exited), "{cause}");
         assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
@@ -60,7 +60,7 @@ async fn a_primary_whose_disk_is_full_is_replaced_and_follows_when_there_is_room
     drop(disk);
 }
 
-/// The one with the small disk is primary once more, and what was logged in the earlier rounds takes no room there.
+/// Makes the node with the small disk primary again, and purges the logs of earlier rounds.
 async fn back_with_room(site: &Site) {
     site.switchover(Some(SMALL)).await.expect("moved");
     site.whole().await;

@@ -1,4 +1,4 @@
-//! What operators do by hand beside the agents: it is put right, or named, and no failover suffers from it.
+//! Manual changes by operators. The agents repair or report each change, and no failover suffers.
 
 use std::process::{Child, Command, Stdio};
 
@@ -40,7 +40,7 @@ impl Site {
         .await;
     }
 
-    /// Kills the primary, and gives who took over.
+    /// Kills the primary. Returns the successor and its epoch.
     async fn moves(&mut self) -> (u64, Epoch) {
         let (primary, epoch) = self.primary().await;
         self.kill(primary);
@@ -67,7 +67,8 @@ async fn statements_on_replicas_that_change_no_data_stop_no_replication() {
         }
         site.whole().await;
     }
-    // A repaired replica counts once it has caught up. What the leader knew before the repair says nothing.
+    // A repaired replica counts once it has caught up. Ignore the leader's view from before the
+    // repair.
     let repaired_at = site.positions().await.into_iter().max();
     load.acknowledged(100).await;
     site.until("all have caught up since, and could take over", || async {
@@ -85,7 +86,7 @@ async fn statements_on_replicas_that_change_no_data_stop_no_replication() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn settings_tables_and_accounts_are_put_right() {
+async fn settings_tables_and_accounts_are_restored() {
     let mut site = Site::start().await;
     let (primary, epoch) = site.primary().await;
     let settings = [
@@ -248,7 +249,7 @@ struct Reader(Child);
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        // Gone already is what is wanted.
+        // The process may have exited already.
         let _ended = self.0.kill().and_then(|()| self.0.wait());
     }
 }

@@ -1,4 +1,4 @@
-//! A primary that is killed, that stands still, and one whose agent is killed.
+//! A primary is killed or frozen, or its agent is killed.
 
 use tenure_core::{Cause, Completeness, Phase};
 use tenure_tests::failover::moment::Moment;
@@ -78,7 +78,8 @@ pub async fn an_agent_that_is_killed_costs_nothing_when_it_is_back_within_its_gr
     for _ in 0..rounds(1) {
         let before = Moment::now();
         site.drop_agent(primary);
-        // Longer than its lease: its replicas' agents see that the primary answers.
+        // The agent stays away for over a lease. But the replicas' agents see that the primary
+        // answers.
         let hold = site.held(|hold| hold.why.contains("agent")).await;
         tally.decided(hold.code);
         load.acknowledged(500).await;
@@ -87,7 +88,7 @@ pub async fn an_agent_that_is_killed_costs_nothing_when_it_is_back_within_its_gr
         site.whole().await;
         assert_eq!(site.primary().await, (primary, epoch));
         tally.gap(&load, before);
-        // Its lease was over, so that it fences what it finds before it promotes it again.
+        // The lease had expired, so the new agent fences the primary before it promotes it again.
         for _ in 0..load.unknown_since(before) {
             tally.also("a commit whose outcome its writer was not told");
         }
@@ -97,7 +98,7 @@ pub async fn an_agent_that_is_killed_costs_nothing_when_it_is_back_within_its_gr
     site.stop().await;
 }
 
-/// What its agent cannot fence any more commits nothing once its replicas have let go of it.
+/// No agent can fence this primary. It still commits nothing once its replicas have detached.
 pub async fn a_primary_whose_agent_is_gone_for_good_is_replaced_after_its_grace(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;
     let mut tally = Tally::of("the primary's agent is killed for good");

@@ -1,4 +1,4 @@
-//! Writers that follow the primary, and what was acknowledged to them.
+//! Writers that follow the primary, and their acknowledged commits.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ use super::site::{eventually, service};
 
 const PACE: Duration = Duration::from_millis(1);
 
-/// Two of them: what one waits for does not hold back the other.
+/// Two writers, so that one can go on while the other is blocked.
 const NAMES: [&str; 2] = ["one", "two"];
 
 /// Writers at work. Dropping this ends them.
@@ -31,12 +31,12 @@ pub struct Load {
 }
 
 impl Load {
-    /// By writers that follow the primary.
+    /// Starts writers that follow the primary.
     pub async fn start(client: &Client) -> Load {
         Self::by(Follower::of(client, &service()).await.expect("follows"))
     }
 
-    /// By writers that know of one server and of nothing else.
+    /// Starts writers that use only this server.
     pub fn at(address: SocketAddr) -> Load {
         let (teller, named) = watch::channel(Named {
             address: Some(address),
@@ -75,7 +75,7 @@ impl Load {
         *self.acknowledged.borrow()
     }
 
-    /// Waits until so many more are.
+    /// Waits for `more` further acknowledged commits.
     pub async fn acknowledged(&self, more: u64) {
         let wanted = self.count() + more;
         eventually("commits acknowledged", || async {
@@ -115,7 +115,7 @@ impl Load {
         self.tasks.shutdown().await;
     }
 
-    /// Ends the writers; what was acknowledged and is not there.
+    /// Stops the writers. Returns the acknowledged commits that `primary` lacks.
     pub async fn lost_at(mut self, primary: SocketAddr) -> BTreeSet<(&'static str, u64)> {
         self.rest().await;
         let mut lost = BTreeSet::new();

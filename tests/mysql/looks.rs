@@ -1,4 +1,4 @@
-//! What an operator is told of a site, and what he does to it.
+//! An operator's queries and actions on a site.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ impl Site {
         .await
     }
 
-    /// Waits for a condition, and says what there is to see when it does not come.
+    /// Waits for a condition. On a timeout, panics with the state of the site.
     pub async fn until<T, F: Future<Output = Option<T>>>(
         &self,
         what: &str,
@@ -36,7 +36,7 @@ impl Site {
         panic!("in vain: {what}; {:?}\n{facts}", explained.decision);
     }
 
-    /// Waits until nothing is done about the service, for a reason as wanted.
+    /// Waits for a hold that matches `wanted`.
     pub async fn held(&self, wanted: impl Fn(&Hold) -> bool) -> Hold {
         self.until("a hold", || async {
             let hold = self.explained().await.decision.err();
@@ -52,7 +52,7 @@ impl Site {
         resolved.await.ok()
     }
 
-    /// Waits until exactly these are in sync, and nobody is on the way.
+    /// Waits until exactly these nodes are in sync, and none is syncing.
     pub async fn in_sync(&self, nodes: &[u64]) {
         let wanted: BTreeSet<NodeId> = nodes.iter().copied().map(NodeId).collect();
         self.until("these in sync", || async {
@@ -63,7 +63,7 @@ impl Site {
         .await;
     }
 
-    /// Waits until these are in sync, whoever else is.
+    /// Waits until at least these nodes are in sync.
     pub async fn in_sync_at_least(&self, nodes: &[u64]) {
         self.until("these in sync", || async {
             let assignment = self.resolved().await?.assignment?;
@@ -73,8 +73,8 @@ impl Site {
         .await;
     }
 
-    /// Everybody has the role that the present epoch gives it, and all are in sync: who is stated to be in sync right
-    /// after a change of primary is so by what was known before it.
+    /// Waits until all instances are in sync and have their role in the current epoch. Right after
+    /// a failover, the in-sync set alone still rests on earlier reports.
     pub async fn whole(&self) {
         self.until("all in sync by the present epoch", || async {
             let resolved = self.resolved().await?;
@@ -96,8 +96,8 @@ impl Site {
         .await;
     }
 
-    /// What `explain` says of an instance, with its remark: the state has that only as it was at the latest change of
-    /// its health or role.
+    /// The line of `explain` for an instance, with its current remark. The state updates the remark
+    /// only when health or role change.
     pub async fn remark(&self, of: u64) -> String {
         let name = format!("{}: ", super::site::name(of));
         eventually("an instance", || async {
@@ -137,7 +137,7 @@ impl Site {
         .await
     }
 
-    /// What became of the primary that an epoch ended.
+    /// The receipt's note on the return of the primary that `epoch` replaced.
     pub async fn returned(&self, epoch: Epoch) -> String {
         self.until("what became of the old primary", || async {
             let returned = self.receipt(epoch).await.returned.clone();
@@ -162,14 +162,14 @@ impl Site {
         (held.code.expect("a known code"), text)
     }
 
-    /// Everything that was acknowledged is with the primary.
+    /// Checks that the primary has every acknowledged commit.
     pub async fn nothing_lost(&mut self, load: Load) {
         let (primary, _) = self.primary().await;
         let lost = load.lost_at(self.address(primary)).await;
         assert_eq!(lost, BTreeSet::new());
     }
 
-    /// The same rows are everywhere.
+    /// Waits until all servers have the same rows.
     pub async fn all_alike(&self) {
         let query =
             "SELECT COUNT(*), COALESCE(SUM(number), 0), COALESCE(SUM(tries), 0) FROM app.writes";
@@ -185,7 +185,7 @@ impl Site {
         .await;
     }
 
-    /// The files in which the agent of a node saved what nobody else had.
+    /// The files in which a node's agent saved diverged transactions.
     pub fn saved(&self, node: u64) -> Vec<PathBuf> {
         let mut folders = vec![self.folder.path().join(format!("agent-{node}"))];
         let mut found = Vec::new();

@@ -39,7 +39,7 @@ enum Act {
     RestartReplica,
     /// The primary's agent is killed and started.
     RestartAgent,
-    /// The primary stands still for less than its lease.
+    /// The primary is frozen for less than its lease.
     ShortFreeze,
     /// All of `tenure switchover`.
     Switchover,
@@ -111,7 +111,8 @@ impl Act {
 }
 
 impl Site {
-    /// Applies a statement, whose first two words come before the account, to every account that Tenure made.
+    /// Runs a statement for every account that Tenure made. The account goes after the statement's
+    /// first two words.
     async fn each_account(&self, node: u64, statement: &str) {
         let query = "SELECT CONCAT(QUOTE(User), '@', QUOTE(Host)) FROM mysql.user WHERE User LIKE 'tenure-%'";
         let accounts: Vec<String> = link::ask(self.address(node), OPERATOR, query)
@@ -141,7 +142,7 @@ impl Site {
             .expect("sessions");
         for session in sessions {
             let kill = format!("KILL CONNECTION {session}");
-            // A session that has ended meanwhile is refused.
+            // `KILL` fails if the session has ended meanwhile.
             let _ended = link::tell(self.address(node), OPERATOR, &[&kill]).await;
         }
     }
@@ -170,7 +171,8 @@ async fn ordinary_acts_of_operators_lose_nothing_and_move_nothing_without_need()
     site.stop().await;
 }
 
-/// Waits until commits are acknowledged and every replica is in sync, and judges whether the primary was to move.
+/// Waits for commits and for all replicas to be in sync. Checks that the primary moved only if the
+/// act allows it.
 async fn settled(site: &mut Site, load: &Load, act: Act, epoch: Epoch) {
     load.acknowledged(50).await;
     site.whole().await;

@@ -1,4 +1,4 @@
-//! A replica that lacks what its primary does not have any more in its binary logs.
+//! A replica needs binary logs that its primary has purged.
 
 use std::os::unix::fs::MetadataExt as _;
 
@@ -10,13 +10,13 @@ use tenure_tests::mariadb::link;
 use super::site::{Site, rounds};
 use super::tally::Tally;
 
-/// What an estimate begins with.
+/// The text before an estimate.
 const ABOUT: &str = " of about ";
 /// The size of the file that every server begins with, and which is copied with the rest.
 const FIRST_FILE: u64 = 12 << 20;
 
 impl Site {
-    /// The primary forgets what it has logged until now, whoever still lacks it.
+    /// Purges the primary's binary logs, even if a replica still needs them.
     pub async fn purge(&self, primary: u64) {
         let address = self.address(primary);
         let flush = ["FLUSH BINARY LOGS"];
@@ -39,16 +39,16 @@ impl Site {
         .await;
     }
 
-    /// By which number the file system knows a server's data.
+    /// The inode of a server's data folder.
     pub fn data_of(&self, node: u64) -> u64 {
         let data = self.stores[&node].files.data();
-        // While it is replaced there is none.
+        // The folder is missing while it is being replaced.
         std::fs::metadata(data).map_or(0, |found| found.ino())
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_lacks_what_was_purged_is_copied_anew_by_itself() {
+async fn a_replica_that_needs_purged_logs_is_resynced_automatically() {
     let mut site = Site::start().await;
     let mut tally = Tally::of("a replica lacks what the primary has purged");
     let load = site.load().await;

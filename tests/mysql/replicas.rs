@@ -17,7 +17,7 @@ pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dia
     for _ in 0..rounds(1) {
         let (primary, epoch) = site.primary().await;
         let (broken, other) = (primary % 3 + 1, (primary + 1) % 3 + 1);
-        // What the primary writes next cannot be applied there.
+        // Make the primary's next writes fail on this replica.
         let own = Session::open(site.address(broken), OPERATOR).await;
         own.tell("SET SESSION sql_log_bin = 0").await;
         let breaks = Moment::now();
@@ -62,7 +62,7 @@ pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dia
     site.stop().await;
 }
 
-/// It receives and acknowledges, but applies nothing.
+/// The replica receives and acknowledges, but applies nothing.
 pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;
     let mut tally = Tally::of("a replica is far behind, then the primary killed");
@@ -89,7 +89,8 @@ pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: 
                 .and_then(|it| it.position.as_ref())
                 .map(|it| it.offset)
         };
-        // What it has received counts, so that it may have more than the one that has applied everything.
+        // Received transactions count. So the late replica may be ahead of the one that has applied
+        // everything.
         match successor == other {
             true => tally.also("passed over"),
             false => {

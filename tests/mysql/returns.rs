@@ -1,5 +1,5 @@
-//! The return of an old primary that has transactions which nobody else has: verdict, saved tail, and in sync again
-//! without a person.
+//! An old primary returns with diverged transactions. Its agent gives a verdict, saves the tail,
+//! and resyncs without an operator.
 
 use std::path::Path;
 use std::process::Command;
@@ -24,7 +24,7 @@ fn shown(dialect: Dialect, path: &Path) -> String {
     text
 }
 
-/// A number that no writer comes to, of a row that nobody else has.
+/// The number of the row that only the old primary has. No writer reaches it.
 const ALONE: u64 = 4_711_000;
 
 pub async fn an_old_primary_with_transactions_of_its_own_saves_them_and_is_in_sync_again(
@@ -37,7 +37,7 @@ pub async fn an_old_primary_with_transactions_of_its_own_saves_them_and_is_in_sy
     .await;
 }
 
-/// A server that packs its transactions logs them in a form of their own.
+/// A server that compresses its transactions logs them in another format.
 pub async fn an_old_primary_that_packs_its_transactions_saves_them_as_well(dialect: Dialect) {
     let mariadbd = match dialect {
         Dialect::MariaDb => "log-bin-compress = 1\nlog-bin-compress-min-len = 10",
@@ -103,7 +103,7 @@ async fn returns_with_its_own(plan: Plan) {
     site.stop().await;
 }
 
-/// What was found before all data were copied, and who knew it is gone when they are.
+/// The agent reaches its verdict before the copy, and restarts before the copy ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_verdict_outlives_an_agent_that_is_restarted_while_data_are_copied() {
     let mut site = Site::start().await;
@@ -150,15 +150,17 @@ async fn a_verdict_outlives_an_agent_that_is_restarted_while_data_are_copied() {
     site.stop().await;
 }
 
-/// Has a primary log a row of which its replicas hear nothing, and kills it. Gives what its writer is told.
+/// Makes the primary log a row that no replica receives, then kills it. Returns the writer's
+/// result.
 async fn alone_at(site: &Site, primary: u64, number: u64) -> JoinHandle<mysql_async::Result<()>> {
     let replicas = [primary % 3 + 1, (primary + 1) % 3 + 1];
-    // A server goes on with a commit whose client has left. Two of them would keep the next one out of the log.
+    // The server continues a commit whose client has left. Two such commits would keep the next one
+    // out of the log.
     site.has_writes(primary, "TRUE", false).await;
     for replica in replicas {
         site.freeze(replica);
     }
-    // What lies in their sockets they would still read.
+    // Otherwise the replicas would later read the write from their socket buffers.
     site.end_dumps(primary).await;
     let address = site.address(primary);
     let alone = tokio::spawn(async move {
@@ -171,7 +173,8 @@ async fn alone_at(site: &Site, primary: u64, number: u64) -> JoinHandle<mysql_as
         format!("'alone', {number}").into_bytes(),
     ];
     if site.plan.mariadbd.contains("compress") {
-        // Packed it cannot be found in the log. It is there when its commit has waited for a replica for a while.
+        // A search cannot find a compressed row. It is in the log once its commit has waited a
+        // while for a replica.
         site.has_writes(primary, "TIME >= 1", true).await;
     } else {
         eventually("it is in the binary log", || async {
@@ -187,7 +190,8 @@ async fn alone_at(site: &Site, primary: u64, number: u64) -> JoinHandle<mysql_as
 }
 
 impl Site {
-    /// Waits until the server has, or has not, a statement of the writers for which this is true.
+    /// Waits until a writer's statement that matches `which` is running, or is not, as `wanted`
+    /// says.
     async fn has_writes(&self, node: u64, which: &str, wanted: bool) {
         let query = format!(
             "SELECT COUNT(*) FROM information_schema.PROCESSLIST \
@@ -202,7 +206,7 @@ impl Site {
     }
 }
 
-/// Whether the row that nobody else has stands in the primary's binary log.
+/// Whether the primary's binary log has the row in one of these forms.
 fn is_logged(site: &Site, primary: u64, forms: &[Vec<u8>]) -> bool {
     let data = site.stores[&primary].files.data();
     let entries = std::fs::read_dir(data).expect("a folder");

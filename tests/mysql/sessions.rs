@@ -1,4 +1,4 @@
-//! Somebody's session at one server, which stays open and may be in the way of others.
+//! A client session that stays open and may block others.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -34,7 +34,7 @@ impl Session {
         told.unwrap_or_else(|error| panic!("{statement}: {error}"));
     }
 
-    /// Why it is refused, or that the session was ended.
+    /// Runs a statement that must fail, and returns the error.
     pub async fn refused(&self, statement: &str) -> String {
         let told = self.run(statement).await;
         told.expect_err("it fails").to_string()

@@ -1,4 +1,4 @@
-//! From empty servers to a service with everything that a policy of no loss rests on.
+//! From empty servers to a service with all the settings that a policy of no loss needs.
 
 use tenure_core::controller::HoldCode;
 use tenure_tests::mariadb::config::{OPERATOR, WRITER};
@@ -8,7 +8,7 @@ use tenure_tests::mariadb::writer::TABLE;
 use super::site::{ALL, Plan, Site, lone};
 use tenure_tests::mariadb::dialect::Dialect;
 
-/// What a server shows of itself.
+/// The value of `SHOW GLOBAL what` at a server.
 pub async fn shown(site: &Site, node: u64, what: &str) -> String {
     let query = format!("SHOW GLOBAL {what}");
     let shown = link::shown(site.address(node), OPERATOR, &query).await;
@@ -49,7 +49,7 @@ pub async fn three_empty_servers_become_a_primary_and_two_replicas_that_acknowle
         "it would fall back after {until} ms"
     );
 
-    // What is declared beside it is replicated as it is.
+    // An application's own databases and tables replicate unchanged.
     link::tell(
         site.address(1),
         WRITER,
@@ -76,9 +76,9 @@ pub async fn three_empty_servers_become_a_primary_and_two_replicas_that_acknowle
     site.stop().await;
 }
 
-/// What every instance begins as: it takes no writes of an account that has no more rights than a writer needs.
+/// Every instance starts read-only for accounts with a writer's ordinary rights.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_that_nobody_has_given_a_role_takes_no_writes() {
+async fn an_instance_without_a_role_takes_no_writes() {
     let folder = tempfile::tempdir().expect("a folder");
     let store = lone(folder.path()).await;
     let refused = link::tell(store.address, WRITER, &TABLE).await;

@@ -1,4 +1,4 @@
-//! Three servers, and three nodes with an agent and a `mariadbd` each, all in one process but the latter.
+//! Three servers and three agents in this process, and a `mariadbd` for each agent.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -29,7 +29,7 @@ const BOUND: Duration = Duration::from_secs(60);
 
 pub const ALL: [u64; 3] = [1, 2, 3];
 
-/// How often what is in turns is repeated: so often in the gate, or as the environment says.
+/// The number of rounds: `TENURE_MYSQL_ROUNDS`, or else `gate`.
 pub fn rounds(gate: u32) -> u32 {
     let wanted = std::env::var("TENURE_MYSQL_ROUNDS").ok();
     wanted.and_then(|text| text.parse().ok()).unwrap_or(gate)
@@ -60,16 +60,16 @@ pub async fn within_bound<T, F: Future<Output = Option<T>>>(
     None
 }
 
-/// What a site is like.
+/// The configuration of a site.
 #[derive(Default)]
 pub struct Plan {
     /// Which store it runs.
     pub dialect: Dialect,
-    /// More lines of each one's configuration.
+    /// More lines for each database's configuration.
     pub mariadbd: &'static str,
     /// More settings of each agent's driver.
     pub agent: String,
-    /// Where the first one's folder is, when it is not beside the others.
+    /// Another place for the first database's folder.
     pub first: Option<PathBuf>,
 }
 
@@ -85,7 +85,7 @@ pub struct Site {
     pub folder: TempDir,
 }
 
-/// The data of all begin as a copy of what stands here.
+/// The folder of the template from which all data folders are copied.
 fn shelf() -> PathBuf {
     PathBuf::from(env!("CARGO_TARGET_TMPDIR"))
 }
@@ -94,12 +94,12 @@ fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
-/// The place in lists of a node's number.
+/// The list index of a node.
 fn place(node: u64) -> usize {
     usize::try_from(node - 1).expect("small")
 }
 
-/// A `mariadbd` that nobody looks after.
+/// A `mariadbd` without an agent.
 pub async fn lone(folder: &Path) -> Mariadb {
     let template = Template::on(&shelf()).expect("a template");
     let port = free_ports(1).expect("a port");
@@ -127,7 +127,7 @@ impl Site {
         Self::of(Plan::default()).await
     }
 
-    /// The same, of either store.
+    /// A serving site with the given store.
     pub async fn of_store(dialect: Dialect) -> Site {
         Self::of(Plan {
             dialect,
@@ -282,7 +282,7 @@ impl Site {
         let text = agent(own, &self.apis, &state, listens, &store.files, more);
         let config = AgentConfig::parse(Path::new("agent.toml"), &text);
         let config = config.unwrap_or_else(|error| panic!("{error}\n{text}"));
-        // One that was just dropped may still be ending.
+        // An agent that was just dropped may still be stopping.
         let handle = eventually("an agent", || async {
             Launch::new(config.clone()).start().await.ok()
         })
@@ -322,7 +322,7 @@ impl Site {
         (primary.member.node.0, primary.epoch)
     }
 
-    /// Where the primary is that serves.
+    /// The address of the serving primary.
     pub async fn primary_now(&self) -> SocketAddr {
         eventually("a primary", || async {
             let discovery = self.client.discovery();
@@ -383,7 +383,7 @@ impl Site {
     }
 }
 
-/// What is printed of what happens: `TENURE_LOG=debug` shows more.
+/// The log level. `TENURE_LOG=debug` shows more.
 fn level() -> tracing_subscriber::filter::LevelFilter {
     let wanted = std::env::var("TENURE_LOG").ok();
     let wanted = wanted.and_then(|text| text.parse().ok());

@@ -13,9 +13,9 @@ use super::sessions::Session;
 use super::site::{Plan, Site, eventually, rounds};
 use super::tally::Tally;
 
-/// Commits stand still at the last step of a backup that nobody ends: whoever asks is answered all the same.
+/// A backup that stays in its last stage blocks all commits. The server still answers queries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_whose_commits_all_stand_still_is_moved_although_it_answers() {
+async fn a_primary_whose_commits_all_hang_is_moved_although_it_answers() {
     let mut site = Site::start().await;
     let mut tally = Tally::of("all commits stand still, and a ping is answered");
     let load = site.load().await;
@@ -54,10 +54,10 @@ async fn a_primary_whose_commits_all_stand_still_is_moved_although_it_answers() 
     site.stop().await;
 }
 
-/// A disk on a file of its own, which can be made to stand still.
+/// A file system on a file, which can be frozen.
 struct Frozen {
     at: PathBuf,
-    /// Lets it go on once its input is closed, also by the end of the test.
+    /// Thaws the disk when its stdin closes, which also happens when the test ends.
     guard: Mutex<Option<Child>>,
 }
 
@@ -74,7 +74,7 @@ fn ran(program: &str, arguments: &[&str]) -> Result<(), String> {
 }
 
 impl Frozen {
-    /// None, with the reason printed, where that is not permitted.
+    /// Mounts the disk. If that is not permitted, prints the reason and returns None.
     #[expect(
         clippy::print_stdout,
         reason = "a check that was left out has to be seen"
@@ -107,7 +107,7 @@ impl Frozen {
         ran("fsfreeze", &["-f", &self.at.display().to_string()]).expect("it stands still");
     }
 
-    /// A no-op where it does not stand still.
+    /// Thaws the disk, if it is frozen.
     fn thaw(&self) {
         let guard = self.guard.lock().expect("held by nobody").take();
         if let Some(mut guard) = guard {
@@ -120,7 +120,7 @@ impl Frozen {
 
 impl Drop for Frozen {
     fn drop(&mut self) {
-        // Whoever waits for it could not even be killed.
+        // A process that waits for a frozen disk cannot even be killed.
         self.thaw();
         let unmounted = ran("umount", &["--lazy", &self.at.display().to_string()]);
         assert!(
@@ -130,9 +130,10 @@ impl Drop for Frozen {
     }
 }
 
-/// All that writes waits for the disk, and cannot even be ended: nobody may take over before its lease is over.
+/// All writes hang on the disk, and cannot even be killed. So no replica may take over before the
+/// lease expires.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_whose_disk_stands_still_is_replaced_and_follows_when_it_goes_on() {
+async fn a_primary_whose_disk_hangs_is_replaced_and_follows_after_the_thaw() {
     let place = tempfile::tempdir().expect("a folder");
     let Some(disk) = Frozen::mount(place.path()) else {
         return;

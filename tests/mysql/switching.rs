@@ -1,4 +1,4 @@
-//! Switchovers: under load, with something in the way, and those that come to nothing.
+//! Switchovers: under load, with obstacles, and aborted.
 
 use tenure_core::Completeness;
 use tenure_core::controller::HoldCode;
@@ -28,7 +28,7 @@ pub async fn a_switchover_under_load_fails_no_commit(dialect: Dialect) {
         tally.gap(&load, before);
         assert_eq!(receipt.account.completeness, Completeness::Equal);
         site.whole().await;
-        // The new primary writes down that an epoch begins before the old one is looked at.
+        // The new primary writes its epoch before the old one is compared with it.
         assert_eq!(
             site.returned(next).await,
             "behind: it has nothing of its own"
@@ -79,7 +79,7 @@ pub async fn a_long_transaction_in_the_way_is_ended(dialect: Dialect) {
     site.stop().await;
 }
 
-/// Somebody's backup holds the global read lock: nothing is written while it does, so the primary is stuck, and is
+/// A backup holds the global read lock, which blocks all writes. So the primary is stuck, and is
 /// moved.
 pub async fn a_read_lock_in_the_way_is_ended(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;
@@ -115,7 +115,7 @@ pub async fn one_whose_candidate_does_not_catch_up_is_taken_back(dialect: Dialec
         let (primary, epoch) = site.primary().await;
         let candidate = primary % 3 + 1;
         let begun = Moment::now();
-        // What is received there cannot be applied.
+        // The candidate receives writes but cannot apply them.
         let lock = Session::open(site.address(candidate), KEEPER).await;
         lock.tell("LOCK TABLES app.writes READ").await;
         load.acknowledged(50).await;

@@ -1,4 +1,4 @@
-//! What either store has to bear: each row is tried with MariaDB and with MySQL.
+//! The tests for both stores: each row runs with MariaDB and with MySQL.
 //!
 //! The gate tries all rows with MariaDB, and with MySQL those of `in_gate`. `cargo xtask trials --only-mysql` tries all
 //! with both. The other modules have rows for MariaDB alone: they use statements that MySQL does not have, or look at

@@ -1,4 +1,4 @@
-//! What became of a fault that was tried again and again: what was decided and how often, and how long what took.
+//! The results of a repeated fault: the count of each decision, and the times.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -8,12 +8,13 @@ use tenure_tests::failover::moment::Moment;
 
 use super::load::Load;
 
-/// Of the rounds of one fault. What it came to is printed when it is dropped, as a line, also where a round fails.
+/// The results of one fault's rounds. Prints them as one line when dropped, even after a failed
+/// round.
 pub struct Tally {
     fault: &'static str,
     decided: BTreeMap<String, usize>,
     also: BTreeMap<String, usize>,
-    /// In milliseconds, by what took them, in the order in which that was first noted.
+    /// The durations in milliseconds, by label, in order of first use.
     took: Vec<(String, Vec<f64>)>,
 }
 
@@ -50,7 +51,7 @@ impl Tally {
         *self.decided.entry(what.to_string()).or_default() += 1;
     }
 
-    /// What else came of a round.
+    /// Counts another event of a round.
     pub fn also(&mut self, what: impl Display) {
         *self.also.entry(what.to_string()).or_default() += 1;
     }
@@ -68,7 +69,7 @@ impl Tally {
         );
     }
 
-    /// Something lasted from a moment until now.
+    /// Records the time from `since` until now.
     pub fn since(&mut self, what: &str, since: Moment) {
         self.took(what, Moment::now().ms_since(since));
     }
@@ -82,7 +83,7 @@ impl Tally {
     }
 }
 
-/// The value that so many of a hundred do not exceed.
+/// The nearest-rank percentile.
 fn percentile(sorted: &[f64], percent: usize) -> f64 {
     let rank = (sorted.len() * percent).div_ceil(100).max(1);
     sorted.get(rank - 1).copied().unwrap_or(f64::NAN)

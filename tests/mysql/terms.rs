@@ -1,4 +1,4 @@
-//! The policy of a service that runs is changed: its primary goes by what the policy says now, or by nothing.
+//! The policy of a running service changes. Its primary follows the new policy, or takes no writes.
 
 use tenure_core::{Command, LossPolicy, Policy, PrimaryPolicy};
 use tenure_tests::failover::moment::Moment;
@@ -25,7 +25,7 @@ impl Site {
         .await;
     }
 
-    /// Waits until `explain` says this of somebody.
+    /// Waits until a fact of `explain` contains `what`.
     async fn explains(&self, what: &str) -> String {
         self.until("it is explained", || async {
             let mut facts = self.explained().await.facts.into_iter();
@@ -74,7 +74,7 @@ async fn more_acknowledgements_than_mariadb_waits_for_are_refused_and_that_is_ex
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_that_serves_goes_over_to_a_policy_of_no_loss() {
+async fn a_serving_primary_switches_to_a_policy_of_no_loss() {
     let mut site = Site::empty(Plan::default()).await;
     site.policy(|policy| policy.loss = LossPolicy::Available)
         .await;

@@ -1,5 +1,5 @@
-//! The wait for replicas is weakened by hand at a primary: it is seen, writes are held until it is as it was, and that
-//! is said.
+//! An operator weakens the primary's wait for replicas. The agent notices, pauses writes until the
+//! wait is restored, and reports it.
 
 use tenure_core::Cause;
 use tenure_tests::failover::moment::Moment;
@@ -10,7 +10,7 @@ use super::setup::shown;
 use super::site::{Site, rounds};
 use super::tally::Tally;
 
-/// What somebody sets, and what is said of it.
+/// Each statement, and the agent's report on it.
 const WAYS: [(&str, &str); 4] = [
     (
         "SET GLOBAL rpl_semi_sync_master_enabled = 0",
@@ -31,7 +31,7 @@ const WAYS: [(&str, &str); 4] = [
 ];
 
 impl Site {
-    /// How the primary's commits wait.
+    /// The primary's semi-sync settings.
     async fn wait_of(&self, primary: u64) -> [String; 4] {
         let mut all = Vec::new();
         for name in ["enabled", "timeout", "wait_no_slave", "wait_point"] {
@@ -43,7 +43,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wait_for_replicas_that_is_weakened_by_hand_is_put_right_and_nothing_is_lost() {
+async fn a_weakened_wait_for_replicas_is_restored_and_nothing_is_lost() {
     let mut site = Site::start().await;
     let mut tally = Tally::of("the wait for replicas is weakened, then the primary killed");
     let load = site.load().await;

@@ -9,7 +9,7 @@ use tenure_tests::failover::network::Place;
 use super::traffic::{Beside, NO_GAP_MS, Traffic};
 use super::trial::{NODES, SERVERS, Trial, Wanted, nodes, run, servers};
 
-/// The default lease of one second, twice: for a fence that was late because the machine was busy.
+/// Twice the default lease, to allow for a late fence on a busy machine.
 const FENCED_BY: Duration = Duration::from_secs(2);
 
 #[test]
@@ -132,12 +132,12 @@ fn a_primary_cut_from_the_leader_alone_is_not_noticed() {
     });
 }
 
-/// What of a primary's node is cut.
+/// The direction in which the primary's node is cut off.
 #[derive(Clone, Copy)]
 enum OneWay {
-    /// It sends and does not hear.
+    /// The node can send but not receive.
     Deaf,
-    /// It hears and is not heard.
+    /// The node can receive but not send.
     Mute,
 }
 
@@ -180,7 +180,8 @@ fn all_others() -> Vec<Place> {
     others
 }
 
-/// Replicas still hear such a primary: it has the grace of its agent, which is shorter here than by default.
+/// Replicas still hear such a primary, so the agent's grace applies. This setup shortens that
+/// grace.
 fn with_short_grace() -> Wanted {
     let automation = Automation {
         agent_grace: Millis(4_000),

@@ -11,7 +11,7 @@ use super::trial::{SERVERS, Trial, Wanted, run};
 /// For how many seconds all servers are away.
 const AWAY: &str = "TENURE_AWAY_S";
 const AWAY_IN_GATE_S: u64 = 5;
-/// The lease of one second, and half of one for an agent that is late on a busy machine.
+/// The lease of one second, plus half a second for a late agent on a busy machine.
 const LEASE_OVER: Duration = Duration::from_millis(1_500);
 
 /// In milliseconds: a lease, and the second after which a replica tries its link again.
@@ -90,7 +90,7 @@ fn without_servers_a_primary_goes_on_by_pledges() {
         trial.start_servers();
         let returned = Moment::now();
         assert_eq!(trial.settled(&service).await, settled);
-        // Longer than a new leader takes to judge anybody.
+        // Longer than a new leader waits before it declares a member dead.
         tokio::time::sleep(Duration::from_secs(5)).await;
         traffic.acknowledged(500).await;
         assert_eq!(trial.settled(&service).await, settled);
@@ -122,7 +122,7 @@ fn without_servers_a_primary_that_must_not_pledge_stops_when_its_lease_ends() {
     run(wanted, async |mut trial| {
         let service = trial.service();
         let (_, epoch) = trial.settled(&service).await;
-        // Grants tell the agents of the setting: several are given meanwhile.
+        // The agents learn the setting from grants, and get several meanwhile.
         let mut traffic = Traffic::start(&trial, &service).await;
         traffic.acknowledged(500).await;
         let killed = Moment::now();
@@ -178,8 +178,8 @@ fn an_agent_that_is_started_again_at_once_is_not_noticed() {
     });
 }
 
-/// Its lease has ended when it returns: by the design it fences first and asks afterwards, and the replicas find their
-/// way back to the same primary.
+/// The lease has expired when the agent returns, so the agent fences first. The replicas then link
+/// to the same primary again.
 #[test]
 fn an_agent_that_returns_within_its_grace_costs_no_failover() {
     run(Wanted::default(), async |mut trial| {
@@ -214,7 +214,7 @@ fn an_agent_that_returns_within_its_grace_costs_no_failover() {
 }
 
 #[test]
-fn an_agent_that_stays_away_costs_its_instance_the_role() {
+fn a_primary_whose_agent_stays_away_is_replaced() {
     run(Wanted::default(), async |mut trial| {
         let service = trial.service();
         let (old, epoch) = trial.settled(&service).await;

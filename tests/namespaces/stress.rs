@@ -1,4 +1,4 @@
-//! A machine that is busy and stalls: nothing of that is a reason to move anything.
+//! High CPU load and short stalls must not cause a failover.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,7 +10,7 @@ use tenure_tests::process::Process;
 use super::traffic::{Traffic, from_env};
 use super::trial::{NODES, Trial, Wanted, run};
 
-/// For how many seconds; the long form is 600.
+/// The duration in seconds; the long form is 600.
 const STRESS: &str = "TENURE_STRESS_S";
 const STRESS_IN_GATE_S: u64 = 15;
 /// Repeats the order of a run that printed this seed.
@@ -67,7 +67,7 @@ async fn stall(trial: &mut Trial, chance: &mut Chance) {
     process.thaw().expect("continued");
 }
 
-/// A process per core that never waits.
+/// Starts one spinning process per core.
 fn occupy(dir: &Path) -> Vec<Process> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let mut spinning = Vec::new();

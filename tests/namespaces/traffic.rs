@@ -17,12 +17,12 @@ use tokio::task::JoinSet;
 
 use super::trial::{BOUND, SERVERS, Trial};
 
-/// In milliseconds: no writer may notice anything.
+/// The longest gap in writes that counts as no outage, in milliseconds.
 pub const NO_GAP_MS: f64 = 500.0;
 const WAIT: Duration = Duration::from_millis(100);
 const PACE: Duration = Duration::from_millis(2);
 
-/// A writer beside the bridge, that goes where Tenure says that the primary is.
+/// A writer on the bridge's side that follows the primary through Tenure.
 pub struct Traffic {
     prefix: String,
     trace: Shared,
@@ -32,7 +32,7 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Starts it, and returns when it is at work.
+    /// Starts the writer, and returns once it is writing.
     pub async fn start(trial: &Trial, service: &ServiceName) -> Self {
         let follower = Follower::of(&trial.client, service).await.expect("follows");
         let (count, acks) = watch::channel(0);
@@ -59,7 +59,7 @@ impl Traffic {
         traffic
     }
 
-    /// Waits for so many more acknowledged writes.
+    /// Waits for `more` further acknowledged writes.
     pub async fn acknowledged(&mut self, more: u64) {
         let wanted = *self.acks.borrow() + more;
         let enough = self.acks.wait_for(|count| *count >= wanted);
@@ -71,7 +71,8 @@ impl Traffic {
         );
     }
 
-    /// Waits for the first acknowledgement after `since` by another than `old`; when it came, and by whom.
+    /// Waits for the first acknowledgement after `since` from a server other than `old`. Returns
+    /// its time and server.
     pub async fn moved(&mut self, old: SocketAddr, since: Moment) -> (Moment, SocketAddr) {
         let trace = self.trace.clone();
         let elsewhere = self
@@ -83,7 +84,7 @@ impl Traffic {
         (first.at, first.by)
     }
 
-    /// What it saw so far.
+    /// The writer's trace so far.
     pub fn seen(&self) -> Trace {
         self.trace.seen()
     }
@@ -94,7 +95,7 @@ impl Traffic {
         format!("last acknowledged, refused, unknown: {last:?}")
     }
 
-    /// Ends it, and reads everything back from the primary: what was acknowledged must be there.
+    /// Stops the writer, and checks that the primary has every acknowledged write.
     pub async fn stop(mut self, trial: &Trial, service: &ServiceName) -> Trace {
         self.tasks.shutdown().await;
         let trace = self.seen();
@@ -103,7 +104,7 @@ impl Traffic {
     }
 }
 
-/// A client beside a redis-server, in its namespace, that nobody tells anything.
+/// A client in the namespace of one redis-server, which never learns of a failover.
 pub struct Beside {
     prefix: String,
     trace: Shared,
@@ -112,7 +113,7 @@ pub struct Beside {
 }
 
 impl Beside {
-    /// Starts it, and returns when it is at work.
+    /// Starts the client, and returns once it is writing.
     pub async fn start(trial: &Trial, node: usize, service: &ServiceName) -> Self {
         let address = trial.address(node, service);
         let site = trial.network.sites[SERVERS + node].clone();
@@ -155,19 +156,19 @@ impl Beside {
         }
     }
 
-    /// What it saw so far.
+    /// The client's trace so far.
     pub fn seen(&self) -> Trace {
         self.trace.seen()
     }
 
-    /// When a write was last acknowledged to it.
+    /// The time of this client's last acknowledged write.
     pub fn last(&self) -> Moment {
         let seen = self.seen();
         seen.acks.last().expect("it was at work").at
     }
 
-    /// Ends it, and reads everything back from the primary. Nothing must have been acknowledged to it from `deposed` on,
-    /// when another primary served, if there was one.
+    /// Stops the client, and reads its writes back from the primary. `deposed` is when another
+    /// primary began to serve; no write may be acknowledged after that.
     pub async fn stop(
         mut self,
         trial: &Trial,
@@ -191,7 +192,7 @@ impl Beside {
 
     fn end(&mut self) {
         if let Some(stop) = self.stop.take() {
-            // It may have ended by a panic, which is told when it is joined.
+            // The thread may have panicked, which `join` reports.
             let _ended = stop.send(());
         }
         if let Some(thread) = self.thread.take() {

@@ -22,12 +22,12 @@ pub const NODES: usize = 3;
 /// How long anything may take that has no bound of its own, on a machine with two busy cores.
 pub const BOUND: Duration = Duration::from_secs(60);
 
-/// What a trial begins with.
+/// The configuration of a trial.
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted {
     /// How many services, each with an instance on each node; the first node has all primaries.
     pub services: usize,
-    /// How the cluster decides by itself.
+    /// The automation settings.
     pub automation: Automation,
 }
 
@@ -49,7 +49,8 @@ pub struct Node {
     addresses: Vec<SocketAddr>,
 }
 
-/// All processes of one test. What is dropped first ends first: files and namespaces outlive the processes.
+/// All processes of one test. Fields are dropped in order, so files and namespaces outlive the
+/// processes.
 #[derive(Debug)]
 pub struct Trial {
     pub client: Client,
@@ -60,8 +61,8 @@ pub struct Trial {
     _dir: TempDir,
 }
 
-/// Runs `body` with everything started and settled, on a thread in a network namespace of its own. Where there are no
-/// namespaces it says so and runs nothing; the gate leaves these tests out there, so that they count as skipped.
+/// Runs `body` on a settled site, on a thread in its own network namespace. Without namespaces,
+/// prints the reason and runs nothing. The gate then skips these tests.
 pub fn run(wanted: Wanted, body: impl AsyncFnOnce(Trial) + Send + 'static) {
     let why = match permitted() {
         Ok(["--net"]) => String::new(),
@@ -134,7 +135,7 @@ impl Trial {
         trial
     }
 
-    /// Adds a service. On a machine that is busy nobody may lead for longer than a call takes.
+    /// Adds a service, with retries: on a busy machine an election may outlast a call.
     async fn add(&self, service: &ServiceName) {
         let policy = Policy::Primary(PrimaryPolicy {
             replicas: 2,
@@ -146,7 +147,7 @@ impl Trial {
             let Err(error) = admin.add_service(service.clone(), policy).await else {
                 return Ok(());
             };
-            // An attempt that told of no outcome may have done it.
+            // An attempt with an unknown outcome may have added the service.
             let discovery = self.client.discovery();
             let found = discovery.resolve(service, Consistency::Linearizable).await;
             found.map(drop).map_err(|_unknown| error.to_string())
@@ -154,7 +155,7 @@ impl Trial {
         added.await.expect("a service is added");
     }
 
-    /// Names the first primary as soon as its instance can be it: nobody but an operator decides that.
+    /// Names the first primary once its instance is ready. Only an operator decides that.
     async fn choose_first(&self, service: &ServiceName) {
         let first = NodeName::new(&node_name(0)).expect("a name");
         let chosen = until("the first primary", BOUND, async || {
@@ -173,7 +174,7 @@ impl Trial {
         self.services[0].clone()
     }
 
-    /// The node whose instance has confirmed that it is primary, and its epoch, when all others are in sync with it.
+    /// Waits for a confirmed primary with all replicas in sync. Returns its node and epoch.
     pub async fn settled(&self, service: &ServiceName) -> (usize, Epoch) {
         let agreed = until("agreement of all", BOUND, async || {
             let (primary, epoch, in_sync) = self.look(service).await?;
@@ -227,7 +228,7 @@ impl Trial {
         usize::try_from(id).expect("a small number") - 1
     }
 
-    /// What the change of primary rested on that began this epoch.
+    /// The receipt of this epoch.
     pub async fn receipt(&self, service: &ServiceName, epoch: Epoch) -> Receipt {
         let found = until("a receipt", BOUND, async || {
             let receipts = self.client.admin().receipts(Some(service), 32).await;
@@ -240,7 +241,7 @@ impl Trial {
             .expect("every change of primary leaves a receipt")
     }
 
-    /// What the leader says about a service.
+    /// The leader's explanation of a service.
     pub async fn explained(&self, service: &ServiceName) -> String {
         match self.client.admin().explain(service).await {
             Ok((_, explanation)) => format!("{explanation:?}"),
@@ -262,7 +263,8 @@ impl Trial {
         }
     }
 
-    /// Sees that everything still runs, and ends it: agents first, so that nothing is moved any more.
+    /// Checks that all processes still run, and stops them. Agents stop first, to prevent
+    /// failovers.
     pub fn stop(mut self) {
         for server in &mut self.servers {
             server.check().expect("a server runs");

@@ -1,4 +1,4 @@
-//! A primary that was fenced while nobody took its place: what its clients can still do.
+//! The clients' view of a primary that is fenced and not replaced.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::looks::{ask, ask_all};
 use super::site::{Site, eventually};
 use super::writer::Writer;
 
-/// What a client is told, in short.
+/// A short form of a reply.
 fn short(answer: Result<Value, redis::RedisError>) -> String {
     match answer.and_then(Value::extract_error) {
         Ok(value) => format!("{value:?}"),
@@ -18,7 +18,7 @@ fn short(answer: Result<Value, redis::RedisError>) -> String {
     }
 }
 
-/// What is asked of it after the fence, each by a client of its own, and how the last answer begins.
+/// Sends commands from a new client, and checks that the last answer contains `expected`.
 async fn expect(port: u16, commands: &[&[&str]], expected: &str) {
     let answers = ask_all(port, commands).await.expect("asked");
     let last = short(Ok(answers.last().expect("an answer").clone()));
@@ -69,14 +69,14 @@ async fn clients_of_a_primary_whose_lease_ended_are_told_that_nothing_was_done()
         "me",
     )
     .await;
-    // Whoever subscribed here hears what is published here, and only that.
+    // A subscriber gets only the messages published on this instance.
     expect(port, &[&["PUBLISH", "news", "old"]], "int(1)").await;
     let mut messages = subscribed.on_message();
     let heard = tokio::time::timeout(Duration::from_secs(10), messages.next());
     let heard = heard.await.expect("in time").expect("a message");
     assert_eq!(heard.get_payload::<String>().expect("text"), "old");
 
-    // In the midst of something when the fence came.
+    // These clients were in the middle of a command when the fence came.
     let popped = short(blocked.await.expect("asked"));
     assert!(popped.contains("UNBLOCKED"), "{popped}");
     let waited = waiting.await.expect("asked").expect("answered");

@@ -1,4 +1,4 @@
-//! What can happen to copies, one at a time.
+//! The single actions of the random walk over copies.
 
 use super::walk::{Counts, NODES_MIN, World};
 use super::{REFUSE, sum, zone};
@@ -58,7 +58,7 @@ impl World {
         }
     }
 
-    /// A disk rots, and a verification finds it; never the last fresh copy that can be read.
+    /// Corrupts a copy, and lets a verification find it. Spares the last readable fresh copy.
     pub(super) fn rot(&mut self, counts: &mut Counts) {
         let item = self.any_item();
         let Some(known) = self.ledger.find(&item).and_then(|id| self.ledger.item(id)) else {
@@ -177,7 +177,7 @@ impl World {
             counts.see("let go");
         }
         for gone in &plan.delete {
-            // The node may not get to it before the next plan.
+            // The node may not delete the copy before the next plan.
             if self.dice.percent(30) {
                 continue;
             }
@@ -191,7 +191,8 @@ impl World {
         plan
     }
 
-    /// One transfer ends; when it does so well, the node has what was ordered, which may be overtaken.
+    /// Ends one transfer. On success the node has the ordered version, which may be outdated by
+    /// now.
     pub(super) fn transfer(&mut self, fails: u64, counts: &mut Counts) {
         let Some(at) = self.dice.pick(0..self.transfers.len()) else {
             return;

@@ -1,4 +1,4 @@
-//! How evenly copies lie, and how many move when nodes come and go, beside what is ideal.
+//! Compares the balance of copies, and the moves when nodes come and go, with the ideal.
 
 use super::{number, zone};
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ const COPIES: u64 = 3;
 struct Nodes(Vec<(NodeId, Option<Zone>, u32)>);
 
 impl Nodes {
-    /// Nodes from 1 on over so many zones, with these weights in turn within each zone.
+    /// `count` nodes over `zones` zones. The weights repeat within each zone.
     fn new(count: u64, zones: u64, weights: &[u32]) -> Self {
         let node = |n: u64| {
             let weight = weights[(n / zones) as usize % weights.len()];
@@ -32,7 +32,7 @@ impl Nodes {
         (0..items).map(choose).collect()
     }
 
-    /// The furthest that a node is from its share, in thousandths of it.
+    /// The largest deviation of a node from its share, in thousandths of that share.
     fn imbalance(&self, places: &[Vec<NodeId>]) -> u64 {
         let mut held: BTreeMap<NodeId, u64> = BTreeMap::new();
         for node in places.iter().flatten() {
@@ -54,14 +54,14 @@ fn moved(before: &[Vec<NodeId>], after: &[Vec<NodeId>]) -> u64 {
     before.iter().zip(after).map(gone).sum::<usize>() as u64
 }
 
-/// Noise of a share of `n` copies: four standard deviations, in thousandths. What is measured in the gate's short form has to
-/// be allowed it; in the long form it is small.
+/// The statistical noise of a share of `copies` copies: four standard deviations, in thousandths.
+/// The gate's short run needs this tolerance; in a long run it is small.
 fn noise(copies: u64) -> u64 {
     4_000 / copies.isqrt()
 }
 
 #[test]
-fn copies_lie_by_weight_within_five_percent_and_zones_are_distinct() {
+fn copies_spread_by_weight_within_five_percent_and_zones_are_distinct() {
     let items = number("TENURE_COPIES_PLACED", 20_000);
     for (zones, weights) in [
         (1, &[100][..]),

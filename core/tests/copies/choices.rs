@@ -1,4 +1,4 @@
-//! Which node is chosen, and which copy is let go.
+//! Which node gets a copy, and which copy is dropped.
 
 use super::repairs::{Views, fill, later, lost_since, unlimited};
 use super::{ledger, name, put, wrote};
@@ -72,7 +72,7 @@ fn a_stale_copy_nobody_needs_is_dropped_where_it_does_not_belong_and_refreshed_w
 }
 
 #[test]
-fn what_lacks_copies_is_repaired_before_it_is_moved() {
+fn an_item_that_lacks_copies_is_repaired_before_it_is_moved() {
     let mut ledger = ledger(6, 6);
     let best = ledger.propose(&name("a"), 3, &BTreeSet::new());
     let elsewhere: Vec<NodeId> = (1..=6)

@@ -1,5 +1,5 @@
-//! Memory and speed at the size that `TENURE_COPIES_ITEMS` says; run it in release. Without the variable there is nothing to
-//! measure, and a hundred items show that the measure works.
+//! Measures memory and speed with `TENURE_COPIES_ITEMS` items; run it in release. Without the
+//! variable, 100 items only show that the measurement works.
 
 use super::{ledger, name, number};
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use tenure_core::{Moment, NodeId};
 
 const BATCH: usize = 1_000;
 
-/// Bytes of the process that lie in memory.
+/// The resident memory of this process, in bytes.
 fn resident() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("this is Linux");
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -61,7 +61,7 @@ fn fill(ledger: &mut Ledger, items: u64) {
 #[test]
 fn memory_and_speed() {
     let items = number("TENURE_COPIES_ITEMS", 100);
-    // Code and allocator come into memory before it is looked at.
+    // Warm up, so that code and allocator are resident before the measurement.
     fill(&mut ledger(100, 10), 1_000);
     let before = resident();
     let nodes = number("TENURE_COPIES_NODES", 100);

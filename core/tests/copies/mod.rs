@@ -1,5 +1,5 @@
-//! Tests of the ledger of copies: every refusal, repair by examples, random sequences of everything that can happen, and
-//! how evenly and how quietly copies are placed.
+//! Tests of the ledger of copies: refusals, examples of repair, random sequences, and the balance
+//! and stability of placement.
 //!
 //! | variable | what it sets |
 //! |---|---|
@@ -44,7 +44,7 @@ fn zone(of: u64) -> Option<Zone> {
     Some(Zone::new(&format!("zone-{of}")).unwrap())
 }
 
-/// A ledger with nodes 1 to `nodes` of equal weight, spread over so many zones.
+/// A ledger with nodes 1 to `nodes` of equal weight, spread over `zones` zones.
 fn ledger(nodes: u64, zones: u64) -> Ledger {
     let mut ledger = Ledger::new(CopiesPolicy::default());
     for node in 1..=nodes {

@@ -247,7 +247,7 @@ fn a_failed_transfer_waits_longer_each_time_then_another_node_is_chosen() {
     }
     let other = plan(&ledger, &Views::new(), &limits, &attempts, now);
     assert_eq!((other.assign.len(), other.assign[0].to), (1, NodeId(4)));
-    // With nobody else left it is tried again.
+    // With no other node left, the planner tries the failed node again.
     ledger.lose(NodeId(4)).unwrap();
     let again = plan(&ledger, &Views::new(), &limits, &attempts, now);
     assert_eq!((again.transfer.len(), again.waiting.no_room), (1, 1));
@@ -278,7 +278,7 @@ fn full_nodes_are_given_nothing_and_what_cannot_be_done_is_counted() {
 }
 
 #[test]
-fn a_drained_node_is_emptied_without_an_item_ever_having_less() {
+fn a_drain_empties_the_node_and_never_reduces_redundancy() {
     let mut ledger = ledger(5, 5);
     fill(&mut ledger, 200);
     ledger.drain(NodeId(2), REFUSE).unwrap();
@@ -293,7 +293,7 @@ fn a_drained_node_is_emptied_without_an_item_ever_having_less() {
 }
 
 #[test]
-fn a_node_gone_for_good_is_replaced_and_its_stale_return_is_tidied_away() {
+fn a_lost_node_is_replaced_and_its_stale_copies_are_dropped_when_it_returns() {
     let mut ledger = ledger(5, 5);
     fill(&mut ledger, 100);
     ledger.lose(NodeId(1)).unwrap();
@@ -323,7 +323,7 @@ fn a_node_gone_for_good_is_replaced_and_its_stale_return_is_tidied_away() {
 }
 
 #[test]
-fn rebalance_moves_what_a_new_node_is_due_and_a_dry_run_says_so_before() {
+fn rebalance_gives_a_new_node_its_share_as_the_dry_run_predicts() {
     let mut ledger = ledger(5, 3);
     fill(&mut ledger, 600);
     let still = rebalance::rebalance(&ledger, &Views::new(), None, u32::MAX, usize::MAX);
@@ -360,7 +360,7 @@ fn rebalance_moves_what_a_new_node_is_due_and_a_dry_run_says_so_before() {
 }
 
 #[test]
-fn a_lost_zone_is_made_up_for_in_the_others_and_undone_when_it_returns() {
+fn copies_of_a_lost_zone_move_to_other_zones_and_back_when_it_returns() {
     let mut ledger = ledger(6, 3);
     fill(&mut ledger, 90);
     let mut views = lost_since(1, 0);

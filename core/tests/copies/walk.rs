@@ -1,5 +1,5 @@
-//! Random sequences of everything that can happen to copies, against what lies on the nodes' disks; then the faults heal,
-//! and every item must come back to the copies wanted of it.
+//! Random sequences of actions on copies, checked against model disks. After the faults, every item
+//! must regain its wanted copies.
 
 use super::dice::Dice;
 use super::{ledger, name, number, sum};
@@ -26,7 +26,7 @@ pub struct World {
     pub(super) seed: u64,
     pub(super) dice: Dice,
     pub(super) ledger: Ledger,
-    /// What lies on the disks: version and checksum.
+    /// The contents of the disks: version and checksum.
     pub(super) disks: BTreeMap<(NodeId, ItemName), (u64, u64)>,
     pub(super) attempts: Attempts,
     pub(super) transfers: Vec<Transfer>,
@@ -77,7 +77,7 @@ impl World {
         answer
     }
 
-    /// What the ledger calls fresh is on the disk, byte for byte.
+    /// Checks that every fresh copy in the ledger matches the disk.
     fn compare_disks(&self) {
         for item in self.ledger.list(None, 1_000) {
             for (node, state) in &item.copies {
@@ -154,7 +154,8 @@ impl World {
         self.compare_disks();
     }
 
-    /// All nodes are back and nobody drains: every item comes to rest with exactly the fresh copies wanted of it.
+    /// Brings all nodes back and ends all drains. Every item must then settle with exactly its
+    /// wanted fresh copies.
     fn heal(&mut self, counts: &mut Counts) {
         let nodes: Vec<NodeId> = self.ledger.stores().map(|store| store.node()).collect();
         for node in nodes {
@@ -196,7 +197,7 @@ impl World {
         }
     }
 
-    /// A ledger made again from what is stored of this one says the same.
+    /// Checks that a ledger restored from the stored rows equals this one.
     fn restore(&self) {
         let mut restored = Ledger::new(*self.ledger.policy());
         for store in self.ledger.stores() {

@@ -1,4 +1,4 @@
-//! What a refusal tells people: what was refused, with the values that disagree.
+//! Each refusal names its subject, and the values that disagree.
 
 use tenure_core::NodeId;
 use tenure_core::copies::{CopyState, ItemName, Obstacles, Refusal};
@@ -7,7 +7,7 @@ fn item() -> ItemName {
     ItemName::new("network/42").unwrap()
 }
 
-/// A refusal, and what it has to say.
+/// A refusal, and the texts that its message must contain.
 type Told = (Refusal, &'static [&'static str]);
 
 fn with_values() -> Vec<Told> {

@@ -1,4 +1,4 @@
-//! What writers and nodes may say, and every way in which they are refused.
+//! Reports of writers and nodes, and every way in which the ledger refuses them.
 
 use super::{REFUSE, ledger, name, nodes, put, sum, wrote, zone};
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ fn a_copy_that_missed_a_write_is_stale_until_it_caught_up() {
     );
     assert_eq!(state(&ledger, "a", 2), Some(CopyState::Stale));
     assert_eq!(ledger.summary().missing_bytes, 1_000);
-    // The same report again says who caught up.
+    // A repeated report adds the nodes that have caught up.
     assert_eq!(
         report(&mut ledger, wrote("a", 1, &nodes([1, 3]))),
         Ok((2, 1))
@@ -41,7 +41,7 @@ fn a_copy_that_missed_a_write_is_stale_until_it_caught_up() {
     assert!(check(&ledger).is_empty(), "{:?}", check(&ledger));
 }
 
-/// What a report of item `a`, at version 2 on nodes 1 to 3, cannot say.
+/// Reports that contradict item `a`, which is at version 2 on nodes 1 to 3.
 fn contradictions() -> Vec<(Reported, Refusal)> {
     let a = || name("a");
     vec![
@@ -95,7 +95,7 @@ fn contradictions() -> Vec<(Reported, Refusal)> {
     ]
 }
 
-/// What cannot be so whatever the item is at.
+/// More invalid reports, with their refusals.
 fn misfits() -> Vec<(Reported, Refusal)> {
     let a = || name("a");
     vec![
@@ -144,7 +144,7 @@ fn misfits() -> Vec<(Reported, Refusal)> {
 }
 
 #[test]
-fn what_contradicts_the_ledger_is_refused_and_changes_nothing() {
+fn a_report_that_contradicts_the_ledger_is_refused_and_changes_nothing() {
     let mut ledger = ledger(5, 5);
     put(&mut ledger, "a", &nodes([1, 2, 3]));
     assert!(report(&mut ledger, wrote("a", 1, &nodes([1, 2, 3]))).is_ok());

@@ -1,11 +1,12 @@
-//! What single entries must keep to, said once more and in other words than in `apply`.
+//! The rules for single entries, restated independently of `apply`.
 
 use tenure_core::{
     Account, Applied, Command, Completeness, Envelope, Epoch, FenceProof, LossPolicy, Member,
     NodeId, Outcome, Policy, ServiceName, State,
 };
 
-/// Checks the promises that an invariant of states cannot say, because a batch may do more at once.
+/// Checks the promises about single commands. State invariants cannot express them, because a batch
+/// may do several things at once.
 pub fn check(before: &State, after: &State, envelope: &Envelope, applied: &Applied, label: &str) {
     if applied.events.is_empty() {
         return;

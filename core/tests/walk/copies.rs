@@ -1,4 +1,4 @@
-//! Random commands on copies: most of them rest on what is so, some on what was or never will be.
+//! Random commands on copies. Most match the current state; some are stale or invalid.
 
 use super::dice::Dice;
 use super::generate::Generator;

@@ -1,4 +1,4 @@
-//! What happened on a walk. A walk on which something never happened has shown nothing about it.
+//! Counts the events of a walk. An event that never occurred was not tested.
 
 use std::collections::BTreeMap;
 use tenure_core::{Applied, Command, Key, Lifecycle, NodeId, Outcome, RejectCode, Scope, State};

@@ -1,4 +1,4 @@
-//! Random decisions of leaders, and what operators say of them: on evidence that fits, and that does not.
+//! Random decisions of leaders, with valid and invalid evidence, and related commands of operators.
 
 use super::generate::Generator;
 use crate::fixture::*;
@@ -19,7 +19,7 @@ impl Generator<'_> {
         }
     }
 
-    /// Mostly by the present epoch, to somebody in the present life, with what fits.
+    /// A promotion. Usually it has the current epoch, a current incarnation and valid evidence.
     fn promotion(&mut self) -> Command {
         let (service, node) = self.placed_with_primary();
         let now = self.state.assignment(&service).cloned();

@@ -25,7 +25,7 @@ impl Dice {
         self.below(100) < chance
     }
 
-    /// One of them; None of nothing.
+    /// A random element, or None if there is none.
     pub fn pick<T>(&mut self, of: impl IntoIterator<Item = T>) -> Option<T> {
         let mut all: Vec<T> = of.into_iter().collect();
         if all.is_empty() {

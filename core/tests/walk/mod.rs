@@ -1,6 +1,6 @@
-//! A random walk over commands, fresh and stale, valid and not, with retries and batches. After every
-//! entry all invariants are checked, and a second state, the rows that a disk would hold and a state
-//! built from them are compared with it.
+//! A random walk over fresh, stale and invalid commands, with retries and batches. All invariants
+//! are checked after every entry. The state is compared with a second state, and with one rebuilt
+//! from the stored rows.
 
 pub mod claims;
 mod copies;
@@ -28,7 +28,7 @@ struct Walk {
     dice: Dice,
     state: State,
     mirror: State,
-    /// What the disk holds: kept up by events and hidden keys alone.
+    /// The stored rows, updated only from events and hidden keys.
     rows: BTreeMap<Key, Record>,
     made: Vec<(RequestId, Command, Outcome)>,
     sequences: BTreeMap<ClientId, u64>,
@@ -94,7 +94,7 @@ impl Walk {
         }
     }
 
-    /// The state that the same entries gave, and the one that the rows give.
+    /// Compares the state with its mirror, and with a state rebuilt from the rows.
     fn compare(&mut self, label: &str) {
         assert_eq!(self.mirror, self.state, "{label}: not deterministic");
         let mut rebuilt = State::default();
@@ -150,7 +150,8 @@ impl Walk {
         self.made.push((id, command, outcome));
     }
 
-    /// The same request again, sooner or later: the same answer, or the reason why there is none.
+    /// Repeats a recent request. It must get the same answer, or the reason why that answer is
+    /// gone.
     fn retry(&mut self, counts: &mut Counts) {
         let latest = self.made.len().saturating_sub(30);
         let recent = self.made[latest..].iter().cloned();
