@@ -1,5 +1,6 @@
-//! Watches by real servers: without gaps or told so, never backwards across servers, in messages of bounded size, with
-//! bounded memory for a watcher that never reads, and for a thousand watchers at once.
+//! Watches on real servers. A watch has no silent gap, and never goes backwards across servers.
+//! Messages and memory are bounded, even for a watcher that never reads. A thousand watchers work
+//! at once.
 
 mod crowd;
 mod faults;
@@ -12,7 +13,7 @@ use tenure_tests::watches::content::list;
 use tenure_tests::watches::picture::difference;
 use tenure_tests::watches::raw::RawWatch;
 
-/// A single server that keeps so many events for watchers.
+/// A single server that keeps `events_max` events for watchers.
 async fn one_server(events_max: u64) -> Cluster {
     let keeping = Keeping {
         checkpoint_entries: 50_000,
@@ -29,7 +30,8 @@ async fn one_server(events_max: u64) -> Cluster {
         .expect("a cluster of one server")
 }
 
-/// Reads on until the picture is that of a list made now, and compares the two. Nothing may be written meanwhile.
+/// Lists all records, reads the watch up to that revision, and compares the two. Nothing may be
+/// written meanwhile.
 async fn settle(watch: &mut RawWatch, client: &tenure_client::Client) {
     let (revision, expected) = list(client).await.expect("a list");
     watch.reach(revision).await.expect("the watch goes on");

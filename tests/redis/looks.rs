@@ -1,4 +1,4 @@
-//! What an operator is told of a site, and what he does to it.
+//! An operator's queries and actions on a site.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ impl Site {
         .await
     }
 
-    /// Waits until nothing is done about the service, for a reason as wanted.
+    /// Waits for a hold that matches `wanted`.
     pub async fn held(&self, wanted: impl Fn(&Hold) -> bool) -> Hold {
         eventually("a hold", || async {
             let hold = self.explained().await.decision.err();
@@ -43,7 +43,7 @@ impl Site {
         .await
     }
 
-    /// Waits until exactly these are in sync, and nobody is on the way.
+    /// Waits until exactly these nodes are in sync, and none is syncing.
     pub async fn in_sync(&self, nodes: &[u64]) {
         let wanted: BTreeSet<NodeId> = nodes.iter().copied().map(NodeId).collect();
         eventually("these in sync", || async {
@@ -54,7 +54,7 @@ impl Site {
         .await;
     }
 
-    /// Waits until these are in sync, whoever else is.
+    /// Waits until at least these nodes are in sync.
     pub async fn in_sync_at_least(&self, nodes: &[u64]) {
         eventually("these in sync", || async {
             let assignment = self.resolved().await?.assignment?;
@@ -64,7 +64,7 @@ impl Site {
         .await;
     }
 
-    /// What became of the primary that an epoch ended.
+    /// The receipt's note on the return of the primary that `epoch` replaced.
     pub async fn returned(&self, epoch: Epoch) -> String {
         eventually("what became of the old primary", || async {
             let returned = self.receipt(epoch).await.returned.clone();
@@ -103,7 +103,7 @@ impl Site {
         self.stores[&node].port
     }
 
-    /// The files in which the agent of a node saved what nobody else had.
+    /// The files in which a node's agent saved diverged writes.
     pub fn saved(&self, node: u64) -> Vec<PathBuf> {
         let folder = self.folder.path().join(format!("agent-{node}"));
         let mut folders = vec![folder];
@@ -128,13 +128,13 @@ pub fn node(id: u64) -> NodeRef {
     NodeRef::Name(name(id))
 }
 
-/// Asks a store something on a connection of its own.
+/// Sends one command to a store, on a new connection.
 pub async fn ask(port: u16, words: &[&str]) -> RedisResult<Value> {
     let mut all = ask_all(port, &[words]).await?;
     all.pop().expect("an answer").extract_error()
 }
 
-/// Asks a store several things, one after the other without a pause. Refusals are among the answers.
+/// Sends several commands in a pipeline. Error replies are returned as answers.
 pub async fn ask_all(port: u16, commands: &[&[&str]]) -> RedisResult<Vec<Value>> {
     let client = redis::Client::open(format!("redis://127.0.0.1:{port}"))?;
     let config = redis::AsyncConnectionConfig::new().set_response_timeout(None);

@@ -46,7 +46,7 @@ enum Act {
     RestartServers,
     /// A command that takes longer than any answer may take.
     LongCommand,
-    /// The primary stands still for less than its lease.
+    /// The primary is frozen for less than its lease.
     ShortFreeze,
     /// All of `tenure switchover`.
     Switchover,
@@ -198,7 +198,8 @@ async fn ordinary_acts_of_operators_lose_nothing_and_move_nothing_without_need()
     site.stop(Duration::from_secs(10)).await;
 }
 
-/// Waits until writes are acknowledged and every copy is in sync, and judges whether the primary was to move.
+/// Waits for writes and for all replicas to be in sync. Checks that the primary moved only if the
+/// act allows it.
 async fn settled(site: &mut Site, writer: &mut Writer, act: Act, epoch: Epoch) {
     writer.acknowledged(100).await;
     site.whole().await;

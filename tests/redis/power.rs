@@ -1,4 +1,4 @@
-//! Every copy is cut off its power at once, and comes back with what its disk has.
+//! All instances lose power at once, and restart from their disks.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use tenure_tests::failover::link::Info;
 use super::looks::node;
 use super::site::{Plan, Site, eventually, service};
 
-/// What is stored outlives the process.
+/// The data survive a restart.
 const DURABLE: Plan = Plan {
     redis: "appendonly yes",
     first: None,
 };
 
 impl Site {
-    /// Takes every process away at once, the primary last: nobody is left who could take over.
+    /// Kills all stores at once. The primary dies last, so that no replica can take over.
     fn cut_power(&mut self, primary: u64) {
         let others = (1..=3).filter(|id| *id != primary);
         for id in others.chain([primary]) {
@@ -29,8 +29,8 @@ impl Site {
         }
     }
 
-    /// Waits until the files have what the processes have: one that was given all data anew has them in its
-    /// append-only file once that is written anew.
+    /// Waits until the append-only files are complete. After a full resync, that needs a rewrite of
+    /// the file.
     async fn is_stored(&self) {
         for id in 1..=3 {
             let address = SocketAddr::from(([127, 0, 0, 1], self.port(id)));
@@ -57,8 +57,8 @@ impl Site {
     }
 }
 
-/// The old primary is back with what it had acknowledged, which nobody can prove: Redis forgets which history it
-/// was in. Once loss is allowed it goes on where it was.
+/// The old primary returns with every acknowledged write. But Redis forgets its history, so nothing
+/// proves that. The primary resumes once loss is allowed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_power_cut_of_every_copy_is_held_until_an_operator_allows_loss() {
     let mut site = Site::of(DURABLE).await;
@@ -89,7 +89,7 @@ async fn a_power_cut_of_every_copy_is_held_until_an_operator_allows_loss() {
     site.stop(Duration::from_secs(10)).await;
 }
 
-/// The old primary stays away: another takes its place when that is said in so many words.
+/// The old primary stays down. A replica takes over once an operator accepts the loss explicitly.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
     let mut site = Site::of(DURABLE).await;
@@ -108,7 +108,8 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
     assert_eq!(site.assignment().await.epoch, epoch, "nobody was promoted");
 
     let unmoved = site.assignment().await.loss;
-    // Somebody has looked, and knows better than the leader who has the most.
+    // The operator has checked the replicas, and knows better than the leader which has the most
+    // data.
     let scope = Scope::Service(service());
     let admin = site.client.admin();
     let paused = admin.pause(scope.clone(), None, None, Note::default());

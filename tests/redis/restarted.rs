@@ -1,4 +1,4 @@
-//! A primary that fails together with its agent, and is back empty before anybody has looked at it.
+//! A primary fails together with its agent, and restarts empty before any agent observes it.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ async fn a_primary_that_is_back_empty_without_its_agent_empties_nobody() {
         Some(size)
     };
     eventually("the empty primary", || size(site.port(primary))).await;
-    // Until another is named in its place, the replicas are told to follow it.
+    // Until the failover, the replicas keep their directive to follow the empty primary.
     let mut least = i64::MAX;
     let successor = loop {
         for replica in &replicas {

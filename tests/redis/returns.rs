@@ -1,4 +1,4 @@
-//! The return of an old primary: how its history compares, what is saved of it, and that it is in sync again.
+//! An old primary returns. Its agent compares the histories, saves diverged writes, and resyncs.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -11,12 +11,11 @@ use super::looks::{ask, ask_all, node};
 use super::site::{Plan, Site, eventually, service};
 use super::store::Store;
 
-/// The writes that nobody but a primary that was cut off has.
+/// The writes that only the isolated primary has.
 const ALONE: [(&str, &str); 3] = [("cut:1", "one"), ("cut:2", "two"), ("cut:3", "three")];
 
 impl Site {
-    /// Has a primary take writes that no replica gets, though some is stopped meanwhile for that, and lets it
-    /// acknowledge them by itself.
+    /// Freezes the replicas, and makes the primary acknowledge writes that no replica gets.
     async fn write_alone(&self, primary: u64, replicas: &[u64]) {
         for replica in replicas {
             self.freeze_store(*replica, true);
@@ -106,7 +105,7 @@ async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut
     assert!(!all_there(site.port(first)).await, "nobody else has it");
     let tail = site.one_saved(second, "resp");
     assert!(said.contains(&tail.display().to_string()), "{said}");
-    // Redis itself counts its replica a moment after that is linked.
+    // Redis counts a replica only a moment after the link is up.
     eventually("a write taken", || async {
         ask(site.port(first), &["SET", "a", "1"]).await.ok()
     })
@@ -156,7 +155,7 @@ async fn an_old_primary_is_behind_when_it_lost_its_memory_or_diverged_when_it_wa
     site.stop(Duration::from_secs(10)).await;
 }
 
-/// Redis forgets which history it belonged to when it is killed: all that it has is saved.
+/// A killed Redis forgets its history, so the agent saves all its data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_primary_that_was_killed_and_kept_its_data_is_saved_whole() {
     let mut site = Site::of(Plan {

@@ -40,12 +40,12 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(
     }
 }
 
-/// What the stores of a site are like.
+/// The configuration of a site's stores.
 #[derive(Default)]
 pub struct Plan {
-    /// More lines of each one's configuration.
+    /// More lines for each store's configuration.
     pub redis: &'static str,
-    /// Where the first one's folder is, when it is not beside the others.
+    /// Another place for the first store's folder.
     pub first: Option<PathBuf>,
 }
 
@@ -170,7 +170,7 @@ impl Site {
             state.display()
         );
         let config = AgentConfig::parse(Path::new("agent.toml"), &text).expect("a configuration");
-        // One that was just dropped may still be ending.
+        // An agent that was just dropped may still be stopping.
         let handle = eventually("an agent", || async {
             Launch::new(config.clone()).start().await.ok()
         })
@@ -223,7 +223,7 @@ impl Site {
                 let explained = self.client.admin().explain(&service()).await;
                 panic!("nobody took over from epoch {epoch}: {explained:#?}");
             }
-            // A look in between does no harm.
+            // Check at least every 500 ms, even without a change.
             let left = left.min(Duration::from_millis(500));
             let _told = tokio::time::timeout(left, self.follow.changed()).await;
         }
@@ -242,7 +242,7 @@ impl Site {
         .await
     }
 
-    /// Everybody follows, in sync.
+    /// Waits until all instances are in sync.
     pub async fn whole(&self) {
         eventually("all in sync", || async {
             let resolved = self
@@ -260,7 +260,7 @@ impl Site {
         .await;
     }
 
-    /// Stops all servers in order.
+    /// Stops all servers gracefully.
     pub async fn stop_servers(&mut self) {
         for (_, running) in std::mem::take(&mut self.servers) {
             running.shutdown().await;
@@ -275,7 +275,7 @@ impl Site {
         }
     }
 
-    /// The agent ends as if it were killed, or is started again.
+    /// Ends the agent as a kill would.
     pub fn drop_agent(&mut self, node: u64) {
         drop(self.agents.remove(&node));
     }
@@ -303,7 +303,7 @@ impl Site {
         self.stores.get_mut(&node).expect("a store").start();
     }
 
-    /// What was acknowledged and is not with the primary.
+    /// The acknowledged writes that the primary lacks.
     pub async fn lost(&mut self, writer: &Writer) -> Vec<u64> {
         let (node, _) = self.primary().await;
         let port = self.stores[&node].port;
@@ -320,7 +320,7 @@ impl Site {
     }
 }
 
-/// What is printed of what happens: `TENURE_LOG=debug` shows more.
+/// The log level. `TENURE_LOG=debug` shows more.
 fn level() -> tracing_subscriber::filter::LevelFilter {
     let wanted = std::env::var("TENURE_LOG").ok();
     let wanted = wanted.and_then(|text| text.parse().ok());

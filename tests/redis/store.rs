@@ -10,13 +10,13 @@ use rustix::process::{Pid, Signal, kill_process};
 pub struct Store {
     folder: PathBuf,
     pub port: u16,
-    /// What the process says; elsewhere than its data, whose disk may be full.
+    /// The process's log. It is not beside the data, whose disk may be full.
     log: tempfile::NamedTempFile,
     child: Option<Child>,
 }
 
 impl Store {
-    /// One with more lines of configuration, which come last.
+    /// A store with `more` appended to its configuration.
     pub fn new(folder: PathBuf, more: &str) -> Store {
         std::fs::create_dir_all(&folder).expect("a folder");
         let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port");
@@ -56,7 +56,7 @@ impl Store {
         .await;
     }
 
-    /// Stops the process where it stands, or lets it go on.
+    /// Freezes or thaws the process.
     pub fn freeze(&self, frozen: bool) {
         self.signal(if frozen { Signal::STOP } else { Signal::CONT });
     }

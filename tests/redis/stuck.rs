@@ -1,4 +1,4 @@
-//! A Redis that is there, and does nothing.
+//! A Redis that runs but makes no progress.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::looks::ask;
 use super::site::{Plan, Site};
 use super::writer::Writer;
 
-/// Redis's own files take little of it.
+/// The size of the disk. Redis's own files need little space.
 const DISK_MIB: u32 = 16;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -81,7 +81,7 @@ async fn a_primary_whose_disk_is_full_is_replaced_and_follows_when_there_is_room
     writer.acknowledged(300).await;
     std::fs::remove_file(filler).expect("removed");
     let store = site.stores.get_mut(&1).expect("a store");
-    // As a replica Redis ends itself when its disk takes nothing, and is started again by whoever runs it.
+    // A Redis replica exits when its disk is full. Restart it, as a supervisor would.
     if store.has_ended() {
         let log = store.log();
         assert!(log.contains("unable to write command to disk"), "{log}");

@@ -1,4 +1,4 @@
-//! Switchovers that come to nothing: the old primary goes on, and says why.
+//! Failed switchovers: the old primary keeps serving, and the leader says why.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_whose_candidate_stalls_is_taken_back_and_one_that_is_behind_is_refused() {
+async fn a_switchover_is_aborted_if_the_candidate_stalls_and_refused_if_it_lags() {
     let mut site = Site::start().await;
     let mut writer = site.writer();
     writer.acknowledged(300).await;
@@ -31,7 +31,7 @@ async fn one_whose_candidate_stalls_is_taken_back_and_one_that_is_behind_is_refu
     let candidate = primary % 3 + 1;
     let name = format!("db-{candidate}");
     writer.forget();
-    // Its agent has not seen it yet, and reports what it saw last.
+    // The agent has not noticed the freeze yet, and reports its last observation.
     site.freeze_store(candidate, true);
     let (code, why) = site.switchover_refused(candidate).await;
     println!("{why}");
@@ -42,7 +42,7 @@ async fn one_whose_candidate_stalls_is_taken_back_and_one_that_is_behind_is_refu
     println!("longest gap {:?}", writer.longest_gap());
     assert_eq!(site.primary().await, (primary, epoch));
 
-    // It does not follow, and after its grace it does not count any more.
+    // Now the candidate does not follow. After its grace it leaves the in-sync set.
     let (code, why) = site.switchover_refused(candidate).await;
     println!("{why}");
     assert_eq!(code, HoldCode::NotThatOne, "{why}");

@@ -1,4 +1,4 @@
-//! Two failovers in quick succession: what the second can rest on is what the first left in sync.
+//! Two failovers in quick succession. The second depends on the in-sync set that the first left.
 
 use std::time::Duration;
 
@@ -8,13 +8,14 @@ use tenure_core::{Cause, Completeness, NodeId};
 use super::looks::ask;
 use super::site::{Plan, Site, eventually};
 
-/// What is stored outlives the process.
+/// The data survive a restart.
 const DURABLE: Plan = Plan {
     redis: "appendonly yes",
     first: None,
 };
 
-/// The third one provably has everything, takes over, and acknowledges nothing before somebody follows it.
+/// The third instance provably has every write, and takes over. It acknowledges nothing until a
+/// replica follows it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_of_three_takes_over_when_it_was_in_sync_and_waits_for_another() {
     let mut site = Site::of(DURABLE).await;
@@ -35,7 +36,7 @@ async fn the_last_of_three_takes_over_when_it_was_in_sync_and_waits_for_another(
         panic!("{receipt:?}");
     };
     assert!(heard.contains(&NodeId(third)), "{heard:?}");
-    // Nobody else has it: Redis itself refuses.
+    // Without a replica, Redis itself refuses the write.
     let refused = ask(site.port(third), &["SET", "alone", "1"]).await;
     let refused = refused.expect_err("a write without a replica");
     assert_eq!(refused.code(), Some("NOREPLICAS"), "{refused}");
@@ -50,8 +51,8 @@ async fn the_last_of_three_takes_over_when_it_was_in_sync_and_waits_for_another(
     site.stop(Duration::from_secs(10)).await;
 }
 
-/// Killed as soon as it serves: the third one may follow at once when it was as far as the second when that was
-/// chosen. Where it was not the service is held, and nobody is promoted.
+/// The second primary is killed as soon as it serves. The third instance may take over if it had
+/// the same position at the first failover. Otherwise the service is held.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_successor_that_is_killed_as_soon_as_it_serves_is_replaced_without_loss_or_held() {
     let mut site = Site::of(DURABLE).await;
@@ -90,9 +91,10 @@ async fn a_successor_that_is_killed_as_soon_as_it_serves_is_replaced_without_los
     site.stop(Duration::from_secs(10)).await;
 }
 
-/// One of two who may have acknowledged is not enough: either may have what the other lacks.
+/// An answer from one of two acknowledging replicas is not enough: either may have writes that the
+/// other lacks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_of_two_proves_nothing_and_the_other_is_waited_for() {
+async fn a_failover_waits_for_both_acknowledging_replicas() {
     let mut site = Site::start().await;
     let mut writer = site.writer();
     writer.acknowledged(300).await;
@@ -121,9 +123,10 @@ async fn one_of_two_proves_nothing_and_the_other_is_waited_for() {
     site.stop(Duration::from_secs(10)).await;
 }
 
-/// The first one is back and in sync before the second goes: any of the two who are left may take over.
+/// The first primary is back in sync before the second dies. So either remaining instance may take
+/// over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_that_returned_in_time_counts() {
+async fn an_old_primary_that_returned_in_time_counts_again() {
     let mut site = Site::start().await;
     let mut writer = site.writer();
     writer.acknowledged(300).await;

@@ -1,5 +1,5 @@
-//! A client as a service would be: it writes to the primary, waits for one replica, follows a move, and
-//! remembers what was acknowledged.
+//! A typical client. It writes to the primary, waits for one replica, follows failovers, and
+//! records its acknowledged writes.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -11,11 +11,11 @@ use tokio::task::JoinHandle;
 
 use super::site::service;
 
-/// Whom a writer writes to.
+/// The target of a writer.
 enum Whom {
-    /// Whoever is primary.
+    /// The current primary.
     Primary(Box<Client>),
-    /// The store at a port, whatever becomes of it.
+    /// The store at this port, whatever its role.
     Store(u16),
 }
 
@@ -24,11 +24,11 @@ struct Log {
     acknowledged: Vec<u64>,
     last: Option<Instant>,
     longest_gap: Duration,
-    /// Writes of which it is not known whether they were done.
+    /// Writes with an unknown outcome.
     failed: Vec<String>,
     /// Writes that were done, and that no replica acknowledged within the time that `WAIT` was given.
     late: Vec<u64>,
-    /// Writes of which the store said that it does nothing of the kind.
+    /// Writes that the store refused.
     refused: Vec<u64>,
 }
 
@@ -44,7 +44,7 @@ impl Log {
 }
 
 pub struct Writer {
-    /// Its keys begin so.
+    /// The prefix of this writer's keys.
     prefix: &'static str,
     log: Arc<Mutex<Log>>,
     stop: watch::Sender<bool>,
@@ -52,16 +52,16 @@ pub struct Writer {
 }
 
 const ANSWER_WITHIN: Duration = Duration::from_millis(300);
-/// How long after something failed it is tried again.
+/// The pause before a retry.
 const PAUSE: Duration = Duration::from_millis(2);
 
 impl Writer {
-    /// One that follows the primary.
+    /// Starts a writer that follows the primary.
     pub fn start(client: Client) -> Writer {
         Self::begin("w", Whom::Primary(Box::new(client)))
     }
 
-    /// One that knows nothing of Tenure, and goes on writing to one store.
+    /// Starts a writer that ignores Tenure and stays with one store.
     pub fn beside(port: u16) -> Writer {
         Self::begin("b", Whom::Store(port))
     }
@@ -89,7 +89,7 @@ impl Writer {
         self.log.lock().expect("a log").acknowledged.len()
     }
 
-    /// Waits until so many more writes are acknowledged. Gives how many there are then.
+    /// Waits for `more` further acknowledged writes, and returns the total.
     pub async fn acknowledged(&mut self, more: usize) -> usize {
         let wanted = self.count() + more;
         super::site::eventually("writes acknowledged", || async {
@@ -103,7 +103,7 @@ impl Writer {
         std::mem::take(&mut self.log.lock().expect("a log").longest_gap)
     }
 
-    /// Begins to look anew: a first synchronisation takes a while.
+    /// Resets the failures and the longest gap, because the first sync takes a while.
     pub fn forget(&self) {
         let mut log = self.log.lock().expect("a log");
         log.failed.clear();
@@ -112,17 +112,17 @@ impl Writer {
         log.longest_gap = Duration::ZERO;
     }
 
-    /// What failed otherwise than by the store's word that nothing was done.
+    /// The errors of writes with an unknown outcome.
     pub fn failed(&self) -> Vec<String> {
         self.log.lock().expect("a log").failed.clone()
     }
 
-    /// What no replica acknowledged in time. On a busy machine that may happen at any time.
+    /// The writes that no replica acknowledged in time. A busy machine can always cause these.
     pub fn late(&self) -> Vec<u64> {
         self.log.lock().expect("a log").late.clone()
     }
 
-    /// What the store refused, being no primary, or one without replicas.
+    /// The writes that a store refused, because it was not primary or had no replicas.
     pub fn refused(&self) -> Vec<u64> {
         self.log.lock().expect("a log").refused.clone()
     }
@@ -232,8 +232,8 @@ impl Writing {
     }
 }
 
-/// Remembers what failed. A store that says that it is no primary, or has too few replicas, has done
-/// nothing: the client tries again elsewhere.
+/// Records a failed write. A store that is not primary, or has too few replicas, has written
+/// nothing. The client then retries elsewhere.
 fn note(
     log: &Mutex<Log>,
     number: u64,

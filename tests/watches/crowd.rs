@@ -13,7 +13,7 @@ use tenure_tests::watches::writers::{Acknowledged, Writers};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// How many watchers there are; the gate has fewer than the promise is about.
+/// The number of watchers. The gate uses fewer than the promised number.
 const COUNT: &str = "TENURE_WATCHERS";
 const COUNT_IN_GATE: usize = 200;
 const WRITES: u64 = 200;
@@ -83,7 +83,7 @@ async fn watchers_client(cluster: &Cluster) -> Client {
         .expect("a client for the watchers")
 }
 
-/// Watches until the last revision, and answers when that was there.
+/// Watches up to the last revision, and returns when that revision arrived.
 async fn look_on(
     client: Client,
     acknowledged: Arc<Acknowledged>,

@@ -15,9 +15,9 @@ use tenure_tests::watches::writers::{Acknowledged, Writers, value_of};
 
 const WATCHERS: usize = 6;
 const REGISTERS: usize = 3;
-/// Acknowledged writes between two faults, so that each falls into a busy time.
+/// The number of acknowledged writes between two faults, so that each fault hits under load.
 const WRITES_BETWEEN: u64 = 60;
-/// Longer than the second after which servers give a sign of progress, and soon over.
+/// The watchers' timeout: short, but longer than the servers' progress interval of 1 s.
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// What happens to servers while watchers look on.
@@ -154,7 +154,7 @@ async fn look_on(
     let mut watch = client.watch(&Filter::default());
     let mut picture = Picture::blank();
     while !stop.load(Ordering::Acquire) {
-        // Something comes every second, so that the loop ends soon after it is told to.
+        // An event arrives every second, so the loop notices `stop` soon.
         let event = watch.next().await.map_err(|error| error.to_string())?;
         let before: Vec<Option<u64>> = keys
             .iter()
@@ -187,7 +187,7 @@ async fn reached(revision: &AtomicU64, wanted: Revision) {
         .expect("every watcher goes on");
 }
 
-/// Whom a fault meets: the leader, or a follower that none has met so far.
+/// The server that a fault hits: the leader, or a follower that no fault has hit yet.
 async fn victim(cluster: &mut Cluster, fault: Fault, met: &BTreeSet<usize>) -> usize {
     let leader = cluster
         .wait_for_leader()
@@ -203,7 +203,7 @@ async fn victim(cluster: &mut Cluster, fault: Fault, met: &BTreeSet<usize>) -> u
     }
 }
 
-/// Whoever watched the server that failed must have gone on elsewhere before it comes back.
+/// Injects a fault. The failed server's watchers must resume elsewhere before it returns.
 async fn inflict(
     cluster: &mut Cluster,
     fault: Fault,

@@ -15,7 +15,7 @@ const LABEL_BYTES: usize = 1_000;
 /// 204,800 events of more than 1,000 bytes each.
 const ROUNDS: u64 = 200;
 const IDLE_EACH: usize = 8;
-/// What a dozen watchers that do not read may cost altogether, with all that an allocator wastes.
+/// The total memory allowed for a dozen idle watchers, including the allocator's overhead.
 const GROWTH_MAX_KIB: u64 = 64 << 10;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -84,7 +84,7 @@ fn frozen_programs(api: &str) -> (Vec<RawWatch>, Runtime) {
         watches
     };
     let api = api.to_owned();
-    // A runtime of one thread runs only while something is waited for on it.
+    // A single-threaded runtime runs only inside `block_on`.
     let thread = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

@@ -1,4 +1,4 @@
-//! Watches that go on where another one ended.
+//! Watches that resume where an earlier watch ended.
 
 use tenure_core::Revision;
 use tenure_tests::cluster::calls::local;

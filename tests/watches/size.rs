@@ -25,7 +25,8 @@ async fn a_snapshot_in_parts_is_true_to_its_revision_while_records_change_and_go
         .expect("a watch");
     let mut past = Past::new();
     let mut parts: u64 = 0;
-    // Each part is followed by changes to records that came already, that are to come, and that are gone then.
+    // After each part, change records that were already sent and records still to come, and remove
+    // some.
     loop {
         let (revision, records) = list(&client).await.expect("a list");
         past.insert(revision, records);
