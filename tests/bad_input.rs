@@ -12,7 +12,7 @@ mod requests;
 mod strangers;
 mod wire;
 
-use tenure_tests::cluster::{Cluster, Options};
+use testkit::cluster::{Cluster, Options};
 
 /// A single server.
 async fn one_server() -> Cluster {

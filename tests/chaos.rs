@@ -6,10 +6,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tenure_client::{Client, Consistency, Error, Options as ClientOptions};
 use tenure_core::{LogIndex, NodeName, State};
-use tenure_tests::chaos::schedule::{Done, Schedule, heal};
-use tenure_tests::chaos::{Counts, Work, verdict};
-use tenure_tests::cluster::{Cluster, Keeping, Options, SETTLE_BOUND, until};
-use tenure_tests::power_loss::chance::Chance;
+use testkit::chaos::schedule::{Done, Schedule, heal};
+use testkit::chaos::{Counts, Work, verdict};
+use testkit::cluster::{Cluster, Keeping, Options, SETTLE_BOUND, until};
+use testkit::power_loss::chance::Chance;
 use tokio::task::JoinSet;
 
 const ROUNDS: &str = "TENURE_CHAOS_ROUNDS";

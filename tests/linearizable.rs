@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
-use tenure_tests::cluster::load::{Load, Recorded};
-use tenure_tests::cluster::registers::Register;
-use tenure_tests::cluster::{Cluster, Options, SETTLE_BOUND, until};
-use tenure_tests::linearizability::{Op, Operation, check};
-use tenure_tests::power_loss::chance::Chance;
+use testkit::cluster::load::{Load, Recorded};
+use testkit::cluster::registers::Register;
+use testkit::cluster::{Cluster, Options, SETTLE_BOUND, until};
+use testkit::linearizability::{Op, Operation, check};
+use testkit::power_loss::chance::Chance;
 
 mod local;
 

@@ -8,7 +8,7 @@ use tenure_agent::{Config, Handle, Launch};
 use tenure_client::{Client, Options};
 use tenure_core::{PeersPolicy, Policy, ServiceName, State};
 use tenure_server::{Running, Server};
-use tenure_tests::ports::free_ports;
+use testkit::ports::free_ports;
 
 const SERVICES: usize = 300;
 const NODES: usize = 3;

@@ -5,8 +5,8 @@ use std::time::Instant;
 use tenure_client::core::{Filter, Record, RecordKind, RejectCode};
 use tenure_client::{Client, Consistency, Options as ClientOptions};
 use tenure_proto::v1;
-use tenure_tests::cluster::pump::Pump;
-use tenure_tests::cluster::{Cluster, Keeping, Options, SETTLE_BOUND, until};
+use testkit::cluster::pump::Pump;
+use testkit::cluster::{Cluster, Keeping, Options, SETTLE_BOUND, until};
 
 const AWAY_ENTRIES: &str = "TENURE_AWAY_ENTRIES";
 const AWAY_ENTRIES_IN_GATE: u64 = 10_000;

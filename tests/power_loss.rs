@@ -7,7 +7,7 @@
 use std::path::Path;
 
 use tenure_storage::Probe;
-use tenure_tests::power_loss::{
+use testkit::power_loss::{
     Treatment,
     damage::{flips, losses, try_all},
     image::Image,

@@ -8,10 +8,10 @@ mod idle;
 mod resume;
 mod size;
 
-use tenure_tests::cluster::{Cluster, Keeping, Options};
-use tenure_tests::watches::content::list;
-use tenure_tests::watches::picture::difference;
-use tenure_tests::watches::raw::RawWatch;
+use testkit::cluster::{Cluster, Keeping, Options};
+use testkit::watches::content::list;
+use testkit::watches::picture::difference;
+use testkit::watches::raw::RawWatch;
 
 /// A single server that keeps `events_max` events for watchers.
 async fn one_server(events_max: u64) -> Cluster {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tenure_benches::ports::free_ports;
 use tenure_benches::process::Process;
 use tenure_proto::v1::{self, admin_client::AdminClient, copies_client::CopiesClient};
-use tenure_tests::failover::config;
+use testkit::failover::config;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::error::BenchError;

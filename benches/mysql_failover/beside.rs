@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tenure_benches::process::Process;
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::failover::writer::Outcome;
-use tenure_tests::mariadb::config::{OPERATOR, WRITER};
-use tenure_tests::mariadb::link;
-use tenure_tests::mariadb::writer::{send, write_of};
+use testkit::failover::moment::Moment;
+use testkit::failover::writer::Outcome;
+use testkit::mariadb::config::{OPERATOR, WRITER};
+use testkit::mariadb::link;
+use testkit::mariadb::writer::{send, write_of};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::BenchError;

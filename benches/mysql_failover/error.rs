@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tenure_benches::ports::NoFreePorts;
 use tenure_benches::process::ProcessError;
-use tenure_tests::failover::network::NetworkError;
-use tenure_tests::mariadb::template::TemplateError;
+use testkit::failover::network::NetworkError;
+use testkit::mariadb::template::TemplateError;
 
 /// What ends the bench. Everything it started is stopped on the way out, so running it again is safe.
 #[derive(Debug, thiserror::Error)]

@@ -7,10 +7,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use tenure_client::core::{Phase, Receipt};
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::failover::trace::Trace;
-use tenure_tests::mariadb::config::OPERATOR;
-use tenure_tests::mariadb::link;
+use testkit::failover::moment::Moment;
+use testkit::failover::trace::Trace;
+use testkit::mariadb::config::OPERATOR;
+use testkit::mariadb::link;
 
 use crate::beside::{Beside, Noted};
 use crate::error::BenchError;

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 use tenure_benches::process::Process;
-use tenure_tests::failover::network::{Network, Site};
-use tenure_tests::mariadb::template::Template;
+use testkit::failover::network::{Network, Site};
+use testkit::mariadb::template::Template;
 
 use crate::error::BenchError;
 use crate::options::Options;

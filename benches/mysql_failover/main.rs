@@ -23,8 +23,8 @@ use clap::Parser as _;
 use tempfile::TempDir;
 use tenure_benches::conditions::Machine;
 use tenure_benches::group::Group;
-use tenure_tests::failover::network::{self, Network};
-use tenure_tests::mariadb::template::Template;
+use testkit::failover::network::{self, Network};
+use testkit::mariadb::template::Template;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::BenchError;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use mysql_async::Row;
 use tenure_benches::ports::free_ports;
 use tenure_benches::process::{Process, ProcessError};
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::mariadb::config::{Files, OPERATOR};
-use tenure_tests::mariadb::link;
-use tenure_tests::mariadb::server::{Mariadb, arguments, program};
+use testkit::failover::moment::Moment;
+use testkit::mariadb::config::{Files, OPERATOR};
+use testkit::mariadb::link;
+use testkit::mariadb::server::{Mariadb, arguments, program};
 
 use crate::error::BenchError;
 use crate::ground::Ground;

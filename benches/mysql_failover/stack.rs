@@ -11,12 +11,12 @@ use tenure_client::core::{
     Millis, NodeName, NodeRef, Note, Policy, PrimaryPolicy, Receipt, Role, ServiceName,
 };
 use tenure_client::{Client, Consistency, Error, FailoverOptions, Options as ClientOptions};
-use tenure_tests::failover::config::{Listens, node_name, server};
-use tenure_tests::failover::follower::Follower;
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::mariadb::config::{OPERATOR, SERVICE, agent};
-use tenure_tests::mariadb::server::program;
-use tenure_tests::mariadb::writer::prepare;
+use testkit::failover::config::{Listens, node_name, server};
+use testkit::failover::follower::Follower;
+use testkit::failover::moment::Moment;
+use testkit::mariadb::config::{OPERATOR, SERVICE, agent};
+use testkit::mariadb::server::program;
+use testkit::mariadb::writer::prepare;
 
 use crate::error::BenchError;
 use crate::ground::{Ground, version_of, write};

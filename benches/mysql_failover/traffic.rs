@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_tests::failover::follower::{Follower, Named};
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::failover::trace::{Ack, Shared, Trace};
-use tenure_tests::mariadb::writer::Writer;
+use testkit::failover::follower::{Follower, Named};
+use testkit::failover::moment::Moment;
+use testkit::failover::trace::{Ack, Shared, Trace};
+use testkit::mariadb::writer::Writer;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

@@ -6,4 +6,4 @@ pub mod group;
 pub mod load;
 pub mod summary;
 
-pub use tenure_tests::{ports, process};
+pub use testkit::{ports, process};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use redis::RedisError;
 use tenure_benches::ports::NoFreePorts;
 use tenure_benches::process::ProcessError;
-use tenure_tests::failover::network::NetworkError;
+use testkit::failover::network::NetworkError;
 
 /// What ends the bench. Everything it started is stopped on the way out, so running it again is safe.
 #[derive(Debug, thiserror::Error)]

@@ -27,7 +27,7 @@ use clap::Parser as _;
 use tempfile::TempDir;
 use tenure_benches::conditions::Machine;
 use tenure_benches::group::Group;
-use tenure_tests::failover::{config, follower, link, moment, network, trace, writer};
+use testkit::failover::{config, follower, link, moment, network, trace, writer};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::BenchError;

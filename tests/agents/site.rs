@@ -8,7 +8,7 @@ use tenure_agent::{Config, Handle, Launch};
 use tenure_client::{Client, FailoverOptions, Follow, Options, Primary};
 use tenure_core::{Endpoint, NodeName, NodeRef, Policy, PrimaryPolicy, ServiceName};
 use tenure_server::{Running, Server};
-use tenure_tests::ports::free_ports;
+use testkit::ports::free_ports;
 
 use super::world::World;
 

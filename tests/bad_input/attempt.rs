@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use tenure_tests::cluster::Listed;
-use tenure_tests::cluster::binary::tenure;
-use tenure_tests::cluster::config::ServerConfig;
-use tenure_tests::ports::free_ports;
+use testkit::cluster::Listed;
+use testkit::cluster::binary::tenure;
+use testkit::cluster::config::ServerConfig;
+use testkit::ports::free_ports;
 
 /// How long a server may take to refuse.
 const BOUND: Duration = Duration::from_secs(60);

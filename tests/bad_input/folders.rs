@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use tenure_storage::{Accept, accept_copy};
-use tenure_tests::cluster::registers::add_node;
-use tenure_tests::cluster::{Cluster, Listed};
-use tenure_tests::watches::content::{add_nodes, patient};
+use testkit::cluster::registers::add_node;
+use testkit::cluster::{Cluster, Listed};
+use testkit::watches::content::{add_nodes, patient};
 
 use super::attempt::{Alone, CRITICAL, attempt, copy, refused};
 use super::one_server;

@@ -1,12 +1,12 @@
 //! A disk that has no room left: a small file system for one server's data.
 
 use tenure_core::Key;
-use tenure_tests::cluster::registers::Register;
-use tenure_tests::cluster::{Cluster, Options, SETTLE_BOUND, until};
-use tenure_tests::small_disk::SmallDisk;
-use tenure_tests::watches::content::{add_nodes, list, patient};
-use tenure_tests::watches::picture::Picture;
-use tenure_tests::watches::writers::Writers;
+use testkit::cluster::registers::Register;
+use testkit::cluster::{Cluster, Options, SETTLE_BOUND, until};
+use testkit::small_disk::SmallDisk;
+use testkit::watches::content::{add_nodes, list, patient};
+use testkit::watches::picture::Picture;
+use testkit::watches::writers::Writers;
 
 use super::attempt::CRITICAL;
 
@@ -121,7 +121,7 @@ async fn end_of(cluster: &mut Cluster, small: usize) -> String {
 async fn check(
     client: &tenure_client::Client,
     registers: &[Register],
-    acknowledged: &tenure_tests::watches::writers::Acknowledged,
+    acknowledged: &testkit::watches::writers::Acknowledged,
 ) {
     let (revision, records) = list(client).await.expect("a list");
     let nodes = records.keys().filter(|key| matches!(key, Key::Node(_)));

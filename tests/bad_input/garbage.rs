@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::encoding::WireType;
 use tenure_proto::v1::{self, admin_client::AdminClient};
-use tenure_tests::cluster::registers::add_node;
+use testkit::cluster::registers::add_node;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::Code;

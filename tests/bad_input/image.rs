@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use tenure_tests::cluster::registers::add_node;
-use tenure_tests::cluster::{Cluster, Keeping, Options};
-use tenure_tests::watches::content::{execute, list, patient};
+use testkit::cluster::registers::add_node;
+use testkit::cluster::{Cluster, Keeping, Options};
+use testkit::watches::content::{execute, list, patient};
 
 use super::attempt::{CRITICAL, attempt, copy};
 

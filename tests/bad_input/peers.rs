@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use tenure_tests::cluster::config::ServerConfig;
-use tenure_tests::cluster::registers::add_node;
-use tenure_tests::cluster::{Cluster, Listed, Options, SETTLE_BOUND, until};
-use tenure_tests::watches::content::{execute, list, patient};
+use testkit::cluster::config::ServerConfig;
+use testkit::cluster::registers::add_node;
+use testkit::cluster::{Cluster, Listed, Options, SETTLE_BOUND, until};
+use testkit::watches::content::{execute, list, patient};
 
 use super::attempt::CRITICAL;
 
@@ -171,7 +171,7 @@ async fn a_wrong_server_at_an_address_gets_nothing_and_the_others_go_on() {
     )
     .await;
     let api = &list[2].api;
-    let calls = tenure_tests::cluster::Calls::new(tenure_core::ServerId(4), api);
+    let calls = testkit::cluster::Calls::new(tenure_core::ServerId(4), api);
     assert_eq!(
         calls.digest().await.expect("it answers for itself").applied,
         0,

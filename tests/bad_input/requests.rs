@@ -4,8 +4,8 @@ use tenure_core::Key;
 use tenure_proto::v1::command::Kind;
 use tenure_proto::v1::refusal::Reason;
 use tenure_proto::v1::{self, admin_client::AdminClient, discovery_client::DiscoveryClient};
-use tenure_tests::cluster::registers::add_node;
-use tenure_tests::watches::content::{list, patient};
+use testkit::cluster::registers::add_node;
+use testkit::watches::content::{list, patient};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 

@@ -9,9 +9,9 @@ use tenure_blobstore::files::Sum;
 use tenure_client::copies::CopiesStatus;
 use tenure_client::{Client, Consistency, Copies, Options as ClientOptions};
 use tenure_core::{Automation, CopiesPolicy, Endpoint, Millis, NodeName, Policy, ServiceName};
-use tenure_tests::cluster::{Cluster, Options, SETTLE_BOUND, binary, until};
-use tenure_tests::ports::free_ports;
-use tenure_tests::process::{Process, ProcessError};
+use testkit::cluster::{Cluster, Options, SETTLE_BOUND, binary, until};
+use testkit::ports::free_ports;
+use testkit::process::{Process, ProcessError};
 use tokio::task::JoinHandle;
 
 /// The time limit for all repairs, on a busy machine.

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use tenure_proto::v1::refusal::Reason;
-use tenure_tests::cluster::Calls;
-use tenure_tests::cluster::calls::local;
-use tenure_tests::cluster::registers::Written;
+use testkit::cluster::Calls;
+use testkit::cluster::calls::local;
+use testkit::cluster::registers::Written;
 
 /// How long the writer waits for a server that may be frozen.
 const PATIENCE: Duration = Duration::from_millis(300);

@@ -5,16 +5,16 @@ use std::fs::File;
 use std::io::Write as _;
 
 use tenure_core::Cause;
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::mariadb::config::OPERATOR;
-use tenure_tests::mariadb::link;
-use tenure_tests::mariadb::page::agents_account;
-use tenure_tests::mariadb::writer::prepare;
+use testkit::failover::moment::Moment;
+use testkit::mariadb::config::OPERATOR;
+use testkit::mariadb::link;
+use testkit::mariadb::page::agents_account;
+use testkit::mariadb::writer::prepare;
 
 use super::load::Load;
 use super::setup::shown;
 use super::site::{ALL, Plan, Site};
-use tenure_tests::mariadb::dialect::Dialect;
+use testkit::mariadb::dialect::Dialect;
 
 const PRIMARY: u64 = 1;
 

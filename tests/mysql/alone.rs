@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use tenure_tests::mariadb::config::{OPERATOR, WRITER};
-use tenure_tests::mariadb::dialect::Dialect;
-use tenure_tests::mariadb::link;
+use testkit::mariadb::config::{OPERATOR, WRITER};
+use testkit::mariadb::dialect::Dialect;
+use testkit::mariadb::link;
 use tokio::task::JoinSet;
 
 use super::site::{Site, eventually};

@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::mariadb::config::AGENT;
+use testkit::failover::moment::Moment;
+use testkit::mariadb::config::AGENT;
 
 use super::site::{Plan, Site, eventually, rounds};
 use super::tally::Tally;

@@ -1,8 +1,8 @@
 //! The primary's disk fills up.
 
 use tenure_core::Cause;
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::small_disk::SmallDisk;
+use testkit::failover::moment::Moment;
+use testkit::small_disk::SmallDisk;
 
 use super::site::{Plan, Site, rounds};
 use super::tally::Tally;

@@ -4,8 +4,8 @@ use std::process::{Child, Command, Stdio};
 
 use tenure_core::controller::{Hold, HoldCode};
 use tenure_core::{Endpoint, Epoch};
-use tenure_tests::mariadb::config::OPERATOR;
-use tenure_tests::mariadb::link;
+use testkit::mariadb::config::OPERATOR;
+use testkit::mariadb::link;
 
 use super::site::{ALL, Plan, Site, eventually};
 

@@ -1,11 +1,11 @@
 //! A primary is killed or frozen, or its agent is killed.
 
 use tenure_core::{Cause, Completeness, Phase};
-use tenure_tests::failover::moment::Moment;
+use testkit::failover::moment::Moment;
 
 use super::site::{Site, rounds};
 use super::tally::Tally;
-use tenure_tests::mariadb::dialect::Dialect;
+use testkit::mariadb::dialect::Dialect;
 
 pub async fn a_killed_primary_is_replaced_and_nothing_committed_is_lost(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;

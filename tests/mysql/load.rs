@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_client::Client;
-use tenure_tests::failover::follower::{Follower, Named};
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::failover::trace::{Shared, Trace};
-use tenure_tests::mariadb::config::OPERATOR;
-use tenure_tests::mariadb::link;
-use tenure_tests::mariadb::writer::Writer;
+use testkit::failover::follower::{Follower, Named};
+use testkit::failover::moment::Moment;
+use testkit::failover::trace::{Shared, Trace};
+use testkit::mariadb::config::OPERATOR;
+use testkit::mariadb::link;
+use testkit::mariadb::writer::Writer;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 

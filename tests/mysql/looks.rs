@@ -7,8 +7,8 @@ use std::sync::Arc;
 use tenure_client::{Consistency, Error, Resolved};
 use tenure_core::controller::{Explanation, Hold, HoldCode};
 use tenure_core::{Epoch, NodeId, Note, Receipt, Role};
-use tenure_tests::mariadb::config::OPERATOR;
-use tenure_tests::mariadb::link;
+use testkit::mariadb::config::OPERATOR;
+use testkit::mariadb::link;
 
 use super::load::Load;
 use super::site::{ALL, Site, eventually, node, service, within_bound};

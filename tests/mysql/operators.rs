@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use tenure_core::{Epoch, Note};
-use tenure_tests::mariadb::config::OPERATOR;
-use tenure_tests::mariadb::link;
-use tenure_tests::power_loss::chance::Chance;
-use tenure_tests::seeded::Seeded;
+use testkit::mariadb::config::OPERATOR;
+use testkit::mariadb::link;
+use testkit::power_loss::chance::Chance;
+use testkit::seeded::Seeded;
 
 use super::load::Load;
 use super::site::{ALL, Site, service};

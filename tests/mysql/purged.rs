@@ -3,9 +3,9 @@
 use std::os::unix::fs::MetadataExt as _;
 
 use mysql_async::Row;
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::mariadb::config::OPERATOR;
-use tenure_tests::mariadb::link;
+use testkit::failover::moment::Moment;
+use testkit::mariadb::config::OPERATOR;
+use testkit::mariadb::link;
 
 use super::site::{Site, rounds};
 use super::tally::Tally;

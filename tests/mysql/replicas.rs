@@ -1,13 +1,13 @@
 //! Replicas that are of no use: one whose replication has broken, and one that is far behind.
 
 use tenure_core::Cause;
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::mariadb::config::{KEEPER, OPERATOR};
+use testkit::failover::moment::Moment;
+use testkit::mariadb::config::{KEEPER, OPERATOR};
 
 use super::sessions::Session;
 use super::site::{Site, rounds};
 use super::tally::Tally;
-use tenure_tests::mariadb::dialect::Dialect;
+use testkit::mariadb::dialect::Dialect;
 
 pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;

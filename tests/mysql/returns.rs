@@ -4,14 +4,14 @@
 use std::path::Path;
 use std::process::Command;
 
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::mariadb::config::{OPERATOR, WRITER};
-use tenure_tests::mariadb::link;
+use testkit::failover::moment::Moment;
+use testkit::mariadb::config::{OPERATOR, WRITER};
+use testkit::mariadb::link;
 use tokio::task::JoinHandle;
 
 use super::site::{Plan, Site, eventually, rounds};
 use super::tally::Tally;
-use tenure_tests::mariadb::dialect::Dialect;
+use testkit::mariadb::dialect::Dialect;
 
 /// The rows of a saved extract of a binary log, as the store's own tool shows them.
 fn shown(dialect: Dialect, path: &Path) -> String {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
-use tenure_tests::mariadb::config::Login;
-use tenure_tests::mariadb::link;
+use testkit::mariadb::config::Login;
+use testkit::mariadb::link;
 use tokio::sync::Mutex;
 
 const BOUND: Duration = Duration::from_secs(30);

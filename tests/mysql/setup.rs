@@ -1,12 +1,12 @@
 //! From empty servers to a service with all the settings that a policy of no loss needs.
 
 use tenure_core::controller::HoldCode;
-use tenure_tests::mariadb::config::{OPERATOR, WRITER};
-use tenure_tests::mariadb::link;
-use tenure_tests::mariadb::writer::TABLE;
+use testkit::mariadb::config::{OPERATOR, WRITER};
+use testkit::mariadb::link;
+use testkit::mariadb::writer::TABLE;
 
 use super::site::{ALL, Plan, Site, lone};
-use tenure_tests::mariadb::dialect::Dialect;
+use testkit::mariadb::dialect::Dialect;
 
 /// The value of `SHOW GLOBAL what` at a server.
 pub async fn shown(site: &Site, node: u64, what: &str) -> String {

@@ -14,13 +14,13 @@ use tenure_core::{
     PrimaryPolicy, Record, ServiceName,
 };
 use tenure_server::{Config, Running, Server};
-use tenure_tests::failover::config::{Listens, node_name, server};
-use tenure_tests::mariadb::config::{Files, OPERATOR, SERVICE, agent};
-use tenure_tests::mariadb::dialect::Dialect;
-use tenure_tests::mariadb::server::Mariadb;
-use tenure_tests::mariadb::template::Template;
-use tenure_tests::mariadb::writer::prepare;
-use tenure_tests::ports::free_ports;
+use testkit::failover::config::{Listens, node_name, server};
+use testkit::mariadb::config::{Files, OPERATOR, SERVICE, agent};
+use testkit::mariadb::dialect::Dialect;
+use testkit::mariadb::server::Mariadb;
+use testkit::mariadb::template::Template;
+use testkit::mariadb::writer::prepare;
+use testkit::ports::free_ports;
 
 use super::load::Load;
 

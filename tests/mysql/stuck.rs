@@ -5,9 +5,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 
 use tenure_core::Cause;
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::mariadb::config::{KEEPER, OPERATOR, WRITER};
-use tenure_tests::mariadb::link;
+use testkit::failover::moment::Moment;
+use testkit::mariadb::config::{KEEPER, OPERATOR, WRITER};
+use testkit::mariadb::link;
 
 use super::sessions::Session;
 use super::site::{Plan, Site, eventually, rounds};

@@ -2,14 +2,14 @@
 
 use tenure_core::Completeness;
 use tenure_core::controller::HoldCode;
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::mariadb::config::{KEEPER, OPERATOR, WRITER};
-use tenure_tests::mariadb::link;
+use testkit::failover::moment::Moment;
+use testkit::mariadb::config::{KEEPER, OPERATOR, WRITER};
+use testkit::mariadb::link;
 
 use super::sessions::Session;
 use super::site::{Site, rounds};
 use super::tally::Tally;
-use tenure_tests::mariadb::dialect::Dialect;
+use testkit::mariadb::dialect::Dialect;
 
 pub async fn a_switchover_under_load_fails_no_commit(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;

@@ -4,7 +4,7 @@
 //! with both. The other modules have rows for MariaDB alone: they use statements that MySQL does not have, or look at
 //! how `mariadb-backup` copies.
 
-use tenure_tests::mariadb::dialect::{Dialect, mysql_folder};
+use testkit::mariadb::dialect::{Dialect, mysql_folder};
 
 use super::{adopt, alone, kills, replicas, returns, setup, switching};
 

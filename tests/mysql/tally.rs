@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
 use tenure_core::{Completeness, Phase, Receipt};
-use tenure_tests::failover::moment::Moment;
+use testkit::failover::moment::Moment;
 
 use super::load::Load;
 

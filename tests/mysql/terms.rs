@@ -1,9 +1,9 @@
 //! The policy of a running service changes. Its primary follows the new policy, or takes no writes.
 
 use tenure_core::{Command, LossPolicy, Policy, PrimaryPolicy};
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::mariadb::config::OPERATOR;
-use tenure_tests::mariadb::writer::prepare;
+use testkit::failover::moment::Moment;
+use testkit::mariadb::config::OPERATOR;
+use testkit::mariadb::writer::prepare;
 
 use super::setup::shown;
 use super::site::{Plan, Site, eventually, service};

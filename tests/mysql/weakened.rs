@@ -2,9 +2,9 @@
 //! wait is restored, and reports it.
 
 use tenure_core::Cause;
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::mariadb::config::OPERATOR;
-use tenure_tests::mariadb::link;
+use testkit::failover::moment::Moment;
+use testkit::mariadb::config::OPERATOR;
+use testkit::mariadb::link;
 
 use super::setup::shown;
 use super::site::{Site, rounds};

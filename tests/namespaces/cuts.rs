@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use tenure_core::{Automation, Cause, FenceProof, Millis};
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::failover::network::Place;
+use testkit::failover::moment::Moment;
+use testkit::failover::network::Place;
 
 use super::traffic::{Beside, NO_GAP_MS, Traffic};
 use super::trial::{NODES, SERVERS, Trial, Wanted, nodes, run, servers};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure_core::{Automation, Cause, ControlLoss, FenceProof, Phase, ServiceName};
-use tenure_tests::failover::moment::Moment;
+use testkit::failover::moment::Moment;
 
 use super::traffic::{Beside, NO_GAP_MS, Traffic, from_env};
 use super::trial::{SERVERS, Trial, Wanted, run};

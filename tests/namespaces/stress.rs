@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::power_loss::chance::Chance;
-use tenure_tests::process::Process;
+use testkit::failover::moment::Moment;
+use testkit::power_loss::chance::Chance;
+use testkit::process::Process;
 
 use super::traffic::{Traffic, from_env};
 use super::trial::{NODES, Trial, Wanted, run};

@@ -7,11 +7,11 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tenure_core::ServiceName;
-use tenure_tests::failover::follower::{Follower, Named};
-use tenure_tests::failover::link;
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::failover::trace::{Shared, Trace};
-use tenure_tests::failover::writer::{Writer, key_of};
+use testkit::failover::follower::{Follower, Named};
+use testkit::failover::link;
+use testkit::failover::moment::Moment;
+use testkit::failover::trace::{Shared, Trace};
+use testkit::failover::writer::{Writer, key_of};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinSet;
 

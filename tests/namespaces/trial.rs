@@ -10,12 +10,12 @@ use tenure_client::{Client, Consistency, FailoverOptions, Options};
 use tenure_core::{
     Automation, Epoch, Millis, NodeName, NodeRef, Policy, PrimaryPolicy, Receipt, Role, ServiceName,
 };
-use tenure_tests::cluster::binary::tenure;
-use tenure_tests::cluster::until;
-use tenure_tests::failover::config::{self, Listens, SERVICE, node_name};
-use tenure_tests::failover::network::{Network, Place, enter_new, permitted};
-use tenure_tests::ports::free_ports;
-use tenure_tests::process::Process;
+use testkit::cluster::binary::tenure;
+use testkit::cluster::until;
+use testkit::failover::config::{self, Listens, SERVICE, node_name};
+use testkit::failover::network::{Network, Place, enter_new, permitted};
+use testkit::ports::free_ports;
+use testkit::process::Process;
 
 pub const SERVERS: usize = 3;
 pub const NODES: usize = 3;
@@ -380,7 +380,7 @@ fn start(
     process
 }
 
-fn listen(site: &tenure_tests::failover::network::Site, port: u16) -> SocketAddr {
+fn listen(site: &testkit::failover::network::Site, port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(site.ip), port)
 }
 

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use tenure_core::{Epoch, Note};
-use tenure_tests::power_loss::chance::Chance;
-use tenure_tests::seeded::Seeded;
+use testkit::power_loss::chance::Chance;
+use testkit::seeded::Seeded;
 
 use super::looks::{ask, ask_all};
 use super::site::{Site, eventually, service};

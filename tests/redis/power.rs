@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenure_client::FailoverOptions;
 use tenure_core::controller::HoldCode;
 use tenure_core::{Completeness, Epoch, LossPolicy, Note, Scope};
-use tenure_tests::failover::link::Info;
+use testkit::failover::link::Info;
 
 use super::looks::node;
 use super::site::{Plan, Site, eventually, service};

@@ -14,7 +14,7 @@ use tenure_core::{
     Receipt, ServiceName,
 };
 use tenure_server::{Config, Running, Server};
-use tenure_tests::ports::free_ports;
+use testkit::ports::free_ports;
 
 use super::store::Store;
 use super::writer::Writer;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure_core::{Cause, Completeness};
-use tenure_tests::small_disk::SmallDisk;
+use testkit::small_disk::SmallDisk;
 
 use super::looks::ask;
 use super::site::{Plan, Site};

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tenure_client::{Client, Options};
 use tenure_core::{Filter, Revision};
-use tenure_tests::cluster::{self, Cluster, SETTLE_BOUND};
-use tenure_tests::watches::content::{execute, patient};
-use tenure_tests::watches::picture::Picture;
-use tenure_tests::watches::writers::{Acknowledged, Writers};
+use testkit::cluster::{self, Cluster, SETTLE_BOUND};
+use testkit::watches::content::{execute, patient};
+use testkit::watches::picture::Picture;
+use testkit::watches::writers::{Acknowledged, Writers};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tenure_client::{Client, Options};
 use tenure_core::{Filter, Key, Revision};
-use tenure_tests::cluster::registers::Register;
-use tenure_tests::cluster::{self, Cluster, SETTLE_BOUND, until};
-use tenure_tests::watches::content::{list, patient};
-use tenure_tests::watches::picture::{Picture, difference};
-use tenure_tests::watches::writers::{Acknowledged, Writers, value_of};
+use testkit::cluster::registers::Register;
+use testkit::cluster::{self, Cluster, SETTLE_BOUND, until};
+use testkit::watches::content::{list, patient};
+use testkit::watches::picture::{Picture, difference};
+use testkit::watches::writers::{Acknowledged, Writers, value_of};
 
 const WATCHERS: usize = 6;
 const REGISTERS: usize = 3;

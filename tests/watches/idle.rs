@@ -2,8 +2,8 @@
 
 use tenure_client::Client;
 use tenure_core::Revision;
-use tenure_tests::watches::content::{add_nodes, execute, join, patient};
-use tenure_tests::watches::raw::{RawWatch, Seen};
+use testkit::watches::content::{add_nodes, execute, join, patient};
+use testkit::watches::raw::{RawWatch, Seen};
 use tokio::runtime::Runtime;
 
 use super::{one_server, settle};

@@ -1,12 +1,12 @@
 //! Watches that resume where an earlier watch ended.
 
 use tenure_core::Revision;
-use tenure_tests::cluster::calls::local;
-use tenure_tests::cluster::registers::add_node;
-use tenure_tests::cluster::{Cluster, Options, SETTLE_BOUND, until};
-use tenure_tests::watches::content::{add_nodes, execute, join, list, patient};
-use tenure_tests::watches::picture::{Picture, difference};
-use tenure_tests::watches::raw::{RawWatch, Seen};
+use testkit::cluster::calls::local;
+use testkit::cluster::registers::add_node;
+use testkit::cluster::{Cluster, Options, SETTLE_BOUND, until};
+use testkit::watches::content::{add_nodes, execute, join, list, patient};
+use testkit::watches::picture::{Picture, difference};
+use testkit::watches::raw::{RawWatch, Seen};
 
 use super::{one_server, settle};
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use tenure_core::{Command, NodeRef, Policy, Record, Revision, ServiceName};
-use tenure_tests::watches::content::{add_nodes, execute, join, list, name, patient};
-use tenure_tests::watches::picture::{Picture, Records};
-use tenure_tests::watches::raw::{MESSAGE_MAX, RawWatch, Seen};
+use testkit::watches::content::{add_nodes, execute, join, list, name, patient};
+use testkit::watches::picture::{Picture, Records};
+use testkit::watches::raw::{MESSAGE_MAX, RawWatch, Seen};
 
 use super::{one_server, settle};
 
@@ -48,7 +48,7 @@ async fn a_snapshot_in_parts_is_true_to_its_revision_while_records_change_and_go
         "the snapshot is of a revision that there was"
     );
     assert_eq!(
-        tenure_tests::watches::picture::difference(&watch.picture.records, expected),
+        testkit::watches::picture::difference(&watch.picture.records, expected),
         None
     );
     println!(

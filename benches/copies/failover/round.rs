@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tenure_client::core::{Automation, Phase, lease};
 use tenure_proto::v1;
-use tenure_tests::failover::moment::Moment;
-use tenure_tests::failover::trace::{Ack, Shared, Trace};
-use tenure_tests::failover::writer::{Writer, key_of};
+use testkit::failover::moment::Moment;
+use testkit::failover::trace::{Ack, Shared, Trace};
+use testkit::failover::writer::{Writer, key_of};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -231,7 +231,7 @@ async fn sleep_until(at: Moment) {
 }
 
 impl Writing {
-    fn start(follower: &tenure_tests::failover::follower::Follower, label: &str) -> Self {
+    fn start(follower: &testkit::failover::follower::Follower, label: &str) -> Self {
         let (count, acks) = watch::channel(0);
         let trace = Shared::new(Arc::new(count));
         let writer = Writer {

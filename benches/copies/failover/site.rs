@@ -11,10 +11,10 @@ use tenure_client::core::{
     Millis, NodeName, NodeRef, Phase, Policy, PrimaryPolicy, Role, ServiceName,
 };
 use tenure_client::{Client, Consistency, FailoverOptions, Options};
-use tenure_tests::failover::config::{self, Listens, SERVICE};
-use tenure_tests::failover::follower::Follower;
-use tenure_tests::failover::link::{self, Info};
-use tenure_tests::failover::moment::Moment;
+use testkit::failover::config::{self, Listens, SERVICE};
+use testkit::failover::follower::Follower;
+use testkit::failover::link::{self, Info};
+use testkit::failover::moment::Moment;
 
 use crate::error::BenchError;
 

@@ -12,7 +12,7 @@ use tenure_client::core::{
     OrderReport, ServiceName, Sign, StoreSign,
 };
 use tenure_client::{Client, Options, Sessions};
-use tenure_tests::failover::moment::Moment;
+use testkit::failover::moment::Moment;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;

@@ -3,7 +3,7 @@
 use std::{error::Error, path::Path};
 
 use tenure_storage::{Probe, probe_image};
-use tenure_tests::power_loss::loads::{
+use testkit::power_loss::loads::{
     files::{self, Fault},
     log::{
         lying::Lie,

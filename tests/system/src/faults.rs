@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use tenure_tests::power_loss::{Fate, Treatment, chance::Chance};
+use testkit::power_loss::{Fate, Treatment, chance::Chance};
 
 use crate::links::State;
 use crate::nodes::NODES;

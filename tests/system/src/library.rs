@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tenure_client::core::{Filter, NodeName, NodeRef, Record, RecordKind, RejectCode, Revision};
 use tenure_client::{Client, Consistency, Error, FailoverOptions, Options};
-use tenure_tests::watches::picture::{Picture, Records, by_key, difference};
+use testkit::watches::picture::{Picture, Records, by_key, difference};
 
 use crate::nodes;
 use crate::servers::{SERVERS, api};

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tenure_core::{Command, Endpoint, NodeId, NodeRef, PeersPolicy, Policy, ServerId, ServiceName};
 use tenure_proto::v1::{ExecuteResponse, execute_response::Created};
-use tenure_tests::cluster::Calls;
-use tenure_tests::cluster::registers::{Register, Written, add_node};
-use tenure_tests::linearizability::{Op, Operation, check};
-use tenure_tests::power_loss::chance::Chance;
+use testkit::cluster::Calls;
+use testkit::cluster::registers::{Register, Written, add_node};
+use testkit::linearizability::{Op, Operation, check};
+use testkit::power_loss::chance::Chance;
 
 use crate::nodes;
 use crate::servers::{SERVERS, api};

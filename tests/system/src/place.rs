@@ -11,7 +11,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 use tenure_storage::{Accept, accept_copy};
-use tenure_tests::power_loss::{Treatment, chance::Chance, disk::Disk, image::Image, run, trace};
+use testkit::power_loss::{Treatment, chance::Chance, disk::Disk, image::Image, run, trace};
 
 const FOLDER: &str = "TENURE_RECORDER_FOLDER";
 const TRACE: &str = "TENURE_RECORDER_TRACE";

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tenure_tests::power_loss::chance::Chance;
-use tenure_tests::watches::picture::Records;
+use testkit::power_loss::chance::Chance;
+use testkit::watches::picture::Records;
 use turmoil::Sim;
 
 use crate::faults::{self, Fault};

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use tenure_client::{Target, core::ServerId};
-use tenure_tests::power_loss::{Treatment, image::Image};
+use testkit::power_loss::{Treatment, image::Image};
 
 use super::{Failure, Run};
 use crate::faults::{Fault, What};
