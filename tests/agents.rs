@@ -153,7 +153,7 @@ async fn the_loss_of_the_leader_moves_no_primary() {
     let mut site = Site::start().await;
     let (follow, primary) = site.settled().await;
     let leader = site.leader().await;
-    site.stop_server(leader).await;
+    site.servers.stop(leader).await;
     let until = Instant::now() + Duration::from_secs(3);
     let mut value = 0;
     while Instant::now() < until {
@@ -172,7 +172,7 @@ async fn a_primary_serves_on_pledges_after_the_loss_of_all_servers() {
     let mut site = Site::start().await;
     let (follow, primary) = site.settled().await;
     for at in 0..3 {
-        site.stop_server(at).await;
+        site.servers.stop(at).await;
     }
     let until = Instant::now() + Duration::from_secs(4);
     let mut value = 0;
@@ -184,7 +184,7 @@ async fn a_primary_serves_on_pledges_after_the_loss_of_all_servers() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     for at in 0..3 {
-        site.start_server(at).await;
+        site.servers.start(at).await;
     }
     site.leader().await;
     let (_, now) = site.settled().await;
@@ -204,7 +204,7 @@ async fn a_primary_without_servers_and_pledges_stops_in_time() {
     let other = (at + 1) % 3;
     site.stop_agent(other).await;
     for at in 0..3 {
-        site.stop_server(at).await;
+        site.servers.stop(at).await;
     }
     eventually("the primary is fenced", async || {
         let stopped = site.world.write(&primary.endpoint, 1) == Err(Refused::NotPrimary);

@@ -8,13 +8,10 @@ mod power;
 mod restarted;
 mod returns;
 mod site;
-mod store;
 mod stuck;
 mod switching;
 mod twice;
 mod writer;
-
-use std::time::Duration;
 
 use site::Site;
 use tenure_core::{Cause, Completeness, Note, Phase};
@@ -49,7 +46,7 @@ async fn a_killed_primary_is_replaced_and_nothing_acknowledged_is_lost() {
     }
     writer.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -81,7 +78,7 @@ async fn a_switchover_under_load_fails_no_write() {
     assert_eq!(writer.failed(), Vec::<String>::new());
     assert_eq!(writer.late(), Vec::<u64>::new());
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -91,7 +88,7 @@ async fn without_any_server_a_primary_goes_on_by_the_pledges_of_its_replicas() {
     writer.acknowledged(300).await;
     writer.forget();
     let (primary, epoch) = site.primary().await;
-    site.stop_servers().await;
+    site.servers.stop_all().await;
     // Longer than any lease: a write takes a millisecond at least.
     writer.acknowledged(3_000).await;
     println!("without servers: longest gap {:?}", writer.longest_gap());
@@ -100,7 +97,7 @@ async fn without_any_server_a_primary_goes_on_by_the_pledges_of_its_replicas() {
     site.restart_agent(primary).await;
     writer.acknowledged(2_000).await;
     println!("with another agent: longest gap {:?}", writer.longest_gap());
-    site.start_servers().await;
+    site.servers.start_all().await;
     writer.acknowledged(1_500).await;
     println!("after: longest gap {:?}", writer.longest_gap());
     assert_eq!(site.primary().await, (primary, epoch));
@@ -111,7 +108,7 @@ async fn without_any_server_a_primary_goes_on_by_the_pledges_of_its_replicas() {
     assert_eq!(writer.refused(), Vec::<u64>::new());
     assert_eq!(writer.failed(), Vec::<String>::new());
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -138,7 +135,7 @@ async fn a_frozen_primary_is_replaced_and_acknowledges_nothing_when_it_wakes() {
     writer.stop().await;
     assert_eq!(site.lost(&beside).await, Vec::<u64>::new());
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -158,5 +155,5 @@ async fn an_agent_that_is_started_again_is_not_noticed_and_one_that_is_killed_ha
     println!("longest gap {:?}", writer.longest_gap());
     writer.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }

@@ -1,14 +1,14 @@
 //! Three `tenure server` processes with default settings, and a service that stores copies. While nobody attends for its nodes
 //! nothing is lost, and nothing is repaired.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use tenure_benches::ports::free_ports;
-use tenure_benches::process::Process;
+use tenure_benches::process::{self, Process};
 use tenure_proto::v1::{self, admin_client::AdminClient, copies_client::CopiesClient};
-use testkit::failover::config;
+use testkit::failover::network::Host;
+use testkit::site::launcher::Launcher;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::error::BenchError;
@@ -87,23 +87,9 @@ fn site(nodes: u64, grace: Option<Duration>) -> Vec<v1::Command> {
 impl Cluster {
     /// The servers, as members of a process group, once one of them leads.
     pub async fn start(program: &Path, data: &Path, group: i32) -> Result<Self, BenchError> {
-        let at_home = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let ports: Vec<SocketAddr> = free_ports(2 * SERVERS)?.into_iter().map(at_home).collect();
-        let (api, raft) = ports.split_at(SERVERS);
-        let mut servers = Vec::new();
-        for (at, address) in api.iter().enumerate() {
-            let file = data.join(format!("s{at}.toml"));
-            let text = config::server(at, api, raft, &data.join(format!("s{at}")));
-            std::fs::write(&file, text).map_err(|source| BenchError::io("write", &file, source))?;
-            let config = file.display().to_string();
-            let args = ["server", "--log", "warn", "--config", &config];
-            let args = args.map(str::to_owned).to_vec();
-            let log = data.join(format!("s{at}.log"));
-            let process = Process::new(format!("tenure s{at}"), program, args, log);
-            let mut process = process.in_group(group);
-            process.start()?;
-            servers.push((process, *address));
-        }
+        let launcher = Launcher::new(data, Some(group));
+        let (processes, apis) = launcher.servers(program, &[Host::LOOPBACK; SERVERS])?;
+        let servers = processes.into_iter().zip(apis).collect();
         let cluster = Self { servers };
         cluster.leader().await?;
         Ok(cluster)
@@ -229,13 +215,7 @@ impl Cluster {
     }
 
     pub async fn stop(mut self) -> Result<(), BenchError> {
-        for (process, _) in &mut self.servers {
-            process.terminate()?;
-        }
-        for (process, _) in &mut self.servers {
-            process.finish().await?;
-        }
-        Ok(())
+        Ok(process::stop_all(self.servers.iter_mut().map(|(process, _)| process)).await?)
     }
 }
 

@@ -1,11 +1,9 @@
 //! What can end the bench.
 
 use std::io;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tenure_benches::ports::NoFreePorts;
 use tenure_benches::process::ProcessError;
 
 /// What ends the bench. Everything it started is stopped on the way out, so running it again is safe.
@@ -14,7 +12,7 @@ pub enum BenchError {
     #[error(transparent)]
     Process(#[from] ProcessError),
     #[error(transparent)]
-    Ports(#[from] NoFreePorts),
+    Testkit(#[from] testkit::Error),
     #[error("cannot {what} {path}: {source}", path = path.display())]
     Io {
         what: &'static str,
@@ -33,19 +31,6 @@ pub enum BenchError {
     },
     #[error("{what}: an item was refused: {why}")]
     Item { what: &'static str, why: String },
-    #[error("{what} failed: {source}")]
-    Tenure {
-        what: &'static str,
-        source: Box<tenure_client::Error>,
-    },
-    #[error("{what} at {address} failed: {source}")]
-    Redis {
-        what: &'static str,
-        address: SocketAddr,
-        source: redis::RedisError,
-    },
-    #[error("{what} is no name: {why}")]
-    Name { what: &'static str, why: String },
     #[error("nobody speaks for node {0} any more: the bench's sessions for it have ended")]
     Gone(u64),
     #[error("{what} did not happen within {} s", bound.as_secs())]
@@ -54,10 +39,6 @@ pub enum BenchError {
     Task(#[from] tokio::task::JoinError),
     #[error("the measurement of the core ended with {0}")]
     Child(std::process::ExitStatus),
-    #[error("the bench took longer than {} s and was ended; give it less to do, or --limit-s", .0.as_secs())]
-    Limit(Duration),
-    #[error("interrupted; all servers were stopped and the data removed")]
-    Interrupted,
 }
 
 impl BenchError {
@@ -66,13 +47,6 @@ impl BenchError {
             what,
             path: path.as_ref().to_path_buf(),
             source,
-        }
-    }
-
-    pub fn tenure(what: &'static str) -> impl FnOnce(tenure_client::Error) -> Self {
-        move |source| Self::Tenure {
-            what,
-            source: Box::new(source),
         }
     }
 

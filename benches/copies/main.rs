@@ -17,7 +17,7 @@ use clap::{Parser, ValueEnum};
 use tempfile::TempDir;
 use tenure_benches::conditions::Machine;
 use tenure_benches::group::Group;
-use tokio::signal::unix::{SignalKind, signal};
+use tenure_benches::run::bounded;
 
 use crate::error::BenchError;
 
@@ -146,25 +146,7 @@ fn start(options: &Options) -> Result<(), BenchError> {
     if !options.measures(Part::Servers) && !options.measures(Part::Failover) {
         return Ok(());
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .map_err(|source| BenchError::io("start the runtime of", "copies", source))?;
-    runtime.block_on(bounded(options))
-}
-
-async fn bounded(options: &Options) -> Result<(), BenchError> {
-    let no_signal = |source| BenchError::io("listen for signals in", "copies", source);
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(no_signal)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(no_signal)?;
-    let limit = Duration::from_secs(options.limit_s);
-    tokio::select! {
-        done = with_servers(options) => done,
-        _signal = interrupt.recv() => Err(BenchError::Interrupted),
-        _signal = terminate.recv() => Err(BenchError::Interrupted),
-        () = tokio::time::sleep(limit) => Err(BenchError::Limit(limit)),
-    }
+    bounded(Duration::from_secs(options.limit_s), with_servers(options))
 }
 
 async fn with_servers(options: &Options) -> Result<(), BenchError> {

@@ -11,6 +11,8 @@ use tenure_benches::process::ProcessError;
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
     #[error(transparent)]
+    Testkit(#[from] testkit::Error),
+    #[error(transparent)]
     Process(#[from] ProcessError),
     #[error(transparent)]
     Ports(#[from] NoFreePorts),
@@ -36,10 +38,6 @@ pub enum BenchError {
         what: &'static str,
         source: CallError,
     },
-    #[error("the bench took longer than {} s and was ended; give it less to do, or --limit-s", .0.as_secs())]
-    Limit(Duration),
-    #[error("interrupted; all servers were stopped and the data removed")]
-    Interrupted,
     #[error(
         "{wanted} file descriptors are needed for {watchers} watchers, the limit is {limit}; \
          raise it (ulimit -n) or ask for fewer with --watchers"

@@ -19,11 +19,12 @@ mod watchers;
 
 use std::io::Write as _;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Parser as _;
 use tempfile::TempDir;
 use tenure_benches::conditions::Machine;
-use tokio::signal::unix::{SignalKind, signal};
+use tenure_benches::run::bounded;
 
 use crate::error::BenchError;
 use crate::options::{Options, Part, Role};
@@ -42,35 +43,9 @@ fn main() -> ExitCode {
 }
 
 fn start(options: &Options) -> Result<(), BenchError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .map_err(|source| BenchError::Io {
-            what: "start the runtime of",
-            path: "versus-etcd".into(),
-            source,
-        })?;
     match options.role {
-        Some(Role::EchoServer { port }) => runtime.block_on(echo::serve(port)),
-        None => runtime.block_on(bounded(options)),
-    }
-}
-
-/// Runs the bench until it is done, interrupted, or over its time limit; its servers and data go with it.
-async fn bounded(options: &Options) -> Result<(), BenchError> {
-    let no_signal = |source| BenchError::Io {
-        what: "listen for signals in",
-        path: "versus-etcd".into(),
-        source,
-    };
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(no_signal)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(no_signal)?;
-    tokio::select! {
-        done = bench(options) => done,
-        _signal = interrupt.recv() => Err(BenchError::Interrupted),
-        _signal = terminate.recv() => Err(BenchError::Interrupted),
-        () = tokio::time::sleep(options.limit()) => Err(BenchError::Limit(options.limit())),
+        Some(Role::EchoServer { port }) => bounded(Duration::MAX, echo::serve(port)),
+        None => bounded(options.limit(), bench(options)),
     }
 }
 

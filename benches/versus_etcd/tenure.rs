@@ -3,16 +3,17 @@
 //! A key is a service with one instance; a write replaces that instance's report, which holds the value as an
 //! attribute. Like etcd's put it is unconditional and carries no request id.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use tenure_benches::ports::free_ports;
 use tenure_benches::process::Process;
+use tenure_benches::run::version_of;
 use tenure_proto::v1::{
     self, admin_client::AdminClient, discovery_client::DiscoveryClient, watch_response::Kind,
 };
+use testkit::failover::network::Host;
+use testkit::site::launcher::Launcher;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
@@ -31,18 +32,9 @@ const ATTRIBUTE: &str = "value";
 
 /// Version and settings of the servers, in one line.
 pub fn describe(options: &Options) -> Result<String, BenchError> {
-    let output = Command::new(&options.tenure)
-        .arg("--version")
-        .output()
-        .map_err(|source| BenchError::Io {
-            what: "run",
-            path: options.tenure.clone(),
-            source,
-        })?;
-    let printed = String::from_utf8_lossy(&output.stdout);
     Ok(format!(
         "{}; 3 servers, default settings and log level warn",
-        printed.trim()
+        version_of(&options.tenure)?
     ))
 }
 
@@ -76,24 +68,11 @@ impl Cluster {
             path: dir.to_path_buf(),
             source,
         })?;
-        let ports = free_ports(2 * MEMBERS)?;
-        let (api, raft) = ports.split_at(MEMBERS);
-        let mut members = Vec::with_capacity(MEMBERS);
-        for at in 0..MEMBERS {
-            let file = data.path().join(format!("s{at}.toml"));
-            let text = configuration(at, api, raft, data.path());
-            std::fs::write(&file, text).map_err(|source| BenchError::Io {
-                what: "write",
-                path: file.clone(),
-                source,
-            })?;
-            let config = file.display().to_string();
-            let args = ["server", "--log", "warn", "--config", &config];
-            let args = args.map(str::to_owned).to_vec();
-            let log = data.path().join(format!("s{at}.log"));
-            let mut process = Process::new(format!("tenure s{at}"), &options.tenure, args, log);
-            process.start()?;
-            let address = format!("http://127.0.0.1:{}", api[at]);
+        let launcher = Launcher::new(data.path(), None);
+        let (processes, apis) = launcher.servers(&options.tenure, &[Host::LOOPBACK; MEMBERS])?;
+        let mut members = Vec::new();
+        for (process, api) in processes.into_iter().zip(apis) {
+            let address = format!("http://{api}");
             members.push(Member {
                 admin: AdminClient::new(connect_lazily(&address)?),
                 process,
@@ -187,25 +166,6 @@ impl Cluster {
         }
         Ok(())
     }
-}
-
-fn configuration(at: usize, api: &[u16], raft: &[u16], data: &Path) -> String {
-    let folder: PathBuf = data.join(format!("s{at}"));
-    let mut text = format!(
-        "cluster = \"bench\"\nserver = {}\ndata_dir = {:?}\n\n[raft]\nlisten = \"127.0.0.1:{}\"\n\n\
-         [api]\nlisten = \"127.0.0.1:{}\"\n",
-        at + 1,
-        folder.display().to_string(),
-        raft[at],
-        api[at]
-    );
-    for (peer, (api, raft)) in api.iter().zip(raft).enumerate() {
-        let id = peer + 1;
-        text.push_str(&format!(
-            "\n[[servers]]\nid = {id}\nraft = \"127.0.0.1:{raft}\"\napi = \"127.0.0.1:{api}\"\n"
-        ));
-    }
-    text
 }
 
 fn request(kind: v1::command::Kind) -> v1::ExecuteRequest {

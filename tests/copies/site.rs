@@ -10,8 +10,11 @@ use tenure_client::copies::CopiesStatus;
 use tenure_client::{Client, Consistency, Copies, Options as ClientOptions};
 use tenure_core::{Automation, CopiesPolicy, Endpoint, Millis, NodeName, Policy, ServiceName};
 use testkit::cluster::{Cluster, Options, SETTLE_BOUND, binary, until};
-use testkit::ports::free_ports;
-use testkit::process::{Process, ProcessError};
+use testkit::failover::network::Host;
+use testkit::process::{self, Process, ProcessError};
+use testkit::site::launcher::Launcher;
+use testkit::site::operator;
+use testkit::wait::Wait;
 use tokio::task::JoinHandle;
 
 /// The time limit for all repairs, on a busy machine.
@@ -61,13 +64,13 @@ impl Site {
             repair_grace_ms: GRACE,
             ..CopiesPolicy::default()
         });
-        let name = site.copies.service().clone();
-        until("the service", SETTLE_BOUND, async || {
-            let added = site.client.admin().add_service(name.clone(), policy).await;
-            added.map_err(|why| why.to_string())
-        })
-        .await
-        .expect("it is added");
+        let added = operator::add_service(
+            &site.client,
+            site.copies.service(),
+            policy,
+            Wait::seconds(30),
+        );
+        added.await.expect("the service is added");
         for zone in zones {
             site.add_store(zone);
         }
@@ -97,22 +100,22 @@ impl Site {
     pub fn add_store(&mut self, zone: &str) {
         let at = self.stores.len() + 1;
         let name = NodeName::new(&format!("store-{at}")).expect("a name");
-        let port = free_ports(1).expect("a port")[0];
-        let endpoint = Endpoint::new(&format!("127.0.0.1:{port}")).expect("an endpoint");
+        let address = Host::LOOPBACK.free_address().expect("a port");
+        let endpoint = Endpoint::new(&address.to_string()).expect("an endpoint");
         let data = self.place.path().join(name.as_str());
-        let config = self.place.path().join(format!("{name}.toml"));
         let servers = self.cluster.endpoints();
         let text = format!(
             "cluster = \"test\"\nservers = {servers:?}\nnode = \"{name}\"\nzone = {zone:?}\n\
              service = \"{}\"\nlisten = \"{endpoint}\"\ndata_dir = {data:?}\n",
             self.copies.service(),
         );
-        std::fs::write(&config, text).expect("it can be written");
         let program = binary::blobstore().expect("it is built");
-        let log = self.place.path().join(format!("{name}.log"));
-        let args = vec![config.display().to_string()];
-        let mut process = Process::new(name.as_str(), &program, args, log);
-        process.start().expect("it starts");
+        let (launcher, file) = (
+            Launcher::new(self.place.path(), None),
+            format!("{name}.toml"),
+        );
+        let process = launcher.start(&Host::LOOPBACK, &file, &program, &[], &text);
+        let process = process.expect("the store starts");
         self.stores.push(Store {
             name,
             endpoint,
@@ -257,12 +260,10 @@ impl Site {
     /// Stops all processes, and checks that none had exited by itself.
     pub async fn stop(mut self) {
         for store in &mut self.stores {
-            if store.runs {
-                store.process.check().expect("it runs until now");
-                store.process.terminate().expect("it takes a signal");
-                store.process.finish().await.expect("it ends");
-            }
+            store.process.check().expect("no store exits unexpectedly");
         }
+        let stores = self.stores.iter_mut().map(|store| &mut store.process);
+        process::stop_all(stores).await.expect("the stores stop");
         self.cluster.stop().await.expect("nothing went wrong");
     }
 }

@@ -1,80 +1,20 @@
-//! An operator's queries and actions on a site.
+//! Queries and operator commands that only the MariaDB and MySQL tests need.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::Arc;
 
-use tenure_client::{Consistency, Error, Resolved};
-use tenure_core::controller::{Explanation, Hold, HoldCode};
-use tenure_core::{Epoch, NodeId, Note, Receipt, Role};
+use tenure_client::Error;
+use tenure_core::controller::HoldCode;
+use tenure_core::{Epoch, NodeId, Note, Role};
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 
 use super::load::Load;
-use super::site::{ALL, Site, eventually, node, service, within_bound};
+use super::site::{ALL, Site, eventually, node, service};
 
 impl Site {
-    pub async fn explained(&self) -> Explanation {
-        eventually("an explanation", || async {
-            let explained = self.client.admin().explain(&service()).await.ok()?;
-            Some(explained.1)
-        })
-        .await
-    }
-
-    /// Waits for a condition. On a timeout, panics with the state of the site.
-    pub async fn until<T, F: Future<Output = Option<T>>>(
-        &self,
-        what: &str,
-        condition: impl FnMut() -> F,
-    ) -> T {
-        if let Some(found) = within_bound(condition).await {
-            return found;
-        }
-        let explained = self.explained().await;
-        let facts = explained.facts.join("\n");
-        panic!("in vain: {what}; {:?}\n{facts}", explained.decision);
-    }
-
-    /// Waits for a hold that matches `wanted`.
-    pub async fn held(&self, wanted: impl Fn(&Hold) -> bool) -> Hold {
-        self.until("a hold", || async {
-            let hold = self.explained().await.decision.err();
-            hold.filter(|hold| wanted(hold))
-        })
-        .await
-    }
-
-    pub async fn resolved(&self) -> Option<Resolved> {
-        let discovery = self.client.discovery();
-        let service = service();
-        let resolved = discovery.resolve(&service, Consistency::Linearizable);
-        resolved.await.ok()
-    }
-
-    /// Waits until exactly these nodes are in sync, and none is syncing.
-    pub async fn in_sync(&self, nodes: &[u64]) {
-        let wanted: BTreeSet<NodeId> = nodes.iter().copied().map(NodeId).collect();
-        self.until("these in sync", || async {
-            let assignment = self.resolved().await?.assignment?;
-            let alone = assignment.syncing.is_subset(&assignment.in_sync);
-            (alone && assignment.in_sync == wanted).then_some(())
-        })
-        .await;
-    }
-
-    /// Waits until at least these nodes are in sync.
-    pub async fn in_sync_at_least(&self, nodes: &[u64]) {
-        self.until("these in sync", || async {
-            let assignment = self.resolved().await?.assignment?;
-            let is_in = |node: &u64| assignment.in_sync.contains(&NodeId(*node));
-            nodes.iter().all(is_in).then_some(())
-        })
-        .await;
-    }
-
-    /// Waits until all instances are in sync and have their role in the current epoch. Right after
-    /// a failover, the in-sync set alone still rests on earlier reports.
+    /// Waits until all nodes are in sync and report their role for the current epoch.
+    /// The in-sync set alone is not enough: just after a failover it still reflects the previous epoch.
     pub async fn whole(&self) {
         self.until("all in sync by the present epoch", || async {
             let resolved = self.resolved().await?;
@@ -127,26 +67,6 @@ impl Site {
         }
     }
 
-    pub async fn receipt(&self, epoch: Epoch) -> Arc<Receipt> {
-        let admin = self.client.admin();
-        eventually("a receipt", || async {
-            let receipts = admin.receipts(Some(&service()), 32).await.ok()?;
-            let mut receipts = receipts.1.into_iter();
-            receipts.find(|it| it.epoch == epoch).map(Arc::new)
-        })
-        .await
-    }
-
-    /// The receipt's note on the return of the primary that `epoch` replaced.
-    pub async fn returned(&self, epoch: Epoch) -> String {
-        self.until("what became of the old primary", || async {
-            let returned = self.receipt(epoch).await.returned.clone();
-            let said = returned.as_str().to_owned();
-            (!said.is_empty()).then_some(said)
-        })
-        .await
-    }
-
     pub async fn switchover(&self, to: Option<u64>) -> Result<Epoch, Error> {
         let admin = self.client.admin();
         let to = to.map(node);
@@ -187,20 +107,9 @@ impl Site {
 
     /// The files in which a node's agent saved diverged transactions.
     pub fn saved(&self, node: u64) -> Vec<PathBuf> {
-        let mut folders = vec![self.folder.path().join(format!("agent-{node}"))];
-        let mut found = Vec::new();
-        while let Some(folder) = folders.pop() {
-            let is_tails = folder.ends_with("tails");
-            for entry in std::fs::read_dir(folder).expect("a folder") {
-                let path = entry.expect("an entry").path();
-                if path.is_dir() {
-                    folders.push(path);
-                } else if is_tails && path.extension().is_some_and(|it| it == "binlog") {
-                    found.push(path);
-                }
-            }
-        }
-        found.sort();
-        found
+        self.agent_files(node, |path| {
+            path.parent().is_some_and(|it| it.ends_with("tails"))
+                && path.extension().is_some_and(|it| it == "binlog")
+        })
     }
 }

@@ -59,7 +59,7 @@ pub async fn a_long_transaction_in_the_way_is_ended(dialect: Dialect) {
         let moved = site.switchover(None).await;
         let next = moved.expect("moved past a long transaction");
         load.acknowledged(200).await;
-        tally.moved(&*site.receipt(next).await);
+        tally.moved(&site.receipt(next).await);
         tally.gap(&load, before);
         println!("{}", long.refused("COMMIT").await);
         site.whole().await;

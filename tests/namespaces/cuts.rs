@@ -17,7 +17,7 @@ fn a_primary_cut_off_from_everybody_is_replaced_and_acknowledges_nothing_more() 
     run(Wanted::default(), async |trial| {
         let service = trial.service();
         let (old, epoch) = trial.settled(&service).await;
-        let mut traffic = Traffic::start(&trial, &service).await;
+        let traffic = Traffic::start(&trial, &service).await;
         let beside = Beside::start(&trial, old, &service).await;
         let cut = Moment::now();
         trial.network.cut(SERVERS + old).expect("cut");
@@ -54,7 +54,7 @@ fn a_primary_cut_off_with_one_of_two_replicas_stops_in_time() {
     run(Wanted::default(), async |trial| {
         let service = trial.service();
         let (old, epoch) = trial.settled(&service).await;
-        let mut traffic = Traffic::start(&trial, &service).await;
+        let traffic = Traffic::start(&trial, &service).await;
         let beside = Beside::start(&trial, old, &service).await;
         let island = nodes([old, (old + 1) % NODES]);
         let mut mainland = servers(0..SERVERS);
@@ -106,7 +106,7 @@ fn a_primary_cut_from_the_leader_alone_is_not_noticed() {
     run(Wanted::default(), async |trial| {
         let service = trial.service();
         let (old, epoch) = trial.settled(&service).await;
-        let mut traffic = Traffic::start(&trial, &service).await;
+        let traffic = Traffic::start(&trial, &service).await;
         let leader = servers([trial.leader().await]);
         let cut = Moment::now();
         trial.network.silence(&leader, &nodes([old])).expect("cut");
@@ -144,7 +144,7 @@ enum OneWay {
 async fn one_way(trial: Trial, way: OneWay, others: &[Place]) {
     let service = trial.service();
     let (old, epoch) = trial.settled(&service).await;
-    let mut traffic = Traffic::start(&trial, &service).await;
+    let traffic = Traffic::start(&trial, &service).await;
     let beside = Beside::start(&trial, old, &service).await;
     let (from, to) = match way {
         OneWay::Deaf => (others.to_vec(), nodes([old])),

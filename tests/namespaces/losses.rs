@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tenure_core::{Automation, Cause, ControlLoss, FenceProof, Phase, ServiceName};
 use testkit::failover::moment::Moment;
+use testkit::store::Store as _;
 
 use super::traffic::{Beside, NO_GAP_MS, Traffic, from_env};
 use super::trial::{SERVERS, Trial, Wanted, run};
@@ -22,7 +23,7 @@ fn leader_and_primary_killed_in_the_same_moment() {
     run(Wanted::default(), async |mut trial| {
         let service = trial.service();
         let (old, epoch) = trial.settled(&service).await;
-        let mut traffic = Traffic::start(&trial, &service).await;
+        let traffic = Traffic::start(&trial, &service).await;
         let leader = trial.leader().await;
         let killed = Moment::now();
         trial.servers[leader].kill().expect("killed");
@@ -50,7 +51,7 @@ fn leader_and_primary_cut_off_in_the_same_moment() {
     run(Wanted::default(), async |trial| {
         let service = trial.service();
         let (old, epoch) = trial.settled(&service).await;
-        let mut traffic = Traffic::start(&trial, &service).await;
+        let traffic = Traffic::start(&trial, &service).await;
         let beside = Beside::start(&trial, old, &service).await;
         let leader = trial.leader().await;
         let cut = Moment::now();
@@ -83,7 +84,7 @@ fn without_servers_a_primary_goes_on_by_pledges() {
     run(Wanted::default(), async |mut trial| {
         let service = trial.service();
         let settled = trial.settled(&service).await;
-        let mut traffic = Traffic::start(&trial, &service).await;
+        let traffic = Traffic::start(&trial, &service).await;
         let killed = Moment::now();
         trial.kill_servers();
         tokio::time::sleep(away()).await;
@@ -123,7 +124,7 @@ fn without_servers_a_primary_that_must_not_pledge_stops_when_its_lease_ends() {
         let service = trial.service();
         let (_, epoch) = trial.settled(&service).await;
         // The agents learn the setting from grants, and get several meanwhile.
-        let mut traffic = Traffic::start(&trial, &service).await;
+        let traffic = Traffic::start(&trial, &service).await;
         traffic.acknowledged(500).await;
         let killed = Moment::now();
         trial.kill_servers();
@@ -160,7 +161,7 @@ fn an_agent_that_is_started_again_at_once_is_not_noticed() {
     run(Wanted::default(), async |mut trial| {
         let service = trial.service();
         let settled = trial.settled(&service).await;
-        let mut traffic = Traffic::start(&trial, &service).await;
+        let traffic = Traffic::start(&trial, &service).await;
         let killed = Moment::now();
         trial.nodes[settled.0].agent.kill().expect("killed");
         trial.nodes[settled.0].agent.start().expect("started");
@@ -185,7 +186,7 @@ fn an_agent_that_returns_within_its_grace_costs_no_failover() {
     run(Wanted::default(), async |mut trial| {
         let service = trial.service();
         let settled = trial.settled(&service).await;
-        let mut traffic = Traffic::start(&trial, &service).await;
+        let traffic = Traffic::start(&trial, &service).await;
         let killed = Moment::now();
         trial.nodes[settled.0].agent.kill().expect("killed");
         // Longer than any lease, shorter than the grace.
@@ -218,7 +219,7 @@ fn a_primary_whose_agent_stays_away_is_replaced() {
     run(Wanted::default(), async |mut trial| {
         let service = trial.service();
         let (old, epoch) = trial.settled(&service).await;
-        let mut traffic = Traffic::start(&trial, &service).await;
+        let traffic = Traffic::start(&trial, &service).await;
         let beside = Beside::start(&trial, old, &service).await;
         let killed = Moment::now();
         trial.nodes[old].agent.kill().expect("killed");
@@ -269,13 +270,13 @@ fn ten_services_lose_the_node_of_their_primaries_together() {
         let cut = Moment::now();
         trial.network.cut(SERVERS).expect("cut");
         let mut served = Vec::new();
-        for (traffic, (service, _)) in writers.iter_mut().zip(&before) {
+        for (traffic, (service, _)) in writers.iter().zip(&before) {
             let (at, _) = traffic.moved(trial.address(0, service), cut).await;
             served.push(at.ms_since(cut));
         }
         served.sort_by(f64::total_cmp);
         println!("served again after, in ms: {served:.0?}");
-        for traffic in &mut writers {
+        for traffic in &writers {
             traffic.acknowledged(100).await;
         }
         trial.network.heal(SERVERS).expect("healed");

@@ -20,10 +20,10 @@ const BETWEEN_STALLS: Duration = Duration::from_millis(1_500);
 
 #[test]
 fn busy_cores_and_stalls_of_leader_and_agents_move_nothing() {
-    run(Wanted::default(), async |mut trial| {
+    run(Wanted::default(), async |trial| {
         let service = trial.service();
         let settled = trial.settled(&service).await;
-        let mut traffic = Traffic::start(&trial, &service).await;
+        let traffic = Traffic::start(&trial, &service).await;
         let seed = from_env(SEED).unwrap_or_else(any_seed);
         println!("{SEED}={seed}");
         let mut chance = Chance::new(seed);
@@ -33,7 +33,7 @@ fn busy_cores_and_stalls_of_leader_and_agents_move_nothing() {
         let begun = Moment::now();
         let mut stalls = 0;
         while Moment::now() < begun.plus(length) {
-            stall(&mut trial, &mut chance).await;
+            stall(&trial, &mut chance).await;
             stalls += 1;
             tokio::time::sleep(BETWEEN_STALLS).await;
             traffic.acknowledged(1).await;
@@ -56,11 +56,11 @@ fn busy_cores_and_stalls_of_leader_and_agents_move_nothing() {
 }
 
 /// Stops the leader or one of the agents for half a second.
-async fn stall(trial: &mut Trial, chance: &mut Chance) {
+async fn stall(trial: &Trial, chance: &mut Chance) {
     let leader = trial.leader().await;
     let process = match chance.up_to(NODES) {
-        0 => &mut trial.servers[leader],
-        agent => &mut trial.nodes[agent - 1].agent,
+        0 => &trial.servers[leader],
+        agent => &trial.nodes[agent - 1].agent,
     };
     process.freeze().expect("stopped");
     tokio::time::sleep(STALL).await;

@@ -1,28 +1,25 @@
-//! Three servers, and three nodes with an agent and a redis-server for each service: real processes, each machine in a
-//! network namespace of its own.
+//! The testkit's site of processes, with Redis. Each server and each node has its own network namespace.
 
-use std::net::{IpAddr, SocketAddr};
+use std::ops::{Deref, DerefMut};
 use std::path::Path;
-use std::time::Duration;
 
 use tempfile::TempDir;
-use tenure_client::{Client, Consistency, FailoverOptions, Options};
-use tenure_core::{
-    Automation, Epoch, Millis, NodeName, NodeRef, Policy, PrimaryPolicy, Receipt, Role, ServiceName,
-};
-use testkit::cluster::binary::tenure;
-use testkit::cluster::until;
-use testkit::failover::config::{self, Listens, SERVICE, node_name};
+use tenure_core::{Automation, Epoch, Receipt, ServiceName};
+use testkit::Error;
+use testkit::cluster::binary;
 use testkit::failover::network::{Network, Place, enter_new, permitted};
-use testkit::ports::free_ports;
 use testkit::process::Process;
+use testkit::redis::{PROGRAM, Redis};
+use testkit::site::launcher::Launcher;
+use testkit::site::operator;
+use testkit::site::processes::Site;
+pub use testkit::site::{NODES, SERVERS};
+use testkit::wait::Wait;
 
-pub const SERVERS: usize = 3;
-pub const NODES: usize = 3;
-/// How long anything may take that has no bound of its own, on a machine with two busy cores.
-pub const BOUND: Duration = Duration::from_secs(60);
+/// Long enough for a machine with two busy cores.
+pub const WAIT: Wait = Wait::seconds(60);
 
-/// The configuration of a trial.
+/// The settings of a trial.
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted {
     /// How many services, each with an instance on each node; the first node has all primaries.
@@ -40,29 +37,17 @@ impl Default for Wanted {
     }
 }
 
-/// One node's processes.
-#[derive(Debug)]
-pub struct Node {
-    /// In the order of the services.
-    pub stores: Vec<Process>,
-    pub agent: Process,
-    addresses: Vec<SocketAddr>,
-}
-
-/// All processes of one test. Fields are dropped in order, so files and namespaces outlive the
-/// processes.
+/// All processes of one test. The order of the fields lets files and namespaces outlive the processes.
 #[derive(Debug)]
 pub struct Trial {
-    pub client: Client,
-    pub nodes: Vec<Node>,
+    site: Site<Redis>,
     pub servers: Vec<Process>,
-    pub services: Vec<ServiceName>,
     pub network: Network,
     _dir: TempDir,
 }
 
-/// Runs `body` on a settled site, on a thread in its own network namespace. Without namespaces,
-/// prints the reason and runs nothing. The gate then skips these tests.
+/// Starts a settled site and runs `body`, on a thread in a new network namespace.
+/// Without namespaces, this prints the reason and runs nothing. The gate then reports these tests as skipped.
 pub fn run(wanted: Wanted, body: impl AsyncFnOnce(Trial) + Send + 'static) {
     let why = match permitted() {
         Ok(["--net"]) => String::new(),
@@ -83,7 +68,7 @@ pub fn run(wanted: Wanted, body: impl AsyncFnOnce(Trial) + Send + 'static) {
             .expect("a runtime");
         runtime.block_on(async {
             let trial = Trial::start(dir, wanted).await;
-            body(trial).await;
+            body(trial.unwrap_or_else(|error| panic!("{error}"))).await;
         });
     });
     if let Err(panic) = thread.join() {
@@ -93,36 +78,34 @@ pub fn run(wanted: Wanted, body: impl AsyncFnOnce(Trial) + Send + 'static) {
 
 /// The places of these servers.
 pub fn servers(at: impl IntoIterator<Item = usize>) -> Vec<Place> {
-    at.into_iter().map(Place::Site).collect()
+    at.into_iter().map(Place::Host).collect()
 }
 
 /// The places of these nodes.
 pub fn nodes(at: impl IntoIterator<Item = usize>) -> Vec<Place> {
-    at.into_iter().map(|at| Place::Site(SERVERS + at)).collect()
+    at.into_iter().map(|at| Place::Host(SERVERS + at)).collect()
 }
 
 impl Trial {
-    async fn start(dir: TempDir, wanted: Wanted) -> Self {
-        let program = tenure().expect("the program under test");
+    async fn start(dir: TempDir, wanted: Wanted) -> Result<Self, Error> {
+        let (tenure, redis) = (binary::tenure()?, Path::new(PROGRAM));
         let network = Network::namespaces(SERVERS + NODES, None, dir.path()).expect("a network");
-        let (servers, api) = start_servers(&network, &program, dir.path());
-        let services: Vec<ServiceName> = (0..wanted.services).map(service_name).collect();
-        let nodes = start_nodes(&network, &program, dir.path(), &api, &services);
-        let client = connect(&api).await;
+        let (server_hosts, hosts) = network.hosts.split_at(SERVERS);
+        let mut launcher = Launcher::new(dir.path(), None);
+        launcher.log = "info";
+        let (servers, apis) = launcher.servers(&tenure, server_hosts)?;
+        let mut stores = Vec::new();
+        for at in 0..wanted.services {
+            let name = format!("redis-{at}");
+            stores.push(Redis::start_on(&launcher, redis, hosts, &name, "").await?);
+        }
+        let site = Site::start(&launcher, &tenure, &apis, hosts, stores, WAIT).await?;
         let trial = Self {
-            client,
-            nodes,
+            site,
             servers,
-            services,
             network,
             _dir: dir,
         };
-        for service in &trial.services {
-            trial.add(service).await;
-        }
-        for service in &trial.services {
-            trial.choose_first(service).await;
-        }
         for service in &trial.services {
             trial.settled(service).await;
         }
@@ -132,121 +115,32 @@ impl Trial {
             let set = admin.set_automation(unset, wanted.automation).await;
             set.expect("automation is set");
         }
-        trial
+        Ok(trial)
     }
 
-    /// Adds a service, with retries: on a busy machine an election may outlast a call.
-    async fn add(&self, service: &ServiceName) {
-        let policy = Policy::Primary(PrimaryPolicy {
-            replicas: 2,
-            anti_flap_ms: Millis(0),
-            ..PrimaryPolicy::default()
-        });
-        let added = until("a service", BOUND, async || {
-            let admin = self.client.admin();
-            let Err(error) = admin.add_service(service.clone(), policy).await else {
-                return Ok(());
-            };
-            // An attempt with an unknown outcome may have added the service.
-            let discovery = self.client.discovery();
-            let found = discovery.resolve(service, Consistency::Linearizable).await;
-            found.map(drop).map_err(|_unknown| error.to_string())
-        });
-        added.await.expect("a service is added");
-    }
-
-    /// Names the first primary once its instance is ready. Only an operator decides that.
-    async fn choose_first(&self, service: &ServiceName) {
-        let first = NodeName::new(&node_name(0)).expect("a name");
-        let chosen = until("the first primary", BOUND, async || {
-            let options = FailoverOptions {
-                to: Some(NodeRef::Name(first.clone())),
-                ..FailoverOptions::default()
-            };
-            let moved = self.client.admin().failover(service, options).await;
-            moved.map_err(|error| error.to_string())
-        });
-        chosen.await.expect("a first primary");
-    }
-
-    /// The first service.
-    pub fn service(&self) -> ServiceName {
-        self.services[0].clone()
-    }
-
-    /// Waits for a confirmed primary with all replicas in sync. Returns its node and epoch.
+    /// Waits for a confirmed primary with all instances in sync. Returns its node and epoch.
     pub async fn settled(&self, service: &ServiceName) -> (usize, Epoch) {
-        let agreed = until("agreement of all", BOUND, async || {
-            let (primary, epoch, in_sync) = self.look(service).await?;
-            if in_sync == NODES {
-                return Ok((primary, epoch));
-            }
-            Err(format!("{in_sync} in sync at epoch {epoch}"))
-        });
-        match agreed.await {
+        let in_sync = async || self.in_sync(service).await;
+        match WAIT.until("all instances in sync", in_sync).await {
             Ok(found) => found,
             Err(error) => panic!("{error}; {}", self.explained(service).await),
         }
     }
 
-    /// The primary that has confirmed, its epoch, and how many instances are in sync.
-    pub async fn look(&self, service: &ServiceName) -> Result<(usize, Epoch, usize), String> {
-        let discovery = self.client.discovery();
-        let resolved = discovery.resolve(service, Consistency::Linearizable).await;
-        let resolved = resolved.map_err(|error| error.to_string())?;
-        let assignment = resolved.assignment.as_ref();
-        let assignment = assignment.ok_or("there is no assignment")?;
-        let primary = resolved.primary().ok_or("there is no primary")?;
-        if primary.report.role != Some((Role::Primary, assignment.epoch)) {
-            return Err(format!("{assignment:?}, {:?}", primary.report));
-        }
-        let at = (0..NODES).find(|at| {
-            let addresses = self.nodes[*at].addresses.iter();
-            addresses
-                .map(ToString::to_string)
-                .any(|it| it == primary.endpoint.as_str())
-        });
-        let at = at.ok_or_else(|| format!("{} is none of the nodes", primary.endpoint))?;
-        Ok((at, assignment.epoch, assignment.in_sync.len()))
-    }
-
-    /// Where a node's instance of a service is reached.
-    pub fn address(&self, node: usize, service: &ServiceName) -> SocketAddr {
-        let at = self.services.iter().position(|it| it == service);
-        self.nodes[node].addresses[at.expect("one of the services")]
-    }
-
-    /// The place of the server that leads.
+    /// The leader's index among the servers.
     pub async fn leader(&self) -> usize {
-        let leader = until("a leader", BOUND, async || {
-            let status = self.client.admin().status(Consistency::Linearizable).await;
-            let status = status.map_err(|error| error.to_string())?;
-            status.leader.ok_or_else(|| "nobody leads".to_owned())
-        });
-        // Ids are counted from 1 in the order of the servers.
-        let id = leader.await.expect("a leader").0;
-        usize::try_from(id).expect("a small number") - 1
+        self.site.leader().await.expect("a leader")
     }
 
-    /// The receipt of this epoch.
+    /// The receipt of the change that began `epoch`.
     pub async fn receipt(&self, service: &ServiceName, epoch: Epoch) -> Receipt {
-        let found = until("a receipt", BOUND, async || {
-            let receipts = self.client.admin().receipts(Some(service), 32).await;
-            let (_, receipts) = receipts.map_err(|error| error.to_string())?;
-            let found = receipts.into_iter().find(|it| it.epoch == epoch);
-            found.ok_or_else(|| format!("none for epoch {epoch}"))
-        });
-        found
-            .await
-            .expect("every change of primary leaves a receipt")
+        let receipt = operator::receipt(&self.client, service, epoch, WAIT).await;
+        receipt.expect("every change of primary leaves a receipt")
     }
 
     /// The leader's explanation of a service.
     pub async fn explained(&self, service: &ServiceName) -> String {
-        match self.client.admin().explain(service).await {
-            Ok((_, explanation)) => format!("{explanation:?}"),
-            Err(error) => format!("it is not explained: {error}"),
-        }
+        operator::diagnosis(&self.client, service).await
     }
 
     /// Kills all servers.
@@ -263,130 +157,28 @@ impl Trial {
         }
     }
 
-    /// Checks that all processes still run, and stops them. Agents stop first, to prevent
-    /// failovers.
+    /// Checks that all processes still run, and kills them. Agents go first, so that no failover starts.
     pub fn stop(mut self) {
         for server in &mut self.servers {
             server.check().expect("a server runs");
         }
+        self.check().expect("agents and stores run");
         for node in &mut self.nodes {
-            node.agent.check().expect("an agent runs");
             node.agent.kill().expect("killed");
-            for store in &mut node.stores {
-                store.check().expect("a redis-server runs");
-            }
         }
     }
 }
 
-fn service_name(at: usize) -> ServiceName {
-    let name = match at {
-        0 => SERVICE.to_owned(),
-        _ => format!("{SERVICE}-{at}"),
-    };
-    ServiceName::new(&name).expect("a name")
-}
+impl Deref for Trial {
+    type Target = Site<Redis>;
 
-async fn connect(servers: &[SocketAddr]) -> Client {
-    let connected = until("a client", BOUND, async || {
-        let endpoints = servers.iter().map(ToString::to_string);
-        let client = Client::connect(endpoints, Options::default()).await;
-        client.map_err(|error| error.to_string())
-    });
-    connected.await.expect("the servers answer")
-}
-
-fn start_servers(network: &Network, program: &Path, dir: &Path) -> (Vec<Process>, Vec<SocketAddr>) {
-    let ports = free_ports(2 * SERVERS).expect("ports");
-    let listens = |offset: usize| -> Vec<SocketAddr> {
-        let sites = network.sites.iter().take(SERVERS).enumerate();
-        let at = |(at, site): (usize, &_)| listen(site, ports[2 * at + offset]);
-        sites.map(at).collect()
-    };
-    let (api, raft) = (listens(0), listens(1));
-    let mut started = Vec::new();
-    for at in 0..SERVERS {
-        let name = format!("server-{at}");
-        let file = dir.join(format!("{name}.toml"));
-        let text = config::server(at, &api, &raft, &dir.join(&name));
-        std::fs::write(&file, text).expect("written");
-        started.push(start(
-            network,
-            at,
-            &name,
-            program,
-            arguments("server", &file),
-            dir,
-        ));
+    fn deref(&self) -> &Self::Target {
+        &self.site
     }
-    (started, api)
 }
 
-fn start_nodes(
-    network: &Network,
-    program: &Path,
-    dir: &Path,
-    api: &[SocketAddr],
-    services: &[ServiceName],
-) -> Vec<Node> {
-    let mut nodes = Vec::new();
-    for at in 0..NODES {
-        let site = &network.sites[SERVERS + at];
-        let ports = free_ports(services.len() + 2).expect("ports");
-        let mut instances = Vec::new();
-        let mut stores = Vec::new();
-        for (service, port) in services.iter().zip(&ports[2..]) {
-            let address = listen(site, *port);
-            let file = dir.join(format!("redis-{at}-{service}.conf"));
-            std::fs::write(&file, config::redis(address, dir, None, "")).expect("written");
-            let args = vec![file.display().to_string()];
-            let name = format!("redis-{at}-{service}");
-            let program = Path::new("redis-server");
-            stores.push(start(network, SERVERS + at, &name, program, args, dir));
-            instances.push((service.as_str().to_owned(), address));
-        }
-        let listens = Listens {
-            checks: listen(site, ports[0]),
-            pledges: listen(site, ports[1]),
-        };
-        let name = format!("agent-{at}");
-        let file = dir.join(format!("{name}.toml"));
-        let text = config::agent(at, api, &dir.join(&name), listens, &instances);
-        std::fs::write(&file, text).expect("written");
-        let args = arguments("agent", &file);
-        nodes.push(Node {
-            stores,
-            agent: start(network, SERVERS + at, &name, program, args, dir),
-            addresses: instances.into_iter().map(|(_, address)| address).collect(),
-        });
+impl DerefMut for Trial {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.site
     }
-    nodes
-}
-
-fn start(
-    network: &Network,
-    site: usize,
-    name: &str,
-    program: &Path,
-    args: Vec<String>,
-    dir: &Path,
-) -> Process {
-    let log = dir.join(format!("{name}.log"));
-    let site = &network.sites[site];
-    let mut process = site
-        .process(name.to_owned(), program, args, &log)
-        .without_env("TENURE_");
-    process.start().expect("started");
-    process
-}
-
-fn listen(site: &testkit::failover::network::Site, port: u16) -> SocketAddr {
-    SocketAddr::new(IpAddr::V4(site.ip), port)
-}
-
-fn arguments(role: &str, file: &Path) -> Vec<String> {
-    let file = file.display().to_string();
-    [role, "--log", "info", "--config", &file]
-        .map(str::to_owned)
-        .to_vec()
 }

@@ -44,7 +44,7 @@ async fn clients_of_a_primary_whose_lease_ended_are_told_that_nothing_was_done()
     let mut subscribed = client.get_async_pubsub().await.expect("connects");
     subscribed.subscribe("news").await.expect("subscribes");
 
-    site.stop_servers().await;
+    site.servers.stop_all().await;
     let refused = eventually("a fence", || async {
         ask(port, &["SET", "a", "1"]).await.err()
     });
@@ -84,7 +84,7 @@ async fn clients_of_a_primary_whose_lease_ended_are_told_that_nothing_was_done()
     assert!(waited.contains("UNBLOCKED"), "{waited}");
     assert_eq!(beside.count(), at_fence, "acknowledged after the fence");
 
-    site.start_servers().await;
+    site.servers.start_all().await;
     writer.acknowledged(300).await;
     assert!(site.primary().await.1 >= epoch);
     site.whole().await;
@@ -92,5 +92,5 @@ async fn clients_of_a_primary_whose_lease_ended_are_told_that_nothing_was_done()
     beside.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
     assert_eq!(site.lost(&beside).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }

@@ -117,8 +117,8 @@ impl Act {
                 }
             }
             Self::RestartServers => {
-                site.stop_servers().await;
-                site.start_servers().await;
+                site.servers.stop_all().await;
+                site.servers.start_all().await;
             }
             Self::LongCommand => told(site.port(primary), &["DEBUG", "SLEEP", "0.7"]).await,
             Self::ShortFreeze => {
@@ -140,7 +140,7 @@ impl Act {
                 site.drop_agent(primary);
                 site.kill_store(primary);
                 site.start_store(primary);
-                site.stores[&primary].is_up().await;
+                site.is_up(primary).await;
                 site.restart_agent(primary).await;
             }
         }
@@ -195,7 +195,7 @@ async fn ordinary_acts_of_operators_lose_nothing_and_move_nothing_without_need()
     }
     writer.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }
 
 /// Waits for writes and for all replicas to be in sync. Checks that the primary moved only if the

@@ -1,12 +1,11 @@
 //! All instances lose power at once, and restart from their disks.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use tenure_client::FailoverOptions;
 use tenure_core::controller::HoldCode;
 use tenure_core::{Completeness, Epoch, LossPolicy, Note, Scope};
-use testkit::failover::link::Info;
+use testkit::redis::link::Info;
 
 use super::looks::node;
 use super::site::{Plan, Site, eventually, service};
@@ -22,7 +21,8 @@ impl Site {
     fn cut_power(&mut self, primary: u64) {
         let others = (1..=3).filter(|id| *id != primary);
         for id in others.chain([primary]) {
-            self.stores[&id].shoot();
+            let process = &self.stores[&id].process;
+            process.kill_without_waiting().expect("signalled");
         }
         for id in 1..=3 {
             self.kill_store(id);
@@ -86,7 +86,7 @@ async fn a_power_cut_of_every_copy_is_held_until_an_operator_allows_loss() {
     site.whole().await;
     writer.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }
 
 /// The old primary stays down. A replica takes over once an operator accepts the loss explicitly.
@@ -138,5 +138,5 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
     assert!(said.starts_with("diverged: all its data"), "{said}");
     writer.acknowledged(200).await;
     writer.stop().await;
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }

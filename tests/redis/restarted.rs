@@ -47,5 +47,5 @@ async fn a_primary_that_is_back_empty_without_its_agent_empties_nobody() {
     writer.acknowledged(200).await;
     writer.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }

@@ -3,13 +3,11 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use tenure_core::Note;
 
 use super::looks::{ask, ask_all, node};
 use super::site::{Plan, Site, eventually, service};
-use super::store::Store;
 
 /// The writes that only the isolated primary has.
 const ALONE: [(&str, &str); 3] = [("cut:1", "one"), ("cut:2", "two"), ("cut:3", "three")];
@@ -113,7 +111,7 @@ async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut
     replay(&tail, site.port(first));
     assert!(all_there(site.port(first)).await, "and it can be had again");
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -144,15 +142,13 @@ async fn an_old_primary_is_behind_when_it_lost_its_memory_or_diverged_when_it_wa
     site.whole().await;
     let tail = site.one_saved(primary, "resp");
     assert!(said.contains(&tail.display().to_string()), "{said}");
-    let mut copy = Store::new(site.folder.path().join("copy"), "");
-    copy.start();
-    copy.is_up().await;
-    replay(&tail, copy.port);
-    assert!(all_there(copy.port).await, "it can be had again");
+    let copy = site.spare_store(None).await;
+    replay(&tail, copy.port());
+    assert!(all_there(copy.port()).await, "it can be had again");
     writer.acknowledged(200).await;
     writer.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }
 
 /// A killed Redis forgets its history, so the agent saves all its data.
@@ -179,13 +175,9 @@ async fn an_old_primary_that_was_killed_and_kept_its_data_is_saved_whole() {
     site.whole().await;
     let tail = site.one_saved(primary, "rdb");
     assert!(said.contains(&tail.display().to_string()), "{said}");
-    let folder = site.folder.path().join("copy");
-    let mut copy = Store::new(folder.clone(), "");
-    std::fs::copy(tail, folder.join("dump.rdb")).expect("copied");
-    copy.start();
-    copy.is_up().await;
-    assert!(all_there(copy.port).await, "it can be had again");
+    let copy = site.spare_store(Some(&tail)).await;
+    assert!(all_there(copy.port()).await, "it can be had again");
     writer.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }

@@ -1,7 +1,5 @@
 //! A Redis that runs but makes no progress.
 
-use std::time::Duration;
-
 use tenure_core::{Cause, Completeness};
 use testkit::small_disk::SmallDisk;
 
@@ -50,7 +48,7 @@ async fn a_primary_that_sleeps_is_replaced_and_acknowledges_nothing_when_it_wake
     writer.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
     assert_eq!(site.lost(&beside).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -80,18 +78,18 @@ async fn a_primary_whose_disk_is_full_is_replaced_and_follows_when_there_is_room
     assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
     writer.acknowledged(300).await;
     std::fs::remove_file(filler).expect("removed");
-    let store = site.stores.get_mut(&1).expect("a store");
+    let store = &mut site.store(1).process;
     // A Redis replica exits when its disk is full. Restart it, as a supervisor would.
-    if store.has_ended() {
+    if store.check().is_err() {
         let log = store.log();
         assert!(log.contains("unable to write command to disk"), "{log}");
-        store.start();
+        store.start().expect("started");
     }
     site.whole().await;
     println!("it returned: {}", site.returned(next).await);
     writer.acknowledged(300).await;
     writer.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
     drop(disk);
 }

@@ -1,7 +1,5 @@
 //! Failed switchovers: the old primary keeps serving, and the leader says why.
 
-use std::time::Duration;
-
 use tenure_client::Error;
 use tenure_core::Note;
 use tenure_core::controller::HoldCode;
@@ -64,5 +62,5 @@ async fn a_switchover_is_aborted_if_the_candidate_stalls_and_refused_if_it_lags(
     writer.acknowledged(200).await;
     writer.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }

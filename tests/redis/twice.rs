@@ -1,7 +1,5 @@
 //! Two failovers in quick succession. The second depends on the in-sync set that the first left.
 
-use std::time::Duration;
-
 use tenure_core::controller::HoldCode;
 use tenure_core::{Cause, Completeness, NodeId};
 
@@ -48,7 +46,7 @@ async fn the_last_of_three_takes_over_when_it_was_in_sync_and_waits_for_another(
     site.whole().await;
     writer.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }
 
 /// The second primary is killed as soon as it serves. The third instance may take over if it had
@@ -88,7 +86,7 @@ async fn a_successor_that_is_killed_as_soon_as_it_serves_is_replaced_without_los
     } else {
         assert_eq!(site.assignment().await.epoch, next, "nobody was promoted");
     }
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }
 
 /// An answer from one of two acknowledging replicas is not enough: either may have writes that the
@@ -120,7 +118,7 @@ async fn a_failover_waits_for_both_acknowledging_replicas() {
     writer.acknowledged(200).await;
     writer.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }
 
 /// The first primary is back in sync before the second dies. So either remaining instance may take
@@ -149,5 +147,5 @@ async fn an_old_primary_that_returned_in_time_counts_again() {
     }
     writer.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
-    site.stop(Duration::from_secs(10)).await;
+    site.stop().await;
 }

@@ -1,13 +1,28 @@
-//! What the tests that need more than one crate have in common.
+//! The testkit: starts servers, agents and stores for tests and benches, and checks what clients saw.
+//!
+//! | to start | use |
+//! |---|---|
+//! | servers and agents inside the test's process | [`site::in_process`] |
+//! | servers and agents as processes, on loopback or in network namespaces | [`site::processes`] |
+//! | servers alone, for tests of consensus | [`cluster`] |
+//! | one store | [`redis::Redis`], [`mariadb::server::Mariadb`] |
+//! | clients that write during a failover | [`failover::writers`] |
 
 pub mod chaos;
 pub mod cluster;
+mod error;
 pub mod failover;
 pub mod linearizability;
 pub mod mariadb;
 pub mod ports;
 pub mod power_loss;
 pub mod process;
+pub mod redis;
 pub mod seeded;
+pub mod site;
 pub mod small_disk;
+pub mod store;
+pub mod wait;
 pub mod watches;
+
+pub use error::Error;

@@ -177,6 +177,14 @@ impl Process {
         }
     }
 
+    /// Sends SIGKILL without waiting for the exit.
+    ///
+    /// # Errors
+    /// The system refused the signal.
+    pub fn kill_without_waiting(&self) -> Result<(), ProcessError> {
+        self.signal("kill", Signal::KILL)
+    }
+
     /// Asks the process to end (SIGTERM) without waiting; `finish` waits.
     ///
     /// # Errors
@@ -189,7 +197,7 @@ impl Process {
     ///
     /// # Errors
     /// The system refused the signal.
-    pub fn freeze(&mut self) -> Result<(), ProcessError> {
+    pub fn freeze(&self) -> Result<(), ProcessError> {
         self.signal("freeze", Signal::STOP)
     }
 
@@ -197,7 +205,7 @@ impl Process {
     ///
     /// # Errors
     /// The system refused the signal.
-    pub fn thaw(&mut self) -> Result<(), ProcessError> {
+    pub fn thaw(&self) -> Result<(), ProcessError> {
         self.signal("thaw", Signal::CONT)
     }
 
@@ -207,7 +215,7 @@ impl Process {
         self.child.as_ref().map(Child::id)
     }
 
-    fn signal(&mut self, what: &'static str, signal: Signal) -> Result<(), ProcessError> {
+    fn signal(&self, what: &'static str, signal: Signal) -> Result<(), ProcessError> {
         let Some(child) = self.child.as_ref() else {
             return Ok(());
         };
@@ -230,6 +238,12 @@ impl Process {
             }
         }
         Ok(())
+    }
+
+    /// The whole output of the process.
+    #[must_use]
+    pub fn log(&self) -> String {
+        String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
     /// The last lines that the process printed, for error messages.
@@ -263,6 +277,19 @@ impl Process {
             source,
         }
     }
+}
+
+/// Sends SIGTERM to all processes, then waits for each exit.
+///
+/// # Errors
+/// See [`Process::terminate`] and [`Process::finish`].
+pub async fn stop_all(all: impl IntoIterator<Item = &mut Process>) -> Result<(), ProcessError> {
+    let mut all: Vec<_> = all.into_iter().collect();
+    all.iter_mut().try_for_each(|process| process.terminate())?;
+    for process in all {
+        process.finish().await?;
+    }
+    Ok(())
 }
 
 impl Drop for Process {

@@ -38,53 +38,37 @@ impl Bench {
     }
 }
 
-/// Redis under Tenure and under Redis Sentinel, in turns on this machine.
+/// Failover of a store under Tenure, and of Redis under Sentinel.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
 pub struct BenchFailover {
-    /// Passed on to the bench, for instance `--rounds 5`, `--skip sentinel` or `--help`.
+    /// Passed on to the bench, for instance `--store mariadb`, `--rounds 5`, `--skip sentinel` or `--help`.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }
 
 impl BenchFailover {
-    /// Builds `tenure` and the bench for release and runs the bench; installs redis-server and redis-sentinel when they
-    /// are missing and this is permitted.
+    /// Builds `tenure` and the bench for release and runs the bench. Installs the store's missing programs, if permitted.
     ///
     /// # Errors
-    /// When one of them is missing, something does not build, or the bench fails.
+    /// When a program is missing, something does not build, or the bench fails.
     pub fn run(&self) -> Result<(), Failure> {
         if !asks_for_help(&self.arguments) {
-            tools::ensure(Need::BenchFailover)?;
+            tools::ensure(self.need())?;
         }
         run(&self.commands())
     }
 
-    fn commands(&self) -> Vec<Cargo> {
-        commands("versus-sentinel", &self.arguments)
-    }
-}
-
-/// MariaDB under Tenure, failed over.
-#[derive(Debug, Args)]
-#[command(disable_help_flag = true)]
-pub struct BenchMysql {
-    /// Passed on to the bench, for instance `--rounds 5`, `--only kill` or `--help`.
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-    arguments: Vec<String>,
-}
-
-impl BenchMysql {
-    /// Builds `tenure` and the bench for release and runs the bench; installs mariadb-server and mariadb-backup when they
-    /// are missing and this is permitted.
-    ///
-    /// # Errors
-    /// When one of them is missing, something does not build, or the bench fails.
-    pub fn run(&self) -> Result<(), Failure> {
-        if !asks_for_help(&self.arguments) {
-            tools::ensure(Need::BenchMysql)?;
+    fn need(&self) -> Need {
+        if self.arguments.join("=").contains("--store=mariadb") {
+            Need::BenchMysql
+        } else {
+            Need::BenchFailover
         }
-        run(&commands("mysql-failover", &self.arguments))
+    }
+
+    fn commands(&self) -> Vec<Cargo> {
+        commands("failover", &self.arguments)
     }
 }
 
@@ -131,10 +115,7 @@ mod tests {
         let arguments = vec!["--rounds".to_owned(), "5".to_owned()];
         let commands = BenchFailover { arguments }.commands();
         let line = commands[1].to_string();
-        assert!(
-            line.ends_with("--bin versus-sentinel -- --rounds 5"),
-            "{line}"
-        );
+        assert!(line.ends_with("--bin failover -- --rounds 5"), "{line}");
     }
 
     #[test]

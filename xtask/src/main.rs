@@ -40,10 +40,8 @@ enum Chore {
     Copies(long::Copies),
     /// Tenure beside etcd; every argument is passed on to the bench.
     Bench(benches::Bench),
-    /// Redis under Tenure beside Redis under Sentinel; every argument is passed on to the bench.
+    /// Failover of Redis (beside Sentinel) or of MariaDB; every argument is passed on to the bench.
     BenchFailover(benches::BenchFailover),
-    /// MariaDB under Tenure, failed over; every argument is passed on to the bench.
-    BenchMysql(benches::BenchMysql),
     /// Random faults in the model world: more seeds than the gate tries, or one of them again.
     Simulate(simulate::Simulate),
     /// Which lines and branches of the core its tests reach, by file.
@@ -82,7 +80,6 @@ fn run(chore: Chore) -> Result<(), Failure> {
         Chore::Copies(copies) => copies.run(),
         Chore::Bench(bench) => bench.run(),
         Chore::BenchFailover(bench) => bench.run(),
-        Chore::BenchMysql(bench) => bench.run(),
         Chore::Simulate(simulate) => simulate.run(),
         Chore::Coverage(coverage) => coverage.run(),
         Chore::Fuzz(fuzz) => fuzz.run(),

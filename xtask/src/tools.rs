@@ -16,7 +16,7 @@ pub enum Need {
     BenchFailover,
     /// `cargo xtask coverage`.
     Coverage,
-    /// `cargo xtask bench-mysql`.
+    /// `cargo xtask bench-failover --store mariadb`.
     BenchMysql,
 }
 

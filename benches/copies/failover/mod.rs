@@ -3,7 +3,6 @@
 
 mod report;
 mod round;
-mod site;
 mod stores;
 
 use std::path::Path;
@@ -11,10 +10,15 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use tenure_benches::group::Group;
+use testkit::failover::network::Host;
+use testkit::redis::Redis;
+use testkit::site::NODES;
+use testkit::site::launcher::Launcher;
+use testkit::site::processes::Site;
+use testkit::wait::Wait;
 
 use self::report::Column;
 use self::round::{Scene, When};
-use self::site::{Ground, Site};
 use self::stores::Stores;
 use crate::cluster::Cluster;
 use crate::error::BenchError;
@@ -107,15 +111,11 @@ async fn begin(
     cluster.prepare(wanted.nodes, Some(Duration::ZERO)).await?;
     let servers = cluster.addresses();
     let stores = Stores::attend(&servers, SERVICE, wanted.nodes).await?;
-    let ground = Ground {
-        tenure: wanted.tenure,
-        redis_server: wanted.redis_server,
-        servers: &servers,
-        data,
-        agents,
-        group,
-    };
-    let site = Site::start(&ground).await?;
+    let mut launcher = Launcher::new(data, Some(group));
+    launcher.agents_dir = agents.to_path_buf();
+    let (hosts, wait) = ([Host::LOOPBACK; NODES], Wait::seconds(90).every_ms(20));
+    let redis = vec![Redis::start_on(&launcher, wanted.redis_server, &hosts, "redis", "").await?];
+    let site = Site::start(&launcher, wanted.tenure, &servers, &hosts, redis, wait).await?;
     Ok(Scene {
         cluster,
         site,

@@ -1,24 +1,24 @@
 //! One failover: the primary's redis-server is killed while a writer follows it, with a node that holds copies lost at the same
 //! moment or not. What was acknowledged is read back.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_client::core::{Automation, Phase, lease};
 use tenure_proto::v1;
 use testkit::failover::moment::Moment;
-use testkit::failover::trace::{Ack, Shared, Trace};
-use testkit::failover::writer::{Writer, key_of};
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use testkit::failover::writer::Protocol as _;
+use testkit::failover::writers::Writers;
+use testkit::redis::Redis;
+use testkit::redis::writer::Set;
+use testkit::site::processes::Site;
+use testkit::store::Store as _;
 
-use super::site::Site;
 use super::stores::Stores;
 use crate::cluster::{Cluster, status};
 use crate::error::BenchError;
 
-/// What `WAIT 1` may take, and the pause after a write, as in the comparison with Sentinel.
-const WAIT: Duration = Duration::from_millis(100);
+/// The write and the pause after it are the defaults of the failover bench.
+const WRITE: Set = Set::replicated(100);
 const PACE: Duration = Duration::from_millis(1);
 /// Acknowledged writes before anything is done.
 const WARM_UP_ACKS: u64 = 200;
@@ -92,15 +92,9 @@ impl Sample {
 /// All that a round needs.
 pub struct Scene {
     pub cluster: Cluster,
-    pub site: Site,
+    pub site: Site<Redis>,
     pub stores: Stores,
     pub items: u64,
-}
-
-struct Writing {
-    trace: Shared,
-    acks: watch::Receiver<u64>,
-    tasks: JoinSet<()>,
 }
 
 impl Scene {
@@ -114,35 +108,32 @@ impl Scene {
     ) -> Result<Option<Sample>, BenchError> {
         self.cluster.check()?;
         let leader = self.whole().await?;
-        let old = self.site.settled().await?;
+        let old = self.site.replicating().await?;
         self.stores.fetches();
         let due = match when {
             When::Quiet => None,
             When::Due | When::Amid => Some(self.lose(node).await?),
         };
         let follower = self.site.follow().await?;
-        let mut writing = Writing::start(&follower, label);
-        writing.warmed_up().await?;
+        let mut writing = Writers::start(WRITE, follower, [label], PACE);
+        writing.acknowledged(WARM_UP_ACKS, WARM_UP_BOUND).await?;
         if !self.wait(when, due).await {
             self.stores.speak(node).await?;
             return Ok(None);
         }
-        let address = self.site.address(old);
+        let address = self.site.store(old).address();
         let signal = Moment::now();
-        self.site.kill(old)?;
-        let first = writing.moved(address, signal).await?;
+        self.site.store(old).kill()?;
+        let first = writing.moved(address, signal, FAILOVER_BOUND).await?;
         let after = self.status(leader).await?;
         let orders = self.stores.fetches();
         let led = self.cluster.leader().await? == leader;
         self.stores.speak(node).await?;
-        self.site.readmit(old)?;
-        let last = self.site.settled().await?;
-        let acks = writing.stop().await;
-        let keys: Vec<(String, u64)> = acks
-            .iter()
-            .map(|ack| (key_of(label, ack.number), ack.number))
-            .collect();
-        let lost = self.site.missing(last, &keys).await?;
+        self.site.store(old).start()?;
+        let last = self.site.replicating().await?;
+        let numbers = writing.stop().await[0].1.numbers();
+        let lost = Set::missing(self.site.store(last).address(), label, &numbers).await?;
+        let timeline = self.site.latest_receipt().await?.account.timeline;
         let within = |at: &&Moment| **at > signal && **at <= first.at;
         let first_order = orders.iter().find(within);
         Ok(Some(Sample {
@@ -151,9 +142,9 @@ impl Scene {
             orders_within: orders.iter().filter(within).count(),
             first_order_ms: first_order.map(|at| at.ms_since(signal)),
             led,
-            timeline: self.site.timeline().await?,
-            acknowledged: keys.len(),
-            lost,
+            timeline: timeline.iter().map(|(phase, at)| (*phase, at.0)).collect(),
+            acknowledged: numbers.len(),
+            lost: lost.len(),
         }))
     }
 
@@ -228,62 +219,4 @@ impl Scene {
 async fn sleep_until(at: Moment) {
     let left = at.ms_since(Moment::now()).max(0.0);
     tokio::time::sleep(Duration::from_secs_f64(left / 1e3)).await;
-}
-
-impl Writing {
-    fn start(follower: &testkit::failover::follower::Follower, label: &str) -> Self {
-        let (count, acks) = watch::channel(0);
-        let trace = Shared::new(Arc::new(count));
-        let writer = Writer {
-            prefix: label.to_owned(),
-            named: follower.named.clone(),
-            doubt: follower.doubt.clone(),
-            wait: WAIT,
-            pace: PACE,
-            trace: trace.clone(),
-        };
-        let mut tasks = JoinSet::new();
-        tasks.spawn(writer.run());
-        Self { trace, acks, tasks }
-    }
-
-    async fn warmed_up(&mut self) -> Result<(), BenchError> {
-        let enough = self.acks.wait_for(|count| *count >= WARM_UP_ACKS);
-        let in_time = tokio::time::timeout(WARM_UP_BOUND, enough).await.is_ok();
-        if in_time {
-            return Ok(());
-        }
-        Err(BenchError::TooLate {
-            what: format!("{WARM_UP_ACKS} acknowledged writes before the signal"),
-            bound: WARM_UP_BOUND,
-        })
-    }
-
-    /// Waits for the first acknowledgement by another than `old`.
-    async fn moved(&mut self, old: std::net::SocketAddr, since: Moment) -> Result<Ack, BenchError> {
-        let trace = self.trace.clone();
-        let waiting = async {
-            loop {
-                if let Some(first) = trace.first_elsewhere(since, old) {
-                    return first;
-                }
-                // It fails only when the writer has ended, and the bound covers that.
-                if self.acks.changed().await.is_err() {
-                    std::future::pending::<()>().await;
-                }
-            }
-        };
-        let moved = tokio::time::timeout(FAILOVER_BOUND, waiting).await;
-        moved.map_err(|_elapsed| BenchError::TooLate {
-            what: "an acknowledged write at a new primary".to_owned(),
-            bound: FAILOVER_BOUND,
-        })
-    }
-
-    /// Ends the writer; what was acknowledged to it.
-    async fn stop(mut self) -> Vec<Ack> {
-        self.tasks.shutdown().await;
-        let Trace { acks, .. } = self.trace.seen();
-        acks
-    }
 }

@@ -77,10 +77,8 @@ impl Stores {
             .enable_all()
             .build()
             .map_err(|source| BenchError::io("start the runtime of", "the nodes", source))?;
-        let service = ServiceName::new(service).map_err(|why| BenchError::Name {
-            what: "the name of the service",
-            why: why.to_string(),
-        })?;
+        let service =
+            ServiceName::new(service).map_err(testkit::Error::failed("naming the service"))?;
         let endpoints: Vec<String> = servers.iter().map(ToString::to_string).collect();
         let connecting = runtime.spawn(Client::connect(endpoints, Options::default()));
         let mut stores = Self {
@@ -89,7 +87,7 @@ impl Stores {
             fetches: Fetches::default(),
         };
         let client = connecting.await?;
-        let client = client.map_err(BenchError::tenure("connecting the nodes"))?;
+        let client = client.map_err(testkit::Error::failed("connecting the nodes"))?;
         for node in 1..=nodes {
             let (teller, told) = mpsc::channel(1);
             let (client, service) = (client.clone(), service.clone());

@@ -73,7 +73,7 @@ impl Cluster {
     /// Commits a command that is harmless to repeat at whoever leads.
     ///
     /// # Errors
-    /// [`ClusterError::Call`] when it was rejected, [`ClusterError::TooLate`] when nobody took it.
+    /// [`ClusterError::Failed`] when it was rejected, [`ClusterError::TooLate`] when nobody took it.
     pub async fn execute(
         &mut self,
         command: &Command,
@@ -94,7 +94,7 @@ impl Cluster {
         .await?;
         answer.ok_or_else(|| {
             let source = rejected.unwrap_or(CallError::Broken("nothing was answered".into()));
-            ClusterError::Call { what, source }
+            ClusterError::failed(what)(source)
         })
     }
 

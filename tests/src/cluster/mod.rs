@@ -4,25 +4,23 @@ pub mod binary;
 pub mod calls;
 pub mod config;
 mod digests;
-mod error;
 mod faults;
 mod group;
 pub mod load;
 pub mod pump;
 pub mod registers;
 pub mod server;
-mod wait;
 
 use std::path::Path;
 use std::time::Duration;
 
 use tempfile::TempDir;
 
+pub use crate::Error as ClusterError;
+pub use crate::wait::until;
 pub use calls::{CallError, Calls};
 pub use config::{Keeping, Listed, Timing};
-pub use error::ClusterError;
 pub use server::{Doing, Server};
-pub use wait::until;
 
 use crate::ports::free_ports;
 use server::Common;

@@ -162,9 +162,9 @@ impl Cluster {
         let answer = self.execute(&add_node(name)).await?;
         match answer.created {
             Some(Created::Node(id)) => Ok(NodeId(id)),
-            Some(Created::Client(_) | Created::Epoch(_)) | None => Err(ClusterError::Call {
+            Some(Created::Client(_) | Created::Epoch(_)) | None => Err(ClusterError::Failed {
                 what: format!("addition of node {name}"),
-                source: CallError::Broken(format!("it created {:?}", answer.created)),
+                reason: format!("it created {:?}", answer.created),
             }),
         }
     }

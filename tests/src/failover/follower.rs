@@ -41,6 +41,16 @@ impl Follower {
         }
     }
 
+    /// Names the same address for ever.
+    #[must_use]
+    pub fn fixed(address: SocketAddr) -> Self {
+        let (_, named) = watch::channel(Named {
+            address: Some(address),
+            at: Moment::now(),
+        });
+        Self::new(named, Arc::new(Notify::new()), JoinSet::new())
+    }
+
     /// A follower of what Tenure tells of a service.
     ///
     /// # Errors

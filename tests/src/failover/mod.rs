@@ -1,10 +1,8 @@
-//! What tests and benches of failover have in common: network namespaces, configurations, a writer that follows the
-//! primary, and what it saw.
+//! Tools to cause and observe a failover: networks that can be cut, and writers that record every answer.
 
-pub mod config;
 pub mod follower;
-pub mod link;
 pub mod moment;
 pub mod network;
 pub mod trace;
 pub mod writer;
+pub mod writers;

@@ -5,7 +5,7 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::AsFd as _;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
+use crate::ports::{NoFreePorts, free_ports};
 use crate::process::{Process, ProcessError};
 
 const BRIDGE: &str = "bench0";
@@ -56,14 +57,25 @@ pub enum NetworkError {
 
 /// A place that processes run at.
 #[derive(Clone, Debug)]
-pub struct Site {
+pub struct Host {
     /// Where others reach it.
     pub ip: Ipv4Addr,
     /// A process in its namespace; none when it is the namespace of whoever made the network.
     holder: Option<u32>,
 }
 
-impl Site {
+impl Host {
+    /// The caller's own namespace, on 127.0.0.1.
+    pub const LOOPBACK: Self = Self {
+        ip: Ipv4Addr::LOCALHOST,
+        holder: None,
+    };
+
+    /// Reserves a port on this host.
+    pub fn free_address(&self) -> Result<SocketAddr, NoFreePorts> {
+        Ok(SocketAddr::from((self.ip, free_ports(1)?[0])))
+    }
+
     /// The program and arguments that run `program` there. The process keeps its id: `nsenter` becomes it.
     fn command(&self, program: &Path, args: Vec<String>) -> (OsString, Vec<String>) {
         let Some(holder) = self.holder else {
@@ -75,7 +87,7 @@ impl Site {
         ("nsenter".into(), entered)
     }
 
-    /// Describes a process at this site without starting it.
+    /// Describes a process at this host without starting it.
     #[must_use]
     pub fn process(&self, name: String, program: &Path, args: Vec<String>, log: &Path) -> Process {
         let (program, args) = self.command(program, args);
@@ -146,38 +158,34 @@ fn link_address(kind: u8, last: u8) -> String {
     format!("02:77:{kind:02x}:00:00:{last:02x}")
 }
 
-/// The sites of one run.
+/// The hosts of one run.
 #[derive(Debug)]
 pub struct Network {
     /// The namespace of whoever made the network.
-    pub hub: Site,
+    pub hub: Host,
     /// The others.
-    pub sites: Vec<Site>,
+    pub hosts: Vec<Host>,
     holders: Vec<Process>,
 }
 
 impl Network {
     /// Everything on loopback; nothing can be cut off.
     #[must_use]
-    pub fn loopback(sites: usize) -> Self {
-        let site = Site {
-            ip: Ipv4Addr::LOCALHOST,
-            holder: None,
-        };
+    pub fn loopback(hosts: usize) -> Self {
         Self {
-            hub: site.clone(),
-            sites: vec![site; sites],
+            hub: Host::LOOPBACK,
+            hosts: vec![Host::LOOPBACK; hosts],
             holders: Vec::new(),
         }
     }
 
-    /// Makes `sites` sites with a namespace each, at most 200. To be called by a thread that is in a namespace of its
+    /// Makes `hosts` hosts with a namespace each, at most 200. To be called by a thread that is in a namespace of its
     /// own ([`enter_new`], or `unshare`). The processes that hold the namespaces are members of `group` if one is named.
     ///
     /// # Errors
     /// The system refuses. A retry is safe in another namespace.
-    pub fn namespaces(sites: usize, group: Option<i32>, dir: &Path) -> Result<Self, NetworkError> {
-        let hub = Site {
+    pub fn namespaces(hosts: usize, group: Option<i32>, dir: &Path) -> Result<Self, NetworkError> {
+        let hub = Host {
             ip: address(HUB_LAST),
             holder: None,
         };
@@ -190,19 +198,19 @@ impl Network {
         ])?;
         let mut network = Self {
             hub,
-            sites: Vec::new(),
+            hosts: Vec::new(),
             holders: Vec::new(),
         };
-        for at in 0..sites {
-            network.add_site(at, group, dir)?;
+        for at in 0..hosts {
+            network.add_host(at, group, dir)?;
         }
         // Who is where is said beforehand: a cut is of what is sent, not of questions that find no answer.
-        let everybody: Vec<Place> = (0..sites).map(Place::Site).chain([Place::Hub]).collect();
+        let everybody: Vec<Place> = (0..hosts).map(Place::Host).chain([Place::Hub]).collect();
         network.arrive(&everybody, &everybody, true)?;
         Ok(network)
     }
 
-    fn add_site(&mut self, at: usize, group: Option<i32>, dir: &Path) -> Result<(), NetworkError> {
+    fn add_host(&mut self, at: usize, group: Option<i32>, dir: &Path) -> Result<(), NetworkError> {
         let last = u8::try_from(at + 1).unwrap_or(u8::MAX);
         let holder = hold(group, &dir.join(format!("namespace-{at}.log")))?;
         let pid = holder.pid().unwrap_or(0);
@@ -212,42 +220,42 @@ impl Network {
             format!("link add {port} type veth peer name eth0 netns {pid}"),
             format!("link set {port} master {BRIDGE} up"),
         ])?;
-        let site = Site {
+        let host = Host {
             ip: address(last),
             holder: Some(pid),
         };
-        site.ip(&[
+        host.ip(&[
             "link set lo up".to_owned(),
             format!("link set eth0 address {}", link_address(0, last)),
-            format!("addr add {}/24 dev eth0", site.ip),
+            format!("addr add {}/24 dev eth0", host.ip),
             "link set eth0 up".to_owned(),
         ])?;
-        self.sites.push(site);
+        self.hosts.push(host);
         Ok(())
     }
 
-    /// Whether a site can be cut off.
+    /// Whether a host can be cut off.
     #[must_use]
     pub fn can_cut(&self) -> bool {
         !self.holders.is_empty()
     }
 
-    /// Lets nothing pass to or from a site. Nobody is told: links stay up, packets vanish.
+    /// Lets nothing pass to or from a host. Nobody is told: links stay up, packets vanish.
     ///
     /// # Errors
     /// The system refuses. A retry is safe.
-    pub fn cut(&self, site: usize) -> Result<(), NetworkError> {
+    pub fn cut(&self, host: usize) -> Result<(), NetworkError> {
         self.hub
-            .ip(&[format!("link set {} nomaster", port_of(site))])
+            .ip(&[format!("link set {} nomaster", port_of(host))])
     }
 
     /// Ends a cut.
     ///
     /// # Errors
     /// The system refuses. A retry is safe.
-    pub fn heal(&self, site: usize) -> Result<(), NetworkError> {
+    pub fn heal(&self, host: usize) -> Result<(), NetworkError> {
         self.hub
-            .ip(&[format!("link set {} master {BRIDGE}", port_of(site))])
+            .ip(&[format!("link set {} master {BRIDGE}", port_of(host))])
     }
 
     /// Lets nothing arrive that one of `from` sends to one of `to`. Nobody is told: packets vanish.
@@ -268,20 +276,20 @@ impl Network {
 
     fn arrive(&self, from: &[Place], to: &[Place], arrives: bool) -> Result<(), NetworkError> {
         for sender in from {
-            let site = self.at(*sender);
+            let host = self.at(*sender);
             let others = to.iter().filter(|other| *other != sender);
             let lines: Vec<String> = others
-                .map(|other| site.neighbour(self.at(*other), arrives))
+                .map(|other| host.neighbour(self.at(*other), arrives))
                 .collect();
-            site.ip(&lines)?;
+            host.ip(&lines)?;
         }
         Ok(())
     }
 
-    fn at(&self, place: Place) -> &Site {
+    fn at(&self, place: Place) -> &Host {
         match place {
             Place::Hub => &self.hub,
-            Place::Site(at) => &self.sites[at],
+            Place::Host(at) => &self.hosts[at],
         }
     }
 }
@@ -291,17 +299,17 @@ impl Network {
 pub enum Place {
     /// The namespace of whoever made the network.
     Hub,
-    /// The site at this place in the list.
-    Site(usize),
+    /// The host at this place in the list.
+    Host(usize),
 }
 
 fn address(last: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, 0, last)
 }
 
-/// The bridge's port that leads to a site.
-fn port_of(site: usize) -> String {
-    format!("site{site}")
+/// The bridge's port that leads to a host.
+fn port_of(host: usize) -> String {
+    format!("host{host}")
 }
 
 /// How `unshare` makes a network namespace here.

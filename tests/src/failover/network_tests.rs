@@ -8,7 +8,7 @@ use super::*;
 fn a_process_is_led_into_its_namespace() {
     let program = Path::new("redis-server");
     let args = vec!["--port".to_owned(), "1".to_owned()];
-    let here = Site {
+    let here = Host {
         ip: Ipv4Addr::LOCALHOST,
         holder: None,
     };
@@ -16,7 +16,7 @@ fn a_process_is_led_into_its_namespace() {
         here.command(program, args.clone()),
         ("redis-server".into(), args.clone())
     );
-    let there = Site {
+    let there = Host {
         ip: Ipv4Addr::new(10, 77, 0, 1),
         holder: Some(42),
     };
@@ -28,12 +28,12 @@ fn a_process_is_led_into_its_namespace() {
     );
 }
 
-/// A socket at a site.
-fn socket_at(site: &Site) -> UdpSocket {
-    let site = site.clone();
+/// A socket at a host.
+fn socket_at(host: &Host) -> UdpSocket {
+    let host = host.clone();
     let opened = std::thread::spawn(move || {
-        site.enter().expect("entered");
-        UdpSocket::bind((site.ip, 0)).expect("bound")
+        host.enter().expect("entered");
+        UdpSocket::bind((host.ip, 0)).expect("bound")
     });
     opened.join().expect("opened")
 }
@@ -63,18 +63,18 @@ fn what_is_silenced_one_way_is_heard_the_other_way() {
         println!("not tried, for there are no network namespaces here: {why}");
         return;
     }
-    let network = Network::namespaces(3, None, dir.path()).expect("three sites");
-    let sockets: Vec<UdpSocket> = network.sites.iter().map(socket_at).collect();
+    let network = Network::namespaces(3, None, dir.path()).expect("three hosts");
+    let sockets: Vec<UdpSocket> = network.hosts.iter().map(socket_at).collect();
     let [a, b, c] = [0, 1, 2].map(|at| &sockets[at]);
     assert!(arrives(a, b, c));
     network
-        .silence(&[Place::Site(0)], &[Place::Site(1)])
+        .silence(&[Place::Host(0)], &[Place::Host(1)])
         .expect("silenced");
     assert!(!arrives(a, b, c));
     assert!(arrives(b, a, c));
     assert!(arrives(a, c, b));
     network
-        .let_hear(&[Place::Site(0)], &[Place::Site(1)])
+        .let_hear(&[Place::Host(0)], &[Place::Host(1)])
         .expect("healed");
     assert!(arrives(a, b, c));
     network.cut(0).expect("cut");

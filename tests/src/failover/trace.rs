@@ -7,13 +7,27 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
 use super::moment::Moment;
-use super::writer::{Outcome, acknowledged};
+
+/// The result of a write, as the client sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The store acknowledged the write.
+    Acknowledged,
+    /// The primary has the write, but no replica confirmed it in time.
+    Unreplicated,
+    /// The store answered with this error code and did not execute the write.
+    Refused(String),
+    /// The connection broke or timed out. The store may have executed the write.
+    Unknown,
+}
 
 /// One acknowledged write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ack {
     /// The number of the write.
     pub number: u64,
+    /// When the writer sent the write.
+    pub sent: Moment,
     /// When it was acknowledged.
     pub at: Moment,
     /// Where.
@@ -34,6 +48,18 @@ pub struct Trace {
 }
 
 impl Trace {
+    /// The numbers of the acknowledged writes.
+    #[must_use]
+    pub fn numbers(&self) -> Vec<u64> {
+        self.acks.iter().map(|ack| ack.number).collect()
+    }
+
+    /// Counts the writes with an unknown outcome, from `since` on.
+    #[must_use]
+    pub fn unknown_since(&self, since: Moment) -> usize {
+        self.unknown.iter().filter(|at| **at >= since).count()
+    }
+
     /// The longest time between two acknowledgements, of those of which a part lies between `from` and `until`; in
     /// milliseconds. The time from the last one until `until` counts too.
     #[must_use]
@@ -127,8 +153,14 @@ impl Shared {
     }
 
     /// Notes how a write ended.
-    pub fn note(&self, outcome: &Outcome, number: u64, at: SocketAddr) {
-        let ack = acknowledged(number, at);
+    pub fn note(&self, outcome: &Outcome, number: u64, by: SocketAddr, sent: Moment) {
+        let at = Moment::now();
+        let ack = Ack {
+            number,
+            sent,
+            at,
+            by,
+        };
         let mut trace = self.lock();
         match outcome {
             Outcome::Acknowledged => trace.acks.push(ack),
@@ -172,6 +204,7 @@ mod tests {
         let by = SocketAddr::from(([127, 0, 0, 1], 1));
         let ack = |(number, ms): (usize, &u64)| Ack {
             number: u64::try_from(number).unwrap_or(0),
+            sent: begin,
             at: begin.plus(Duration::from_millis(*ms)),
             by,
         };
@@ -212,17 +245,22 @@ mod tests {
     fn the_first_acknowledgement_elsewhere() {
         let shared = Shared::new(Arc::new(watch::Sender::new(0)));
         let [old, new] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-        shared.note(&Outcome::Acknowledged, 0, old);
+        shared.note(&Outcome::Acknowledged, 0, old, Moment::now());
         let since = Moment::now();
         while Moment::now() == since {}
-        shared.note(&Outcome::Acknowledged, 1, old);
+        shared.note(&Outcome::Acknowledged, 1, old, Moment::now());
         assert_eq!(shared.first_elsewhere(since, old), None);
-        shared.note(&Outcome::Acknowledged, 2, new);
-        shared.note(&Outcome::Acknowledged, 3, new);
+        shared.note(&Outcome::Acknowledged, 2, new, Moment::now());
+        shared.note(&Outcome::Acknowledged, 3, new, Moment::now());
         let first = shared.seen().acks.get(2).copied();
         assert_eq!(shared.first_elsewhere(since, old), first);
-        shared.note(&Outcome::Acknowledged, 2, old);
-        shared.note(&Outcome::Refused("READONLY".to_owned()), 4, old);
+        shared.note(&Outcome::Acknowledged, 2, old, Moment::now());
+        shared.note(
+            &Outcome::Refused("READONLY".to_owned()),
+            4,
+            old,
+            Moment::now(),
+        );
         let seen = shared.seen();
         assert_eq!(seen.refusals_since(since).len(), 1);
         assert_eq!(seen.changes_since(since), 1);

@@ -1,11 +1,10 @@
 //! The configuration of a `mariadbd`, as the page for operators wants it, and of the agent beside it.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::dialect::Dialect;
 use super::page;
-use crate::failover::config::{Listens, agent_head};
 
 /// The service that is failed over.
 pub const SERVICE: &str = "mysql-server";
@@ -124,26 +123,5 @@ fn common(files: &Files, address: SocketAddr, number: u64) -> String {
     format!(
         "{user}datadir = {data}\nsocket = {folder}/s\npid-file = {folder}/pid\n\
          bind-address = {ip}\nport = {port}\nserver-id = {number}\nskip-name-resolve\n"
-    )
-}
-
-/// The configuration of the agent of the node at this place, whose `mariadbd` is at `address`; `more` is added to the
-/// settings of its driver.
-#[must_use]
-pub fn agent(
-    (at, address): (usize, SocketAddr),
-    servers: &[SocketAddr],
-    state: &Path,
-    listens: Listens,
-    files: &Files,
-    more: &str,
-) -> String {
-    let head = agent_head(at, servers, state, listens);
-    let password = files.password().display().to_string();
-    let start = files.wanted().display().to_string();
-    format!(
-        "{head}\n[[services]]\nname = \"{SERVICE}\"\ndriver = \"mysql\"\nendpoint = \"{address}\"\non_stop = \"leave\"\n\n\
-         [services.settings]\nusername = \"{}\"\npassword_file = {password:?}\nstart = [\"touch\", {start:?}]\n{more}",
-        AGENT.name
     )
 }

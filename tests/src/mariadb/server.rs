@@ -7,11 +7,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::config::{Files, OPERATOR, mariadbd, mysqld};
+use mysql_async::Row;
+
+use super::config::{AGENT, Files, OPERATOR, SERVICE, mariadbd, mysqld};
 use super::dialect::Dialect;
 use super::link;
 use super::template::{Template, TemplateError};
 use crate::process::{Process, ProcessError};
+use crate::site::config;
+use crate::store::Store;
 
 /// How often it is looked whether somebody wants it started.
 const LOOK: Duration = Duration::from_millis(20);
@@ -93,13 +97,7 @@ impl Mariadb {
         })
     }
 
-    /// A description of its process here, with its output in its log.
-    #[must_use]
-    pub fn process(files: &Files, number: u64) -> Process {
-        Self::process_of(Dialect::MariaDb, files, number)
-    }
-
-    /// The same, of either store.
+    /// Describes a process on this host that logs to [`Files::log`].
     #[must_use]
     pub fn process_of(dialect: Dialect, files: &Files, number: u64) -> Process {
         let name = format!("{}-{number}", dialect.program_name());
@@ -157,22 +155,6 @@ impl Mariadb {
         self.lock().terminate()
     }
 
-    /// Stops it where it stands.
-    ///
-    /// # Errors
-    /// The system refused.
-    pub fn freeze(&self) -> Result<(), ProcessError> {
-        self.lock().freeze()
-    }
-
-    /// Lets it go on.
-    ///
-    /// # Errors
-    /// The system refused.
-    pub fn thaw(&self) -> Result<(), ProcessError> {
-        self.lock().thaw()
-    }
-
     /// Whether it runs.
     ///
     /// # Errors
@@ -186,12 +168,66 @@ impl Mariadb {
     pub fn pid(&self) -> Option<u32> {
         self.lock().pid()
     }
+}
 
-    /// Whether it answers.
-    pub async fn is_up(&self) -> bool {
+impl Store for Mariadb {
+    const SERVICE: &str = SERVICE;
+    // The agent restarts the server when it replaces the data.
+    const RESTARTED_BY_AGENT: bool = true;
+
+    fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    fn agent_config(&self, service: &str) -> String {
+        let table = config::service(service, "mysql", self.address) + config::LEAVE_ON_STOP;
+        let (user, password, start) = (AGENT.name, self.files.password(), self.files.wanted());
+        format!(
+            "{table}\n[services.settings]\nusername = {user:?}\npassword_file = {password:?}\nstart = [\"touch\", {start:?}]\n"
+        )
+    }
+
+    fn start(&mut self) -> Result<(), ProcessError> {
+        Mariadb::start(self)
+    }
+
+    fn kill(&mut self) -> Result<(), ProcessError> {
+        Mariadb::kill(self)
+    }
+
+    fn freeze(&self) -> Result<(), ProcessError> {
+        self.lock().freeze()
+    }
+
+    fn thaw(&self) -> Result<(), ProcessError> {
+        self.lock().thaw()
+    }
+
+    fn check(&mut self) -> Result<(), ProcessError> {
+        Mariadb::check(self)
+    }
+
+    async fn is_up(&self) -> bool {
         link::ask::<u64>(self.address, OPERATOR, "SELECT 1")
             .await
             .is_ok()
+    }
+
+    /// Works with MariaDB only: MySQL has another statement.
+    async fn replicates(&self, primary: SocketAddr) -> Result<(), String> {
+        let address = self.address;
+        if address == primary {
+            return Ok(());
+        }
+        let rows = link::ask::<Row>(address, OPERATOR, "SHOW ALL SLAVES STATUS").await;
+        let rows = rows.map_err(|error| format!("{address}: {error}"))?;
+        let runs = rows.iter().any(|row| {
+            let text = |name: &str| row.get::<String, _>(name).unwrap_or_default();
+            ["Slave_IO_Running", "Slave_SQL_Running"].map(text) == ["Yes", "Yes"]
+                && row.get::<u16, _>("Master_Port") == Some(primary.port())
+        });
+        let reason = || format!("{address} does not replicate from {primary}: {rows:?}");
+        runs.then_some(()).ok_or_else(reason)
     }
 }
 
@@ -199,6 +235,7 @@ impl Drop for Mariadb {
     fn drop(&mut self) {
         self.shared.is_over.store(true, Ordering::Relaxed);
         if let Some(starter) = self.starter.take() {
+            starter.thread().unpark();
             // It cannot panic, and whoever drops this may be in a panic already.
             let _over = starter.join();
         }
@@ -231,7 +268,7 @@ fn starter(wanted: PathBuf, shared: Arc<Shared>) -> JoinHandle<()> {
                 // Whoever wants it asks again.
                 let _failed = shared.start();
             }
-            std::thread::sleep(LOOK);
+            std::thread::park_timeout(LOOK);
         }
     })
 }

@@ -1,0 +1,146 @@
+//! Tenure's aims for each store. The bench judges Sentinel by the same aims.
+
+use serde::Serialize;
+use tenure_benches::summary::{median, quantile, readable};
+
+use crate::metric::Metric;
+use crate::options::Fault;
+
+/// A limit for the samples of one metric. Times are in milliseconds.
+#[derive(Clone, Copy, Debug)]
+enum Limit {
+    MedianAndMaxBelow(f64, f64),
+    MedianBelow(f64),
+    AtMost(f64),
+    Zero,
+}
+
+/// A limit for one metric, over some faults.
+pub struct Aim(&'static [Fault], Metric, Limit);
+
+/// The limit for a failover after the primary's process exits.
+const AT_ONCE: Limit = Limit::MedianAndMaxBelow(50.0, 250.0);
+/// The limit for a failover that must wait for the lease to expire.
+const AFTER_LEASE: Limit = Limit::MedianAndMaxBelow(1_300.0, 2_000.0);
+/// On two busy cores, scheduling alone delays a writer by this much.
+const NO_GAP: Limit = Limit::AtMost(50.0);
+
+pub const REDIS: &[Aim] = &[
+    Aim(&[Fault::Kill], Metric::Served, AT_ONCE),
+    Aim(&[Fault::Stop], Metric::Served, AFTER_LEASE),
+    Aim(&[Fault::Stop], Metric::StalePlain, Limit::Zero),
+    Aim(&[Fault::Stop], Metric::Stale, Limit::Zero),
+    Aim(&[Fault::Cut], Metric::Served, AFTER_LEASE),
+    Aim(&[Fault::Cut], Metric::StalePlain, Limit::Zero),
+    Aim(&[Fault::Cut], Metric::Stale, Limit::Zero),
+    Aim(&[Fault::ServerLoss], Metric::Changes, Limit::Zero),
+    Aim(&[Fault::ServerLoss], Metric::GapAfter, NO_GAP),
+    Aim(&[Fault::Switchover], Metric::Unknown, Limit::Zero),
+    Aim(
+        &[Fault::Switchover],
+        Metric::Pause,
+        Limit::MedianBelow(50.0),
+    ),
+    Aim(&Fault::ALL, Metric::Lost, Limit::Zero),
+    Aim(&Fault::ALL, Metric::Unfinished, Limit::Zero),
+];
+
+pub const MARIADB: &[Aim] = &[
+    Aim(&[Fault::Kill], Metric::Served, Limit::MedianBelow(150.0)),
+    Aim(
+        &[Fault::Switchover],
+        Metric::Pause,
+        Limit::MedianBelow(100.0),
+    ),
+    Aim(&[Fault::Switchover], Metric::Unknown, Limit::Zero),
+    Aim(&Fault::ALL, Metric::Stale, Limit::Zero),
+    Aim(&Fault::ALL, Metric::Lost, Limit::Zero),
+    Aim(&Fault::ALL, Metric::Unfinished, Limit::Zero),
+];
+
+/// The results of one aim.
+#[derive(Debug, Serialize)]
+pub struct Verdict {
+    pub aim: String,
+    wanted: String,
+    /// One result for each system.
+    pub seen: Vec<Seen>,
+}
+
+/// One system's result.
+#[derive(Debug, Default, Serialize)]
+pub struct Seen {
+    pub figure: String,
+    /// `None` if there are no samples.
+    pub met: Option<bool>,
+}
+
+impl Aim {
+    /// Judges each system by its `samples`.
+    pub fn judge<'a>(
+        &self,
+        systems: &[String],
+        samples: impl Fn(&str, Fault, Metric) -> &'a [f64],
+    ) -> Verdict {
+        let Self(faults, metric, limit) = *self;
+        let seen = systems.iter().map(|system| {
+            let all = faults.iter().flat_map(|it| samples(system, *it, metric));
+            limit.judge(&all.copied().collect::<Vec<_>>())
+        });
+        let which = match faults {
+            [one] => one.name(),
+            _ => "all faults",
+        };
+        Verdict {
+            aim: format!("{which}: {}", metric.name()),
+            wanted: limit.text(),
+            seen: seen.collect(),
+        }
+    }
+}
+
+impl Limit {
+    fn text(self) -> String {
+        match self {
+            Self::MedianAndMaxBelow(median, max) => format!("median < {median} ms, max < {max} ms"),
+            Self::MedianBelow(median) => format!("median < {median} ms"),
+            Self::AtMost(max) => format!("at most {max} ms"),
+            Self::Zero => "0".to_owned(),
+        }
+    }
+
+    fn judge(self, samples: &[f64]) -> Seen {
+        let (Some(middle), Some(greatest)) = (median(samples), quantile(samples, 1.0)) else {
+            return Seen::default();
+        };
+        let (figure, met) = match self {
+            Self::MedianAndMaxBelow(median, max) => (
+                format!("{} / {}", readable(middle), readable(greatest)),
+                middle < median && greatest < max,
+            ),
+            Self::MedianBelow(median) => (readable(middle), middle < median),
+            Self::AtMost(max) => (readable(greatest), greatest <= max),
+            Self::Zero => {
+                let (total, faults) = (samples.iter().sum::<f64>(), samples.len());
+                (format!("{total:.0} in {faults} faults"), total <= 0.0)
+            }
+        };
+        Seen {
+            figure,
+            met: Some(met),
+        }
+    }
+}
+
+impl Verdict {
+    /// A row of the table of aims.
+    pub fn cells(&self) -> Vec<String> {
+        let mut cells = vec![self.aim.clone(), self.wanted.clone()];
+        cells.extend(self.seen.iter().map(|seen| match seen.met {
+            Some(true) => format!("{}: met", seen.figure),
+            Some(false) => format!("{}: MISSED", seen.figure),
+            None => "not measured".to_owned(),
+        }));
+        cells
+    }
+}

@@ -1,0 +1,30 @@
+//! The resources that all rounds share.
+
+use std::path::Path;
+
+use tempfile::TempDir;
+use testkit::Error;
+use testkit::failover::network::Network;
+use testkit::site::launcher::Launcher;
+
+use crate::options::Options;
+
+pub struct Context<'a> {
+    pub options: &'a Options,
+    /// One host for each node. Servers, Sentinels and writers run on the hub.
+    pub network: Network,
+    /// The process group that ends with the bench.
+    pub group: i32,
+    /// Holds the folders of all rounds.
+    pub dir: &'a Path,
+}
+
+impl Context<'_> {
+    /// Makes a folder for one system in one round, and a launcher that uses the folder.
+    pub fn launcher(&self) -> Result<(TempDir, Launcher), Error> {
+        let data = TempDir::with_prefix_in("round-", self.dir);
+        let data = data.map_err(Error::file("create a folder in", self.dir))?;
+        let launcher = Launcher::new(data.path(), Some(self.group));
+        Ok((data, launcher))
+    }
+}

@@ -1,0 +1,105 @@
+//! Measures failover under Tenure: the primary is killed, stopped, cut off or switched over, or a server is lost.
+//! For Redis, the same run measures Redis Sentinel.
+//!
+//! The bench always stops its processes and removes its data, even when it is killed.
+
+mod aims;
+mod context;
+mod faults;
+mod metric;
+mod options;
+mod report;
+mod sentinel;
+mod sentinel_follow;
+mod stack;
+mod stores;
+mod suite;
+mod tenure;
+
+use std::io::Write as _;
+use std::os::unix::process::CommandExt as _;
+use std::process::ExitCode;
+
+use clap::Parser as _;
+use tempfile::TempDir;
+use tenure_benches::group::Group;
+use tenure_benches::run::bounded;
+use testkit::Error;
+use testkit::failover::network::{self, Network};
+use testkit::mariadb::server::Mariadb;
+use testkit::redis::Redis;
+use testkit::site::NODES;
+
+use crate::context::Context;
+use crate::options::{Fault, Namespaces, Options, StoreKind};
+
+fn main() -> ExitCode {
+    let options = Options::parse().effective();
+    let needs_namespace = options.faults().contains(&Fault::Cut) && !options.inside;
+    let no_cut = needs_namespace.then(|| match options.namespaces {
+        Namespaces::Auto => enter_namespace(),
+        Namespaces::Never => "--namespaces never".to_owned(),
+    });
+    match bounded(options.limit(), bench(&options, no_cut)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            let _closed = writeln!(std::io::stderr(), "failover: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Runs the bench and prints the report. `no_cut` is the reason why the bench cannot cut the network.
+async fn bench(options: &Options, no_cut: Option<String>) -> Result<(), Error> {
+    let data = TempDir::with_prefix_in("failover-", &options.dir)
+        .map_err(Error::file("create a folder in", &options.dir))?;
+    let dir = data.path();
+    let group = Group::begin(dir).map_err(Error::file("watch over", dir))?;
+    let network = if options.inside {
+        let made = Network::namespaces(NODES, Some(group.id()), dir);
+        made.map_err(Error::failed("making the network (try --namespaces never)"))?
+    } else {
+        Network::loopback(NODES)
+    };
+    let context = Context {
+        options,
+        network,
+        group: group.id(),
+        dir,
+    };
+    let mut report = match options.store {
+        StoreKind::Redis => suite::run::<Redis>(&context).await?,
+        StoreKind::Mariadb => suite::run::<Mariadb>(&context).await?,
+    };
+    if let Some(why) = no_cut {
+        report.note(format!("no node was cut off: {why}"));
+    }
+    // A closed standard output must not prevent the JSON file.
+    let _closed = write!(std::io::stdout(), "{}", report.text());
+    if let Some(path) = &options.json {
+        report
+            .write_json(path)
+            .map_err(Error::file("write", path))?;
+    }
+    Ok(())
+}
+
+/// Replaces this process by the same command in a new network namespace. Returns only on failure, with the reason.
+fn enter_namespace() -> String {
+    let flags = match network::permitted() {
+        Ok(flags) => flags,
+        Err(why) => return why,
+    };
+    let own = match std::env::current_exe() {
+        Ok(own) => own,
+        Err(error) => return format!("the path of this program: {error}"),
+    };
+    let error = std::process::Command::new("unshare")
+        .args(flags)
+        .arg("--")
+        .arg(own)
+        .args(std::env::args_os().skip(1))
+        .arg("--inside")
+        .exec();
+    format!("unshare: {error}")
+}

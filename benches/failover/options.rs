@@ -1,0 +1,245 @@
+//! The command line.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Parser, ValueEnum};
+
+/// Measure failover under Tenure on this machine. For Redis, also measure Redis Sentinel.
+///
+/// Example: cargo xtask bench-failover --store mariadb --rounds 10 --json failover.json
+#[derive(Clone, Debug, Parser)]
+#[command(name = "failover")]
+pub struct Options {
+    /// The store to measure.
+    #[arg(long, value_enum, default_value_t = StoreKind::Redis)]
+    pub store: StoreKind,
+    /// The redis-server program: a name looked up in PATH, or a path.
+    #[arg(long, value_name = "PATH", default_value = "redis-server")]
+    pub redis_server: PathBuf,
+    /// The redis-sentinel program.
+    #[arg(long, value_name = "PATH", default_value = "redis-sentinel")]
+    pub redis_sentinel: PathBuf,
+    /// The tenure program, built in the same profile as this one.
+    #[arg(long, value_name = "PATH", default_value_os_t = beside("tenure"))]
+    pub tenure: PathBuf,
+    /// Keep all data in a temporary folder below this one.
+    #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
+    pub dir: PathBuf,
+    /// Inflict each fault this many times; 20 by default for MariaDB.
+    #[arg(long, default_value_t = 30, default_value_if("store", "mariadb", "20"))]
+    pub rounds: u32,
+    /// Inflict only these faults. The default is all; for MariaDB, all but server-loss.
+    #[arg(long, value_delimiter = ',', value_name = "FAULT")]
+    pub only: Vec<Fault>,
+    /// Systems to leave out.
+    #[arg(long, value_delimiter = ',', value_name = "SYSTEM")]
+    pub skip: Vec<System>,
+    /// Sentinel's down-after-milliseconds; each value gets its own column.
+    #[arg(long, value_delimiter = ',', value_name = "MS", default_values_t = [500, 1_000])]
+    pub sentinel_down_after: Vec<u64>,
+    /// Sentinel's failover-timeout. Two failovers are at least twice as long apart.
+    #[arg(long, value_name = "MS", default_value_t = 3_000)]
+    pub sentinel_failover_timeout: u64,
+    /// min-replicas-to-write of redis-server under Sentinel, with a min-replicas-max-lag of 1 s.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub sentinel_min_replicas: u32,
+    /// Run this many writers, each with one write in flight; 2 by default for MariaDB.
+    #[arg(default_value_if("store", "mariadb", "2"))]
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64))]
+    pub writers: u32,
+    /// Pause of a writer after each write.
+    #[arg(long, value_name = "MS", default_value_t = 1)]
+    pub pace_ms: u64,
+    /// How long WAIT 1 may take before the writer tries the write again.
+    #[arg(long, value_name = "MS", default_value_t = 100)]
+    pub wait_ms: u64,
+    /// How long an old primary stays stopped or cut off after the new one has acknowledged a write.
+    #[arg(long, value_name = "MS", default_value_t = 1_000)]
+    pub frozen_ms: u64,
+    /// Give each node its own network namespace, which a cut needs.
+    #[arg(long, value_enum, default_value_t = Namespaces::Auto)]
+    pub namespaces: Namespaces,
+    /// Write conditions, figures and every sample to this file.
+    #[arg(long, value_name = "FILE")]
+    pub json: Option<PathBuf>,
+    /// Run one round, as a smoke test.
+    #[arg(long)]
+    pub quick: bool,
+    /// End the bench after this many seconds; by default several times what it should need.
+    #[arg(long, value_name = "SECONDS")]
+    pub limit_s: Option<u64>,
+    /// Set by the bench when it restarts itself in a network namespace.
+    #[arg(long, hide = true)]
+    pub inside: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum StoreKind {
+    Redis,
+    Mariadb,
+}
+
+/// A system with its settings: one column of the report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Setup {
+    Sentinel { down_after: u64 },
+    Tenure,
+}
+
+impl Setup {
+    /// The name in tables and in JSON.
+    pub fn name(self) -> String {
+        match self {
+            Self::Sentinel { down_after } => format!("sentinel-{down_after}"),
+            Self::Tenure => "tenure".to_owned(),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Fault {
+    /// One of the Sentinels, or the leader of Tenure's servers, is killed: nothing should happen.
+    ServerLoss,
+    /// An operator moves the primary.
+    Switchover,
+    /// SIGKILL of the primary's store.
+    Kill,
+    /// SIGSTOP of the primary's store and its agent, SIGCONT after the failover.
+    Stop,
+    /// The primary's node is cut off from all others, and comes back after the failover.
+    Cut,
+}
+
+impl Fault {
+    /// All of them, the gentle ones first.
+    pub const ALL: [Self; 5] = [
+        Self::ServerLoss,
+        Self::Switchover,
+        Self::Kill,
+        Self::Stop,
+        Self::Cut,
+    ];
+
+    /// The name on the command line and in tables.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::ServerLoss => "server-loss",
+            Self::Switchover => "switchover",
+            Self::Kill => "kill",
+            Self::Stop => "stop",
+            Self::Cut => "cut",
+        }
+    }
+}
+
+impl std::fmt::Display for Fault {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// A system that can be left out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum System {
+    Sentinel,
+    Tenure,
+}
+
+/// When the bench uses network namespaces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Namespaces {
+    /// When a cut is asked for and the machine permits it.
+    Auto,
+    Never,
+}
+
+impl Options {
+    /// Applies `--quick`.
+    #[must_use]
+    pub fn effective(mut self) -> Self {
+        if self.quick {
+            self.rounds = 1;
+        }
+        self
+    }
+
+    /// The faults of one round, in order.
+    pub fn faults(&self) -> Vec<Fault> {
+        if !self.only.is_empty() {
+            return self.only.clone();
+        }
+        let wanted = |fault: &Fault| self.store == StoreKind::Redis || *fault != Fault::ServerLoss;
+        Fault::ALL.into_iter().filter(wanted).collect()
+    }
+
+    /// The systems of one round, in order.
+    pub fn setups(&self) -> Vec<Setup> {
+        let mut setups = Vec::new();
+        if self.store == StoreKind::Redis && !self.skip.contains(&System::Sentinel) {
+            let values = self.sentinel_down_after.iter();
+            setups.extend(values.map(|&down_after| Setup::Sentinel { down_after }));
+        }
+        if !self.skip.contains(&System::Tenure) {
+            setups.push(Setup::Tenure);
+        }
+        setups
+    }
+
+    /// The time limit of the whole bench.
+    pub fn limit(&self) -> Duration {
+        let (start_s, fault_s) = match self.store {
+            StoreKind::Redis => (60, 90),
+            StoreKind::Mariadb => (120, 150),
+        };
+        let round_s = (start_s + fault_s * self.faults().len()) * self.setups().len();
+        let all_s = round_s as u64 * u64::from(self.rounds);
+        Duration::from_secs(self.limit_s.unwrap_or(all_s))
+    }
+}
+
+/// A program in the folder that this one was started from.
+fn beside(name: &str) -> PathBuf {
+    let own = std::env::current_exe().unwrap_or_default();
+    own.with_file_name(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        use clap::CommandFactory as _;
+        Options::command().debug_assert();
+    }
+
+    #[test]
+    fn by_default_every_system_suffers_every_fault_thirty_times() {
+        let options = Options::try_parse_from(["failover"]).expect("no argument needed");
+        assert_eq!(options.faults(), Fault::ALL);
+        assert_eq!((options.rounds, options.setups().len()), (30, 3));
+    }
+
+    #[test]
+    fn by_default_mariadb_suffers_eighty_faults_without_sentinel() {
+        let options = Options::try_parse_from(["failover", "--store=mariadb"]).expect("valid");
+        assert_eq!(options.faults(), Fault::ALL[1..]);
+        assert_eq!((options.rounds, options.writers), (20, 2));
+        assert_eq!(options.setups(), [Setup::Tenure]);
+        assert!(options.limit() > Duration::from_secs(3_600));
+    }
+
+    #[test]
+    fn systems_and_settings_can_be_chosen() {
+        let args = [
+            "failover",
+            "--only=kill,stop",
+            "--skip=tenure",
+            "--sentinel-down-after=500",
+        ];
+        let options = Options::try_parse_from(args).expect("valid");
+        assert_eq!(options.faults(), [Fault::Kill, Fault::Stop]);
+        assert_eq!(options.setups().len(), 1);
+    }
+}

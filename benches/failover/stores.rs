@@ -1,0 +1,124 @@
+//! The parts of the bench that differ between stores.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tenure_benches::run::version_of;
+use testkit::Error;
+use testkit::failover::writer::Protocol;
+use testkit::mariadb::config::{Files, OPERATOR};
+use testkit::mariadb::server::{Mariadb, arguments, program};
+use testkit::mariadb::template::Template;
+use testkit::mariadb::writer::{Insert, prepare};
+use testkit::redis::Redis;
+use testkit::redis::writer::Set;
+use testkit::site::launcher::Launcher;
+use testkit::store::Store;
+use testkit::wait::Wait;
+
+use crate::aims::{self, Aim};
+use crate::context::Context;
+use crate::options::Options;
+
+/// A store that the bench can measure.
+pub trait Measured: Store + Sized {
+    type Write: Protocol;
+    const AIMS: &[Aim];
+
+    /// Version and settings, in one line.
+    fn describe(options: &Options) -> Result<String, Error>;
+
+    /// Starts an empty instance on each node, and waits until all answer.
+    async fn start_all(context: &Context<'_>, launcher: &Launcher) -> Result<Vec<Self>, Error>;
+
+    /// Prepares the first primary for the writers.
+    async fn prepare(_primary: SocketAddr) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Restarts a killed instance.
+    fn restart(&mut self) -> Result<(), Error> {
+        Ok(self.start()?)
+    }
+
+    /// The write of the writers that follow the primary. It waits for a replica.
+    fn write(options: &Options) -> Self::Write;
+
+    /// The writes that go to the old primary: one that waits for a replica, and one that does not, if possible.
+    fn stale_writes(options: &Options) -> (Self::Write, Option<Self::Write>) {
+        (Self::write(options), None)
+    }
+}
+
+impl Measured for Redis {
+    type Write = Set;
+    const AIMS: &[Aim] = aims::REDIS;
+
+    fn describe(options: &Options) -> Result<String, Error> {
+        let (version, wait) = (version_of(&options.redis_server)?, options.wait_ms);
+        Ok(format!(
+            "{version}; a write is SET and WAIT 1 {wait}, a plain write is SET alone"
+        ))
+    }
+
+    async fn start_all(context: &Context<'_>, launcher: &Launcher) -> Result<Vec<Self>, Error> {
+        let (program, hosts) = (&context.options.redis_server, &context.network.hosts);
+        Self::start_on(launcher, program, hosts, Self::SERVICE, "").await
+    }
+
+    fn restart(&mut self) -> Result<(), Error> {
+        self.reset_config("")?;
+        Ok(self.start()?)
+    }
+
+    fn write(options: &Options) -> Set {
+        Set::replicated(options.wait_ms)
+    }
+
+    fn stale_writes(options: &Options) -> (Set, Option<Set>) {
+        // A stopped server answers when it wakes. The writer must still be waiting then.
+        let timeout = Duration::from_secs(120);
+        let set = |wait_ms| Set { wait_ms, timeout };
+        (set(Some(options.wait_ms)), Some(set(None)))
+    }
+}
+
+impl Measured for Mariadb {
+    type Write = Insert;
+    const AIMS: &[Aim] = aims::MARIADB;
+
+    fn describe(_options: &Options) -> Result<String, Error> {
+        let version = version_of(&program())?;
+        Ok(format!(
+            "{version}; sync-binlog 1, innodb-flush-log-at-trx-commit 1, semi-synchronous; a write is one transaction"
+        ))
+    }
+
+    async fn start_all(context: &Context<'_>, launcher: &Launcher) -> Result<Vec<Self>, Error> {
+        let template = Template::on(context.dir).map_err(Error::failed("making the template"))?;
+        let mut all = Vec::new();
+        for (number, host) in (1..).zip(&context.network.hosts) {
+            let name = format!("mariadbd-{number}");
+            let folder = launcher.dir.join(&name);
+            let files = Files { folder };
+            let process = launcher.process(host, &name, &program(), arguments(&files));
+            let store = Self::new(&template, files, host.free_address()?, number, process, "");
+            let store = store.map_err(Error::failed("copying the template"))?;
+            store.start()?;
+            all.push(store);
+        }
+        for store in &mut all {
+            store.wait_until_up(Wait::seconds(30)).await?;
+        }
+        Ok(all)
+    }
+
+    async fn prepare(primary: SocketAddr) -> Result<(), Error> {
+        let created = prepare(primary, OPERATOR).await;
+        created.map_err(Error::failed("creating the writers' table"))
+    }
+
+    fn write(_options: &Options) -> Insert {
+        Insert
+    }
+}

@@ -1,0 +1,132 @@
+//! The rounds. In each round, each system starts with empty data, runs alone, and suffers each fault once.
+
+use std::io::Write as _;
+
+use tenure_benches::conditions::Machine;
+use testkit::Error;
+
+use crate::context::Context;
+use crate::faults;
+use crate::metric::Metric;
+use crate::options::{Fault, Options, Setup};
+use crate::report::{Conditions, Report, SystemConditions};
+use crate::sentinel::{self, Sentinel};
+use crate::stack::Stack;
+use crate::stores::Measured;
+use crate::tenure::{self, Tenure};
+
+/// Runs all rounds and judges the store's aims.
+pub async fn run<S: Measured>(context: &Context<'_>) -> Result<Report, Error> {
+    let mut report = Report::new(conditions::<S>(context)?);
+    for round in 1..=context.options.rounds {
+        for setup in context.options.setups() {
+            let (_data, launcher) = context.launcher()?;
+            let system = setup.name();
+            let turn = Turn {
+                context,
+                system,
+                round,
+            };
+            turn.progress("starting");
+            match setup {
+                Setup::Sentinel { down_after } => {
+                    let stack = Sentinel::start(context, &launcher, down_after).await?;
+                    turn.run(stack, &mut report).await?;
+                }
+                Setup::Tenure => {
+                    let stack = Tenure::<S>::start(context, &launcher).await?;
+                    turn.run(stack, &mut report).await?;
+                }
+            }
+        }
+    }
+    report.judge(S::AIMS);
+    Ok(report)
+}
+
+fn conditions<S: Measured>(context: &Context<'_>) -> Result<Conditions, Error> {
+    let (options, dir) = (context.options, context.dir);
+    let mut systems = Vec::new();
+    for setup in options.setups() {
+        let settings = match setup {
+            Setup::Sentinel { down_after } => sentinel::describe(options, down_after),
+            Setup::Tenure => tenure::describe(options)?,
+        };
+        let name = setup.name();
+        systems.push(SystemConditions { name, settings });
+    }
+    let network = if context.network.can_cut() {
+        "one network namespace for each node, joined by a bridge; all other processes beside the bridge"
+    } else {
+        "all on loopback"
+    };
+    Ok(Conditions {
+        machine: Machine::look(dir).map_err(Error::file("time fdatasync in", dir))?,
+        network,
+        store: S::describe(options)?,
+        systems,
+        method: method(options),
+    })
+}
+
+fn method(options: &Options) -> Vec<String> {
+    let (rounds, writers) = (options.rounds, options.writers);
+    let (pace, frozen) = (options.pace_ms, options.frozen_ms);
+    let text = format!(
+        "Method: {rounds} round(s) with one primary and two replicas. In each round, each system starts with empty \
+         data, runs alone, and suffers each fault once.\n\
+         Writers: {writers}, each with one write in flight and a pause of {pace} ms. A writer follows the primary and \
+         retries each write until it is acknowledged.\n\
+         Notice: the writer learns of a new primary, from Tenure's watch or from any Sentinel.\n\
+         Old primary: during stop and cut, more writers stay on its node. It wakes or reconnects {frozen} ms after the \
+         new primary's first write. Its acknowledgements count after waking, or while the new primary serves, if the \
+         write was sent after the signal or is lost.\n\
+         Lost: after each fault, the bench reads every acknowledged write back from the primary.\n\
+         Changes of primary: server-loss should cause none, every other fault one."
+    );
+    text.lines().map(str::to_owned).collect()
+}
+
+/// One system in one round.
+struct Turn<'a> {
+    context: &'a Context<'a>,
+    system: String,
+    round: u32,
+}
+
+impl Turn<'_> {
+    /// Inflicts each fault. A timeout or a refusal ends this turn and goes into the report.
+    async fn run(&self, mut stack: impl Stack, report: &mut Report) -> Result<(), Error> {
+        let (system, round) = (&self.system, self.round);
+        for (at, fault) in self.context.options.faults().into_iter().enumerate() {
+            if fault == Fault::Cut && !self.context.network.can_cut() {
+                continue;
+            }
+            self.progress(fault.name());
+            let label = format!("{at}-{fault}");
+            let observed = match faults::measure(self.context, &mut stack, fault, &label).await {
+                Err(error @ (Error::TooLate { .. } | Error::Refused(_))) => {
+                    report.note(format!("{system}: {fault}, round {round}: {error}"));
+                    report.add(system, fault, Metric::Unfinished, 1.0);
+                    return Ok(());
+                }
+                observed => observed?,
+            };
+            for (metric, value) in observed.figures {
+                report.add(system, fault, metric, value);
+            }
+            report.add(system, fault, Metric::Unfinished, 0.0);
+            for note in observed.notes {
+                report.note(format!("{system}: {fault}: {note}"));
+            }
+        }
+        stack.stop().await
+    }
+
+    /// Progress goes to standard error, so that standard output holds only the report.
+    fn progress(&self, step: &str) {
+        let (round, rounds) = (self.round, self.context.options.rounds);
+        let line = format!("round {round} of {rounds}: {}: {step}", self.system);
+        let _closed = writeln!(std::io::stderr(), "{line}");
+    }
+}

@@ -1,0 +1,169 @@
+//! A group of running writers, and waits for their progress.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
+
+use super::follower::Follower;
+use super::moment::Moment;
+use super::network::Host;
+use super::trace::{Ack, Shared, Trace};
+use super::writer::{Protocol, Writer};
+use crate::Error;
+
+/// Running writers, each with one write in flight. Dropping the group ends them.
+#[derive(Debug)]
+pub struct Writers {
+    /// Tells the writers the primary.
+    pub follower: Follower,
+    traces: Vec<(String, Shared)>,
+    count: Arc<watch::Sender<u64>>,
+    tasks: JoinSet<()>,
+    /// The thread of a pinned writer ends when the sender is dropped.
+    thread: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
+}
+
+impl Writers {
+    /// Starts one writer for each name. `pace` is the pause after an acknowledged write.
+    pub fn start(
+        protocol: impl Protocol,
+        follower: Follower,
+        names: impl IntoIterator<Item = impl Into<String>>,
+        pace: Duration,
+    ) -> Self {
+        let mut writers = Self::empty(follower);
+        for name in names {
+            let writer = writers.add(protocol, name.into(), pace);
+            writers.tasks.spawn(writer.run());
+        }
+        writers
+    }
+
+    /// Starts one writer that never leaves `address`. The writer runs on `host`, so a cut does not separate the two.
+    pub fn pinned(
+        protocol: impl Protocol,
+        host: &Host,
+        address: SocketAddr,
+        name: String,
+        pace: Duration,
+    ) -> Self {
+        let mut writers = Self::empty(Follower::fixed(address));
+        let (writer, host) = (writers.add(protocol, name, pace), host.clone());
+        let (stop, stopped) = oneshot::channel();
+        let thread = std::thread::spawn(move || {
+            host.enter().expect("the thread enters the namespace");
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build();
+            runtime.expect("a runtime").block_on(async {
+                tokio::select! {
+                    () = writer.run() => {}
+                    _dropped = stopped => {}
+                }
+            });
+        });
+        writers.thread = Some((stop, thread));
+        writers
+    }
+
+    fn empty(follower: Follower) -> Self {
+        Self {
+            follower,
+            traces: Vec::new(),
+            count: Arc::new(watch::Sender::new(0)),
+            tasks: JoinSet::new(),
+            thread: None,
+        }
+    }
+
+    fn add<P: Protocol>(&mut self, protocol: P, name: String, pace: Duration) -> Writer<P> {
+        let trace = Shared::new(self.count.clone());
+        self.traces.push((name.clone(), trace.clone()));
+        Writer {
+            protocol,
+            name,
+            named: self.follower.named.clone(),
+            doubt: self.follower.doubt.clone(),
+            pace,
+            trace,
+            connection: None,
+        }
+    }
+
+    /// The number of acknowledged writes so far.
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        *self.count.borrow()
+    }
+
+    /// Waits for `more` acknowledged writes.
+    pub async fn acknowledged(&self, more: u64, bound: Duration) -> Result<(), Error> {
+        let wanted = self.count() + more;
+        let what = format!("{more} acknowledged writes");
+        self.until(what, bound, || (self.count() >= wanted).then_some(()))
+            .await
+    }
+
+    /// Waits for the first acknowledgement after `since` that does not come from `old`.
+    pub async fn moved(
+        &self,
+        old: SocketAddr,
+        since: Moment,
+        bound: Duration,
+    ) -> Result<Ack, Error> {
+        let first = || {
+            let traces = self.traces.iter();
+            let firsts = traces.filter_map(|(_, trace)| trace.first_elsewhere(since, old));
+            firsts.min_by_key(|ack| ack.at)
+        };
+        self.until(format!("a successor of {old}"), bound, first)
+            .await
+    }
+
+    /// Runs `check` after each acknowledgement, until it returns a value.
+    async fn until<T>(
+        &self,
+        what: String,
+        bound: Duration,
+        check: impl Fn() -> Option<T>,
+    ) -> Result<T, Error> {
+        let mut count = self.count.subscribe();
+        let found = tokio::time::timeout(bound, async {
+            loop {
+                if let Some(found) = check() {
+                    return found;
+                }
+                count.changed().await.expect("the group owns the sender");
+            }
+        });
+        found.await.map_err(|_elapsed| {
+            let mut last = format!("{:?}", *self.follower.named.borrow());
+            for (name, seen) in self.seen() {
+                let latest = (seen.acks.last(), seen.refused.last(), seen.unknown.last());
+                last += &format!("; {name}: last acknowledged, refused, unknown: {latest:?}");
+            }
+            Error::TooLate { what, bound, last }
+        })
+    }
+
+    /// Each writer's name and trace so far.
+    #[must_use]
+    pub fn seen(&self) -> Vec<(String, Trace)> {
+        let traces = self.traces.iter();
+        traces.map(|(name, it)| (name.clone(), it.seen())).collect()
+    }
+
+    /// Ends the writers. Returns each writer's name and trace.
+    pub async fn stop(&mut self) -> Vec<(String, Trace)> {
+        self.tasks.shutdown().await;
+        if let Some((stop, thread)) = self.thread.take() {
+            drop(stop);
+            thread.join().expect("the pinned writer does not panic");
+        }
+        self.seen()
+    }
+}

@@ -1,0 +1,128 @@
+//! The configuration files of a site's servers and agents.
+
+use std::fmt::Display;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use tenure_core::NodeName;
+
+use crate::Error;
+use crate::cluster::config::{Listed, ServerConfig};
+use crate::failover::network::Host;
+
+/// The name of the cluster.
+pub const CLUSTER: &str = "test";
+
+/// A line for a [`service`] table: a stopping agent does not hand the primary role over.
+pub const LEAVE_ON_STOP: &str = "on_stop = \"leave\"\n";
+
+/// Configures one server on each host, with its data below `dir`. Returns the files' texts and the API addresses.
+pub fn servers(hosts: &[Host], dir: &Path) -> Result<(Vec<String>, Vec<SocketAddr>), Error> {
+    let (mut listed, mut apis) = (Vec::new(), Vec::new());
+    for (id, host) in (1..).zip(hosts) {
+        let (raft, api) = (host.free_address()?, host.free_address()?);
+        apis.push(api);
+        let (raft, api) = (raft.to_string(), api.to_string());
+        listed.push(Listed { id, raft, api });
+    }
+    let text = |own: &Listed| {
+        let data_dir = &dir.join(format!("server-{}", own.id));
+        let config = ServerConfig {
+            cluster: CLUSTER,
+            own,
+            data_dir,
+            servers: &listed,
+            timing: None,
+            keeping: None,
+        };
+        config.text()
+    };
+    Ok((listed.iter().map(text).collect(), apis))
+}
+
+/// The name of a node. Numbers start at 1.
+pub fn node_name(number: impl Display) -> NodeName {
+    NodeName::new(&format!("db-{number}")).expect("a valid name")
+}
+
+/// An agent's configuration, without its services.
+#[derive(Clone, Debug)]
+pub struct AgentConfig {
+    /// The name of the cluster.
+    pub cluster: String,
+    /// The servers' API addresses.
+    pub servers: Vec<String>,
+    /// The agent's node.
+    pub node: NodeName,
+    /// The folder for the agent's state.
+    pub state_dir: PathBuf,
+    /// The address for health checks of load balancers.
+    pub checks: Option<SocketAddr>,
+    /// The address for pledge requests.
+    pub pledges: SocketAddr,
+}
+
+impl AgentConfig {
+    /// The agent of the node with this number. It listens on any loopback ports and keeps its state below `dir`.
+    pub fn new(number: impl Display, servers: &[SocketAddr], dir: &Path) -> Self {
+        let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        Self {
+            cluster: CLUSTER.to_owned(),
+            servers: servers.iter().map(ToString::to_string).collect(),
+            state_dir: dir.join(format!("agent-{number}")),
+            node: node_name(number),
+            checks: Some(any),
+            pledges: any,
+        }
+    }
+
+    /// The file's text, followed by the tables in `services`.
+    #[must_use]
+    pub fn text(&self, services: &str) -> String {
+        let checks = self.checks.map(|at| format!("listen = \"{at}\"\n"));
+        format!(
+            "cluster = {:?}\nservers = {:?}\nnode = \"{}\"\nstate_dir = {:?}\n{}\n[pledge]\nlisten = \"{}\"\n{services}",
+            self.cluster,
+            self.servers,
+            self.node,
+            self.state_dir,
+            checks.unwrap_or_default(),
+            self.pledges
+        )
+    }
+
+    /// Parses [`text`](Self::text), for an agent in this process. Panics if the text is invalid.
+    #[must_use]
+    pub fn parse(&self, services: &str) -> tenure_agent::Config {
+        let text = self.text(services);
+        let config = tenure_agent::Config::parse(Path::new("agent.toml"), &text);
+        config.unwrap_or_else(|error| panic!("{error}\n{text}"))
+    }
+}
+
+/// The start of a `[[services]]` table in an agent's file.
+pub fn service(name: &str, driver: &str, endpoint: impl Display) -> String {
+    format!("\n[[services]]\nname = {name:?}\ndriver = {driver:?}\nendpoint = \"{endpoint}\"\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_accepts_its_configuration() {
+        let (texts, _) = servers(&[Host::LOOPBACK; 3], Path::new("/data")).expect("free ports");
+        assert_eq!(texts[1].matches("[[servers]]").count(), 3);
+        let config = tenure_server::Config::parse(Path::new("s.toml"), &texts[1]);
+        let config = config.unwrap_or_else(|error| panic!("{error}"));
+        assert_eq!((config.server().0, config.cluster()), (2, CLUSTER));
+    }
+
+    #[test]
+    fn an_agent_accepts_its_configuration() {
+        let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let services =
+            service("one", "redis", at(4)) + LEAVE_ON_STOP + &service("other", "redis", at(5));
+        let _valid = AgentConfig::new(1, &[at(1)], Path::new("/state")).parse(&services);
+    }
+}

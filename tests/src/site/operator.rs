@@ -1,0 +1,96 @@
+//! The operator's steps that every site needs. Each step retries, because a busy machine may have no leader for a while.
+
+use std::net::SocketAddr;
+
+use tenure_client::{Client, Consistency, FailoverOptions, Options, Resolved};
+use tenure_core::{
+    Epoch, LossPolicy, Millis, NodeRef, Policy, PrimaryPolicy, Receipt, ServiceName,
+};
+
+use super::config::node_name;
+use crate::Error;
+use crate::wait::Wait;
+
+/// Two replicas and no loss. There is no anti-flap window, so one failover may follow another at once.
+#[must_use]
+pub fn lossless_policy() -> Policy {
+    Policy::Primary(PrimaryPolicy {
+        loss: LossPolicy::Never,
+        replicas: 2,
+        write_acks: 1,
+        anti_flap_ms: Millis(0),
+    })
+}
+
+/// Connects a client as soon as a server answers.
+pub async fn connect(servers: &[SocketAddr], wait: Wait) -> Result<Client, Error> {
+    let connect = async || {
+        let endpoints = servers.iter().map(ToString::to_string);
+        let client = Client::connect(endpoints, Options::default()).await;
+        client.map_err(|error| error.to_string())
+    };
+    wait.until("an answer from a server", connect).await
+}
+
+/// Reads a service from the leader, once.
+pub async fn resolve(client: &Client, service: &ServiceName) -> Result<Resolved, String> {
+    let discovery = client.discovery();
+    let resolved = discovery.resolve(service, Consistency::Linearizable).await;
+    resolved.map_err(|error| error.to_string())
+}
+
+/// Adds a service.
+pub async fn add_service(
+    client: &Client,
+    service: &ServiceName,
+    policy: Policy,
+    wait: Wait,
+) -> Result<(), Error> {
+    let add = async || match client.admin().add_service(service.clone(), policy).await {
+        // An attempt with an unknown outcome may have added the service.
+        Err(error) if resolve(client, service).await.is_err() => Err(error.to_string()),
+        Ok(_) | Err(_) => Ok(()),
+    };
+    wait.until(format!("service {service}"), add).await
+}
+
+/// Makes the first node primary as soon as its instance is ready. Tenure never chooses a first primary itself.
+pub async fn choose_first_primary(
+    client: &Client,
+    service: &ServiceName,
+    wait: Wait,
+) -> Result<(), Error> {
+    let choose = async || {
+        let options = FailoverOptions {
+            to: Some(NodeRef::Name(node_name(1))),
+            ..FailoverOptions::default()
+        };
+        let moved = client.admin().failover(service, options).await;
+        moved.map(drop).map_err(|error| error.to_string())
+    };
+    wait.until("the first primary", choose).await
+}
+
+/// Waits for the receipt of the change that began `epoch`.
+pub async fn receipt(
+    client: &Client,
+    service: &ServiceName,
+    epoch: Epoch,
+    wait: Wait,
+) -> Result<Receipt, Error> {
+    let find = async || {
+        let receipts = client.admin().receipts(Some(service), 32).await;
+        let (_, receipts) = receipts.map_err(|error| error.to_string())?;
+        let found = receipts.into_iter().find(|it| it.epoch == epoch);
+        found.ok_or_else(|| format!("none for epoch {epoch}"))
+    };
+    wait.until("a receipt", find).await
+}
+
+/// The leader's explanation of a service, for the message of a failed test.
+pub async fn diagnosis(client: &Client, service: &ServiceName) -> String {
+    match client.admin().explain(service).await {
+        Ok((_, explanation)) => format!("{explanation:?}"),
+        Err(error) => format!("no explanation: {error}"),
+    }
+}
