@@ -61,7 +61,7 @@ const OWNED: &[(&str, &[&str])] = &[
 ];
 
 /// All that the core may name; its tests may also name [`CORE_IN_TESTS`].
-const CORE: &[&str] = &["serde"];
+const CORE: &[&str] = &["minicbor", "serde"];
 const CORE_IN_TESTS: &[&str] = &["proptest", "serde_json"];
 
 /// What `core/src/lib.rs` must deny; `core/clippy.toml` says what is disallowed.
@@ -202,7 +202,7 @@ fn the_folders_of_the_design_are_all_there() {
 }
 
 #[test]
-fn the_core_names_serde_alone() {
+fn the_core_depends_only_on_serde_and_minicbor() {
     let core = manifest("core");
     let mut complaints = Vec::new();
     for Dependency { package, table } in &core.dependencies {
@@ -269,11 +269,7 @@ fn the_server_uses_openraft_only_in_raft_and_consensus() {
 }
 
 /// Folders that match on a command only to translate it, or on a command of the CLI.
-const COMMANDS_IN_PASSING: &[&str] = &[
-    "storage/src/format/",
-    "proto/src/convert/",
-    "cli/src/commands/",
-];
+const COMMANDS_IN_PASSING: &[&str] = &["proto/src/convert/", "cli/src/commands/"];
 
 #[test]
 fn commands_are_interpreted_in_the_core_alone() {

@@ -1,30 +1,32 @@
 //! Assignments: which instance is the primary of a service.
 
 use crate::{Epoch, Loss, Member, NodeId, Note, Revision, ServiceName};
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The primary of a service, its epoch, and the instances that hold every acknowledged write.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Assignment {
     /// The service.
-    pub service: ServiceName,
+    #[n(0)] pub service: ServiceName,
     /// The primary, in the incarnation that was assigned. None before the first assignment.
-    pub primary: Option<Member>,
+    #[n(1)] pub primary: Option<Member>,
     /// The fencing token: one more at each change.
-    pub epoch: Epoch,
+    #[n(2)] pub epoch: Epoch,
     /// One more whenever a change was allowed to drop acknowledged writes.
-    pub loss: Loss,
+    #[n(3)] pub loss: Loss,
     /// The instances that hold every write that was acknowledged before this set was committed. The
     /// primary is one of them. Every later write is on `write_acks` of the other instances, in sync or
     /// syncing.
-    pub in_sync: BTreeSet<NodeId>,
+    #[n(4)] pub in_sync: BTreeSet<NodeId>,
     /// The instances that follow the primary and may acknowledge writes, but may lack older ones.
-    pub syncing: BTreeSet<NodeId>,
+    #[n(5)] pub syncing: BTreeSet<NodeId>,
     /// Why it was last changed.
-    pub reason: Note,
+    #[n(6)] pub reason: Note,
     /// When it was last changed.
-    pub modified: Revision,
+    #[n(7)] pub modified: Revision,
 }
 
 impl Assignment {

@@ -2,17 +2,21 @@
 //! in the same way.
 
 use crate::{Millis, PolicyError, Revision, policy::within};
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// What a primary does when no leader can be reached.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
+#[cbor(index_only)]
+#[rustfmt::skip]
 pub enum ControlLoss {
     /// It goes on while every member that could be promoted in its place pledges to refuse promotion.
-    Pledge,
+    #[n(0)] Pledge,
     /// It stops when its lease ends.
-    Fence,
+    #[n(1)] Fence,
 }
 
 impl fmt::Display for ControlLoss {
@@ -28,44 +32,45 @@ impl fmt::Display for ControlLoss {
 ///
 /// The defaults suit nodes of one site: round trips well below a millisecond, stalls well below half a
 /// second.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(default, deny_unknown_fields)]
+#[rustfmt::skip]
 pub struct Automation {
     /// The heartbeat interval of members that are primary or can become primary; 10 to 10,000.
-    pub fast_heartbeat: Millis,
+    #[n(0)] pub fast_heartbeat: Millis,
     /// The lease of such a member; at least three heartbeats, at most 60,000.
-    pub fast_lease: Millis,
+    #[n(1)] pub fast_lease: Millis,
     /// The heartbeat interval of every other member; 100 to 60,000.
-    pub slow_heartbeat: Millis,
+    #[n(2)] pub slow_heartbeat: Millis,
     /// How long such a member may be silent before it counts as lost; at least three heartbeats.
-    pub slow_lease: Millis,
+    #[n(3)] pub slow_lease: Millis,
     /// By how many thousandths two clocks may differ in rate; 0 to 100.
-    pub drift_permille: u32,
+    #[n(4)] pub drift_permille: u32,
     /// What a primary does when no leader can be reached.
-    pub control_loss: ControlLoss,
+    #[n(5)] pub control_loss: ControlLoss,
     /// How long a node may be silent while its instance still serves replicas, such as during a restart
     /// of its agent. At least the fast lease, at most an hour.
-    pub agent_grace: Millis,
+    #[n(6)] pub agent_grace: Millis,
     /// How long a replica may be silent, or behind, before its acknowledgement no longer counts.
-    pub replica_grace: Millis,
+    #[n(7)] pub replica_grace: Millis,
     /// How long a primary may answer but take no write before it counts as stuck.
-    pub stuck_after: Millis,
+    #[n(8)] pub stuck_after: Millis,
     /// How long candidates may take to report their positions; 10 to 10,000.
-    pub survey: Millis,
+    #[n(9)] pub survey: Millis,
     /// How long a switchover may pause writes before the leader cancels it; 10 to 60,000.
-    pub switchover: Millis,
+    #[n(10)] pub switchover: Millis,
     /// Members that are lost within this time count as one storm.
-    pub storm_window: Millis,
+    #[n(11)] pub storm_window: Millis,
     /// How many members of one zone may be lost within the window before only services with a provably
     /// complete candidate move; 1 to 10,000.
-    pub storm_budget: u32,
+    #[n(12)] pub storm_budget: u32,
     /// The longest fast lease that was ever set, if it is longer than the present one; else 0. The
     /// cluster maintains this value and ignores the one in a command.
     #[serde(skip)]
-    pub earlier_lease: Millis,
+    #[n(13)] pub earlier_lease: Millis,
     /// When these were last changed.
     #[serde(skip)]
-    pub modified: Revision,
+    #[n(14)] pub modified: Revision,
 }
 
 impl Default for Automation {

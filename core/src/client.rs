@@ -4,31 +4,34 @@
 //! (2014), with a window instead of a single outstanding request, as in RIFL (Lee et al., SOSP 2015).
 
 use crate::{ClientId, LogIndex, Outcome};
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Names one request of one client, the same in every retry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct RequestId {
     /// The registration.
-    pub client: ClientId,
+    #[n(0)] pub client: ClientId,
     /// Which request, counted by the client from 1.
-    pub sequence: u64,
+    #[n(1)] pub sequence: u64,
     /// Every request below this one has been answered: its answer need not be kept.
-    pub first_incomplete: u64,
+    #[n(2)] pub first_incomplete: u64,
 }
 
 /// A client's registration and its recent answers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Client {
     /// Its id: the index of the entry that registered it.
-    pub id: ClientId,
+    #[n(0)] pub id: ClientId,
     /// Last entry by which it was active; the least recently active one is dropped when there are too many.
-    pub last_active: LogIndex,
+    #[n(1)] pub last_active: LogIndex,
     /// Requests below this one are settled and not answered again.
-    pub first_incomplete: u64,
+    #[n(2)] pub first_incomplete: u64,
     /// Answers by sequence.
-    pub answers: BTreeMap<u64, Outcome>,
+    #[n(3)] pub answers: BTreeMap<u64, Outcome>,
 }
 
 impl Client {

@@ -1,339 +1,324 @@
 //! Commands: the changes that log entries ask for. Each names the fact that it was decided on. Otherwise
 //! a repeated or late command would undo a newer change.
 
+mod batch;
+
 use crate::copies::CopiesCommand;
 use crate::{
     Account, Attributes, Automation, ClientId, Endpoint, Epoch, Lifecycle, Member, NodeId,
-    NodeName, Note, PinKind, Policy, Report, RequestId, Revision, Scope, ServerId, ServiceName,
-    Timeline, Timestamp, Zone,
+    NodeName, NodeRef, Note, PinKind, Policy, Report, RequestId, Revision, Scope, ServerId,
+    ServiceName, Timeline, Timestamp, Zone,
 };
-use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, fmt};
-
-/// A node by its id, or by the name that a present node has.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum NodeRef {
-    /// By id.
-    Id(NodeId),
-    /// By name.
-    Name(NodeName),
-}
-
-impl fmt::Display for NodeRef {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Id(id) => write!(f, "{id}"),
-            Self::Name(name) => write!(f, "{name}"),
-        }
-    }
-}
+use minicbor::{Decode, Encode};
+use std::collections::BTreeSet;
 
 /// The change that a log entry asks for. `expected` is the `modified` revision of the record that it was
 /// decided on.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
 pub enum Command {
     /// Registers a client. Answers with its id.
-    OpenClient,
+    #[n(0)] OpenClient,
     /// Forgets a client's registration.
-    CloseClient {
+    #[n(1)] CloseClient {
         /// The registration.
-        client: ClientId,
+        #[n(0)] client: ClientId,
     },
     /// Changes the cluster's settings (all but the feature level).
-    SetSettings {
+    #[n(2)] SetSettings {
         /// Revision of the settings it was decided on.
-        expected: Revision,
+        #[n(0)] expected: Revision,
         /// How many entries of history to keep.
-        history_max: u32,
+        #[n(1)] history_max: u32,
         /// How many clients' registrations to keep.
-        clients_max: u32,
+        #[n(2)] clients_max: u32,
     },
     /// Allows newer kinds of command. Never lowered.
-    RaiseFeatureLevel {
+    #[n(3)] RaiseFeatureLevel {
         /// The level it was decided on.
-        from: u32,
+        #[n(0)] from: u32,
         /// The new level.
-        to: u32,
+        #[n(1)] to: u32,
     },
     /// Lets a server take part. Repeating it with the same addresses changes nothing.
-    AdmitServer {
+    #[n(4)] AdmitServer {
         /// Its id, never used before.
-        id: ServerId,
+        #[n(0)] id: ServerId,
         /// Where other servers reach it.
-        raft: Endpoint,
+        #[n(1)] raft: Endpoint,
         /// Where clients reach it.
-        api: Endpoint,
+        #[n(2)] api: Endpoint,
     },
     /// Binds a server to the data folder it came with.
-    BindServer {
+    #[n(5)] BindServer {
         /// The server.
-        id: ServerId,
+        #[n(0)] id: ServerId,
         /// The random id of its data folder.
-        store: u128,
+        #[cbor(with = "crate::stored::folder_id")]
+        #[n(1)] store: u128,
     },
     /// Remembers that a server was removed.
-    RetireServer {
+    #[n(6)] RetireServer {
         /// The server.
-        id: ServerId,
+        #[n(0)] id: ServerId,
     },
     /// Adds a node. Answers with its id.
-    AddNode {
+    #[n(7)] AddNode {
         /// Its name, which no present node may have.
-        name: NodeName,
+        #[n(0)] name: NodeName,
         /// Its failure domain.
-        zone: Option<Zone>,
+        #[n(1)] zone: Option<Zone>,
         /// Its labels.
-        labels: Attributes,
+        #[n(2)] labels: Attributes,
         /// Its relative share; 0 to 100,000.
-        weight: u32,
+        #[n(3)] weight: u32,
     },
     /// Changes a node's zone, labels and weight.
-    UpdateNode {
+    #[n(8)] UpdateNode {
         /// The node.
-        node: NodeRef,
+        #[n(0)] node: NodeRef,
         /// Revision of the node it was decided on.
-        expected: Revision,
+        #[n(1)] expected: Revision,
         /// Its failure domain.
-        zone: Option<Zone>,
+        #[n(2)] zone: Option<Zone>,
         /// Its labels.
-        labels: Attributes,
+        #[n(3)] labels: Attributes,
         /// Its relative share.
-        weight: u32,
+        #[n(4)] weight: u32,
     },
     /// Begins a new incarnation of a node, because its process restarted.
-    JoinNode {
+    #[n(9)] JoinNode {
         /// The node.
-        node: NodeRef,
+        #[n(0)] node: NodeRef,
         /// The incarnation it had.
-        last: crate::Incarnation,
+        #[n(1)] last: crate::Incarnation,
     },
     /// Moves a node along its lifecycle; removal has a command of its own.
-    SetLifecycle {
+    #[n(10)] SetLifecycle {
         /// The node.
-        node: NodeRef,
+        #[n(0)] node: NodeRef,
         /// Revision of the node it was decided on.
-        expected: Revision,
+        #[n(1)] expected: Revision,
         /// Where to.
-        to: Lifecycle,
+        #[n(2)] to: Lifecycle,
         /// Why.
-        reason: Note,
+        #[n(3)] reason: Note,
         /// Whether to drain even if items would be left with fewer fresh copies than wanted.
-        accept_loss: bool,
+        #[n(4)] accept_loss: bool,
     },
     /// Removes a node for good. Rejected while it has instances.
-    RemoveNode {
+    #[n(11)] RemoveNode {
         /// The node.
-        node: NodeRef,
+        #[n(0)] node: NodeRef,
         /// Revision of the node it was decided on.
-        expected: Revision,
+        #[n(1)] expected: Revision,
         /// Why.
-        reason: Note,
+        #[n(2)] reason: Note,
     },
     /// Adds a service.
-    AddService {
+    #[n(12)] AddService {
         /// Its name, not in use.
-        name: ServiceName,
+        #[n(0)] name: ServiceName,
         /// Its policy, which also sets its kind.
-        policy: Policy,
+        #[n(1)] policy: Policy,
     },
     /// Changes a service's policy; the kind stays.
-    UpdateService {
+    #[n(13)] UpdateService {
         /// The service.
-        name: ServiceName,
+        #[n(0)] name: ServiceName,
         /// Revision of the service it was decided on.
-        expected: Revision,
+        #[n(1)] expected: Revision,
         /// The new policy.
-        policy: Policy,
+        #[n(2)] policy: Policy,
     },
     /// Removes a service. Rejected while it has instances.
-    RemoveService {
+    #[n(14)] RemoveService {
         /// The service.
-        name: ServiceName,
+        #[n(0)] name: ServiceName,
         /// Revision of the service it was decided on.
-        expected: Revision,
+        #[n(1)] expected: Revision,
     },
     /// Adds an instance of a service on a node.
-    AddInstance {
+    #[n(15)] AddInstance {
         /// The service.
-        service: ServiceName,
+        #[n(0)] service: ServiceName,
         /// The node.
-        node: NodeRef,
+        #[n(1)] node: NodeRef,
         /// Where it is reached.
-        endpoint: Endpoint,
+        #[n(2)] endpoint: Endpoint,
         /// Its preference as primary: higher first, 0 never, 100 is usual.
-        preference: u32,
+        #[n(3)] preference: u32,
     },
     /// Changes an instance.
-    UpdateInstance {
+    #[n(16)] UpdateInstance {
         /// The service.
-        service: ServiceName,
+        #[n(0)] service: ServiceName,
         /// The node.
-        node: NodeRef,
+        #[n(1)] node: NodeRef,
         /// Revision of the instance it was decided on.
-        expected: Revision,
+        #[n(2)] expected: Revision,
         /// Where it is reached.
-        endpoint: Endpoint,
+        #[n(3)] endpoint: Endpoint,
         /// Its preference as primary.
-        preference: u32,
+        #[n(4)] preference: u32,
     },
     /// Removes an instance. Rejected while it is the primary.
-    RemoveInstance {
+    #[n(17)] RemoveInstance {
         /// The service.
-        service: ServiceName,
+        #[n(0)] service: ServiceName,
         /// The node.
-        node: NodeRef,
+        #[n(1)] node: NodeRef,
         /// Revision of the instance it was decided on.
-        expected: Revision,
+        #[n(2)] expected: Revision,
     },
     /// Stores the report of an instance.
-    ReportInstance {
+    #[n(18)] ReportInstance {
         /// The service.
-        service: ServiceName,
+        #[n(0)] service: ServiceName,
         /// The node, in the incarnation that sends the report.
-        member: Member,
+        #[n(1)] member: Member,
         /// Revision of the instance that the report follows; None takes the latest report as it comes.
-        expected: Option<Revision>,
+        #[n(2)] expected: Option<Revision>,
         /// The report.
-        report: Report,
+        #[n(3)] report: Report,
     },
     /// A manual change of primary, or the first assignment (which succeeds epoch 0).
-    SetPrimary {
+    #[n(19)] SetPrimary {
         /// The service.
-        service: ServiceName,
+        #[n(0)] service: ServiceName,
         /// The node of the new primary.
-        to: NodeRef,
+        #[n(1)] to: NodeRef,
         /// The epoch it was decided on.
-        succeeds: Epoch,
+        #[n(2)] succeeds: Epoch,
         /// Whether the change may lose acknowledged writes. It counts as a loss unless the candidate is
         /// in sync.
-        accept_loss: bool,
+        #[n(3)] accept_loss: bool,
         /// Why.
-        reason: Note,
+        #[n(4)] reason: Note,
     },
     /// States which instances hold every acknowledged write. Commit this before the primary acknowledges
     /// with fewer replicas.
-    SetInSync {
+    #[n(20)] SetInSync {
         /// The service.
-        service: ServiceName,
+        #[n(0)] service: ServiceName,
         /// The epoch in which it holds.
-        epoch: Epoch,
+        #[n(1)] epoch: Epoch,
         /// Revision of the assignment it was decided on.
-        expected: Revision,
+        #[n(2)] expected: Revision,
         /// The instances, including the primary.
-        in_sync: BTreeSet<NodeId>,
+        #[n(3)] in_sync: BTreeSet<NodeId>,
     },
     /// Sets or replaces a node's pin.
-    SetPin {
+    #[n(21)] SetPin {
         /// The node.
-        node: NodeRef,
+        #[n(0)] node: NodeRef,
         /// Revision of the pin to replace; None when there is none.
-        expected: Option<Revision>,
+        #[n(1)] expected: Option<Revision>,
         /// Whether the node keeps its roles or gets none.
-        kind: PinKind,
+        #[n(2)] kind: PinKind,
         /// Until when.
-        until: Option<Timestamp>,
+        #[n(3)] until: Option<Timestamp>,
         /// Why.
-        reason: Note,
+        #[n(4)] reason: Note,
     },
     /// Removes a node's pin.
-    RemovePin {
+    #[n(22)] RemovePin {
         /// The node.
-        node: NodeRef,
+        #[n(0)] node: NodeRef,
         /// Revision of the pin.
-        expected: Revision,
+        #[n(1)] expected: Revision,
     },
     /// Changes the automation settings.
-    SetAutomation {
+    #[n(23)] SetAutomation {
         /// Revision of the settings it was decided on. 0 if they were never set.
-        expected: Revision,
+        #[n(0)] expected: Revision,
         /// The new settings.
-        automation: Automation,
+        #[n(1)] automation: Automation,
     },
     /// Sets or replaces a pause of the automation.
-    SetPause {
+    #[n(24)] SetPause {
         /// What the pause covers.
-        scope: Scope,
+        #[n(0)] scope: Scope,
         /// Revision of the pause to replace; None when there is none.
-        expected: Option<Revision>,
+        #[n(1)] expected: Option<Revision>,
         /// Until when.
-        until: Option<Timestamp>,
+        #[n(2)] until: Option<Timestamp>,
         /// Why.
-        reason: Note,
+        #[n(3)] reason: Note,
     },
     /// Removes a pause.
-    RemovePause {
+    #[n(25)] RemovePause {
         /// What the pause covers.
-        scope: Scope,
+        #[n(0)] scope: Scope,
         /// Revision of the pause.
-        expected: Revision,
+        #[n(1)] expected: Revision,
     },
     /// Changes the primary on evidence and a fence proof, and keeps a receipt.
-    Promote {
+    #[n(26)] Promote {
         /// The service.
-        service: ServiceName,
+        #[n(0)] service: ServiceName,
         /// The new primary, in the incarnation that the leader chose.
-        to: Member,
+        #[n(1)] to: Member,
         /// The epoch it was decided on.
-        succeeds: Epoch,
+        #[n(2)] succeeds: Epoch,
         /// The instances that are known to hold what the new primary holds, including the new primary.
-        in_sync: BTreeSet<NodeId>,
+        #[n(3)] in_sync: BTreeSet<NodeId>,
         /// The other instances that may follow the new primary and acknowledge its writes.
-        syncing: BTreeSet<NodeId>,
+        #[n(4)] syncing: BTreeSet<NodeId>,
         /// The evidence for the change.
-        account: Account,
+        #[n(5)] account: Account,
         /// Why, in a sentence.
-        reason: Note,
+        #[n(6)] reason: Note,
     },
     /// States which instances hold every acknowledged write, and which others may acknowledge. Commit
     /// this before an instance follows the primary. To leave an instance out, the primary must detach it
     /// first.
-    SetMembers {
+    #[n(27)] SetMembers {
         /// The service.
-        service: ServiceName,
+        #[n(0)] service: ServiceName,
         /// The epoch in which it holds.
-        epoch: Epoch,
+        #[n(1)] epoch: Epoch,
         /// Revision of the assignment it was decided on.
-        expected: Revision,
+        #[n(2)] expected: Revision,
         /// The in-sync set, including the primary.
-        in_sync: BTreeSet<NodeId>,
+        #[n(3)] in_sync: BTreeSet<NodeId>,
         /// The other instances that may acknowledge.
-        syncing: BTreeSet<NodeId>,
+        #[n(4)] syncing: BTreeSet<NodeId>,
     },
     /// Adds the later steps to a receipt. Repeating it changes nothing.
-    CompleteReceipt {
+    #[n(28)] CompleteReceipt {
         /// The service.
-        service: ServiceName,
+        #[n(0)] service: ServiceName,
         /// The receipt's epoch.
-        epoch: Epoch,
+        #[n(1)] epoch: Epoch,
         /// When the steps were done; those that the receipt has already stay as they are.
-        timeline: Timeline,
+        #[n(2)] timeline: Timeline,
     },
     /// Notes in a receipt what became of the old primary when it returned.
-    NoteReturn {
+    #[n(29)] NoteReturn {
         /// The service.
-        service: ServiceName,
+        #[n(0)] service: ServiceName,
         /// The receipt's epoch.
-        epoch: Epoch,
+        #[n(1)] epoch: Epoch,
         /// How the histories compare, and where the writes that only the old primary had were saved.
-        returned: Note,
+        #[n(2)] returned: Note,
     },
     /// Notes that an operator has seen a change of primary. This allows automatic failovers again.
-    Acknowledge {
+    #[n(30)] Acknowledge {
         /// The service.
-        service: ServiceName,
+        #[n(0)] service: ServiceName,
         /// The epoch that the operator has seen.
-        epoch: Epoch,
+        #[n(1)] epoch: Epoch,
     },
     /// A command on the copies of a service's items.
-    Copies {
+    #[n(31)] Copies {
         /// The service.
-        service: ServiceName,
+        #[n(0)] service: ServiceName,
         /// The command on the copies.
-        what: CopiesCommand,
+        #[n(1)] what: CopiesCommand,
     },
     /// Several commands, all or none. They do not nest.
-    Batch(Vec<Command>),
+    #[n(32)] Batch(#[cbor(n(0), with = "batch")] Vec<Command>),
 }
 
 impl Command {
@@ -384,14 +369,15 @@ impl Command {
 }
 
 /// A command with everything else that its log entry contains.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Envelope {
     /// Identifies a retry. None for commands that are safe to repeat.
-    pub request: Option<RequestId>,
+    #[n(0)] pub request: Option<RequestId>,
     /// The caller's name for itself, for the history.
-    pub actor: Note,
+    #[n(1)] pub actor: Note,
     /// The proposer's wall clock: for the history.
-    pub stamp: Timestamp,
+    #[n(2)] pub stamp: Timestamp,
     /// The command.
-    pub command: Command,
+    #[n(3)] pub command: Command,
 }

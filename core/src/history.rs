@@ -1,17 +1,19 @@
 //! History: what was changed, when and by whom, bounded.
 
 use crate::{Note, Revision, Timestamp};
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 /// One change that an operator would want to read about later. Reports of instances are not among them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct HistoryEntry {
     /// The change's revision.
-    pub revision: Revision,
+    #[n(0)] pub revision: Revision,
     /// The proposer's wall clock, for people.
-    pub stamp: Timestamp,
+    #[n(1)] pub stamp: Timestamp,
     /// Who asked for it, as the caller said.
-    pub actor: Note,
+    #[n(2)] pub actor: Note,
     /// What was done, as a sentence.
-    pub what: Note,
+    #[n(3)] pub what: Note,
 }

@@ -1,5 +1,6 @@
 //! Numbers that identify or order things. Each has a type of its own so that none is mistaken for another.
 
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -9,8 +10,10 @@ macro_rules! number {
         #[derive(
             Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
         )]
+        #[derive(Encode, Decode)]
+        #[cbor(transparent)]
         #[serde(transparent)]
-        pub struct $name(pub u64);
+        pub struct $name(#[n(0)] pub u64);
 
         impl $name {
             /// The number after this one.
@@ -65,12 +68,14 @@ number!(
 );
 
 /// A node in one of its incarnations.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Member {
     /// The machine.
-    pub node: NodeId,
+    #[n(0)] pub node: NodeId,
     /// The incarnation.
-    pub incarnation: Incarnation,
+    #[n(1)] pub incarnation: Incarnation,
 }
 
 impl fmt::Display for Member {

@@ -1,19 +1,23 @@
 //! Instances: one service on one node, with its latest report.
 
 use crate::{Attributes, Endpoint, Epoch, Incarnation, NodeId, Note, Revision, ServiceName};
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// What an instance is doing. Peers and stores of copies are [`Role::Peer`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
+#[cbor(index_only)]
+#[rustfmt::skip]
 pub enum Role {
     /// Takes writes.
-    Primary,
+    #[n(0)] Primary,
     /// Follows the primary.
-    Replica,
+    #[n(1)] Replica,
     /// One of equals.
-    Peer,
+    #[n(2)] Peer,
 }
 
 impl fmt::Display for Role {
@@ -27,20 +31,23 @@ impl fmt::Display for Role {
 }
 
 /// The health that an instance reports.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Serialize, Deserialize, Default, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
+#[cbor(index_only)]
+#[rustfmt::skip]
 pub enum Health {
     /// Nothing was reported yet. Never taken for healthy.
     #[default]
-    Unknown,
+    #[n(0)] Unknown,
     /// On its way up.
-    Starting,
+    #[n(1)] Starting,
     /// Serves.
-    Healthy,
+    #[n(2)] Healthy,
     /// Serves, with trouble.
-    Degraded,
+    #[n(3)] Degraded,
     /// Does not serve.
-    Failing,
+    #[n(4)] Failing,
 }
 
 impl Health {
@@ -64,46 +71,49 @@ impl fmt::Display for Health {
 }
 
 /// The position of an instance in its history of writes. Offsets compare only within one history.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Position {
     /// The history it belongs to, such as a replication id.
-    pub history: Note,
+    #[n(0)] pub history: Note,
     /// The offset in that history.
-    pub offset: u64,
+    #[n(1)] pub offset: u64,
 }
 
 /// What an instance reports about itself. It may differ from what the cluster has decided for it.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Report {
     /// Its health.
-    pub health: Health,
+    #[n(0)] pub health: Health,
     /// Its role, and the epoch of that role.
-    pub role: Option<(Role, Epoch)>,
+    #[n(1)] pub role: Option<(Role, Epoch)>,
     /// Its position.
-    pub position: Option<Position>,
+    #[n(2)] pub position: Option<Position>,
     /// A remark, such as the error that makes it failing.
-    pub note: Note,
+    #[n(3)] pub note: Note,
     /// Small facts for clients that resolve the service, such as a version.
-    pub attributes: Attributes,
+    #[n(4)] pub attributes: Attributes,
 }
 
 /// One service on one node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Instance {
     /// The service.
-    pub service: ServiceName,
+    #[n(0)] pub service: ServiceName,
     /// The node.
-    pub node: NodeId,
+    #[n(1)] pub node: NodeId,
     /// Where it is reached.
-    pub endpoint: Endpoint,
+    #[n(2)] pub endpoint: Endpoint,
     /// The preference as primary among equally complete instances: higher first, 0 never. 100 is usual.
-    pub preference: u32,
+    #[n(3)] pub preference: u32,
     /// Its latest report.
-    pub report: Report,
+    #[n(4)] pub report: Report,
     /// The incarnation of the node that sent the report.
-    pub reported_in: Incarnation,
+    #[n(5)] pub reported_in: Incarnation,
     /// When it was added.
-    pub created: Revision,
+    #[n(6)] pub created: Revision,
     /// When it was last changed, reports included.
-    pub modified: Revision,
+    #[n(7)] pub modified: Revision,
 }

@@ -1,6 +1,7 @@
 //! Names of nodes, services and zones: DNS labels, so that each can stand in a host name.
 
 use crate::limits::NAME_BYTES_MAX;
+use crate::stored::validated;
 use serde::{Deserialize, Serialize};
 use std::{fmt, sync::Arc};
 
@@ -64,6 +65,8 @@ macro_rules! name {
         #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(try_from = "String", into = "String")]
         pub struct $name(Arc<str>);
+
+        validated!($name);
 
         impl $name {
             /// Takes a DNS label: 1 to 63 of `a-z`, `0-9` and `-`, no hyphen at either end.

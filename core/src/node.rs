@@ -1,23 +1,27 @@
 //! Nodes: the managed machines.
 
 use crate::{Attributes, Incarnation, Member, NodeId, NodeName, Note, Revision, Zone};
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The stage of a node between its first join and its removal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
+#[cbor(index_only)]
+#[rustfmt::skip]
 pub enum Lifecycle {
     /// Known, not yet in use.
-    Joining,
+    #[n(0)] Joining,
     /// In use.
-    Active,
+    #[n(1)] Active,
     /// Its roles and copies move to other nodes. It still serves what it has.
-    Draining,
+    #[n(2)] Draining,
     /// An operator works on it. It gets no roles or copies, and its silence raises no alarm.
-    Maintenance,
+    #[n(3)] Maintenance,
     /// Gone for good. Its id is never used again.
-    Removed,
+    #[n(4)] Removed,
 }
 
 impl Lifecycle {
@@ -61,28 +65,29 @@ impl fmt::Display for Lifecycle {
 }
 
 /// A managed machine.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Node {
     /// Its id, never reused.
-    pub id: NodeId,
+    #[n(0)] pub id: NodeId,
     /// Its name, unique among nodes that are not removed.
-    pub name: NodeName,
+    #[n(1)] pub name: NodeName,
     /// Its failure domain.
-    pub zone: Option<Zone>,
+    #[n(2)] pub zone: Option<Zone>,
     /// Labels for people and for placement.
-    pub labels: Attributes,
+    #[n(3)] pub labels: Attributes,
     /// Its share relative to others when load or copies are spread; 0 takes none, 100 is usual.
-    pub weight: u32,
+    #[n(4)] pub weight: u32,
     /// How often it has joined.
-    pub incarnation: Incarnation,
+    #[n(5)] pub incarnation: Incarnation,
     /// Its stage.
-    pub lifecycle: Lifecycle,
+    #[n(6)] pub lifecycle: Lifecycle,
     /// Why it is in that stage, as the operator said.
-    pub reason: Note,
+    #[n(7)] pub reason: Note,
     /// When it was added.
-    pub created: Revision,
+    #[n(8)] pub created: Revision,
     /// When it was last changed.
-    pub modified: Revision,
+    #[n(9)] pub modified: Revision,
 }
 
 impl Node {
@@ -99,5 +104,25 @@ impl Node {
     #[must_use]
     pub fn is_present(&self) -> bool {
         self.lifecycle != Lifecycle::Removed
+    }
+}
+
+/// A node by its id, or by the name that a present node has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(rename_all = "lowercase")]
+#[rustfmt::skip]
+pub enum NodeRef {
+    /// By id.
+    #[n(0)] Id(#[n(0)] NodeId),
+    /// By name.
+    #[n(1)] Name(#[n(0)] NodeName),
+}
+
+impl fmt::Display for NodeRef {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Id(id) => write!(f, "{id}"),
+            Self::Name(name) => write!(f, "{name}"),
+        }
     }
 }

@@ -2,45 +2,49 @@
 
 use crate::copies::{Accepted, Refusal};
 use crate::{ClientId, Epoch, Event, Key, NodeId, Reject, Revision};
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 /// Something that a command created, with its id.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
+#[rustfmt::skip]
 pub enum Created {
     /// A node.
-    Node(NodeId),
+    #[n(0)] Node(#[n(0)] NodeId),
     /// A registration of a client.
-    Client(ClientId),
+    #[n(1)] Client(#[n(0)] ClientId),
     /// A change of primary, by its epoch.
-    Epoch(Epoch),
+    #[n(2)] Epoch(#[n(0)] Epoch),
 }
 
 /// A command that was carried out.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Done {
     /// The state's revision after the command. The same as before if the command changed nothing.
-    pub revision: Revision,
+    #[n(0)] pub revision: Revision,
     /// The id of what the command created, if anything.
-    pub created: Option<Created>,
+    #[n(1)] pub created: Option<Created>,
 }
 
 /// The outcome of a committed command. It is the same on every server.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[must_use]
+#[rustfmt::skip]
 pub enum Outcome {
     /// It was carried out.
-    Done(Done),
+    #[n(0)] Done(#[n(0)] Done),
     /// A batch of items was handled. This outcome is never kept for a client.
     #[serde(skip)]
-    Answered {
+    #[n(1)] Answered {
         /// The state's revision after it.
-        revision: Revision,
+        #[n(0)] revision: Revision,
         /// The answer for each item, in order.
-        answers: Vec<Result<Accepted, Refusal>>,
+        #[cbor(skip)] answers: Vec<Result<Accepted, Refusal>>,
     },
     /// It changed nothing, for this reason.
-    Rejected(Reject),
+    #[n(2)] Rejected(#[n(0)] Reject),
 }
 
 impl Outcome {

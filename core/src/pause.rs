@@ -1,19 +1,21 @@
 //! Pauses: an operator stops the automation for a while.
 
 use crate::{NodeId, Note, Revision, ServiceName, Timestamp};
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// What a pause covers.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
+#[rustfmt::skip]
 pub enum Scope {
     /// Every service.
-    Cluster,
+    #[n(0)] Cluster,
     /// One service.
-    Service(ServiceName),
+    #[n(1)] Service(#[n(0)] ServiceName),
     /// One node. The automation takes nothing from it and gives it nothing.
-    Node(NodeId),
+    #[n(2)] Node(#[n(0)] NodeId),
 }
 
 impl fmt::Display for Scope {
@@ -27,15 +29,16 @@ impl fmt::Display for Scope {
 }
 
 /// A pause of the automation. Commands of operators still work.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Pause {
     /// What the pause covers.
-    pub scope: Scope,
+    #[n(0)] pub scope: Scope,
     /// When the pause ends. None if it lasts until an operator removes it. The leader proposes the
     /// removal when its own clock has passed this time, because `apply` compares no clocks.
-    pub until: Option<Timestamp>,
+    #[n(1)] pub until: Option<Timestamp>,
     /// Why.
-    pub reason: Note,
+    #[n(2)] pub reason: Note,
     /// When it was set.
-    pub modified: Revision,
+    #[n(3)] pub modified: Revision,
 }

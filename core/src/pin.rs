@@ -1,17 +1,21 @@
 //! Pins: an operator's decision about a node, which outranks every automatic one.
 
 use crate::{NodeId, Note, Revision, Timestamp};
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The effect of a pin.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
+#[cbor(index_only)]
+#[rustfmt::skip]
 pub enum PinKind {
     /// The node keeps its roles. The automation does not take them away.
-    Up,
+    #[n(0)] Up,
     /// The node gets no role.
-    Down,
+    #[n(1)] Down,
 }
 
 impl fmt::Display for PinKind {
@@ -24,17 +28,18 @@ impl fmt::Display for PinKind {
 }
 
 /// An operator's decision about a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Pin {
     /// The node.
-    pub node: NodeId,
+    #[n(0)] pub node: NodeId,
     /// Its effect.
-    pub kind: PinKind,
+    #[n(1)] pub kind: PinKind,
     /// When the pin ends. None if it lasts until an operator removes it. The leader proposes the removal
     /// when its own clock has passed this time, because `apply` compares no clocks.
-    pub until: Option<Timestamp>,
+    #[n(2)] pub until: Option<Timestamp>,
     /// Why.
-    pub reason: Note,
+    #[n(3)] pub reason: Note,
     /// When it was set.
-    pub modified: Revision,
+    #[n(4)] pub modified: Revision,
 }

@@ -1,6 +1,7 @@
 //! The policies of services. Each kind of service has its own policy, so every setting has a meaning.
 
 use crate::Millis;
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -27,16 +28,17 @@ impl fmt::Display for Kind {
 }
 
 /// Whether a change of primary may lose acknowledged writes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
+#[rustfmt::skip]
 pub enum LossPolicy {
     /// Only an instance that is proven to hold every acknowledged write takes over. Otherwise the service
     /// is held.
-    Never,
+    #[n(0)] Never,
     /// An instance may take over if it lacks at most this many bytes (or transactions) of position.
-    Bounded(u64),
+    #[n(1)] Bounded(#[n(0)] u64),
     /// The most complete instance takes over.
-    Available,
+    #[n(2)] Available,
 }
 
 impl fmt::Display for LossPolicy {
@@ -50,17 +52,18 @@ impl fmt::Display for LossPolicy {
 }
 
 /// Policy of a service with one primary.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(default, deny_unknown_fields)]
+#[rustfmt::skip]
 pub struct PrimaryPolicy {
     /// Whether acknowledged writes may be lost.
-    pub loss: LossPolicy,
+    #[n(0)] pub loss: LossPolicy,
     /// How many replicas there should be; fewer is a warning. 0 to 64.
-    pub replicas: u32,
+    #[n(1)] pub replicas: u32,
     /// How many replicas must have a write before it is acknowledged; 0 to `replicas`.
-    pub write_acks: u32,
+    #[n(2)] pub write_acks: u32,
     /// How long after a failover there is no further automatic one; up to a day.
-    pub anti_flap_ms: Millis,
+    #[n(3)] pub anti_flap_ms: Millis,
 }
 
 impl Default for PrimaryPolicy {
@@ -75,11 +78,12 @@ impl Default for PrimaryPolicy {
 }
 
 /// Policy of a service of equals.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(default, deny_unknown_fields)]
+#[rustfmt::skip]
 pub struct PeersPolicy {
     /// Fewer healthy peers than this is critical; 0 to 10,000.
-    pub healthy_min: u32,
+    #[n(0)] pub healthy_min: u32,
 }
 
 impl Default for PeersPolicy {
@@ -89,20 +93,21 @@ impl Default for PeersPolicy {
 }
 
 /// Policy of a service that stores copies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(default, deny_unknown_fields)]
+#[rustfmt::skip]
 pub struct CopiesPolicy {
     /// How many fresh copies each item should have; 1 to 16.
-    pub copies: u32,
+    #[n(0)] pub copies: u32,
     /// How many copies a write must reach; 1 to `copies`.
-    pub write_min: u32,
+    #[n(1)] pub write_min: u32,
     /// Whether copies go to distinct zones where there are enough.
-    pub spread_zones: bool,
+    #[n(2)] pub spread_zones: bool,
     /// How long the leader waits for a lost node before it replaces the copies; up to a week. Items with
     /// one fresh copy left, or fewer than a write must reach, do not wait.
-    pub repair_grace_ms: Millis,
+    #[n(3)] pub repair_grace_ms: Millis,
     /// How many transfers one node may send at once, and as many that it may receive; 1 to 128.
-    pub transfers_per_node: u32,
+    #[n(4)] pub transfers_per_node: u32,
 }
 
 impl Default for CopiesPolicy {
@@ -118,15 +123,16 @@ impl Default for CopiesPolicy {
 }
 
 /// The policy of a service.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(tag = "kind", rename_all = "lowercase")]
+#[rustfmt::skip]
 pub enum Policy {
     /// For a service with a primary.
-    Primary(PrimaryPolicy),
+    #[n(0)] Primary(#[n(0)] PrimaryPolicy),
     /// For a service of equals.
-    Peers(PeersPolicy),
+    #[n(1)] Peers(#[n(0)] PeersPolicy),
     /// For a service that stores copies.
-    Copies(CopiesPolicy),
+    #[n(2)] Copies(#[n(0)] CopiesPolicy),
 }
 
 /// A setting that is out of its range or contradicts another, as a sentence with the values.

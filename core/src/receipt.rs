@@ -1,6 +1,7 @@
 //! Receipts: the evidence for every change of primary, kept with the state.
 
 use crate::{Epoch, Member, Millis, NodeId, Note, Position, ServiceName, Timestamp};
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,27 +9,30 @@ use std::{
 };
 
 /// Why a primary was changed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
+#[cbor(index_only)]
+#[rustfmt::skip]
 pub enum Cause {
     /// The service had no primary yet.
-    First,
+    #[n(0)] First,
     /// The primary's agent saw the process exit.
-    Exited,
+    #[n(1)] Exited,
     /// The primary's node fell silent, at the leader and at a majority of servers.
-    NodeLost,
+    #[n(2)] NodeLost,
     /// The primary's agent fell silent while its instance went on, for longer than its grace.
-    AgentLost,
+    #[n(3)] AgentLost,
     /// The primary answered, but took no writes.
-    Stuck,
+    #[n(4)] Stuck,
     /// The primary's agent could be heard, but heard nothing itself and had fenced its instance.
-    Deaf,
+    #[n(5)] Deaf,
     /// An operator asked for a switchover.
-    Switchover,
+    #[n(6)] Switchover,
     /// The primary's node is being drained.
-    Drain,
+    #[n(7)] Drain,
     /// An operator asked for a failover.
-    Operator,
+    #[n(8)] Operator,
 }
 
 impl Cause {
@@ -72,22 +76,23 @@ impl fmt::Display for Cause {
 }
 
 /// The proof that the old primary no longer serves (promise 2).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
+#[rustfmt::skip]
 pub enum FenceProof {
     /// There was no primary.
-    Nobody,
+    #[n(0)] Nobody,
     /// The old primary's agent confirmed that its instance takes no writes.
-    Confirmed,
+    #[n(1)] Confirmed,
     /// The old primary's agent saw the process exit, and does not let the instance return as primary.
-    Exited,
+    #[n(2)] Exited,
     /// Its lease has expired, with the clock drift added, and no member can have pledged to it.
-    LeaseOver {
+    #[n(3)] LeaseOver {
         /// How long it had been silent by then.
-        silent: Millis,
+        #[n(0)] silent: Millis,
     },
     /// An operator vouched that the old primary no longer serves.
-    Operator,
+    #[n(4)] Operator,
 }
 
 impl fmt::Display for FenceProof {
@@ -103,26 +108,27 @@ impl fmt::Display for FenceProof {
 }
 
 /// How complete the new primary is known to be (promise 3).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
+#[rustfmt::skip]
 pub enum Completeness {
     /// There was no earlier primary, so it lacks nothing.
-    First,
+    #[n(0)] First,
     /// Its position was that of the old primary, whose writes were paused.
-    Equal,
+    #[n(1)] Equal,
     /// It is the most advanced of the surveyed instances. Each acknowledged write is on at least one of
     /// them.
-    Proven {
+    #[n(2)] Proven {
         /// The nodes that reported their positions after the old primary was fenced.
-        heard: BTreeSet<NodeId>,
+        #[n(0)] heard: BTreeSet<NodeId>,
     },
     /// It lacks a bounded part of what the old primary last reported.
-    Bounded {
+    #[n(3)] Bounded {
         /// The most that it lacks, in units of position: bytes or transactions.
-        lacks: u64,
+        #[n(0)] lacks: u64,
     },
     /// Nothing is proven.
-    Unknown,
+    #[n(4)] Unknown,
 }
 
 impl Completeness {
@@ -153,30 +159,34 @@ impl fmt::Display for Completeness {
 }
 
 /// One instance that was considered.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Considered {
     /// Its node.
-    pub node: NodeId,
+    #[n(0)] pub node: NodeId,
     /// Its position, if it reported one.
-    pub position: Option<Position>,
+    #[n(1)] pub position: Option<Position>,
     /// Why it was chosen, or passed over.
-    pub verdict: Note,
+    #[n(2)] pub verdict: Note,
 }
 
 /// The steps of a change of primary that a receipt times.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
+#[cbor(index_only)]
+#[rustfmt::skip]
 pub enum Phase {
     /// The evidence was complete.
-    Detected,
+    #[n(0)] Detected,
     /// There was a proof that the old primary no longer serves.
-    Fenced,
+    #[n(1)] Fenced,
     /// The candidates had reported their positions.
-    Surveyed,
+    #[n(2)] Surveyed,
     /// The change was committed.
-    Committed,
+    #[n(3)] Committed,
     /// The new primary confirmed that it serves.
-    Confirmed,
+    #[n(4)] Confirmed,
 }
 
 impl Phase {
@@ -207,39 +217,41 @@ impl fmt::Display for Phase {
 pub type Timeline = BTreeMap<Phase, Millis>;
 
 /// The evidence for a change of primary.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Account {
     /// Why.
-    pub cause: Cause,
+    #[n(0)] pub cause: Cause,
     /// The proof that the old primary no longer serves.
-    pub fence: FenceProof,
+    #[n(1)] pub fence: FenceProof,
     /// How complete the new primary is known to be.
-    pub completeness: Completeness,
+    #[n(2)] pub completeness: Completeness,
     /// What was seen, and by whom, one sentence each.
-    pub evidence: Vec<Note>,
+    #[n(3)] pub evidence: Vec<Note>,
     /// The candidates, in the order of preference.
-    pub considered: Vec<Considered>,
+    #[n(4)] pub considered: Vec<Considered>,
     /// When each step was done.
-    pub timeline: Timeline,
+    #[n(5)] pub timeline: Timeline,
 }
 
 /// The record of one change of primary.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Receipt {
     /// The service.
-    pub service: ServiceName,
+    #[n(0)] pub service: ServiceName,
     /// The epoch that began with it.
-    pub epoch: Epoch,
+    #[n(1)] pub epoch: Epoch,
     /// Who was primary before.
-    pub from: Option<Member>,
+    #[n(2)] pub from: Option<Member>,
     /// Who became primary.
-    pub to: Member,
+    #[n(3)] pub to: Member,
     /// The evidence for the change.
-    pub account: Account,
+    #[n(4)] pub account: Account,
     /// The proposer's wall clock, for people and for the anti-flap window.
-    pub stamp: Timestamp,
+    #[n(5)] pub stamp: Timestamp,
     /// Whether an operator has taken note: automatic failovers of the service are allowed again.
-    pub acknowledged: bool,
+    #[n(6)] pub acknowledged: bool,
     /// What became of the old primary when it returned; empty until then.
-    pub returned: Note,
+    #[n(7)] pub returned: Note,
 }

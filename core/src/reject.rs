@@ -1,6 +1,7 @@
 //! Rejects: commands that were committed but changed nothing, with the reason as data.
 
 use crate::Note;
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -8,9 +9,11 @@ macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $number:literal, $text:literal;)*) => {
         /// Why a command was rejected. The numbers are part of the formats on disk and on the wire.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        #[derive(Encode, Decode)]
         #[serde(rename_all = "snake_case")]
+        #[cbor(index_only)]
         pub enum RejectCode {
-            $($(#[$doc])* $name = $number,)*
+            $($(#[$doc])* #[n($number)] $name = $number,)*
         }
 
         impl RejectCode {
@@ -119,20 +122,21 @@ codes! {
 }
 
 /// Why a committed command changed nothing, with the values that disagree.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[must_use]
+#[rustfmt::skip]
 pub struct Reject {
     /// Why.
-    pub code: RejectCode,
+    #[n(0)] pub code: RejectCode,
     /// What the reason is about, such as `node db-1`.
-    pub subject: Note,
+    #[n(1)] pub subject: Note,
     /// The value that the caller expected.
-    pub expected: Option<u64>,
+    #[n(2)] pub expected: Option<u64>,
     /// The actual value.
-    pub actual: Option<u64>,
+    #[n(3)] pub actual: Option<u64>,
     /// More, such as what blocks the command or what to do. This text is replicated state, because the
     /// answers to clients are kept.
-    pub detail: Note,
+    #[n(4)] pub detail: Note,
 }
 
 /// Shortens a text to the length of a note, and replaces control characters by spaces.

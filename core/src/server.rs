@@ -1,18 +1,22 @@
 //! Servers: the processes of Tenure, as the replicated state remembers them.
 
 use crate::{Endpoint, Revision, ServerId};
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// Whether a server may take part.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
+#[cbor(index_only)]
+#[rustfmt::skip]
 pub enum ServerStatus {
     /// May be a learner or voter.
-    Admitted,
+    #[n(0)] Admitted,
     /// Was removed. Its id is never used again. Otherwise an old configuration that is replayed could
     /// count the votes of a server that has forgotten its earlier ones.
-    Retired,
+    #[n(1)] Retired,
 }
 
 impl fmt::Display for ServerStatus {
@@ -25,19 +29,21 @@ impl fmt::Display for ServerStatus {
 }
 
 /// The record of a server. Raft itself knows which servers vote, so the record does not repeat it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct ServerRecord {
     /// Its id, never reused.
-    pub id: ServerId,
+    #[n(0)] pub id: ServerId,
     /// Where other servers reach it.
-    pub raft: Endpoint,
+    #[n(1)] pub raft: Endpoint,
     /// Where clients reach it.
-    pub api: Endpoint,
+    #[n(2)] pub api: Endpoint,
     /// The random id of its data folder. None before the folder was first seen. A server with another
     /// folder has forgotten its votes, so it is refused.
-    pub store: Option<u128>,
+    #[cbor(with = "crate::stored::optional_folder_id")]
+    #[n(3)] pub store: Option<u128>,
     /// Whether it may take part.
-    pub status: ServerStatus,
+    #[n(4)] pub status: ServerStatus,
     /// When it was last changed.
-    pub modified: Revision,
+    #[n(5)] pub modified: Revision,
 }

@@ -1,20 +1,22 @@
 //! Settings of the whole cluster, replicated so that all servers agree.
 
 use crate::{Note, Revision};
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 /// Settings of the whole cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Settings {
     /// How many entries of history are kept; 1 to 100,000.
-    pub history_max: u32,
+    #[n(0)] pub history_max: u32,
     /// How many clients' registrations are kept; 16 to 1,000,000. Beyond that, the least recently active
     /// one is dropped, and its client must register again.
-    pub clients_max: u32,
+    #[n(1)] pub clients_max: u32,
     /// Which kinds of command may be used: the lowest level that every server understands.
-    pub feature_level: u32,
+    #[n(2)] pub feature_level: u32,
     /// When these were last changed.
-    pub modified: Revision,
+    #[n(3)] pub modified: Revision,
 }
 
 impl Settings {

@@ -5,6 +5,7 @@ use crate::limits::{
     ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_BYTES_MAX, ATTRIBUTES_MAX, HOST_BYTES_MAX,
     NAME_BYTES_MAX, NOTE_BYTES_MAX,
 };
+use crate::stored::validated;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -68,6 +69,8 @@ fn check(text: &str, max: usize) -> Result<(), TextError> {
 #[serde(try_from = "String", into = "String")]
 pub struct Note(Arc<str>);
 
+validated!(Note);
+
 impl Note {
     /// Takes up to 512 bytes without control characters; may be empty.
     ///
@@ -117,6 +120,8 @@ impl From<Note> for String {
 )]
 pub struct Attributes(BTreeMap<String, String>);
 
+validated!(Attributes, pairs, encode, decode);
+
 impl Attributes {
     /// Takes up to 32 pairs: keys of 1 to 63 bytes, values of up to 1024, 8 KiB in all.
     ///
@@ -142,6 +147,10 @@ impl Attributes {
             });
         }
         Ok(Self(pairs))
+    }
+
+    fn pairs(&self) -> &BTreeMap<String, String> {
+        &self.0
     }
 
     /// The pairs in key order.
@@ -179,6 +188,8 @@ impl From<Attributes> for BTreeMap<String, String> {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Endpoint(Arc<str>);
+
+validated!(Endpoint);
 
 impl Endpoint {
     /// Takes `HOST:PORT`.

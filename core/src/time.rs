@@ -1,14 +1,16 @@
 //! Time as data. The core never reads a clock: the caller passes the time.
 
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// A length of time in milliseconds.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
 #[serde(transparent)]
-pub struct Millis(pub u64);
+#[cbor(transparent)]
+#[rustfmt::skip]
+pub struct Millis(#[n(0)] pub u64);
 
 impl fmt::Display for Millis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -18,11 +20,12 @@ impl fmt::Display for Millis {
 
 /// Wall-clock milliseconds since 1970-01-01 UTC, as the leader that proposed an entry saw them.
 /// For people to read; no decision compares two of them inside `apply`.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
 #[serde(transparent)]
-pub struct Timestamp(pub u64);
+#[cbor(transparent)]
+#[rustfmt::skip]
+pub struct Timestamp(#[n(0)] pub u64);
 
 impl Millis {
     /// The sum, at most the longest possible time.

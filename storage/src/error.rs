@@ -145,8 +145,8 @@ pub enum OpenError {
     },
     /// The file was written by a version of Tenure that this one does not know.
     #[error(
-        "{} has format version {found} (byte {offset}), and this program reads up to {known}. Start \
-         it with the version of Tenure that wrote it, or a newer one",
+        "{} has format version {found} (byte {offset}), and this program reads only {known}. Start \
+         it with the version of Tenure that wrote it",
         path.display()
     )]
     UnknownVersion {

@@ -316,8 +316,8 @@ mod tests {
             (
                 "version",
                 mine(),
-                changed(8, 2),
-                "format version 2 (byte 8)",
+                changed(8, 1),
+                "format version 1 (byte 8)",
             ),
             ("length", mine(), changed(10, 0), "damaged at byte 10"),
             (

@@ -1,34 +1,26 @@
-//! The bytes of log payloads, rows and snapshots: protobuf after a version byte.
+//! The bytes of log payloads, rows and snapshots: the core's types as CBOR, after a version byte.
 //!
-//! These messages belong to the storage, not to the network protocol, so that each can change without the
-//! other. Decoding uses the core's constructors, so every decoded value is valid. Each value has exactly one
-//! encoding (maps in key order, no unknown fields), because servers compare digests of it.
+//! Decoding uses the core's constructors, so every decoded name and text is valid. Each value has exactly one
+//! encoding, because servers compare digests of it.
 //!
 //! An unknown version, kind or field is an error, and never ignored. Otherwise two versions of Tenure could
 //! apply one entry in two ways.
 
 use bytes::Bytes;
-use prost::Message;
+use minicbor::{Decode, Encode};
 use tenure_core::Envelope;
 use thiserror::Error;
 
-mod codec;
-mod commands;
-mod copies;
 mod key;
 mod meta;
-mod outcomes;
-mod receipts;
 mod records;
-pub mod v1;
-mod values;
 
 pub use key::{decode_key, encode_key};
 pub use meta::{Meta, Pending};
 pub use records::{decode_record, encode_record};
 
-/// The format version that this program writes, and the newest that it reads.
-pub const VERSION: u8 = 1;
+/// The format version that this program writes and reads. Version 1 was never released.
+pub const VERSION: u8 = 2;
 
 /// Bytes that cannot be understood. A retry does not help.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -38,33 +30,31 @@ pub enum FormatError {
     Empty,
     /// A version of Tenure that this program does not know wrote the bytes.
     #[error(
-        "it has format version {found}, and this program reads up to {known}. Start this server with \
+        "it has format version {found}, and this program reads only {known}. Start this server with \
          the version of Tenure that the others run"
     )]
     UnknownVersion {
         /// The version found.
         found: u8,
-        /// The newest version this program reads.
+        /// The version that this program reads.
         known: u8,
     },
-    /// A command of a kind that this program does not know.
+    /// A command, or a value in it, of a kind that this program does not know.
     #[error(
-        "it is a command of a kind that this program does not know. Start this server with the \
-         version of Tenure that the others run: an entry is never skipped"
+        "it has a kind of command or value that this program does not know ({0}). Start this server \
+         with the version of Tenure that the others run: an entry is never skipped"
     )]
-    UnknownCommand,
+    UnknownKind(String),
     /// A record of a kind that this program does not know.
     #[error("it is a record of kind {0}, which this program does not know")]
     UnknownRecord(u8),
     /// The bytes have fields that this program does not know, or Tenure did not write them.
-    #[error("{extra} of its {total} bytes mean nothing to this program")]
-    UnknownFields {
-        /// Bytes that were not understood.
-        extra: usize,
-        /// All bytes.
-        total: usize,
-    },
-    /// The bytes are not a protobuf message.
+    #[error(
+        "it has fields that this program does not know, or Tenure did not write it. Start this server \
+         with the version of Tenure that the others run"
+    )]
+    UnknownFields,
+    /// The bytes are not the expected CBOR, or a name or text in them is invalid.
     #[error("it cannot be decoded: {0}")]
     Malformed(String),
     /// A required field is missing.
@@ -103,7 +93,7 @@ impl FormatError {
 /// nesting could not be decoded.
 #[must_use]
 pub fn encode_command(envelope: &Envelope) -> Bytes {
-    seal(&v1::command::Envelope::from(envelope)).into()
+    seal(envelope).into()
 }
 
 /// Reads the payload of a log entry.
@@ -111,25 +101,19 @@ pub fn encode_command(envelope: &Envelope) -> Bytes {
 /// # Errors
 /// [`FormatError`] says what is wrong; the caller must stop rather than skip the entry.
 pub fn decode_command(bytes: &[u8]) -> Result<Envelope, FormatError> {
-    open::<v1::command::Envelope, Envelope>(bytes)
+    open(bytes)
 }
 
-/// Encodes a message after its version byte.
-fn seal(message: &impl Message) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(1 + message.encoded_len());
+/// Encodes a value after its version byte.
+fn seal(value: &impl Encode<()>) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(128);
     bytes.push(VERSION);
-    message
-        .encode(&mut bytes)
-        .expect("a vector grows as needed");
+    minicbor::encode(value, &mut bytes).expect("a vector grows as needed");
     bytes
 }
 
-/// Reads a value after its version byte. Refuses bytes that would be lost if the value were written again.
-fn open<M, T>(bytes: &[u8]) -> Result<T, FormatError>
-where
-    M: Message + Default,
-    T: TryFrom<M, Error = FormatError>,
-{
+/// Reads a value after its version byte.
+fn open<'b, T: Encode<()> + Decode<'b, ()>>(bytes: &'b [u8]) -> Result<T, FormatError> {
     let (version, body) = bytes.split_first().ok_or(FormatError::Empty)?;
     if *version != VERSION {
         return Err(FormatError::UnknownVersion {
@@ -137,15 +121,17 @@ where
             known: VERSION,
         });
     }
-    let message = M::decode(body).map_err(|e| FormatError::Malformed(e.to_string()))?;
-    let known = message.encoded_len();
-    let value = T::try_from(message)?;
-    if known == body.len() {
+    let value = minicbor::decode(body).map_err(|error| {
+        if error.is_unknown_variant() {
+            FormatError::UnknownKind(error.to_string())
+        } else {
+            FormatError::Malformed(error.to_string())
+        }
+    })?;
+    // minicbor skips unknown fields and accepts sets in any order. Encoding the value again reveals both.
+    if seal(&value) == bytes {
         Ok(value)
     } else {
-        Err(FormatError::UnknownFields {
-            extra: body.len().abs_diff(known),
-            total: body.len(),
-        })
+        Err(FormatError::UnknownFields)
     }
 }

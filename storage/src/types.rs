@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use minicbor::{Decode, Encode};
 use openraft::impls::leader_id_std;
 use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
@@ -11,12 +12,13 @@ use serde::{Deserialize, Serialize};
 pub type ServerId = u64;
 
 /// The addresses of a server, as the cluster's membership has them.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct ServerAddr {
     /// `host:port` of the Raft service.
-    pub raft: String,
+    #[n(0)] pub raft: String,
     /// `host:port` of the API.
-    pub api: String,
+    #[n(1)] pub api: String,
 }
 
 impl fmt::Display for ServerAddr {

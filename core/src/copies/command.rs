@@ -5,94 +5,101 @@
 
 use super::{Checked, ItemName, Reported};
 use crate::{Command, Member, NodeId};
+use minicbor::{Decode, Encode};
 
 /// An item to create.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Placing {
     /// The item.
-    pub item: ItemName,
+    #[n(0)] pub item: ItemName,
     /// How many copies are wanted, 1 to 16. With 0 the number follows the policy, also when the policy
     /// changes.
-    pub wanted: u8,
+    #[n(1)] pub wanted: u8,
     /// The nodes for the copies.
-    pub nodes: Vec<NodeId>,
+    #[n(2)] pub nodes: Vec<NodeId>,
 }
 
 /// One copy.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
 pub struct OneCopy {
     /// The item.
-    pub item: ItemName,
+    #[n(0)] pub item: ItemName,
     /// The node.
-    pub node: NodeId,
+    #[n(1)] pub node: NodeId,
 }
 
 /// An item to remove.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Removing {
     /// The item.
-    pub item: ItemName,
+    #[n(0)] pub item: ItemName,
     /// The version that the item must be at.
-    pub version: u64,
+    #[n(1)] pub version: u64,
 }
 
 /// A step of a rebalance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[cbor(index_only)]
+#[rustfmt::skip]
 pub enum RebalanceStep {
     /// Start a rebalance. A running or paused one stays as it is.
-    Start,
+    #[n(0)] Start,
     /// Pause it: no more copies are moved.
-    Pause,
+    #[n(1)] Pause,
     /// Resume it.
-    Resume,
+    #[n(2)] Resume,
     /// End it: an operator cancelled it, or every copy is where it belongs.
-    Stop,
+    #[n(3)] Stop,
 }
 
 /// A command on copies. A batch has at most 4,096 items.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
 pub enum CopiesCommand {
     /// [`Ledger::place`](super::Ledger::place) for each item.
-    Place(Vec<Placing>),
+    #[n(0)] Place(#[n(0)] Vec<Placing>),
     /// [`Ledger::report`](super::Ledger::report).
-    Report(Vec<Reported>),
+    #[n(1)] Report(#[n(0)] Vec<Reported>),
     /// [`Ledger::verify`](super::Ledger::verify). A copy with the same checksum is accepted, any other is
     /// refused.
-    Verify(Vec<Checked>),
+    #[n(2)] Verify(#[n(0)] Vec<Checked>),
     /// [`Ledger::assign`](super::Ledger::assign) for each copy.
-    Assign(Vec<OneCopy>),
+    #[n(3)] Assign(#[n(0)] Vec<OneCopy>),
     /// [`Ledger::drop_copy`](super::Ledger::drop_copy) for each copy.
-    Drop(Vec<OneCopy>),
+    #[n(4)] Drop(#[n(0)] Vec<OneCopy>),
     /// [`Ledger::dropped`](super::Ledger::dropped) for each copy.
-    Dropped(Vec<OneCopy>),
+    #[n(5)] Dropped(#[n(0)] Vec<OneCopy>),
     /// [`Ledger::remove_item`](super::Ledger::remove_item) for each item.
-    Remove(Vec<Removing>),
+    #[n(6)] Remove(#[n(0)] Vec<Removing>),
     /// Forget all copies on a node, so that its instance can be removed.
-    Empty {
+    #[n(7)] Empty {
         /// The node.
-        node: NodeId,
+        #[n(0)] node: NodeId,
         /// Whether items may be left with too few fresh copies, or with none.
-        accept_loss: bool,
+        #[n(1)] accept_loss: bool,
     },
     /// Mark a node as lost. Its copies are neither read nor counted.
-    Lose {
+    #[n(8)] Lose {
         /// The node, in the incarnation that was judged.
-        member: Member,
+        #[n(0)] member: Member,
     },
     /// Mark a lost node as back.
-    Regain {
+    #[n(9)] Regain {
         /// The node, in the incarnation that was heard.
-        member: Member,
+        #[n(0)] member: Member,
     },
     /// A node reports the id of its data: [`Ledger::renew`](super::Ledger::renew).
-    Renew {
+    #[n(10)] Renew {
         /// The node, in the incarnation that reported the id.
-        member: Member,
+        #[n(0)] member: Member,
         /// The id of its data; not 0.
-        folder: u64,
+        #[n(1)] folder: u64,
     },
     /// Start, pause, resume or end a rebalance.
-    Rebalance(RebalanceStep),
+    #[n(11)] Rebalance(#[n(0)] RebalanceStep),
 }
 
 impl CopiesCommand {

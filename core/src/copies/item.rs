@@ -1,6 +1,8 @@
 //! The name of an item, the checksum of its data, and the states of items and copies.
 
 use super::Refusal;
+use crate::stored::validated;
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -21,6 +23,8 @@ pub const ITEMS_PER_REQUEST_MAX: usize = 4_096;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ItemName(Box<str>);
+
+validated!(ItemName);
 
 impl TryFrom<String> for ItemName {
     type Error = Refusal;
@@ -80,6 +84,8 @@ pub struct Checksum {
     bytes: [u8; CHECKSUM_BYTES_MAX],
 }
 
+validated!(Checksum, as_bytes, bytes, bytes);
+
 impl Checksum {
     /// Takes a checksum of 1 to [`CHECKSUM_BYTES_MAX`] bytes.
     ///
@@ -121,20 +127,23 @@ impl fmt::Display for Checksum {
 }
 
 /// How fresh a copy is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "snake_case")]
+#[cbor(index_only)]
+#[rustfmt::skip]
 pub enum CopyState {
     /// It holds the item's version, and counts.
-    InSync,
+    #[n(0)] InSync,
     /// It was assigned and has not yet held any version.
-    Syncing,
+    #[n(1)] Syncing,
     /// It held an earlier version and missed a write, or its checksum differs.
-    Stale,
+    #[n(2)] Stale,
     /// It holds the item's version and is still read from, but no longer counts: its node drains.
-    Leaving,
+    #[n(3)] Leaving,
     /// It is being dropped: it is neither read nor written. The ledger forgets it when its node reports
     /// the deletion.
-    Dropping,
+    #[n(4)] Dropping,
 }
 
 impl fmt::Display for CopyState {
@@ -150,17 +159,20 @@ impl fmt::Display for CopyState {
 }
 
 /// The stage of an item between its placement and its removal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "snake_case")]
+#[cbor(index_only)]
+#[rustfmt::skip]
 pub enum Stage {
     /// It was placed and has no data yet. Its version is 0, or the last version of a removed item of the
     /// same name. Otherwise a node could take the removed item's data for new data.
     #[default]
-    Vacant,
+    #[n(0)] Vacant,
     /// It has data.
-    Written,
+    #[n(1)] Written,
     /// It was removed, and is forgotten once its nodes have deleted their copies.
-    Removed,
+    #[n(2)] Removed,
 }
 
 /// A short handle of an item, for plans and running transfers. It is valid in this process, for this

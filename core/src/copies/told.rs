@@ -5,26 +5,41 @@ use super::ledger::{check_copies, name_of};
 use super::row::{Cell, Row};
 use super::{Checksum, CopyState, ItemId, ItemName, Ledger, Refusal, Stage, Store};
 use crate::NodeId;
+use minicbor::{Decode, Encode};
 
 /// An item as it is stored, or as clients see it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Item {
     /// Its name.
-    pub name: ItemName,
+    #[n(0)] pub name: ItemName,
     /// The version of its data; 0 before the first write.
-    pub version: u64,
+    #[n(1)] pub version: u64,
     /// The checksum of that version, if the service reports checksums.
-    pub checksum: Option<Checksum>,
+    #[n(2)] pub checksum: Option<Checksum>,
     /// Bytes of that version. 0 if the service does not report sizes.
-    pub size: u64,
+    #[n(3)] pub size: u64,
     /// How many fresh copies are wanted. 0 in the stored form, if the policy decides.
-    pub wanted: u8,
+    #[n(4)] pub wanted: u8,
     /// Whether the policy decides how many copies are wanted.
-    pub follows: bool,
+    #[n(5)] pub follows: bool,
     /// The stage of the item.
-    pub stage: Stage,
+    #[n(6)] pub stage: Stage,
     /// Its copies by node.
-    pub copies: Vec<(NodeId, CopyState)>,
+    #[n(7)] pub copies: Vec<(NodeId, CopyState)>,
+}
+
+impl Item {
+    /// Whether the item has the form that [`Ledger::stored`] returns.
+    #[must_use]
+    pub fn has_stored_form(&self) -> bool {
+        self.follows == (self.wanted == 0)
+            && self.copies.is_sorted_by(|a, b| a.0 < b.0)
+            && self
+                .copies
+                .iter()
+                .all(|(_, state)| *state != CopyState::Leaving)
+    }
 }
 
 impl Ledger {

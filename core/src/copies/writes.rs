@@ -5,23 +5,25 @@ use super::ledger::check_copies;
 use super::row::Row;
 use super::{Checksum, CopyState, ItemId, ItemName, Ledger, Refusal, Stage};
 use crate::NodeId;
+use minicbor::{Decode, Encode};
 
 /// A report on a write: which nodes it reached, or which nodes caught up with it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Reported {
     /// The item.
-    pub item: ItemName,
+    #[n(0)] pub item: ItemName,
     /// The version that the write replaced. Ignored if `version` is the current one.
-    pub replaces: u64,
+    #[n(1)] pub replaces: u64,
     /// The version that the holders have. If it is higher than the current one, the report is of a new
     /// write. If it is the current one, the holders caught up.
-    pub version: u64,
+    #[n(2)] pub version: u64,
     /// The checksum of that version's data.
-    pub checksum: Option<Checksum>,
+    #[n(3)] pub checksum: Option<Checksum>,
     /// Bytes of that version's data. 0 if unknown.
-    pub size: u64,
+    #[n(4)] pub size: u64,
     /// Nodes that hold all of it durably.
-    pub holders: Vec<NodeId>,
+    #[n(5)] pub holders: Vec<NodeId>,
 }
 
 /// The result of an accepted report.
@@ -34,16 +36,17 @@ pub struct Accepted {
 }
 
 /// What a node found when it read its copy.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Checked {
     /// The item.
-    pub item: ItemName,
+    #[n(0)] pub item: ItemName,
     /// The node that read its copy.
-    pub node: NodeId,
+    #[n(1)] pub node: NodeId,
     /// The version that was read.
-    pub version: u64,
+    #[n(2)] pub version: u64,
     /// The checksum of what was read; None when there was nothing.
-    pub found: Option<Checksum>,
+    #[n(3)] pub found: Option<Checksum>,
 }
 
 impl Ledger {

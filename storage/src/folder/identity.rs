@@ -8,15 +8,16 @@ use super::Identity;
 use super::file::FileKind;
 use crate::error::OpenError;
 
-/// The file, format version 1.
+/// The file. Its version stands for the whole folder: version 1 had other commands and rows, and was never
+/// released.
 pub(super) const FILE: FileKind = FileKind {
     name: "identity",
     new: "identity.new",
     magic: *b"TENUREID",
-    version: 1,
+    version: 2,
 };
 
-/// The body of the identity file, format version 1. Frozen.
+/// The body of the identity file, format version 2. Frozen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stored {
     pub(super) cluster: String,
@@ -48,14 +49,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn golden_identity_of_format_version_1() {
+    fn golden_identity_of_format_version_2() {
         let body = Stored {
             cluster: "c".into(),
             server: 7,
             store: 1,
         };
         let bytes = FILE.encode(&body).expect("encode");
-        let expected = b"TENUREID\x01\x00\x04\x00\x00\x00\x87\x10+\xd1\x01c\x07\x01";
+        let expected = b"TENUREID\x02\x00\x04\x00\x00\x00\x87\x10+\xd1\x01c\x07\x01";
         assert_eq!(
             bytes.escape_ascii().to_string(),
             expected.escape_ascii().to_string()

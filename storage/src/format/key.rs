@@ -1,6 +1,7 @@
 //! Keys of rows: a byte for the kind, then what identifies the record within its kind. No key is a prefix of
 //! another one. Keys sort like the core's keys.
 
+use tenure_core::copies::ItemName;
 use tenure_core::{ClientId, Epoch, Key, NodeId, Revision, Scope, ServerId, ServiceName};
 
 use super::FormatError;
@@ -100,7 +101,8 @@ pub fn decode_key(bytes: &[u8]) -> Result<(Key, &[u8]), FormatError> {
         ITEM => {
             let (service, rest) = read_name(rest)?;
             let (item, rest) = read_text(rest)?;
-            Ok((Key::Item(service, super::copies::name(item)?), rest))
+            let item = ItemName::new(item).map_err(|e| FormatError::invalid("name in a key", e))?;
+            Ok((Key::Item(service, item), rest))
         }
         other => Err(FormatError::UnknownRecord(other)),
     }

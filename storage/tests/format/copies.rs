@@ -245,35 +245,35 @@ pub fn key() -> impl Strategy<Value = Key> {
 }
 
 #[test]
-fn an_item_with_states_that_need_not_be_told_is_refused() {
-    use prost::Message;
-    use tenure_storage::format::v1::copies as msg;
-    use tenure_storage::format::{VERSION, decode_record};
-    let name = name("a");
-    let whole = msg::Item {
-        service: service().to_string(),
-        name: name.to_string(),
-        version: 1,
-        nodes: vec![1, 2],
-        ..msg::Item::default()
+fn an_invalid_item_is_refused() {
+    use super::refused::replaced;
+    use tenure_storage::format::{decode_record, encode_record};
+    let whole = item(Stage::Written, true, [CopyState::InSync; 3]);
+    let key = Key::Item(service(), whole.name.clone());
+    let encoded = |change: fn(&mut Item)| {
+        let (service, mut item) = (service(), whole.clone());
+        change(&mut item);
+        encode_record(&Record::Item(Arc::new(ItemRecord { service, item })))
     };
-    let broken: [fn(&mut msg::Item); 6] = [
-        |item| item.states = vec![0, 0],
-        |item| item.states = vec![1],
-        |item| item.states = vec![1, 9],
-        |item| item.nodes = vec![2, 1],
-        |item| item.checksum = vec![1; 33],
-        |item| item.stage = 7,
+    let bytes = encoded(|_| ());
+    assert!(decode_record(&key, &bytes).is_ok());
+    let mut unknown_stage = encoded(|item| item.copies.clear());
+    *unknown_stage.iter_mut().nth_back(1).expect("the stage") = 7;
+    let broken = [
+        encoded(|item| item.copies.reverse()),
+        encoded(|item| item.copies[1].0 = NodeId(1)),
+        encoded(|item| item.copies[0].1 = CopyState::Leaving),
+        encoded(|item| item.wanted = 3),
+        replaced(&bytes, whole.copies[2], [300]),
+        replaced(&bytes, whole.copies[2], [300, 9]),
+        replaced(
+            &bytes,
+            whole.checksum,
+            minicbor::bytes::ByteArray::from([1; 33]),
+        ),
+        unknown_stage,
     ];
-    let key = Key::Item(service(), name);
-    let read = |item: &msg::Item| {
-        let bytes = [vec![VERSION], item.encode_to_vec()].concat();
-        decode_record(&key, &bytes)
-    };
-    assert!(read(&whole).is_ok());
-    for (at, breaks) in broken.into_iter().enumerate() {
-        let mut item = whole.clone();
-        breaks(&mut item);
-        assert!(read(&item).is_err(), "{at}");
+    for (at, bytes) in broken.iter().enumerate() {
+        assert!(decode_record(&key, bytes).is_err(), "{at}");
     }
 }

@@ -1,4 +1,4 @@
-//! The bytes of every kind of command and record, as format version 1 writes them for ever.
+//! The bytes of every kind of command and record.
 //!
 //! `TENURE_WRITE_GOLDEN=1` rewrites the file; a line that changes means that servers of two versions
 //! do not understand each other.
@@ -16,7 +16,7 @@ use tenure_storage::types::{ServerAddr, StoredMembership, log_id};
 
 use super::samples;
 
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/format-v1.txt");
+const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/format.txt");
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
@@ -76,14 +76,23 @@ fn lines() -> Vec<(String, Vec<u8>)> {
     all
 }
 
-#[test]
-fn every_kind_has_the_bytes_that_version_1_gave_it() {
+fn text() -> String {
     let line = |(name, bytes): (String, Vec<u8>)| format!("v{VERSION} {name}: {}\n", hex(&bytes));
-    let now: String = lines().into_iter().map(line).collect();
-    if std::env::var_os("TENURE_WRITE_GOLDEN").is_some() {
-        std::fs::write(FILE, &now).expect("write");
+    lines().into_iter().map(line).collect()
+}
+
+fn golden() -> String {
+    if std::env::var_os("TENURE_WRITE_GOLDEN").is_none() {
+        return std::fs::read_to_string(FILE).expect("golden file");
     }
-    let golden = std::fs::read_to_string(FILE).expect("golden file");
+    let now = text();
+    std::fs::write(FILE, &now).expect("write");
+    now
+}
+
+#[test]
+fn every_kind_encodes_to_its_golden_bytes() {
+    let (golden, now) = (golden(), text());
     for (golden, now) in golden.lines().zip(now.lines()) {
         assert_eq!(golden, now);
     }
@@ -92,9 +101,9 @@ fn every_kind_has_the_bytes_that_version_1_gave_it() {
 
 #[test]
 fn the_golden_bytes_mean_what_they_meant() {
-    let golden = std::fs::read_to_string(FILE).expect("golden file");
+    let golden = golden();
     let bytes_of = |name: &str| {
-        let prefix = format!("v1 {name}: ");
+        let prefix = format!("v{VERSION} {name}: ");
         let line = golden.lines().find_map(|line| line.strip_prefix(&prefix));
         unhex(line.unwrap_or_else(|| panic!("no line {name}")))
     };

@@ -1,53 +1,88 @@
 //! What this version does not know is an error that says so, never skipped.
 
-use prost::Message;
-use tenure_core::{Key, Record, Scope};
-use tenure_storage::format::v1::automation::{self as msg_automation, scope::Of};
-use tenure_storage::format::v1::receipt::{
-    self as msg_receipt, Account, Step, completeness::Known, fence::Proof,
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use minicbor::Encode;
+use tenure_core::{
+    Attributes, Command, Completeness, Endpoint, Epoch, FenceProof, Key, Millis, NodeId, Phase,
+    Record, Revision, Scope, copies::ItemName,
 };
-use tenure_storage::format::v1::{command as msg, record as msg_record};
+use tenure_garble::frugally;
 use tenure_storage::format::{
     FormatError, VERSION, decode_command, decode_key, decode_record, encode_command, encode_record,
 };
 
 use super::{failover, samples};
 
-/// A command of a kind that a newer version could have: tag 900, an empty message.
-const NEWER_KIND: [u8; 4] = [0xa2, 0x38, 0x01, 0x00];
+/// A variant that a newer version could have: number 900, without fields.
+const NEWER_KIND: (u32, [u8; 0]) = (900, []);
 
-fn payload(message: &msg::Envelope, command: &[u8]) -> Vec<u8> {
-    let mut bytes = vec![VERSION];
-    bytes.extend(message.encode_to_vec());
-    // Field 4, length-delimited.
-    bytes.extend([0x22, u8::try_from(command.len()).expect("short")]);
-    bytes.extend(command);
-    bytes
+fn cbor(value: impl Encode<()>) -> Vec<u8> {
+    minicbor::to_vec(value).expect("a vector grows")
+}
+
+/// `bytes` with the last `old` value in them replaced by `new`.
+pub fn replaced(bytes: &[u8], old: impl Encode<()>, new: impl Encode<()>) -> Vec<u8> {
+    let old = cbor(old);
+    let at = bytes.windows(old.len()).rposition(|part| part == old);
+    let at = at.expect("the bytes contain the old value");
+    [&bytes[..at], &cbor(new), &bytes[at + old.len()..]].concat()
+}
+
+fn payload(command: Command) -> Vec<u8> {
+    encode_command(&samples::envelope(command)).to_vec()
+}
+
+fn remove_redis() -> Vec<u8> {
+    payload(Command::RemoveService {
+        name: samples::service("redis"),
+        expected: Revision(1),
+    })
 }
 
 #[test]
 fn a_newer_kind_of_command_is_told_from_damage() {
-    let bytes = payload(&msg::Envelope::default(), &NEWER_KIND);
-    assert_eq!(decode_command(&bytes), Err(FormatError::UnknownCommand));
-    let said = FormatError::UnknownCommand.to_string();
-    assert!(said.contains("never skipped"), "{said}");
+    let bytes = replaced(
+        &payload(Command::OpenClient),
+        Command::OpenClient,
+        NEWER_KIND,
+    );
+    let refused = decode_command(&bytes).expect_err("unknown");
+    assert!(matches!(refused, FormatError::UnknownKind(_)), "{refused}");
+    assert!(refused.to_string().contains("never skipped"), "{refused}");
 }
 
 #[test]
 fn a_newer_field_of_a_known_command_is_refused() {
-    let (_, command) = samples::commands().remove(0);
-    let mut bytes = encode_command(&samples::envelope(command)).to_vec();
-    bytes.extend(NEWER_KIND);
-    let refused = decode_command(&bytes);
-    assert!(
-        matches!(refused, Err(FormatError::UnknownFields { extra: 4, .. })),
-        "{refused:?}"
+    let inside = replaced(&remove_redis(), ("redis", 1), ("redis", 1, true));
+    let after = [remove_redis(), cbor(true)].concat();
+    for bytes in [inside, after] {
+        assert_eq!(decode_command(&bytes), Err(FormatError::UnknownFields));
+    }
+}
+
+#[test]
+fn deep_or_endless_batches_are_refused_with_bounded_stack_and_memory() {
+    // The last byte of an empty batch is the length of its list.
+    let with_length = |empty: &[u8], length: &[u8]| [&empty[..empty.len() - 1], length].concat();
+    let (outer, inner) = (
+        payload(Command::Batch(vec![])),
+        cbor(Command::Batch(vec![])),
     );
+    let levels = with_length(&inner, &[0x81]).repeat(200_000);
+    let deep = [with_length(&outer, &[0x81]), levels, inner].concat();
+    let refused = frugally(deep.len(), || decode_command(&deep));
+    assert_eq!(refused, Err(FormatError::UnknownFields));
+    for length in [&[0x9a, 0x7f, 0xff, 0xff, 0xff][..], &[0x9f]] {
+        let bytes = with_length(&outer, length);
+        assert!(frugally(bytes.len(), || decode_command(&bytes)).is_err());
+    }
 }
 
 #[test]
 fn another_version_is_refused_by_name() {
-    for version in [0, VERSION + 1, 255] {
+    for version in [0, VERSION - 1, VERSION + 1, 255] {
         let known = VERSION;
         let refused = Err(FormatError::UnknownVersion {
             found: version,
@@ -60,41 +95,21 @@ fn another_version_is_refused_by_name() {
 
 #[test]
 fn values_pass_the_constructors_of_the_core() {
-    let command = |text: &str| msg::Envelope {
-        actor: "someone".to_owned(),
-        command: Some(msg::Command {
-            kind: Some(msg::Kind::RemoveService(msg::RemoveService {
-                name: text.to_owned(),
-                expected: 1,
-            })),
-        }),
-        ..msg::Envelope::default()
+    let bytes = remove_redis();
+    let actor = decode_command(&bytes).expect("valid").actor;
+    let refusal = |old: &str, new: &str| {
+        let refused = decode_command(&replaced(&bytes, old, new));
+        refused.expect_err(new).to_string()
     };
-    let decode = |message: &msg::Envelope| {
-        let mut bytes = vec![VERSION];
-        bytes.extend(message.encode_to_vec());
-        decode_command(&bytes)
-    };
-    assert!(decode(&command("redis")).is_ok());
     for bad in ["", "Redis", "a\u{0}b", "-a", &"a".repeat(64)] {
-        let refused = decode(&command(bad));
-        assert!(
-            matches!(
-                refused,
-                Err(FormatError::Invalid {
-                    what: "name of a service",
-                    ..
-                })
-            ),
-            "{bad:?}: {refused:?}"
-        );
+        assert!(refusal("redis", bad).contains("invalid ServiceName"));
     }
-    let mut message = command("redis");
-    message.actor = "bell \u{7}".to_owned();
-    assert!(matches!(
-        decode(&message),
-        Err(FormatError::Invalid { what: "actor", .. })
-    ));
+    for bad in ["bell \u{7}", &"a".repeat(513)] {
+        assert!(refusal(actor.as_str(), bad).contains("invalid Note"));
+    }
+    assert!(minicbor::decode::<Endpoint>(&cbor("no port")).is_err());
+    assert!(minicbor::decode::<ItemName>(&cbor("")).is_err());
+    assert!(minicbor::decode::<Attributes>(&cbor(BTreeMap::from([("", "v")]))).is_err());
 }
 
 #[test]
@@ -114,102 +129,66 @@ fn a_row_under_the_key_of_another_is_refused() {
     );
 }
 
-fn sealed(message: &impl Message) -> Vec<u8> {
-    let mut bytes = vec![VERSION];
-    bytes.extend(message.encode_to_vec());
-    bytes
-}
-
-/// A receipt whose account was changed, read again.
-fn receipt(change: impl FnOnce(&mut Account)) -> Result<Record, FormatError> {
-    let receipts = failover::receipts();
-    let receipt = receipts
-        .iter()
-        .find(|receipt| receipt.account.timeline.len() > 1);
-    let receipt = receipt.expect("one with steps");
-    let mut message = msg_receipt::Receipt::from(receipt);
-    change(message.account.as_mut().expect("an account"));
-    let key = Key::Receipt(receipt.service.clone(), receipt.epoch);
-    decode_record(&key, &sealed(&message))
+#[test]
+fn an_account_has_one_encoding() {
+    let fence = FenceProof::LeaseOver {
+        silent: Millis(7_777),
+    };
+    let heard = [NodeId(701), NodeId(702)];
+    let proven = Completeness::Proven {
+        heard: heard.into(),
+    };
+    let mut receipt = failover::receipts().remove(0);
+    receipt.account.fence = fence;
+    receipt.account.completeness = proven.clone();
+    let record = Record::Receipt(Arc::new(receipt));
+    let bytes = encode_record(&record);
+    let read = |bytes: &[u8]| decode_record(&record.key(), bytes);
+    assert!(read(&bytes).is_ok());
+    for missing in [
+        replaced(&bytes, fence, None::<u8>),
+        replaced(&bytes, &proven, None::<u8>),
+    ] {
+        assert!(matches!(read(&missing), Err(FormatError::Malformed(_))));
+    }
+    for newer in [
+        replaced(&bytes, fence, NEWER_KIND),
+        replaced(&bytes, &proven, NEWER_KIND),
+    ] {
+        assert!(matches!(read(&newer), Err(FormatError::UnknownKind(_))));
+    }
+    for unsorted in [[702, 701], [701, 701]] {
+        assert_eq!(
+            read(&replaced(&bytes, heard, unsorted)),
+            Err(FormatError::UnknownFields)
+        );
+    }
 }
 
 #[test]
-fn an_account_has_one_encoding() {
-    let missing = |what| Err(FormatError::Missing(what));
-    assert!(receipt(|_| ()).is_ok());
-    assert_eq!(
-        receipt(|account| account.fence = None),
-        missing("fence proof")
-    );
-    for no in [
-        Proof::Nobody(false),
-        Proof::Confirmed(false),
-        Proof::Exited(false),
-        Proof::Operator(false),
-    ] {
-        let refused = receipt(|account| account.fence = Some(no));
-        assert_eq!(refused, missing("fence proof"), "{no:?}");
+fn a_timeline_has_one_encoding() {
+    let bytes = payload(Command::CompleteReceipt {
+        service: samples::service("redis"),
+        epoch: Epoch(7),
+        timeline: [(Phase::Fenced, Millis(8)), (Phase::Confirmed, Millis(9))].into(),
+    });
+    for unsorted in [Phase::Detected, Phase::Fenced] {
+        let refused = decode_command(&replaced(&bytes, Phase::Confirmed, unsorted));
+        assert_eq!(refused, Err(FormatError::UnknownFields));
     }
-    for no in [
-        None,
-        Some(Known::First(false)),
-        Some(Known::Equal(false)),
-        Some(Known::Unknown(false)),
-    ] {
-        let refused = receipt(|account| account.completeness = no.clone());
-        assert_eq!(refused, missing("completeness"), "{no:?}");
-    }
-    let unsorted = Known::Proven(msg_receipt::Heard { nodes: vec![2, 2] });
-    let invalid = [
-        (
-            receipt(|account| account.completeness = Some(unsorted)),
-            "set of nodes",
-        ),
-        (receipt(|account| account.timeline.reverse()), "timeline"),
-        (
-            receipt(|account| account.timeline.push(account.timeline[0])),
-            "timeline",
-        ),
-        (
-            receipt(|account| account.evidence.push("a\nb".to_owned())),
-            "piece of evidence",
-        ),
-    ];
-    for (refused, wrong) in invalid {
-        assert!(
-            matches!(refused, Err(FormatError::Invalid { what, .. }) if what == wrong),
-            "{wrong}: {refused:?}"
-        );
-    }
-    for (refused, wrong) in [
-        (
-            receipt(|account| account.cause = 99),
-            "cause of a change of primary",
-        ),
-        (
-            receipt(|account| account.timeline.insert(0, Step::default())),
-            "step of a change of primary",
-        ),
-    ] {
-        assert!(
-            matches!(refused, Err(FormatError::UnknownValue { what, .. }) if what == wrong),
-            "{wrong}: {refused:?}"
-        );
-    }
+    let refused = decode_command(&replaced(&bytes, Phase::Confirmed, 99));
+    assert!(matches!(refused, Err(FormatError::UnknownKind(_))));
 }
 
 #[test]
 fn a_pause_is_of_something() {
-    let pause = |of| {
-        let message = msg_automation::Pause {
-            scope: Some(msg_automation::Scope { of }),
-            ..msg_automation::Pause::default()
-        };
-        decode_record(&Key::Pause(Scope::Cluster), &sealed(&message))
-    };
-    assert!(pause(Some(Of::Cluster(true))).is_ok());
-    for of in [None, Some(Of::Cluster(false))] {
-        assert_eq!(pause(of), Err(FormatError::Missing("scope of a pause")));
+    let bytes = payload(Command::RemovePause {
+        scope: Scope::Cluster,
+        expected: Revision(1),
+    });
+    assert!(decode_command(&bytes).is_ok());
+    for scope in [None, Some(NEWER_KIND)] {
+        assert!(decode_command(&replaced(&bytes, Scope::Cluster, scope)).is_err());
     }
     let unknown = FormatError::UnknownValue {
         what: "scope in a key",
@@ -223,27 +202,17 @@ fn a_pause_is_of_something() {
     assert!(decode_key(&[12, b'a', 0, 1]).is_err());
 }
 
-/// What was written before there was failover says nothing of who is syncing.
+/// Decoding compares the bytes with those that it would write. So a field can only be added later if its absence
+/// writes nothing.
 #[test]
-fn an_assignment_without_anybody_syncing_is_written_as_it_always_was() {
-    for record in samples::records() {
-        let Record::Assignment(assignment) = &record else {
-            continue;
-        };
-        let message = msg_record::Assignment::from(&**assignment);
-        let bytes = encode_record(&record);
-        // Field 8, length-delimited, can only stand at the end.
-        let tail = bytes.len() - message.syncing.len() - 2;
-        let has_field = !message.syncing.is_empty() && bytes[tail] == 0x42;
-        assert_eq!(has_field, !assignment.syncing.is_empty(), "{record:?}");
-        let before = msg_record::Assignment {
-            syncing: vec![],
-            ..message
-        };
-        let before = decode_record(&record.key(), &sealed(&before));
-        let Ok(Record::Assignment(before)) = before else {
-            panic!("{before:?} is no assignment");
-        };
-        assert!(before.syncing.is_empty());
+fn an_absent_optional_field_at_the_end_leaves_the_bytes_unchanged() {
+    #[derive(Encode)]
+    struct Row(#[n(0)] u8, #[n(1)] Option<u8>);
+    #[derive(Encode)]
+    enum Entry {
+        #[n(0)]
+        Kind(#[n(0)] u8, #[n(1)] Option<u8>),
     }
+    assert_eq!(cbor(Row(7, None)), cbor([7]));
+    assert_eq!(cbor(Entry::Kind(7, None)), cbor((0, [7])));
 }
