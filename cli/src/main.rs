@@ -12,6 +12,7 @@ mod cluster;
 mod commands;
 mod dev;
 mod exit;
+mod fields;
 mod output;
 mod signals;
 mod topology;

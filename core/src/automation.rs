@@ -32,17 +32,20 @@ impl fmt::Display for ControlLoss {
 ///
 /// The defaults suit nodes of one site: round trips well below a millisecond, stalls well below half a
 /// second.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
-#[serde(default, deny_unknown_fields)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Automation {
     /// The heartbeat interval of members that are primary or can become primary; 10 to 10,000.
+    #[serde(rename = "fast_heartbeat_ms")]
     #[n(0)] pub fast_heartbeat: Millis,
     /// The lease of such a member; at least three heartbeats, at most 60,000.
+    #[serde(rename = "fast_lease_ms")]
     #[n(1)] pub fast_lease: Millis,
     /// The heartbeat interval of every other member; 100 to 60,000.
+    #[serde(rename = "slow_heartbeat_ms")]
     #[n(2)] pub slow_heartbeat: Millis,
     /// How long such a member may be silent before it counts as lost; at least three heartbeats.
+    #[serde(rename = "slow_lease_ms")]
     #[n(3)] pub slow_lease: Millis,
     /// By how many thousandths two clocks may differ in rate; 0 to 100.
     #[n(4)] pub drift_permille: u32,
@@ -50,16 +53,22 @@ pub struct Automation {
     #[n(5)] pub control_loss: ControlLoss,
     /// How long a node may be silent while its instance still serves replicas, such as during a restart
     /// of its agent. At least the fast lease, at most an hour.
+    #[serde(rename = "agent_grace_ms")]
     #[n(6)] pub agent_grace: Millis,
     /// How long a replica may be silent, or behind, before its acknowledgement no longer counts.
+    #[serde(rename = "replica_grace_ms")]
     #[n(7)] pub replica_grace: Millis,
     /// How long a primary may answer but take no write before it counts as stuck.
+    #[serde(rename = "stuck_after_ms")]
     #[n(8)] pub stuck_after: Millis,
     /// How long candidates may take to report their positions; 10 to 10,000.
+    #[serde(rename = "survey_ms")]
     #[n(9)] pub survey: Millis,
     /// How long a switchover may pause writes before the leader cancels it; 10 to 60,000.
+    #[serde(rename = "switchover_ms")]
     #[n(10)] pub switchover: Millis,
     /// Members that are lost within this time count as one storm.
+    #[serde(rename = "storm_window_ms")]
     #[n(11)] pub storm_window: Millis,
     /// How many members of one zone may be lost within the window before only services with a provably
     /// complete candidate move; 1 to 10,000.
@@ -69,7 +78,6 @@ pub struct Automation {
     #[serde(skip)]
     #[n(13)] pub earlier_lease: Millis,
     /// When these were last changed.
-    #[serde(skip)]
     #[n(14)] pub modified: Revision,
 }
 

@@ -32,11 +32,14 @@ impl fmt::Display for PinKind {
 #[rustfmt::skip]
 pub struct Pin {
     /// The node.
+    #[serde(rename = "node_id")]
     #[n(0)] pub node: NodeId,
     /// Its effect.
+    #[serde(rename = "pin")]
     #[n(1)] pub kind: PinKind,
     /// When the pin ends. None if it lasts until an operator removes it. The leader proposes the removal
     /// when its own clock has passed this time, because `apply` compares no clocks.
+    #[serde(rename = "until_ms")]
     #[n(2)] pub until: Option<Timestamp>,
     /// Why.
     #[n(3)] pub reason: Note,

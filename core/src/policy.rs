@@ -1,4 +1,6 @@
 //! The policies of services. Each kind of service has its own policy, so every setting has a meaning.
+//!
+//! The names of the fields are also the keys of topology files and of the JSON output.
 
 use crate::Millis;
 use minicbor::{Decode, Encode};

@@ -40,6 +40,7 @@ pub struct ServerRecord {
     #[n(2)] pub api: Endpoint,
     /// The random id of its data folder. None before the folder was first seen. A server with another
     /// folder has forgotten its votes, so it is refused.
+    #[serde(skip)]
     #[cbor(with = "crate::stored::optional_folder_id")]
     #[n(3)] pub store: Option<u128>,
     /// Whether it may take part.

@@ -41,7 +41,7 @@ pub struct SetArgs {
 /// What `automation show --json` prints.
 #[derive(Serialize)]
 struct AutomationShape {
-    automation: shape::Automation,
+    automation: Automation,
     pauses: Vec<shape::Pause>,
 }
 
@@ -57,7 +57,7 @@ async fn show(context: &Context) -> Result<Exit, Failure> {
     let state = context.cluster().await?.state(&kinds, &[]).await?;
     let pauses = state.pauses().values();
     let shape = AutomationShape {
-        automation: state.automation().as_ref().into(),
+        automation: **state.automation(),
         pauses: pauses.map(|one| shape::Pause::new(&state, one)).collect(),
     };
     context.out.show(&shape, || table(context.out, &state))?;

@@ -113,7 +113,7 @@ async fn list(removed: bool, context: &Context) -> Result<Exit, Failure> {
         .collect();
     let of = |node: &Node| heard.iter().find(|heard| heard.node == node.id).copied();
     let shape = |node: &&Node| ListedShape {
-        node: (*node).into(),
+        node: Node::clone(node),
         silent_ms: of(node).map(|heard| heard.silent.0),
         lost: of(node).is_some_and(|heard| heard.lost),
     };
@@ -154,7 +154,7 @@ async fn list(removed: bool, context: &Context) -> Result<Exit, Failure> {
 #[derive(Serialize)]
 struct ListedShape {
     #[serde(flatten)]
-    node: shape::Node,
+    node: Node,
     /// Time since the leader last heard the agent; null when the node has none.
     silent_ms: Option<u64>,
     /// Whether the node has been silent for longer than its lease.
@@ -206,7 +206,7 @@ fn labels(labels: &Attributes) -> String {
 /// What `node show --json` prints.
 #[derive(Serialize)]
 struct NodeShape {
-    node: shape::Node,
+    node: Node,
     instances: Vec<shape::Instance>,
     pin: Option<shape::Pin>,
 }
@@ -231,7 +231,7 @@ async fn show(node: &NodeRef, context: &Context) -> Result<Exit, Failure> {
         .get(&node.id)
         .map(|pin| shape::Pin::new(&state, pin));
     let shape = NodeShape {
-        node: node.into(),
+        node: node.clone(),
         instances,
         pin,
     };

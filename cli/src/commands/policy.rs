@@ -1,8 +1,9 @@
 //! The policy of a service as flags, with the names that the topology file uses.
 
-use crate::exit::Failure;
+use crate::{exit::Failure, fields};
 use clap::{Args, ValueEnum};
-use tenure_core::{CopiesPolicy, Kind, LossPolicy, Millis, PeersPolicy, Policy, PrimaryPolicy};
+use serde::Serialize;
+use tenure_core::{Kind, LossPolicy, Policy};
 
 /// The kinds of service.
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -26,15 +27,15 @@ impl From<KindArg> for Kind {
 }
 
 /// How many acknowledged writes a change of primary may lose.
-#[derive(Debug, Clone, Copy, ValueEnum)]
+#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
 enum LossArg {
     Never,
     Bounded,
     Available,
 }
 
-/// The policy flags. A flag for another kind of service is an error.
-#[derive(Debug, Args)]
+/// The policy flags, named like the policy's fields. A flag for another kind of service is an error.
+#[derive(Debug, Args, Serialize)]
 pub struct PolicyArgs {
     /// primary: whether a change of primary may lose acknowledged writes
     #[arg(long, value_enum)]
@@ -76,26 +77,25 @@ impl PolicyArgs {
     ///
     /// # Errors
     /// When a flag is for another kind of service, or when the values contradict each other.
-    pub fn over(&self, before: Policy) -> Result<Policy, Failure> {
-        self.refuse_strangers(before.kind())?;
-        let policy = match before {
-            Policy::Primary(now) => Policy::Primary(PrimaryPolicy {
-                loss: self.loss_over(now.loss)?,
-                replicas: self.replicas.unwrap_or(now.replicas),
-                write_acks: self.write_acks.unwrap_or(now.write_acks),
-                anti_flap_ms: self.anti_flap_ms.map_or(now.anti_flap_ms, Millis),
-            }),
-            Policy::Peers(now) => Policy::Peers(PeersPolicy {
-                healthy_min: self.healthy_min.unwrap_or(now.healthy_min),
-            }),
-            Policy::Copies(now) => Policy::Copies(CopiesPolicy {
-                copies: self.copies.unwrap_or(now.copies),
-                write_min: self.write_min.unwrap_or(now.write_min),
-                spread_zones: self.spread_zones.unwrap_or(now.spread_zones),
-                repair_grace_ms: self.repair_grace_ms.map_or(now.repair_grace_ms, Millis),
-                transfers_per_node: self.transfers_per_node.unwrap_or(now.transfers_per_node),
-            }),
-        };
+    pub fn over(&self, mut before: Policy) -> Result<Policy, Failure> {
+        let mut given = fields::of(self);
+        given.retain(|_, value| !value.is_null());
+        let kind = before.kind();
+        for key in given.keys() {
+            if let Some(other) = fields::other_kind_with(key, kind) {
+                let flag = key.replace('_', "-");
+                return Err(Failure::invalid(format!(
+                    "--{flag} is for services of kind {other}, and this one is of kind {kind}"
+                )));
+            }
+        }
+        if let Policy::Primary(primary) = &mut before {
+            primary.loss = self.loss_over(primary.loss)?;
+        }
+        given.retain(|key, _| !fields::LOSS_KEYS.contains(&key.as_str()));
+        let mut merged = fields::of(&before);
+        merged.extend(given);
+        let policy: Policy = serde_json::from_value(merged.into()).map_err(Failure::invalid)?;
         policy.validate().map_err(Failure::invalid)?;
         Ok(policy)
     }
@@ -120,42 +120,14 @@ impl PolicyArgs {
             (None, None, now) => Ok(now),
         }
     }
-
-    fn refuse_strangers(&self, kind: Kind) -> Result<(), Failure> {
-        let given = [
-            (Kind::Primary, "--loss", self.loss.is_some()),
-            (Kind::Primary, "--loss-bound", self.loss_bound.is_some()),
-            (Kind::Primary, "--replicas", self.replicas.is_some()),
-            (Kind::Primary, "--write-acks", self.write_acks.is_some()),
-            (Kind::Primary, "--anti-flap-ms", self.anti_flap_ms.is_some()),
-            (Kind::Peers, "--healthy-min", self.healthy_min.is_some()),
-            (Kind::Copies, "--copies", self.copies.is_some()),
-            (Kind::Copies, "--write-min", self.write_min.is_some()),
-            (Kind::Copies, "--spread-zones", self.spread_zones.is_some()),
-            (
-                Kind::Copies,
-                "--repair-grace-ms",
-                self.repair_grace_ms.is_some(),
-            ),
-            (
-                Kind::Copies,
-                "--transfers-per-node",
-                self.transfers_per_node.is_some(),
-            ),
-        ];
-        match given.iter().find(|(of, _, given)| *given && *of != kind) {
-            None => Ok(()),
-            Some((of, flag, _)) => Err(Failure::invalid(format!(
-                "{flag} is for services of kind {of}, and this one is of kind {kind}"
-            ))),
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use clap::Parser;
+    use std::collections::BTreeSet;
+    use tenure_core::PrimaryPolicy;
 
     #[derive(Parser)]
     struct Line {
@@ -168,6 +140,28 @@ mod tests {
         line.policy
             .over(Policy::default_for(kind))
             .map_err(|failure| failure.sentence)
+    }
+
+    #[test]
+    fn the_flags_are_the_fields_of_the_policies() {
+        let flags = fields::of(&Line::parse_from(["x"]).policy);
+        let keys = [Kind::Primary, Kind::Peers, Kind::Copies]
+            .map(fields::policy_keys)
+            .concat();
+        assert_eq!(
+            BTreeSet::from_iter(flags.keys()),
+            BTreeSet::from_iter(&keys)
+        );
+    }
+
+    #[test]
+    fn no_flag_changes_nothing_and_a_missing_bound_is_null() {
+        let policy = Policy::default_for(Kind::Primary);
+        assert_eq!(over(Kind::Primary, ""), Ok(policy));
+        let json = fields::of_policy(&policy);
+        assert_eq!(json["kind"], "primary");
+        assert_eq!(json["loss"], "never");
+        assert!(json["loss_bound"].is_null());
     }
 
     #[test]

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     exit::{Exit, Failure},
+    fields,
     output::{Out, escape, shape},
 };
 use clap::{Args, Subcommand};
@@ -181,17 +182,13 @@ fn describe(out: Out, state: &State, service: &Service) -> String {
 }
 
 fn wording(policy: &Policy) -> String {
-    match policy {
-        Policy::Primary(p) => format!(
-            "loss {}, replicas {}, write_acks {}, anti_flap_ms {}",
-            p.loss, p.replicas, p.write_acks, p.anti_flap_ms.0
-        ),
-        Policy::Peers(p) => format!("healthy_min {}", p.healthy_min),
-        Policy::Copies(p) => format!(
-            "copies {}, write_min {}, spread_zones {}, repair_grace_ms {}, transfers_per_node {}",
-            p.copies, p.write_min, p.spread_zones, p.repair_grace_ms.0, p.transfers_per_node
-        ),
-    }
+    let set = fields::of_policy(policy)
+        .into_iter()
+        .filter(|(key, value)| key != "kind" && !value.is_null());
+    let pairs: Vec<_> = set
+        .map(|(key, value)| format!("{key} {}", value.to_string().trim_matches('"')))
+        .collect();
+    pairs.join(", ")
 }
 
 async fn add(args: AddArgs, context: &Context) -> Result<Exit, Failure> {

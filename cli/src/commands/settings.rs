@@ -3,7 +3,7 @@
 use super::Context;
 use crate::{
     exit::{Exit, Failure},
-    output::{Out, shape},
+    output::Out,
 };
 use clap::{Args, Subcommand};
 use tenure_core::{Command, RecordKind, Revision, Settings};
@@ -49,9 +49,7 @@ async fn show(context: &Context) -> Result<Exit, Failure> {
     let settings = state.settings();
     context
         .out
-        .show(&shape::Settings::from(settings.as_ref()), || {
-            table(context.out, settings)
-        })?;
+        .show(settings.as_ref(), || table(context.out, settings))?;
     Ok(Exit::Ok)
 }
 

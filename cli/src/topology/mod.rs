@@ -14,7 +14,7 @@ use place::Place;
 use std::{collections::BTreeMap, path::Path};
 use tenure_core::{
     Attributes, Endpoint, Kind, NodeName, ServiceName, Topology, TopologyInstance, TopologyNode,
-    TopologyService, Zone, limits::WEIGHT_MAX,
+    TopologyService, limits::WEIGHT_MAX,
 };
 use toml::Table;
 
@@ -69,32 +69,13 @@ fn service_name(place: &Place<'_>, name: &str) -> Result<ServiceName, TopologyEr
 
 fn node(place: &Place<'_>, value: &toml::Value) -> Result<TopologyNode, TopologyError> {
     let table = place.as_table(value)?;
-    place.only(table, &["zone", "weight", "labels"])?;
-    let zone = place.text(table, "zone")?;
-    let zone = zone.map(|text| {
-        Zone::new(text).map_err(|why| place.at("zone").wrong(&table["zone"], &why.to_string()))
-    });
-    Ok(TopologyNode {
-        zone: zone.transpose()?,
-        labels: labels(&place.at("labels"), table.get("labels"))?,
-        weight: place
-            .number(table, "weight", WEIGHT_MAX)?
-            .unwrap_or(WEIGHT_DEFAULT),
-    })
-}
-
-fn labels(place: &Place<'_>, value: Option<&toml::Value>) -> Result<Attributes, TopologyError> {
-    let Some(value) = value else {
-        return Ok(Attributes::default());
+    let weight = place.number(table, "weight", WEIGHT_MAX)?;
+    let base = TopologyNode {
+        zone: None,
+        labels: Attributes::default(),
+        weight: weight.unwrap_or(WEIGHT_DEFAULT),
     };
-    let mut pairs = BTreeMap::new();
-    for (key, value) in place.as_table(value)? {
-        let text = value
-            .as_str()
-            .ok_or_else(|| place.at(key).wrong(value, "must be a text in quotes"))?;
-        pairs.insert(key.clone(), text.to_owned());
-    }
-    Attributes::new(pairs).map_err(|why| place.wrong(value, &why.to_string()))
+    place.over(base, table)
 }
 
 fn service(place: &Place<'_>, value: &toml::Value) -> Result<TopologyService, TopologyError> {
@@ -150,16 +131,15 @@ fn instance(place: &Place<'_>, value: &toml::Value) -> Result<TopologyInstance, 
             r#"must be "HOST:PORT" or { endpoint = "HOST:PORT", preference = 100 }"#,
         ));
     };
-    place.only(table, &["endpoint", "preference"])?;
     let Some(text) = place.text(table, "endpoint")? else {
         return Err(place.at("endpoint").missing(r#"a text "HOST:PORT""#));
     };
     let endpoint = endpoint(&place.at("endpoint"), &table["endpoint"], text)?;
-    let preference = place.number(table, "preference", u32::MAX)?;
-    Ok(TopologyInstance {
+    let base = TopologyInstance {
         endpoint,
-        preference: preference.unwrap_or(PREFERENCE_DEFAULT),
-    })
+        preference: PREFERENCE_DEFAULT,
+    };
+    place.over(base, table)
 }
 
 fn endpoint(place: &Place<'_>, value: &toml::Value, text: &str) -> Result<Endpoint, TopologyError> {

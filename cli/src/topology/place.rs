@@ -1,5 +1,7 @@
 //! A place in a topology file. It reads values there, and its errors name the place.
 
+use crate::fields;
+use serde::{Serialize, de::DeserializeOwned};
 use std::{collections::BTreeMap, fmt};
 use toml::{Table, Value};
 
@@ -105,7 +107,12 @@ impl<'a> Place<'a> {
     }
 
     /// Refuses every key that is not in `allowed`.
-    pub(super) fn only(&self, table: &Table, allowed: &[&str]) -> Result<(), TopologyError> {
+    pub(super) fn only(
+        &self,
+        table: &Table,
+        allowed: &[impl AsRef<str>],
+    ) -> Result<(), TopologyError> {
+        let allowed: Vec<&str> = allowed.iter().map(AsRef::as_ref).collect();
         match table.keys().find(|key| !allowed.contains(&key.as_str())) {
             None => Ok(()),
             Some(key) => Err(self.wrong_key(
@@ -133,12 +140,25 @@ impl<'a> Place<'a> {
             .transpose()
     }
 
-    pub(super) fn flag(&self, table: &Table, key: &str) -> Result<Option<bool>, TopologyError> {
-        let wrong = |value: &Value| self.at(key).wrong(value, "must be true or false");
-        table
-            .get(key)
-            .map(|value| value.as_bool().ok_or_else(|| wrong(value)))
-            .transpose()
+    /// `base`, with the fields that `table` sets. serde's errors name no key, so the keys are set one by one.
+    pub(super) fn over<T: Serialize + DeserializeOwned>(
+        &self,
+        mut base: T,
+        table: &Table,
+    ) -> Result<T, TopologyError> {
+        let known = fields::of(&base);
+        self.only(table, &Vec::from_iter(known.keys()))?;
+        for (key, value) in table {
+            let here = self.at(key);
+            let nested = value.as_table().filter(|_| known[key].is_object());
+            for (inner, value) in nested.into_iter().flatten() {
+                let alone = Table::from_iter([(inner.clone(), value.clone())]);
+                with(&base, key, Value::Table(alone))
+                    .map_err(|right| here.at(inner).wrong(value, &right))?;
+            }
+            base = with(&base, key, value.clone()).map_err(|right| here.wrong(value, &right))?;
+        }
+        Ok(base)
     }
 
     /// A whole number from 0 to `max`.
@@ -183,6 +203,22 @@ impl<'a> Place<'a> {
             .map(|(key, value)| Ok((name(&here, key)?, read(&here.at(key), value)?)))
             .collect()
     }
+}
+
+/// `base` with one field replaced. The error says what the field allows, without the names of Rust's types.
+fn with<T: Serialize + DeserializeOwned>(base: &T, key: &str, value: Value) -> Result<T, String> {
+    let mut table = Table::try_from(base).map_err(|why| why.to_string())?;
+    table.insert(key.to_owned(), value);
+    table.try_into().map_err(|why: toml::de::Error| {
+        match why.message().rsplit(", expected ").next() {
+            Some("u32") => format!("must be a whole number from 0 to {}", u32::MAX),
+            Some("u64") => "must be a whole number, 0 or more".to_owned(),
+            Some("a boolean") => "must be true or false".to_owned(),
+            Some("a string") => "must be a text in quotes".to_owned(),
+            Some("a map") => "must be a table".to_owned(),
+            _ => why.message().to_owned(),
+        }
+    })
 }
 
 fn quoted(key: &str) -> String {

@@ -1,63 +1,24 @@
 //! The policy of a service in a topology file. Its keys depend on the kind of the service.
 
 use super::place::{Place, TopologyError};
-use tenure_core::{CopiesPolicy, Kind, LossPolicy, Millis, PeersPolicy, Policy, PrimaryPolicy};
+use crate::fields;
+use tenure_core::{Kind, LossPolicy, Policy};
 use toml::Table;
 
 /// Keys that a service of any kind has.
 const COMMON_KEYS: &[&str] = &["kind", "instances", "first_primary"];
 
-/// The keys of the policy of each kind.
-const POLICY_KEYS: &[(Kind, &[&str])] = &[
-    (
-        Kind::Primary,
-        &[
-            "loss",
-            "loss_bound",
-            "replicas",
-            "write_acks",
-            "anti_flap_ms",
-        ],
-    ),
-    (Kind::Peers, &["healthy_min"]),
-    (
-        Kind::Copies,
-        &[
-            "copies",
-            "write_min",
-            "spread_zones",
-            "repair_grace_ms",
-            "transfers_per_node",
-        ],
-    ),
-];
-
 pub(super) fn policy(place: &Place<'_>, table: &Table) -> Result<Policy, TopologyError> {
     let kind = kind(place, table)?;
     keys_of(place, table, kind)?;
-    let number = |key| place.number(table, key, u32::MAX);
-    let policy = match Policy::default_for(kind) {
-        Policy::Primary(default) => Policy::Primary(PrimaryPolicy {
-            loss: loss(place, table)?.unwrap_or(default.loss),
-            replicas: number("replicas")?.unwrap_or(default.replicas),
-            write_acks: number("write_acks")?.unwrap_or(default.write_acks.min(replicas(table))),
-            anti_flap_ms: number("anti_flap_ms")?
-                .map_or(default.anti_flap_ms, |ms| Millis(ms.into())),
-        }),
-        Policy::Peers(default) => Policy::Peers(PeersPolicy {
-            healthy_min: number("healthy_min")?.unwrap_or(default.healthy_min),
-        }),
-        Policy::Copies(default) => Policy::Copies(CopiesPolicy {
-            copies: number("copies")?.unwrap_or(default.copies),
-            write_min: number("write_min")?.unwrap_or(default.write_min),
-            spread_zones: place
-                .flag(table, "spread_zones")?
-                .unwrap_or(default.spread_zones),
-            repair_grace_ms: number("repair_grace_ms")?
-                .map_or(default.repair_grace_ms, |ms| Millis(ms.into())),
-            transfers_per_node: number("transfers_per_node")?.unwrap_or(default.transfers_per_node),
-        }),
-    };
+    let mut base = Policy::default_for(kind);
+    if let Policy::Primary(primary) = &mut base {
+        primary.loss = loss(place, table)?.unwrap_or(primary.loss);
+        primary.write_acks = primary.write_acks.min(replicas(table));
+    }
+    let mut given = table.clone();
+    given.retain(|key, _| !COMMON_KEYS.contains(&key) && !fields::LOSS_KEYS.contains(&key));
+    let policy = place.over(base, &given)?;
     match policy.validate() {
         Ok(()) => Ok(policy),
         Err(why) => Err(contradiction(place, table, &why.to_string())),
@@ -94,15 +55,9 @@ fn kind(place: &Place<'_>, table: &Table) -> Result<Kind, TopologyError> {
 }
 
 fn keys_of(place: &Place<'_>, table: &Table, kind: Kind) -> Result<(), TopologyError> {
-    let of = |kind: Kind| {
-        POLICY_KEYS
-            .iter()
-            .find(|(k, _)| *k == kind)
-            .map_or(&[] as &[&str], |(_, keys)| keys)
-    };
-    let mine = of(kind);
-    for (other, keys) in POLICY_KEYS.iter().filter(|(k, _)| *k != kind) {
-        if let Some(key) = keys.iter().find(|key| table.contains_key(**key)) {
+    let mine = fields::policy_keys(kind);
+    for key in table.keys() {
+        if let Some(other) = fields::other_kind_with(key, kind) {
             let right = format!(
                 "only services of kind {other} have this key; this one is of kind {kind}, with the keys {}",
                 mine.join(", ")
@@ -110,7 +65,11 @@ fn keys_of(place: &Place<'_>, table: &Table, kind: Kind) -> Result<(), TopologyE
             return Err(place.wrong_key(key, &right));
         }
     }
-    let known: Vec<&str> = COMMON_KEYS.iter().chain(mine).copied().collect();
+    let known: Vec<&str> = COMMON_KEYS
+        .iter()
+        .copied()
+        .chain(mine.iter().map(String::as_str))
+        .collect();
     place.only(table, &known)
 }
 

@@ -100,7 +100,7 @@ fn errors_about_nodes_name_file_key_value_and_what_would_be_right() {
         ),
         (
             "[nodes.a]\nlabels = { x = \"\\u001b[2J\" }",
-            "t.toml: nodes.a.labels = {…}: a control character stands at byte 0",
+            "t.toml: nodes.a.labels.x = \"\\u{1b}[2J\": a control character stands at byte 0",
         ),
     ]);
 }

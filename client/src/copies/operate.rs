@@ -2,6 +2,7 @@
 
 use super::Copies;
 use crate::{Admin, Consistency, Error, Header, call, discovery::read_plan};
+use serde::Serialize;
 use tenure_core::{NodeId, NodeRef, copies::ItemName};
 use tenure_proto::v1;
 
@@ -34,7 +35,7 @@ impl RebalanceAction {
 }
 
 /// The result of a dry run. All fields are 0 for other actions.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct Balanced {
     /// Number of checked items.
     pub looked: u64,
@@ -47,9 +48,10 @@ pub struct Balanced {
 }
 
 /// The changes of one node in a dry run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct BalancedNode {
     /// The node.
+    #[serde(rename = "node_id")]
     pub node: NodeId,
     /// Number of copies that the node would get.
     pub comes: u64,
@@ -58,7 +60,7 @@ pub struct BalancedNode {
 }
 
 /// The items of one service that prevent the drain or the removal of a node.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Obstacles {
     /// The service.
     pub service: String,

@@ -4,6 +4,7 @@ use super::Copies;
 use crate::{
     Consistency, Error, Header, call, discovery::read_plan, rpc::Request, servers::Server,
 };
+use serde::Serialize;
 use std::{sync::Arc, time::Duration};
 use tenure_core::{NodeId, copies::Summary};
 use tenure_proto::v1;
@@ -26,13 +27,16 @@ pub struct CopiesStatus {
 }
 
 /// One node that holds copies.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct StoreStatus {
     /// The node.
+    #[serde(rename = "node_id")]
     pub node: NodeId,
     /// Its name.
+    #[serde(rename = "node")]
     pub name: String,
     /// Its failure domain; empty when it has none.
+    #[serde(serialize_with = "null_if_empty")]
     pub zone: String,
     /// Its relative share of the copies.
     pub weight: u32,
@@ -51,7 +55,12 @@ pub struct StoreStatus {
     /// Total space in bytes.
     pub total: Option<u64>,
     /// The load of the node, in thousandths of its capacity.
+    #[serde(rename = "load_permille")]
     pub load: u32,
+}
+
+fn null_if_empty<S: serde::Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
+    (!text.is_empty()).then_some(text).serialize(serializer)
 }
 
 /// The progress of the repair.
@@ -88,7 +97,7 @@ pub struct RepairStatus {
 }
 
 /// The progress of a rebalance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct RebalanceStatus {
     /// Whether the rebalance is paused.
     pub paused: bool,
@@ -103,7 +112,7 @@ pub struct RebalanceStatus {
 }
 
 /// The progress of a verification, which compares copies with their recorded checksums.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct VerifyStatus {
     /// Whether the verification runs.
     pub running: bool,
@@ -120,11 +129,12 @@ pub struct VerifyStatus {
 }
 
 /// A copy that differs.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Differing {
     /// The item.
     pub item: String,
     /// The node with the copy.
+    #[serde(rename = "node_id")]
     pub node: NodeId,
     /// The difference, as a sentence.
     pub why: String,

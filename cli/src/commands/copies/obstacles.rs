@@ -6,7 +6,7 @@ use crate::{
     cluster::failure,
     commands::find_node,
     exit::{Exit, Failure},
-    output::{escape, shape},
+    output::escape,
 };
 use clap::Args;
 use tenure_client::copies::Obstacles;
@@ -30,8 +30,7 @@ pub(super) async fn run(args: ObstaclesArgs, context: &Context) -> Result<Exit, 
     let admin = cluster.client().admin();
     let all = admin.obstacles(&NodeRef::Id(node.id), args.limit).await;
     let all = all.map_err(failure)?;
-    let shapes: Vec<shape::InTheWay> = all.iter().map(Into::into).collect();
-    context.out.show(&shapes, || {
+    context.out.show(&all, || {
         if all.is_empty() {
             return format!("{} holds no copies of items", node.name);
         }

@@ -4,7 +4,7 @@ use super::{Context, OfService, item, look};
 use crate::{
     cluster::failure,
     exit::{Exit, Failure},
-    output::{Bar, amount, escape, shape},
+    output::{Bar, amount, escape},
 };
 use clap::Args;
 use std::time::Duration;
@@ -99,8 +99,7 @@ async fn wait(copies: &Copies, context: &Context) -> Result<VerifyStatus, Failur
 }
 
 fn show(verify: &VerifyStatus, heading: &str, context: &Context) -> Result<Exit, Failure> {
-    let shape = shape::Verify::from(verify);
-    context.out.show(&shape, || {
+    context.out.show(verify, || {
         let heading = std::iter::once(escape(heading));
         let differing = verify.differing.iter().map(line);
         heading.chain(differing).collect::<Vec<_>>().join("\n")

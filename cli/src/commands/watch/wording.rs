@@ -5,20 +5,23 @@ use super::{
     shape,
 };
 use serde::Serialize;
-use tenure_core::{Assignment, Automation, Instance, Key, Node, Record, RecordKind, State};
+use std::sync::Arc;
+use tenure_core::{
+    Assignment, Automation, Instance, Key, Node, Record, RecordKind, ServerRecord, Settings, State,
+};
 
 /// A record as `--json` prints it.
 #[derive(Serialize)]
 #[serde(untagged)]
 pub(super) enum RecordShape {
-    Settings(shape::Settings),
-    Server(shape::Server),
-    Node(shape::Node),
+    Settings(Arc<Settings>),
+    Server(Arc<ServerRecord>),
+    Node(Arc<Node>),
     Service(shape::Service),
     Assignment(shape::Assignment),
     Instance(shape::Instance),
     Pin(shape::Pin),
-    Automation(shape::Automation),
+    Automation(Arc<Automation>),
     Pause(shape::Pause),
 }
 
@@ -60,14 +63,14 @@ pub(super) fn key(state: &State, key: &Key) -> String {
 /// None for kinds of record that the servers do not send to watchers.
 pub(super) fn shape(state: &State, record: &Record) -> Option<RecordShape> {
     Some(match record {
-        Record::Settings(settings) => RecordShape::Settings(settings.as_ref().into()),
-        Record::Server(server) => RecordShape::Server(server.as_ref().into()),
-        Record::Node(node) => RecordShape::Node(node.as_ref().into()),
+        Record::Settings(settings) => RecordShape::Settings(settings.clone()),
+        Record::Server(server) => RecordShape::Server(server.clone()),
+        Record::Node(node) => RecordShape::Node(node.clone()),
         Record::Service(service) => RecordShape::Service(shape::Service::new(state, service)),
         Record::Assignment(now) => RecordShape::Assignment(shape::Assignment::new(state, now)),
         Record::Instance(instance) => RecordShape::Instance(shape::Instance::new(state, instance)),
         Record::Pin(pin) => RecordShape::Pin(shape::Pin::new(state, pin)),
-        Record::Automation(now) => RecordShape::Automation(now.as_ref().into()),
+        Record::Automation(now) => RecordShape::Automation(now.clone()),
         Record::Pause(pause) => RecordShape::Pause(shape::Pause::new(state, pause)),
         Record::History(_)
         | Record::Client(_)

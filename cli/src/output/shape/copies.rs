@@ -3,7 +3,7 @@
 use serde::Serialize;
 use std::collections::BTreeMap;
 use tenure_client::copies::{
-    self, Balanced, CopiesStatus, HolderAt, ItemCopies, Obstacles, RepairStatus, StoreStatus,
+    self, Balanced, CopiesStatus, HolderAt, ItemCopies, RebalanceStatus, RepairStatus, StoreStatus,
     VerifyStatus,
 };
 use tenure_core::{NodeId, ServiceName};
@@ -70,27 +70,10 @@ pub struct CopiesOf {
     spare: u64,
     /// How many written items have how many fresh copies on nodes that are not lost.
     by_fresh_copies: BTreeMap<u8, u64>,
-    stores: Vec<Store>,
+    stores: Vec<StoreStatus>,
     repair: Option<Repair>,
-    rebalance: Option<Rebalance>,
-    verify: Option<Verify>,
-}
-
-/// A node that holds copies. `free` and `total` are bytes; null until the node reports them.
-#[derive(Debug, Serialize)]
-struct Store {
-    node: String,
-    node_id: u64,
-    zone: Option<String>,
-    weight: u32,
-    lost: bool,
-    draining: bool,
-    items: u64,
-    fresh: u64,
-    fresh_bytes: u64,
-    free: Option<u64>,
-    total: Option<u64>,
-    load_permille: u32,
+    rebalance: Option<RebalanceStatus>,
+    verify: Option<VerifyStatus>,
 }
 
 /// The progress of the repair. `waits` counts, for each reason, the waiting items of the last check.
@@ -117,34 +100,6 @@ struct Waits {
     no_room: u64,
 }
 
-#[derive(Debug, Serialize)]
-struct Rebalance {
-    paused: bool,
-    looked: u64,
-    total: u64,
-    moves: u64,
-    bytes: u64,
-}
-
-/// A comparison of the copies with their recorded checksums.
-#[derive(Debug, Serialize)]
-pub struct Verify {
-    running: bool,
-    copies: u64,
-    compared: u64,
-    differ: u64,
-    unread: u64,
-    /// The first copies that differ.
-    differing: Vec<Differing>,
-}
-
-#[derive(Debug, Serialize)]
-struct Differing {
-    item: String,
-    node_id: u64,
-    why: String,
-}
-
 impl CopiesOf {
     /// The status of a service.
     pub fn new(service: &ServiceName, status: &CopiesStatus) -> Self {
@@ -158,35 +113,10 @@ impl CopiesOf {
             missing_bytes: summary.missing_bytes,
             spare: summary.spare,
             by_fresh_copies: summary.by_usable.clone(),
-            stores: status.stores.iter().map(Into::into).collect(),
+            stores: status.stores.clone(),
             repair: status.repair.as_ref().map(Into::into),
-            rebalance: status.rebalance.map(|it| Rebalance {
-                paused: it.paused,
-                looked: it.looked,
-                total: it.total,
-                moves: it.moves,
-                bytes: it.bytes,
-            }),
-            verify: status.verify.as_ref().map(Into::into),
-        }
-    }
-}
-
-impl From<&StoreStatus> for Store {
-    fn from(store: &StoreStatus) -> Self {
-        Self {
-            node: store.name.clone(),
-            node_id: store.node.0,
-            zone: Some(store.zone.clone()).filter(|zone| !zone.is_empty()),
-            weight: store.weight,
-            lost: store.lost,
-            draining: store.draining,
-            items: store.items,
-            fresh: store.fresh,
-            fresh_bytes: store.fresh_bytes,
-            free: store.free,
-            total: store.total,
-            load_permille: store.load,
+            rebalance: status.rebalance,
+            verify: status.verify.clone(),
         }
     }
 }
@@ -214,79 +144,20 @@ impl From<&RepairStatus> for Repair {
     }
 }
 
-impl From<&VerifyStatus> for Verify {
-    fn from(verify: &VerifyStatus) -> Self {
-        let differing = |it: &copies::Differing| Differing {
-            item: it.item.clone(),
-            node_id: it.node.0,
-            why: it.why.clone(),
-        };
-        Self {
-            running: verify.running,
-            copies: verify.copies,
-            compared: verify.compared,
-            differ: verify.differ,
-            unread: verify.unread,
-            differing: verify.differing.iter().map(differing).collect(),
-        }
-    }
-}
-
 /// What a rebalancing would move.
 #[derive(Debug, Serialize)]
 pub struct DryRun {
     service: String,
-    looked: u64,
-    moves: u64,
-    bytes: u64,
-    nodes: Vec<BalancedNode>,
-}
-
-#[derive(Debug, Serialize)]
-struct BalancedNode {
-    node_id: u64,
-    comes: u64,
-    leaves: u64,
+    #[serde(flatten)]
+    balanced: Balanced,
 }
 
 impl DryRun {
-    /// What it would move.
+    /// The moves, with the name of their service.
     pub fn new(service: &ServiceName, balanced: &Balanced) -> Self {
-        let node = |it: &copies::BalancedNode| BalancedNode {
-            node_id: it.node.0,
-            comes: it.comes,
-            leaves: it.leaves,
-        };
         Self {
             service: service.to_string(),
-            looked: balanced.looked,
-            moves: balanced.moves,
-            bytes: balanced.bytes,
-            nodes: balanced.nodes.iter().map(node).collect(),
-        }
-    }
-}
-
-/// The items of a service that prevent a drain and a removal: their number, and the first of them.
-#[derive(Debug, Serialize)]
-pub struct InTheWay {
-    service: String,
-    items: u64,
-    drain: u64,
-    drain_items: Vec<String>,
-    removal: u64,
-    removal_items: Vec<String>,
-}
-
-impl From<&Obstacles> for InTheWay {
-    fn from(of: &Obstacles) -> Self {
-        Self {
-            service: of.service.clone(),
-            items: of.items,
-            drain: of.drain,
-            drain_items: of.drain_items.clone(),
-            removal: of.removal,
-            removal_items: of.removal_items.clone(),
+            balanced: balanced.clone(),
         }
     }
 }

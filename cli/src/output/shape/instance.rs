@@ -1,8 +1,7 @@
 //! The JSON record of an instance.
 
-use super::{node_name, pairs};
+use super::node_name;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use tenure_core as core;
 
 /// The role that the assignment of a service gives an instance.
@@ -58,26 +57,10 @@ pub struct Instance {
     role: Option<String>,
     /// The epoch of the reported role.
     role_epoch: Option<u64>,
-    position: Option<Position>,
+    position: Option<core::Position>,
     note: String,
-    attributes: BTreeMap<String, String>,
+    attributes: core::Attributes,
     modified: u64,
-}
-
-/// The replication position of an instance.
-#[derive(Debug, Serialize)]
-pub struct Position {
-    history: String,
-    offset: u64,
-}
-
-impl From<&core::Position> for Position {
-    fn from(position: &core::Position) -> Self {
-        Self {
-            history: position.history.to_string(),
-            offset: position.offset,
-        }
-    }
 }
 
 impl Instance {
@@ -94,9 +77,9 @@ impl Instance {
             health: state.health(instance).to_string(),
             role: report.role.map(|(role, _)| role.to_string()),
             role_epoch: report.role.map(|(_, epoch)| epoch.0),
-            position: report.position.as_ref().map(Into::into),
+            position: report.position.clone(),
             note: report.note.to_string(),
-            attributes: pairs(&report.attributes),
+            attributes: report.attributes.clone(),
             modified: instance.modified.0,
         }
     }

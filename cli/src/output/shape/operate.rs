@@ -101,47 +101,6 @@ impl Moved {
     }
 }
 
-/// The settings of automatic failover. `modified` is 0 until an operator changes a setting.
-#[derive(Debug, Serialize)]
-pub struct Automation {
-    fast_heartbeat_ms: u64,
-    fast_lease_ms: u64,
-    slow_heartbeat_ms: u64,
-    slow_lease_ms: u64,
-    drift_permille: u32,
-    /// pledge or fence.
-    control_loss: String,
-    agent_grace_ms: u64,
-    replica_grace_ms: u64,
-    stuck_after_ms: u64,
-    survey_ms: u64,
-    switchover_ms: u64,
-    storm_window_ms: u64,
-    storm_budget: u32,
-    modified: u64,
-}
-
-impl From<&core::Automation> for Automation {
-    fn from(now: &core::Automation) -> Self {
-        Self {
-            fast_heartbeat_ms: now.fast_heartbeat.0,
-            fast_lease_ms: now.fast_lease.0,
-            slow_heartbeat_ms: now.slow_heartbeat.0,
-            slow_lease_ms: now.slow_lease.0,
-            drift_permille: now.drift_permille,
-            control_loss: now.control_loss.to_string(),
-            agent_grace_ms: now.agent_grace.0,
-            replica_grace_ms: now.replica_grace.0,
-            stuck_after_ms: now.stuck_after.0,
-            survey_ms: now.survey.0,
-            switchover_ms: now.switchover.0,
-            storm_window_ms: now.storm_window.0,
-            storm_budget: now.storm_budget,
-            modified: now.modified.0,
-        }
-    }
-}
-
 /// A pause of automation. `until_ms` is wall-clock milliseconds since 1970; null means no end.
 #[derive(Debug, Serialize)]
 pub struct Pause {

@@ -1,6 +1,6 @@
 //! The JSON record of a receipt, which holds the evidence for a change of primary.
 
-use super::{Position, node_name, node_names};
+use super::{node_name, node_names};
 use serde::Serialize;
 use tenure_core as core;
 
@@ -55,7 +55,7 @@ struct Completeness {
 struct Considered {
     node: String,
     node_id: u64,
-    position: Option<Position>,
+    position: Option<core::Position>,
     verdict: String,
 }
 
@@ -77,7 +77,7 @@ impl Receipt {
         let considered = account.considered.iter().map(|one| Considered {
             node: node_name(state, one.node),
             node_id: one.node.0,
-            position: one.position.as_ref().map(Into::into),
+            position: one.position.clone(),
             verdict: one.verdict.to_string(),
         });
         Self {
