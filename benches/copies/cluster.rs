@@ -19,8 +19,6 @@ const BOUND: Duration = Duration::from_secs(120);
 /// How long a checkpoint may take.
 const CHECKPOINT: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(10);
-/// The feature level at which there are items.
-const LEVEL: u32 = 3;
 
 pub struct Cluster {
     servers: Vec<(Process, SocketAddr)>,
@@ -137,26 +135,9 @@ impl Cluster {
         Err(late("the election of a leader"))
     }
 
-    /// Makes nodes and service, when items are understood. The grace is that of the service; the default where none is given.
+    /// Makes nodes and service. The grace is that of the service; the default where none is given.
     pub async fn prepare(&self, nodes: u64, grace: Option<Duration>) -> Result<(), BenchError> {
         let mut admin = self.admin(self.leader().await?)?;
-        let deadline = Instant::now() + BOUND;
-        let raised = v1::RaiseFeatureLevel {
-            from: LEVEL,
-            to: LEVEL,
-        };
-        let execute = v1::ExecuteRequest {
-            request: None,
-            actor: "copies".to_owned(),
-            command: Some(command(v1::command::Kind::RaiseFeatureLevel(raised))),
-        };
-        // Asks whether the level is the one named; the leader raises it by itself.
-        while admin.execute(execute.clone()).await.is_err() {
-            if Instant::now() > deadline {
-                return Err(late("the raise of the feature level"));
-            }
-            tokio::time::sleep(POLL).await;
-        }
         let batch = v1::Batch {
             commands: site(nodes, grace),
         };

@@ -59,7 +59,6 @@ impl World {
             state: State::default(),
             longest_apply: Duration::ZERO,
         };
-        world.must(Command::RaiseFeatureLevel { from: 1, to: 3 });
         world.must(Command::AddService {
             name: service(),
             policy: Policy::Copies(CopiesPolicy {

@@ -213,7 +213,6 @@ async fn automation_is_configured_and_paused() {
     let cluster = Cluster::start(1).await;
     let client = Client::connect([cluster.api(0)], options()).await.unwrap();
     let admin = client.admin();
-    raise_feature_level(&admin).await;
     let linearizable = Consistency::Linearizable;
     let defaults = admin.automation(linearizable).await.unwrap();
     assert_eq!(defaults, Automation::default());
@@ -244,9 +243,4 @@ async fn automation_is_configured_and_paused() {
     assert_eq!(admin.pauses(linearizable).await.unwrap().len(), 0);
     let nothing = admin.acknowledge(redis(), Epoch(1)).await;
     assert!(matches!(nothing, Err(Error::Rejected(_))), "{nothing:?}");
-}
-
-async fn raise_feature_level(admin: &tenure_client::Admin) {
-    let raise = tenure_core::Command::RaiseFeatureLevel { from: 1, to: 2 };
-    admin.execute(raise).await.unwrap();
 }

@@ -322,35 +322,32 @@ pub enum Command {
 }
 
 impl Command {
-    /// The lowest feature level that allows the command.
+    /// The lowest feature level that allows the command. A command that is added after a release needs a
+    /// new level, because an older server would stop at its entry.
     #[must_use]
     pub fn feature_level(&self) -> u32 {
         match self {
+            // No level may keep the cluster from raising it.
+            Self::RaiseFeatureLevel { .. } => 0,
             Self::Copies { .. }
-            | Self::SetLifecycle {
-                accept_loss: true, ..
-            } => 3,
-            Self::SetAutomation { .. }
+            | Self::SetAutomation { .. }
             | Self::SetPause { .. }
             | Self::RemovePause { .. }
             | Self::Promote { .. }
             | Self::SetMembers { .. }
             | Self::CompleteReceipt { .. }
             | Self::NoteReturn { .. }
-            | Self::Acknowledge { .. } => 2,
-            Self::OpenClient
+            | Self::Acknowledge { .. }
+            | Self::OpenClient
             | Self::CloseClient { .. }
             | Self::SetSettings { .. }
-            | Self::RaiseFeatureLevel { .. }
             | Self::AdmitServer { .. }
             | Self::BindServer { .. }
             | Self::RetireServer { .. }
             | Self::AddNode { .. }
             | Self::UpdateNode { .. }
             | Self::JoinNode { .. }
-            | Self::SetLifecycle {
-                accept_loss: false, ..
-            }
+            | Self::SetLifecycle { .. }
             | Self::RemoveNode { .. }
             | Self::AddService { .. }
             | Self::UpdateService { .. }

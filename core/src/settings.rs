@@ -21,7 +21,7 @@ pub struct Settings {
 
 impl Settings {
     /// The level up to which this build understands commands.
-    pub const FEATURE_LEVEL_SUPPORTED: u32 = 3;
+    pub const FEATURE_LEVEL_SUPPORTED: u32 = 1;
 
     /// Checks the ranges.
     ///

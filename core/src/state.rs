@@ -104,7 +104,7 @@ impl State {
     pub(crate) fn is_kept_by_agents(&self, service: &ServiceName) -> bool {
         let mut instances = self.instances(service);
         let speaks = instances.any(|it| it.report.role.is_some());
-        self.settings.feature_level >= 2 && (speaks || self.receipts(service).next().is_some())
+        speaks || self.receipts(service).next().is_some()
     }
 
     /// How many instances there are of all services.

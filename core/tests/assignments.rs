@@ -38,7 +38,7 @@ fn serving(mut world: World) -> World {
     world
 }
 
-/// From level 2 on, agents report roles and hold leases that only the leader knows of.
+/// Agents report roles and hold leases that only the leader knows of.
 #[test]
 fn commands_without_a_proof_are_rejected_once_agents_report_roles() {
     let commands = |world: &World| {
@@ -46,7 +46,7 @@ fn commands_without_a_proof_are_rejected_once_agents_report_roles() {
         [set_in_sync("sql", 1, at, &[1]), set_primary("sql", 2, 1)]
     };
     for which in 0..2 {
-        let mut world = serving(World::small());
+        let mut world = World::small();
         let [first, second] = commands(&world);
         world.must(if which == 0 { first } else { second });
         let mut world = serving(risen());

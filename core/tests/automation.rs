@@ -284,9 +284,9 @@ fn pauses_are_bounded() {
     );
 }
 
-/// A server that does not know these commands would stop. So they are rejected below level 2.
+/// A server that does not know these commands would stop. So they are rejected below level 1.
 #[test]
-fn below_level_2_all_of_these_are_rejected() {
+fn below_level_1_all_of_these_are_rejected() {
     let at = World::small().at_assignment("sql");
     let commands = [
         said().command(),
@@ -320,12 +320,13 @@ fn below_level_2_all_of_these_are_rejected() {
     ];
     for command in commands {
         let mut world = World::small();
+        world.state.put(level_0());
         let batch = Command::Batch(vec![command.clone()]);
         for command in [command, batch] {
             let reject = world.must_reject(command);
             assert_eq!(
                 (reject.code, reject.expected, reject.actual),
-                (RejectCode::FeatureLevelTooLow, Some(2), Some(1))
+                (RejectCode::FeatureLevelTooLow, Some(1), Some(0))
             );
         }
     }

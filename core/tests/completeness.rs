@@ -84,7 +84,6 @@ fn the_answer_of_the_old_primary_proves_nothing() {
 /// `db` on a to d, of which a is primary.
 fn world(write_acks: u32, in_sync: &[u64], syncing: &[u64]) -> World {
     let mut world = World::empty();
-    world.must(Command::RaiseFeatureLevel { from: 1, to: 2 });
     let policy = PrimaryPolicy {
         loss: LossPolicy::Never,
         replicas: 3,

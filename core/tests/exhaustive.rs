@@ -226,15 +226,6 @@ fn beginnings() -> [State; 2] {
     [World::empty().state, world.state]
 }
 
-/// `state` at feature level 2.
-fn raised(state: &State) -> State {
-    let mut world = World {
-        state: state.clone(),
-    };
-    world.must(Command::RaiseFeatureLevel { from: 1, to: 2 });
-    world.state
-}
-
 /// Tries every sequence. `holders` has the primary of each epoch so far.
 fn explore(
     letters: &[Letter],
@@ -262,8 +253,11 @@ fn explore(
 #[test]
 fn every_short_sequence_gives_an_epoch_to_one_primary() {
     let [empty, served] = beginnings();
-    let raised = raised(&served);
-    for (beginning, letters) in [(empty, LETTERS), (served, LETTERS), (raised, DECISIONS)] {
+    for (beginning, letters) in [
+        (empty, LETTERS),
+        (served.clone(), LETTERS),
+        (served, DECISIONS),
+    ] {
         let sequences = explore(letters, &beginning, LENGTH, &BTreeMap::new());
         println!("{sequences} sequences of {LENGTH} commands");
         assert_eq!(sequences, letters.len().pow(3));
@@ -310,7 +304,7 @@ fn every_state_within_reach_keeps_the_invariants() {
 #[test]
 fn every_state_that_decisions_reach_keeps_the_invariants() {
     let [_, served] = beginnings();
-    let (states, entries, rejected) = reach(DECISIONS, vec![raised(&served)], DECISIONS_DEPTH);
+    let (states, entries, rejected) = reach(DECISIONS, vec![served], DECISIONS_DEPTH);
     assert!(states > 1_000, "so few states show little: {states}");
     assert!(rejected > 0 && rejected < entries);
 }

@@ -160,11 +160,18 @@ impl World {
     }
 }
 
-/// The small world, in which every server understands commands of level 2.
+/// The small world.
 pub fn risen() -> World {
-    let mut world = World::small();
-    world.must(Command::RaiseFeatureLevel { from: 1, to: 2 });
-    world
+    World::small()
+}
+
+/// Settings of a feature level that allows no command but the one that raises it.
+pub fn level_0() -> tenure_core::Record {
+    let settings = tenure_core::Settings {
+        feature_level: 0,
+        ..Default::default()
+    };
+    tenure_core::Record::Settings(settings.into())
 }
 
 /// What a command is expected to do.

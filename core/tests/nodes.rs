@@ -236,7 +236,6 @@ fn a_removed_node_loses_its_pin_and_frees_its_name_but_not_its_id() {
 #[test]
 fn a_joining_node_is_removed_only_after_its_copies() {
     let mut world = World::small();
-    world.must(Command::RaiseFeatureLevel { from: 1, to: 3 });
     let on_git = |what| Command::Copies {
         service: service("git"),
         what,

@@ -1,8 +1,7 @@
 //! Commands on the cluster's settings.
 
 use crate::fixture::*;
-use std::sync::Arc;
-use tenure_core::{Command, Key, Record, RejectCode, Revision, Settings};
+use tenure_core::{Command, Key, RejectCode, Revision, Settings};
 
 use Expect::{Changes, Nothing, Rejects};
 
@@ -107,10 +106,7 @@ fn a_lower_client_limit_applies_at_once() {
 #[test]
 fn a_command_above_the_feature_level_is_rejected() {
     let mut world = World::empty();
-    world.state.put(Record::Settings(Arc::new(Settings {
-        feature_level: 0,
-        ..Settings::default()
-    })));
+    world.state.put(level_0());
     for command in [add_node("a"), Command::Batch(vec![add_node("a")])] {
         let reject = world.must_reject(command);
         assert_eq!(
@@ -118,4 +114,6 @@ fn a_command_above_the_feature_level_is_rejected() {
             (RejectCode::FeatureLevelTooLow, Some(1), Some(0))
         );
     }
+    world.must(raise(0, 1));
+    world.must(add_node("a"));
 }

@@ -89,7 +89,6 @@ fn a_name_that_is_refused_says_why() {
 /// One of every kind of record that can be listed, and more of those that have many.
 fn full() -> State {
     let mut world = World::small();
-    world.must(Command::RaiseFeatureLevel { from: 1, to: 2 });
     for scope in [
         Scope::Cluster,
         Scope::Service(service("sql")),

@@ -25,7 +25,7 @@ async fn new_servers_allow_the_newest_commands_by_themselves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_commands_wait_until_every_server_has_reported_its_feature_level() {
+async fn a_new_cluster_allows_all_commands_before_its_last_server_starts() {
     let mut cluster = Cluster::new(3);
     cluster.start(1).await;
     cluster.start(2).await;
@@ -39,9 +39,6 @@ async fn new_commands_wait_until_every_server_has_reported_its_feature_level() {
         (bound == 2).then_some(())
     })
     .await;
-    let level = reader.read(|state| state.settings().feature_level);
-    assert_eq!(level, 1, "server 3 was never heard of");
-    cluster.start(3).await;
     newest_level(&cluster, 1).await;
     cluster.stop_all().await;
 }

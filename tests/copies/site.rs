@@ -81,7 +81,6 @@ impl Site {
     /// Shortens the intervals of nodes without a primary, so that the test need not wait.
     async fn quicken(&self) {
         let admin = self.client.admin();
-        // Retry until the servers have raised the feature level.
         let set = until("the settings are taken", SETTLE_BOUND, async || {
             let now = admin.automation(Consistency::Linearizable).await;
             let now = now.map_err(|why| why.to_string())?;

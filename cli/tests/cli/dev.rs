@@ -239,10 +239,6 @@ fn a_service_comes_and_goes() {
 #[test]
 fn a_joining_node_is_removed_with_its_instance_of_copies() {
     let dev = Dev::start_with(None, &["--no-redis"]);
-    poll("every server knows the commands on copies", || {
-        let (_, settings) = json(&dev.ask(&["settings", "show", "--json"]));
-        settings["feature_level"].as_u64() >= Some(3)
-    });
     day(
         &dev,
         &[

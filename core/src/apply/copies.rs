@@ -7,8 +7,8 @@ use crate::copies::{
     RebalanceStep, Refusal, Removing, StoreRecord,
 };
 use crate::{
-    Instance, Key, Member, Node, NodeId, NodeRef, Policy, Record, Reject, RejectCode, ServiceName,
-    State, change::Change, copies::ITEMS_PER_REQUEST_MAX,
+    Instance, Key, Member, Node, NodeId, NodeRef, Record, Reject, RejectCode, ServiceName, State,
+    change::Change, copies::ITEMS_PER_REQUEST_MAX,
 };
 use std::sync::Arc;
 
@@ -237,9 +237,6 @@ fn rebalance(change: &mut Change<'_>, name: &ServiceName, step: RebalanceStep) -
 
 /// Promise 9: refuses a drain that would leave items with too few fresh copies, and names the items.
 pub(super) fn check_drain(state: &State, node: &Node) -> Result<(), Reject> {
-    if state.settings.feature_level < 3 {
-        return Ok(());
-    }
     for service in state.services_on(node.id) {
         if let Some(ledger) = state.ledger(service) {
             let obstacles = ledger.drain_obstacles(node.id, NAMED);
@@ -271,20 +268,6 @@ pub(super) fn check_service(state: &State, name: &ServiceName) -> Result<(), Rej
     }
     let reject = Reject::new(RejectCode::ServiceHasItems, format!("service {name}"));
     Err(reject.values(0, items).detail("remove its items first"))
-}
-
-/// Refuses a policy that servers of an earlier feature level would not understand.
-pub(super) fn check_policy(state: &State, policy: &Policy) -> Result<(), Reject> {
-    let usual = crate::CopiesPolicy::default();
-    let newer = matches!(policy, Policy::Copies(policy)
-        if policy.repair_grace_ms != usual.repair_grace_ms
-            || policy.transfers_per_node != usual.transfers_per_node);
-    let active = state.settings.feature_level;
-    if newer && active < 3 {
-        let reject = Reject::new(RejectCode::FeatureLevelTooLow, "the policy");
-        return Err(reject.values(3, active.into()));
-    }
-    Ok(())
 }
 
 fn refuse(node: &Node, service: &ServiceName, obstacles: Obstacles) -> Result<(), Reject> {

@@ -33,7 +33,6 @@ fn add(change: &mut Change<'_>, name: &ServiceName, policy: Policy) -> Verdict {
     }
     within_limit("services", change.state.services.len(), SERVICES_MAX)?;
     check(name, &policy)?;
-    copies::check_policy(change.state, &policy)?;
     let vacant = policy.kind() == Kind::Primary && !change.state.assignments.contains_key(name);
     if vacant {
         // Assignments outlive their services, so the bound on services does not bound them.
@@ -75,7 +74,6 @@ fn update(
         );
     }
     check(name, &policy)?;
-    copies::check_policy(change.state, &policy)?;
     if policy != now.policy {
         if acks_of(&policy) > acks_of(&now.policy) {
             state_members_anew(change, name);

@@ -37,7 +37,8 @@ struct Walk {
 
 impl Walk {
     fn new(seed: u64) -> Self {
-        let state = State::default();
+        let mut state = State::default();
+        state.put(level_0());
         Self {
             dice: Dice::new(seed),
             mirror: state.clone(),
@@ -252,8 +253,8 @@ fn random_commands_break_nothing() {
         let mut walk = Walk::new(seed);
         for step in 0..STEPS_PER_SEED {
             walk.label = format!("TENURE_WALK_SEED={seed}, step {step}");
-            if step == STEPS_PER_SEED / 8 {
-                let rise = Command::RaiseFeatureLevel { from: 1, to: 2 };
+            if step == 5 {
+                let rise = Command::RaiseFeatureLevel { from: 0, to: 1 };
                 let _ = walk.apply(None, rise, &mut counts);
             }
             if step == STEPS_PER_SEED / 2 {

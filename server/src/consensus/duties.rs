@@ -220,6 +220,11 @@ mod tests {
 
     fn state(admitted: &[u64], retired: &[u64]) -> State {
         let mut state = State::default();
+        let settings = Settings {
+            feature_level: NEWEST - 1,
+            ..Settings::default()
+        };
+        state.put(tenure_core::Record::Settings(settings.into()));
         let endpoint = |port: u64| Endpoint::new(&format!("127.0.0.1:{port}")).unwrap();
         let all = [
             (admitted, ServerStatus::Admitted),
@@ -250,7 +255,7 @@ mod tests {
         };
         let servers = [server(1), server(2)];
         let raised = Some(Command::RaiseFeatureLevel {
-            from: 1,
+            from: NEWEST - 1,
             to: NEWEST,
         });
         let all = levels(&[Some(NEWEST), Some(NEWEST), None]);
@@ -260,7 +265,7 @@ mod tests {
         assert_eq!(raise(&state(&[1, 2, 3], &[]), &servers, all), None);
         let silent = levels(&[Some(NEWEST), None]);
         assert_eq!(raise(&state(&[1, 2], &[]), &servers, silent), None);
-        let old = levels(&[Some(NEWEST), Some(1)]);
+        let old = levels(&[Some(NEWEST), Some(NEWEST - 1)]);
         assert_eq!(raise(&state(&[1, 2], &[]), &servers, old), None);
         // The level of a newer server counts only up to what this server supports.
         let newer = levels(&[Some(NEWEST), Some(NEWEST + 1)]);

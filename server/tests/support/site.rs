@@ -5,7 +5,7 @@ use super::member::Member;
 use super::{Cluster, eventually, payload};
 use tenure_core::{
     Command, CopiesPolicy, Endpoint, Millis, NodeId, NodeRef, Outcome, Policy, RejectCode,
-    ServiceName, Settings,
+    ServiceName,
 };
 use tenure_proto::v1::{self, copies_client::CopiesClient};
 use tonic::transport::Channel;
@@ -28,15 +28,6 @@ pub async fn commit(cluster: &Cluster, command: Command) {
     .await;
 }
 
-pub async fn newest_level(cluster: &Cluster) {
-    eventually("the newest feature level", || async {
-        let reader = cluster.consensus(cluster.leader().await).reader();
-        let level = reader.read(|state| state.settings().feature_level);
-        (level == Settings::FEATURE_LEVEL_SUPPORTED).then_some(())
-    })
-    .await;
-}
-
 pub fn service() -> ServiceName {
     ServiceName::new(SERVICE).expect("a name")
 }
@@ -52,7 +43,6 @@ pub fn policy(copies: u32, grace: u64) -> Policy {
 
 /// Members on nodes with an instance of the service each; every one has a session with every server.
 pub async fn site(cluster: &Cluster, nodes: u64, policy: Policy) -> Vec<Member> {
-    newest_level(cluster).await;
     let name = service();
     commit(cluster, Command::AddService { name, policy }).await;
     let servers: Vec<u64> = cluster.running.keys().copied().collect();

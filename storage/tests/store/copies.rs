@@ -45,13 +45,10 @@ fn wrote(of: u64, replaces: u64, holders: Vec<NodeId>) -> Reported {
 
 /// Five nodes that have joined, and items that are written to three of them each.
 fn site() -> Vec<Command> {
-    let mut all = vec![
-        Command::RaiseFeatureLevel { from: 1, to: 3 },
-        Command::AddService {
-            name: service(),
-            policy: Policy::Copies(CopiesPolicy::default()),
-        },
-    ];
+    let mut all = vec![Command::AddService {
+        name: service(),
+        policy: Policy::Copies(CopiesPolicy::default()),
+    }];
     for node in 1..=5 {
         all.push(add_node(node));
         let named = NodeRef::Id(NodeId(node));

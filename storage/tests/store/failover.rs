@@ -47,13 +47,10 @@ fn account() -> Account {
 
 /// A service of three nodes whose primary was chosen on evidence.
 fn a_world() -> Vec<Command> {
-    let mut all = vec![
-        Command::RaiseFeatureLevel { from: 1, to: 2 },
-        Command::AddService {
-            name: redis(),
-            policy: Policy::default_for(Kind::Primary),
-        },
-    ];
+    let mut all = vec![Command::AddService {
+        name: redis(),
+        policy: Policy::default_for(Kind::Primary),
+    }];
     for number in 1..=3 {
         let node = NodeRef::Id(NodeId(number));
         all.push(add_node(number));

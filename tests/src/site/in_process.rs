@@ -161,14 +161,6 @@ impl<S: Store> Site<S> {
             })
             .await;
         }
-        self.until("feature level 2", async || {
-            use tenure_core::{Filter, Record};
-            let (discovery, all) = (self.client.discovery(), Filter::default());
-            let listed = discovery.list(&all, tenure_client::Consistency::Linearizable);
-            let raised = |it: &Record| matches!(it, Record::Settings(it) if it.feature_level >= 2);
-            listed.await.ok()?.records.iter().any(raised).then_some(())
-        })
-        .await;
     }
 
     /// Commits a command.

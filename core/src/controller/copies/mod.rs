@@ -103,7 +103,7 @@ type Asking = (Asked, CopiesCommand);
 impl Leading {
     /// Works on the copies of all services. Most of the time nothing is due, and the call is cheap.
     pub(super) fn tend_copies(&mut self, look: Look<'_>, out: &mut Vec<Output>) {
-        if look.state.settings().feature_level < 3 || !self.authority.may_grant(look) {
+        if !self.authority.may_grant(look) {
             return;
         }
         let replacing = self.is_replacing();

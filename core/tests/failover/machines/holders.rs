@@ -61,7 +61,6 @@ impl Bench {
             notes: Vec::new(),
             hears: true,
         };
-        bench.commit(Command::RaiseFeatureLevel { from: 1, to: 3 });
         bench.commit(Command::AddService {
             name: service(),
             policy: Policy::Copies(CopiesPolicy {

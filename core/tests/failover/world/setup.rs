@@ -77,8 +77,6 @@ impl Setup {
 
 impl World {
     pub(super) fn set_up(&mut self, setup: &Setup) {
-        self.must(Command::RaiseFeatureLevel { from: 1, to: 2 });
-        self.must(Command::RaiseFeatureLevel { from: 2, to: 3 });
         self.must(Command::SetAutomation {
             expected: Revision(0),
             automation: setup.automation,
