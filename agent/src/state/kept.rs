@@ -25,8 +25,6 @@ const KIND: Kind = Kind {
     magic: *b"TENUREAK",
     version: 2,
 };
-/// Version 1 has neither `electors` nor `rules`.
-const EARLIER: Kind = Kind { version: 1, ..KIND };
 
 /// The most bytes that one service takes, with its name twice and all numbers at their longest. Then the most
 /// bytes of one elector, and of the rest of a record.
@@ -144,13 +142,7 @@ fn latest(path: &Path, bytes: &[u8]) -> Result<Option<Stored>, StateError> {
     let (one, other) = bytes.split_at(bytes.len() / 2);
     let mut latest: Option<Stored> = None;
     for place in [one, other] {
-        let found = match envelope::unseal::<Stored>(path, KIND, place) {
-            Err(StateError::UnknownVersion { found, .. }) if found == EARLIER.version => {
-                envelope::unseal::<Stored>(path, EARLIER, place)
-            }
-            found => found,
-        };
-        match found {
+        match envelope::unseal::<Stored>(path, KIND, place) {
             Ok(Unsealed::Whole(stored)) => {
                 let is_later = |known: &Stored| known.sequence > stored.sequence;
                 if !latest.as_ref().is_some_and(is_later) {
@@ -267,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_of_format_version_1_is_read_and_followed_by_one_of_version_2() {
+    fn a_record_of_format_version_1_is_refused() {
         let place = tempfile::tempdir().unwrap();
         let folder = Folder::open(place.path()).unwrap();
         let body = format!("{{\"sequence\":1,\"boot\":\"boot\",\"node\":3,{SERVICES}}}");
@@ -276,10 +268,11 @@ mod tests {
         bytes[4_096..4_114].copy_from_slice(head);
         bytes[4_114..4_114 + body.len()].copy_from_slice(body.as_bytes());
         std::fs::write(folder.file(FILE), bytes).unwrap();
-        let (mut file, found) = open(&folder, 1);
-        assert_eq!(found, Some(kept(4, &["a"])));
-        file.write(&kept_by_rules()).unwrap();
-        assert_eq!(open(&folder, 1).1, Some(kept_by_rules()));
+        let refused = KeptFile::open(&folder, "boot", NodeId(3), 1);
+        assert!(matches!(
+            refused,
+            Err(StateError::UnknownVersion { found: 1, .. })
+        ));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use tenure_core::{ControlLoss, Endpoint, Epoch, Member, Millis, Moment, NodeId, 
 /// them.
 pub(super) const ELECTORS_MAX: usize = 128;
 
-/// A record in format version 2. Version 1 has neither `electors` nor `rules`. Never change the fields.
+/// A record in format version 2. Never change the fields.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Stored {
     /// Grows by one with each record.
@@ -20,9 +20,7 @@ pub(super) struct Stored {
     pub(super) boot: String,
     pub(super) node: NodeId,
     pub(super) services: BTreeMap<ServiceName, StoredService>,
-    #[serde(default)]
     electors: BTreeMap<ServiceName, BTreeMap<NodeId, Endpoint>>,
-    #[serde(default)]
     rules: Option<StoredRules>,
 }
 
@@ -66,7 +64,7 @@ pub(super) struct StoredService {
     leased_until: Moment,
     pledged_until: Moment,
     surveyed: Epoch,
-    /// Missing if unknown, and in the records of earlier agents.
+    /// Missing if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     terms: Option<(u32, bool)>,
     /// Missing if no leader has named one.
