@@ -5,8 +5,8 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixListener};
 use std::sync::{Mutex, PoisonError};
 
-/// The lowest port of the kernel's default range for outgoing connections. Ports are taken from below it:
-/// a port inside could be handed to somebody's outgoing connection while its server is down.
+/// The start of the kernel's default ephemeral range. An outgoing connection could take such a port while its
+/// server is down, so tests use lower ports.
 const EPHEMERAL_FROM: u16 = 32_768;
 const FIRST: u16 = 12_000;
 
@@ -21,11 +21,11 @@ pub struct NoFreePorts {
     wanted: usize,
 }
 
-/// `wanted` distinct TCP ports that are free on loopback, and that no other process asking here gets
-/// while this one lives: each is reserved by an abstract socket name, which ends with the process.
+/// Reserves `wanted` free TCP ports until this process exits.
+/// An abstract socket for each port keeps other test processes from choosing the same one.
 ///
 /// # Errors
-/// When the whole range holds fewer free ports than asked for; a retry helps only once some were released.
+/// Too few ports are free.
 pub fn free_ports(wanted: usize) -> Result<Vec<u16>, NoFreePorts> {
     let span = EPHEMERAL_FROM - FIRST;
     // Processes that run side by side start their search at different places.

@@ -1,4 +1,4 @@
-//! A server as a child process: started, killed, stopped and started again by its pid, and never left behind.
+//! A child process that a test can start, kill, freeze and restart.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// How long a server may take to follow SIGTERM before it is killed.
+/// The time from SIGTERM to SIGKILL.
 const STOP_BOUND: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(1);
 const LOG_TAIL_BYTES: usize = 2_000;
 
-/// What can go wrong with a child process. None of it changes data, so starting again is safe.
+/// A failure of a child process. Starting the process again is safe.
 #[derive(Debug, thiserror::Error)]
 pub enum ProcessError {
     /// The program could not be run.
@@ -22,7 +22,7 @@ pub enum ProcessError {
     Start {
         /// The program asked for.
         program: PathBuf,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
     /// The file that takes the program's output could not be opened.
@@ -30,34 +30,34 @@ pub enum ProcessError {
     Log {
         /// The log file.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
     /// The system refused a signal or a wait.
     #[error("cannot {what} {name} (pid {pid}): {source}")]
     Signal {
-        /// What was tried.
+        /// The operation.
         what: &'static str,
         /// The process's name.
         name: String,
         /// Its process id.
         pid: u32,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
-    /// The process ended although nobody asked it to.
+    /// The process exited unexpectedly.
     #[error("{name} ended by itself ({status}); the end of its output:\n{tail}")]
     Ended {
         /// The process's name.
         name: String,
-        /// How it ended.
+        /// The exit status.
         status: ExitStatus,
         /// The last lines of its output.
         tail: String,
     },
 }
 
-/// One server process and all that is needed to start it again. Dropping it kills the process and waits for its end.
+/// A restartable child process. Dropping it kills the process and waits for the exit.
 #[derive(Debug)]
 pub struct Process {
     name: String,
@@ -84,8 +84,7 @@ impl Process {
         }
     }
 
-    /// Hides the caller's environment variables that start with `prefix` from the process, so that its settings
-    /// are those the bench states.
+    /// Hides the environment variables that start with `prefix`. They could override the configuration.
     #[must_use]
     pub fn without_env(mut self, prefix: &'static str) -> Self {
         self.drop_env_prefix = Some(prefix);
@@ -130,10 +129,10 @@ impl Process {
         Ok(())
     }
 
-    /// Whether the process is still there, as an error with the end of its output when it is not.
+    /// Checks that a started process still runs.
     ///
     /// # Errors
-    /// [`ProcessError::Ended`] when a started process ended by itself.
+    /// [`ProcessError::Ended`], with the end of the log.
     pub fn check(&mut self) -> Result<(), ProcessError> {
         let Some(child) = self.child.as_mut() else {
             return Ok(());
@@ -193,7 +192,7 @@ impl Process {
         self.signal("stop", Signal::TERM)
     }
 
-    /// Freezes the process (SIGSTOP): it keeps its sockets and says nothing.
+    /// Sends SIGSTOP. The sockets of the process stay open.
     ///
     /// # Errors
     /// The system refused the signal.
@@ -223,10 +222,10 @@ impl Process {
             .map_err(|source| self.signal_error(what, source.into()))
     }
 
-    /// Waits for the end of a process that was asked to end, and kills it after five seconds.
+    /// Waits for the exit after [`terminate`](Self::terminate). Sends SIGKILL after five seconds.
     ///
     /// # Errors
-    /// The system refused to say how the process fares, or to kill it.
+    /// The wait or the kill failed.
     pub async fn finish(&mut self) -> Result<(), ProcessError> {
         let deadline = Instant::now() + STOP_BOUND;
         while let Some(child) = self.child.as_mut() {
@@ -295,7 +294,7 @@ pub async fn stop_all(all: impl IntoIterator<Item = &mut Process>) -> Result<(),
 impl Drop for Process {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // An error here means that the process is already gone, which is what is wanted.
+            // An error means that the process has exited already.
             let _already_gone = child.kill();
             let _already_reaped = child.wait();
         }

@@ -1,4 +1,4 @@
-//! What a client knows about who is primary, and when it was told.
+//! A client's view of the primary.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,28 +10,28 @@ use tokio::task::JoinSet;
 
 use super::moment::Moment;
 
-/// Whom the system last named as primary.
+/// The latest announcement of a primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Named {
-    /// None while nobody serves.
+    /// `None` while no primary serves.
     pub address: Option<SocketAddr>,
-    /// When this was told.
+    /// When the announcement arrived.
     pub at: Moment,
 }
 
-/// Keeps who is primary, until it is dropped.
+/// Tracks the primary until dropped.
 #[derive(Debug)]
 pub struct Follower {
-    /// Whom the system named last.
+    /// The latest announcement.
     pub named: watch::Receiver<Named>,
-    /// Asks the system, for one that does not tell everything by itself.
+    /// Makes the follower query the system. Only Sentinel needs this.
     pub doubt: Arc<Notify>,
-    /// Ends what listens.
+    /// Dropping these tasks ends the subscription.
     _tasks: JoinSet<()>,
 }
 
 impl Follower {
-    /// A follower that is told by `tasks`.
+    /// Wraps `tasks` that update `named`.
     #[must_use]
     pub fn new(named: watch::Receiver<Named>, doubt: Arc<Notify>, tasks: JoinSet<()>) -> Self {
         Self {
@@ -51,7 +51,7 @@ impl Follower {
         Self::new(named, Arc::new(Notify::new()), JoinSet::new())
     }
 
-    /// A follower of what Tenure tells of a service.
+    /// Follows a service through Tenure's watch.
     ///
     /// # Errors
     /// No server answers. A retry is safe.
@@ -71,14 +71,14 @@ fn address_of(follow: &Follow) -> Option<SocketAddr> {
     follow.current()?.endpoint.as_str().parse().ok()
 }
 
-/// Tells who serves, until there is nothing more to hear.
+/// Publishes each change until the watch ends.
 async fn pass_on(mut follow: Follow, teller: watch::Sender<Named>) {
     while follow.changed().await.is_ok() {
         tell(&teller, address_of(&follow));
     }
 }
 
-/// Tells a primary, if that is news.
+/// Publishes the primary, if it has changed.
 pub fn tell(teller: &watch::Sender<Named>, address: Option<SocketAddr>) {
     teller.send_if_modified(|named| {
         let news = named.address != address;

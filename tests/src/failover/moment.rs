@@ -1,5 +1,4 @@
-//! Time as all processes of this machine see it alike, so that what a client in another process saw can be put
-//! beside what this one did.
+//! Timestamps that can be compared across the processes of one machine.
 
 use std::time::Duration;
 
@@ -20,14 +19,14 @@ impl Moment {
         Self(seconds.saturating_mul(1_000_000).saturating_add(micros))
     }
 
-    /// So much later.
+    /// Adds a duration.
     #[must_use]
     pub fn plus(self, span: Duration) -> Self {
         let micros = u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
         Self(self.0.saturating_add(micros))
     }
 
-    /// So much earlier.
+    /// Subtracts a duration.
     #[must_use]
     pub fn minus(self, span: Duration) -> Self {
         let micros = u64::try_from(span.as_micros()).unwrap_or(u64::MAX);

@@ -1,6 +1,5 @@
-//! Places of their own: each in a network namespace, joined by a bridge in the namespace of whoever made them, so that
-//! one can be cut off from all or from some, both ways or one way. The namespaces have no names and end with their
-//! processes: nothing of them can be left behind.
+//! Hosts in separate network namespaces, joined by a bridge on the hub. A test can cut any link, one way or both.
+//! The namespaces have no names, so they disappear with their processes.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -21,11 +20,11 @@ const HOLDER_BOUND: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(1);
 /// The last byte of the hub's address.
 const HUB_LAST: u8 = 254;
-/// All that `Network::namespaces` will need, tried in a namespace that is gone at once.
+/// The commands that `Network::namespaces` needs, for a probe in a temporary namespace.
 const TRIAL: &str =
     "ip link set lo up && ip link add b0 type bridge && ip link add v0 type veth peer name v1";
 
-/// What can go wrong with namespaces. What was begun of a network ends with it, so making another is safe.
+/// A failure to make or change a network. Making a new network is safe.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
     /// A command of the system failed.
@@ -50,17 +49,17 @@ pub enum NetworkError {
     Enter {
         /// The process in that namespace.
         pid: u32,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
 }
 
-/// A place that processes run at.
+/// A network namespace in which processes run.
 #[derive(Clone, Debug)]
 pub struct Host {
-    /// Where others reach it.
+    /// The host's address.
     pub ip: Ipv4Addr,
-    /// A process in its namespace; none when it is the namespace of whoever made the network.
+    /// The pid of a process in the namespace. `None` for the caller's own namespace.
     holder: Option<u32>,
 }
 
@@ -76,7 +75,7 @@ impl Host {
         Ok(SocketAddr::from((self.ip, free_ports(1)?[0])))
     }
 
-    /// The program and arguments that run `program` there. The process keeps its id: `nsenter` becomes it.
+    /// The command that runs `program` on this host. `nsenter` execs the program, so the pid stays the same.
     fn command(&self, program: &Path, args: Vec<String>) -> (OsString, Vec<String>) {
         let Some(holder) = self.holder else {
             return (program.into(), args);
@@ -94,11 +93,10 @@ impl Host {
         Process::new(name, Path::new(&program), args, log.to_path_buf())
     }
 
-    /// Moves the calling thread there, and with it the threads and processes that it starts from now on. To be called on
-    /// a thread of its own.
+    /// Moves the calling thread to this host. Its future threads and processes inherit the namespace.
     ///
     /// # Errors
-    /// The system refuses. A retry is safe.
+    /// A system call or `ip` failed. A retry is safe.
     pub fn enter(&self) -> Result<(), NetworkError> {
         self.holder.map_or(Ok(()), enter)
     }
@@ -130,7 +128,7 @@ impl Host {
         Err(failed(told(&output)))
     }
 
-    /// The name of the interface that leads to the others, from its own side.
+    /// The interface that connects this host to the others.
     fn interface(&self) -> &'static str {
         if self.holder.is_some() {
             "eth0"
@@ -143,7 +141,7 @@ impl Host {
         self.ip.octets()[3]
     }
 
-    /// What makes packets to `other` arrive there, or at an interface that nobody has.
+    /// The `ip` command that sets the ARP entry for `other`. A false MAC address makes packets vanish.
     fn neighbour(&self, other: &Self, arrives: bool) -> String {
         let (ip, last, device) = (other.ip, other.last(), self.interface());
         let kind = if arrives { 0 } else { 0xff };
@@ -161,9 +159,9 @@ fn link_address(kind: u8, last: u8) -> String {
 /// The hosts of one run.
 #[derive(Debug)]
 pub struct Network {
-    /// The namespace of whoever made the network.
+    /// The caller's namespace, which holds the bridge.
     pub hub: Host,
-    /// The others.
+    /// The hosts on the bridge.
     pub hosts: Vec<Host>,
     holders: Vec<Process>,
 }
@@ -179,8 +177,8 @@ impl Network {
         }
     }
 
-    /// Makes `hosts` hosts with a namespace each, at most 200. To be called by a thread that is in a namespace of its
-    /// own ([`enter_new`], or `unshare`). The processes that hold the namespaces are members of `group` if one is named.
+    /// Makes up to 200 hosts. The calling thread must be in its own namespace: use [`enter_new`] or `unshare`.
+    /// The processes that hold the namespaces join `group`.
     ///
     /// # Errors
     /// The system refuses. A retry is safe in another namespace.
@@ -204,7 +202,7 @@ impl Network {
         for at in 0..hosts {
             network.add_host(at, group, dir)?;
         }
-        // Who is where is said beforehand: a cut is of what is sent, not of questions that find no answer.
+        // Failed ARP lookups would tell a sender about a cut. Static entries prevent the lookups.
         let everybody: Vec<Place> = (0..hosts).map(Place::Host).chain([Place::Hub]).collect();
         network.arrive(&everybody, &everybody, true)?;
         Ok(network)
@@ -240,10 +238,10 @@ impl Network {
         !self.holders.is_empty()
     }
 
-    /// Lets nothing pass to or from a host. Nobody is told: links stay up, packets vanish.
+    /// Silently drops all packets to and from a host. Its link stays up.
     ///
     /// # Errors
-    /// The system refuses. A retry is safe.
+    /// A system call or `ip` failed. A retry is safe.
     pub fn cut(&self, host: usize) -> Result<(), NetworkError> {
         self.hub
             .ip(&[format!("link set {} nomaster", port_of(host))])
@@ -252,24 +250,24 @@ impl Network {
     /// Ends a cut.
     ///
     /// # Errors
-    /// The system refuses. A retry is safe.
+    /// A system call or `ip` failed. A retry is safe.
     pub fn heal(&self, host: usize) -> Result<(), NetworkError> {
         self.hub
             .ip(&[format!("link set {} master {BRIDGE}", port_of(host))])
     }
 
-    /// Lets nothing arrive that one of `from` sends to one of `to`. Nobody is told: packets vanish.
+    /// Silently drops the packets from any of `from` to any of `to`.
     ///
     /// # Errors
-    /// The system refuses. A retry is safe.
+    /// A system call or `ip` failed. A retry is safe.
     pub fn silence(&self, from: &[Place], to: &[Place]) -> Result<(), NetworkError> {
         self.arrive(from, to, false)
     }
 
-    /// Ends what [`silence`](Self::silence) began.
+    /// Undoes [`silence`](Self::silence).
     ///
     /// # Errors
-    /// The system refuses. A retry is safe.
+    /// A system call or `ip` failed. A retry is safe.
     pub fn let_hear(&self, from: &[Place], to: &[Place]) -> Result<(), NetworkError> {
         self.arrive(from, to, true)
     }
@@ -294,12 +292,12 @@ impl Network {
     }
 }
 
-/// One of those between whom packets pass.
+/// A sender or receiver of packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// The namespace of whoever made the network.
+    /// The caller's namespace.
     Hub,
-    /// The host at this place in the list.
+    /// The host with this index.
     Host(usize),
 }
 
@@ -312,7 +310,7 @@ fn port_of(host: usize) -> String {
     format!("host{host}")
 }
 
-/// How `unshare` makes a network namespace here.
+/// The flags that `unshare` needs on this machine to make a network namespace.
 ///
 /// # Errors
 /// The reason why it cannot be made, in one line.
@@ -333,11 +331,10 @@ pub fn permitted() -> Result<&'static [&'static str], String> {
     Err(why)
 }
 
-/// Moves the calling thread into a new network namespace, and with it the threads and processes that it starts from now
-/// on. It ends with the last of them.
+/// Moves the calling thread into a new network namespace. Its future threads and processes inherit the namespace.
 ///
 /// # Errors
-/// The system refuses: this must be root. A retry is safe.
+/// The caller is not root.
 pub fn enter_new(dir: &Path) -> Result<(), NetworkError> {
     let mut holder = hold(None, &dir.join("namespace.log"))?;
     enter(holder.pid().unwrap_or(0))?;

@@ -1,4 +1,4 @@
-//! What writers saw: every acknowledgement with its time and place, and what failed.
+//! A writer's record of acknowledged and failed writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -28,22 +28,22 @@ pub struct Ack {
     pub number: u64,
     /// When the writer sent the write.
     pub sent: Moment,
-    /// When it was acknowledged.
+    /// When the acknowledgement arrived.
     pub at: Moment,
-    /// Where.
+    /// The instance that acknowledged the write.
     pub by: SocketAddr,
 }
 
 /// All that one writer saw.
 #[derive(Clone, Debug, Default)]
 pub struct Trace {
-    /// In the order in which they came.
+    /// The acknowledgements, oldest first.
     pub acks: Vec<Ack>,
     /// When a write was refused, and with which error.
     pub refused: Vec<(Moment, String)>,
-    /// When it became clear that the outcome of a write is unknown.
+    /// The time of each [`Outcome::Unknown`].
     pub unknown: Vec<Moment>,
-    /// When the primary had a write and no replica said so in time.
+    /// The time of each [`Outcome::Unreplicated`].
     pub unreplicated: Vec<Moment>,
 }
 
@@ -60,8 +60,8 @@ impl Trace {
         self.unknown.iter().filter(|at| **at >= since).count()
     }
 
-    /// The longest time between two acknowledgements, of those of which a part lies between `from` and `until`; in
-    /// milliseconds. The time from the last one until `until` counts too.
+    /// The longest gap between two acknowledgements that overlaps `from..until`.
+    /// The gap from the last acknowledgement to `until` counts too.
     #[must_use]
     pub fn longest_gap_ms(&self, from: Moment, until: Moment) -> f64 {
         let mut longest: f64 = 0.0;
@@ -79,8 +79,7 @@ impl Trace {
         }
     }
 
-    /// How often another primary acknowledged than the one before, from `since` on. The late answer to a write that
-    /// was tried again elsewhere is no change.
+    /// Counts the changes of primary from `since` on. Ignores late answers to writes that were retried elsewhere.
     #[must_use]
     pub fn changes_since(&self, since: Moment) -> usize {
         let mut changes = 0;
@@ -96,8 +95,8 @@ impl Trace {
         changes
     }
 
-    /// Of writes that were acknowledged and lost: how many, when and by whom the first and the last of them were
-    /// acknowledged, and who acknowledged all the others. None when nothing was lost.
+    /// Describes the lost writes: their number, the first, the last, and the sequence of primaries.
+    /// Returns `None` if no write was lost.
     #[must_use]
     pub fn account_of(&self, lost: &BTreeSet<u64>, signal: Moment) -> Option<String> {
         let mut gone = self.acks.iter().filter(|ack| lost.contains(&ack.number));
@@ -121,7 +120,7 @@ impl Trace {
         ))
     }
 
-    /// How often which error was answered from `from` on.
+    /// Counts the refusals by error code, from `from` on.
     #[must_use]
     pub fn refusals_since(&self, from: Moment) -> BTreeMap<String, usize> {
         let mut counts = BTreeMap::new();
@@ -134,11 +133,11 @@ impl Trace {
     }
 }
 
-/// The trace of a writer that is at work.
+/// The trace of a running writer.
 #[derive(Clone, Debug)]
 pub struct Shared {
     trace: Arc<Mutex<Trace>>,
-    /// The first acknowledgement at every address, told to whoever waits for one.
+    /// Counts the acknowledgements of all writers in a group.
     news: Arc<watch::Sender<u64>>,
 }
 
@@ -174,7 +173,7 @@ impl Shared {
         }
     }
 
-    /// The first acknowledgement after `since` by another than `old`.
+    /// The first acknowledgement after `since` that does not come from `old`.
     #[must_use]
     pub fn first_elsewhere(&self, since: Moment, old: SocketAddr) -> Option<Ack> {
         let trace = self.lock();
@@ -182,7 +181,7 @@ impl Shared {
         latest.filter(|ack| ack.by != old).last().copied()
     }
 
-    /// What was seen so far.
+    /// A copy of the trace so far.
     #[must_use]
     pub fn seen(&self) -> Trace {
         self.lock().clone()

@@ -1,4 +1,4 @@
-//! The configuration of a `mariadbd`, as the page for operators wants it, and of the agent beside it.
+//! The accounts, files and configuration of a `mariadbd` or `mysqld`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use super::page;
 /// The service that is failed over.
 pub const SERVICE: &str = "mysql-server";
 
-/// A name and the word that goes with it.
+/// A user name and its password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Login {
     /// The account's name, valid from every host.
@@ -24,19 +24,19 @@ pub const AGENT: Login = Login {
     password: "an agent's word",
 };
 
-/// The account of those who may do everything, also write past a fence.
+/// The operators' account. It has all privileges, so a fence does not stop its writes.
 pub const OPERATOR: Login = Login {
     name: "operator",
     password: "an operator's word",
 };
 
-/// The account of those who write: it may do nothing that a fence does not stop.
+/// The application's account. A fence stops all its writes.
 pub const WRITER: Login = Login {
     name: "app",
     password: "a writer's word",
 };
 
-/// The account of those who save and look after the data: it may lock everything, and write nothing.
+/// The account for backups. It may lock all tables and may not write.
 pub const KEEPER: Login = Login {
     name: "keeper",
     password: "a keeper's word",
@@ -62,13 +62,13 @@ impl Files {
         self.folder.join("data")
     }
 
-    /// What it says of itself.
+    /// Its log.
     #[must_use]
     pub fn log(&self) -> PathBuf {
         self.folder.join("mariadbd.log")
     }
 
-    /// Made by whoever wants it started.
+    /// The agent creates this file to request a start.
     #[must_use]
     pub fn wanted(&self) -> PathBuf {
         self.folder.join("start")
@@ -81,8 +81,8 @@ impl Files {
     }
 }
 
-/// The configuration of a `mariadbd` with this number, `more` at its end. Roles are the agent's business: it comes up
-/// taking no writes, and following nobody.
+/// The configuration of a `mariadbd`, followed by `more`.
+/// The server starts read-only and without replication, because the agent assigns its role.
 #[must_use]
 pub fn mariadbd(files: &Files, address: SocketAddr, number: u64, more: &str) -> String {
     let common = common(files, address, number);
@@ -94,7 +94,7 @@ pub fn mariadbd(files: &Files, address: SocketAddr, number: u64, more: &str) -> 
     )
 }
 
-/// The configuration of a `mysqld`: what the page for operators says, and nothing else that matters to an agent.
+/// The configuration of a `mysqld`. All settings that matter to the agent come from the documentation.
 #[must_use]
 pub fn mysqld(files: &Files, address: SocketAddr, number: u64, more: &str) -> String {
     let common = common(files, address, number);

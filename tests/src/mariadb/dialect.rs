@@ -25,7 +25,7 @@ pub fn mysql_folder() -> Option<PathBuf> {
 }
 
 impl Dialect {
-    /// What stands in the names of accounts, sections and statements for the server's program.
+    /// The name of the server program.
     #[must_use]
     pub fn program_name(self) -> &'static str {
         match self {

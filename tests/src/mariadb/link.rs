@@ -17,9 +17,9 @@ const ANSWER_BOUND: Duration = Duration::from_secs(10);
 /// A connection, logged in.
 ///
 /// # Errors
-/// It is not reached within [`CONNECT_BOUND`], or refuses. A retry is safe.
+/// No connection within [`CONNECT_BOUND`], or a refused login. A retry is safe.
 pub async fn connect(address: SocketAddr, login: Login) -> Result<Conn> {
-    // What is named here is not asked for: one round trip fewer.
+    // Without the last three options, the client would query them, which costs a round trip.
     let opts = OptsBuilder::default()
         .ip_or_hostname(address.ip().to_string())
         .tcp_port(address.port())
@@ -34,7 +34,7 @@ pub async fn connect(address: SocketAddr, login: Login) -> Result<Conn> {
 /// All rows of a query, on a connection of its own.
 ///
 /// # Errors
-/// It is not reached, does not answer within ten seconds, or refuses. Whether a retry is safe depends on the query.
+/// No connection, no answer within ten seconds, or an error reply. A retry may repeat the query.
 pub async fn ask<T>(address: SocketAddr, login: Login, query: &str) -> Result<Vec<T>>
 where
     T: FromRow + Send + 'static,
@@ -45,10 +45,10 @@ where
     Ok(rows)
 }
 
-/// Several statements whose rows nobody wants, one after the other on a connection of their own.
+/// Runs statements in order on a new connection, and discards their rows.
 ///
 /// # Errors
-/// As of [`ask`], at the first that fails.
+/// See [`ask`], at the first that fails.
 pub async fn tell(address: SocketAddr, login: Login, statements: &[&str]) -> Result<()> {
     let mut connection = connect(address, login).await?;
     for statement in statements {
@@ -58,10 +58,10 @@ pub async fn tell(address: SocketAddr, login: Login, statements: &[&str]) -> Res
     Ok(())
 }
 
-/// What comes of `doing`, unless it takes longer.
+/// Runs `doing` with a timeout.
 ///
 /// # Errors
-/// Its own, or that of the time.
+/// The error of `doing`, or the timeout.
 pub async fn within<T>(bound: Duration, doing: impl Future<Output = Result<T>>) -> Result<T> {
     match tokio::time::timeout(bound, doing).await {
         Ok(done) => done,
@@ -72,17 +72,17 @@ pub async fn within<T>(bound: Duration, doing: impl Future<Output = Result<T>>) 
 /// The value of a variable or a state, by its statement (`SHOW GLOBAL STATUS LIKE ..`); empty when there is none.
 ///
 /// # Errors
-/// As of [`ask`]. A retry is safe.
+/// See [`ask`]. A retry is safe.
 pub async fn shown(address: SocketAddr, login: Login, query: &str) -> Result<String> {
     let rows: Vec<(String, String)> = ask(address, login, query).await?;
     let first = rows.into_iter().next();
     Ok(first.map(|(_name, value)| value).unwrap_or_default())
 }
 
-/// Those of these writes of a writer that are not there.
+/// Returns the `numbers` of this writer that the server lacks.
 ///
 /// # Errors
-/// As of [`ask`]. A retry is safe.
+/// See [`ask`]. A retry is safe.
 pub async fn missing(
     address: SocketAddr,
     login: Login,

@@ -1,5 +1,4 @@
-//! Real `mariadbd` processes for tests and benches: made from a template, each with its own folder and port, a writer
-//! that follows the primary, and what it reads back.
+//! MariaDB and MySQL servers as child processes, and their clients.
 
 pub mod config;
 pub mod dialect;

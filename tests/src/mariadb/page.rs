@@ -1,11 +1,11 @@
-//! What the page for operators says: tests do as it says, so that it stays true.
+//! Reads settings and statements from the operators' documentation. Tests use them, so the page stays correct.
 
 use super::config::AGENT;
 use super::dialect::Dialect;
 
 const PAGE: &str = include_str!("../../../docs/mysql.md");
 const ENDS: &str = "```";
-/// What stands there in the place of the password.
+/// The page's placeholder for the password.
 const PASSWORD: &str = "'...'";
 
 /// The block of the page that begins with this text, without the text. Empty when there is none.
@@ -15,8 +15,7 @@ pub fn block(begins: &str) -> &'static str {
     rest.split(ENDS).next().unwrap_or_default()
 }
 
-/// The statements by which an operator makes the agent's account on a server, as the page has them; with the first
-/// nothing of it gets into the binary log.
+/// The page's statements that create the agent's account. The first one turns off binary logging.
 #[must_use]
 pub fn agents_account(dialect: Dialect) -> Vec<String> {
     let text = match dialect {

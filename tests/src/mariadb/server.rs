@@ -1,4 +1,4 @@
-//! One `mariadbd` as a child process, and somebody who starts it when that is wanted, as a service manager does.
+//! One `mariadbd` as a child process. A thread plays the service manager: it starts the server when the agent asks.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -17,13 +17,13 @@ use crate::process::{Process, ProcessError};
 use crate::site::config;
 use crate::store::Store;
 
-/// How often it is looked whether somebody wants it started.
+/// The poll interval for start requests.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// One `mariadbd`. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Mariadb {
-    /// Where it is reached.
+    /// The address for clients and replicas.
     pub address: SocketAddr,
     /// Its files.
     pub files: Files,
@@ -35,7 +35,7 @@ pub struct Mariadb {
 #[derive(Debug)]
 struct Shared {
     process: Mutex<Process>,
-    /// It was killed, and is to stay so until the test has it started.
+    /// The test keeps the server down, so start requests are ignored.
     is_down: AtomicBool,
     is_over: AtomicBool,
 }
@@ -43,7 +43,7 @@ struct Shared {
 /// The program.
 const PROGRAM: &str = "mariadbd";
 
-/// The program, as the system finds it: in the path, or where the distribution puts servers.
+/// Finds `mariadbd` in `PATH` or in `/usr/sbin`.
 #[must_use]
 pub fn program() -> PathBuf {
     let folder = Path::new("/usr/sbin");
@@ -63,7 +63,7 @@ pub fn arguments(files: &Files) -> Vec<String> {
 }
 
 impl Mariadb {
-    /// Gives `process`, which must have [`arguments`], its data and its configuration, and does not start it.
+    /// Writes the server's data and configuration, and does not start it. `process` must have [`arguments`].
     ///
     /// # Errors
     /// [`TemplateError`]. A retry is safe in an empty folder.
@@ -121,7 +121,7 @@ impl Mariadb {
         self.shared.start()
     }
 
-    /// Kills it with SIGKILL, and waits until it is gone. It stays away until it is [started](Self::start).
+    /// Sends SIGKILL and waits for the exit. The server stays down until [`start`](Self::start).
     ///
     /// # Errors
     /// The system refused, or it had ended by itself.
@@ -130,7 +130,7 @@ impl Mariadb {
         self.lock().kill()
     }
 
-    /// Gives it the data that it began with, as after the loss of its disk. It must not run.
+    /// Resets the data to the template, like a replaced disk. The server must be down.
     ///
     /// # Errors
     /// [`TemplateError`].
@@ -140,13 +140,12 @@ impl Mariadb {
         self.template.copy_to(&self.files)
     }
 
-    /// Once it ends it stays away until it is [started](Self::start).
+    /// Ignores the agent's start requests until [`start`](Self::start).
     pub fn stay_away(&self) {
         self.shared.is_down.store(true, Ordering::Relaxed);
     }
 
-    /// Tells it to stop in order, as a service manager does, and does not wait. It stays away until it is
-    /// [started](Self::start).
+    /// Sends SIGTERM without waiting. The server stays down until [`start`](Self::start).
     ///
     /// # Errors
     /// The system refused, or it had ended by itself.
@@ -155,15 +154,15 @@ impl Mariadb {
         self.lock().terminate()
     }
 
-    /// Whether it runs.
+    /// Checks that the server still runs.
     ///
     /// # Errors
-    /// It ended by itself; with the end of its log.
+    /// The server has exited. The error has the end of its log.
     pub fn check(&self) -> Result<(), ProcessError> {
         self.lock().check()
     }
 
-    /// Its process while it runs.
+    /// The pid of the running server.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.lock().pid()
@@ -236,10 +235,10 @@ impl Drop for Mariadb {
         self.shared.is_over.store(true, Ordering::Relaxed);
         if let Some(starter) = self.starter.take() {
             starter.thread().unpark();
-            // It cannot panic, and whoever drops this may be in a panic already.
+            // A second panic during unwinding would abort the test, so ignore the result.
             let _over = starter.join();
         }
-        // An error means that it is gone, which is what is wanted.
+        // An error means that the server has exited already.
         let _gone_already = self.kill();
     }
 }
@@ -249,7 +248,7 @@ impl Shared {
         self.process.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Also one that has ended by itself: it says so, and is forgotten then.
+    /// Starts the server. If the previous process exited by itself, prints the end of its log first.
     #[expect(clippy::print_stdout, reason = "why it has ended has to be seen")]
     fn start(&self) -> Result<(), ProcessError> {
         let mut process = self.lock();
@@ -265,7 +264,7 @@ fn starter(wanted: PathBuf, shared: Arc<Shared>) -> JoinHandle<()> {
         while !shared.is_over.load(Ordering::Relaxed) {
             let is_wanted = std::fs::remove_file(&wanted).is_ok();
             if is_wanted && !shared.is_down.load(Ordering::Relaxed) {
-                // Whoever wants it asks again.
+                // The agent repeats its request after a failure.
                 let _failed = shared.start();
             }
             std::thread::park_timeout(LOOK);

@@ -1,5 +1,5 @@
-//! The data folder that every `mariadbd` begins with: system tables, and the accounts of agents, writers and operators,
-//! with nothing in a binary log. To make it takes seconds, to copy it a moment.
+//! The initial data folder of every server: system tables and accounts, with an empty binary log.
+//! Making it takes seconds, so tests copy one template.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -10,8 +10,7 @@ use super::config::{AGENT, Files, KEEPER, Login, OPERATOR, WRITER};
 use super::dialect::Dialect;
 use super::page::agents_account;
 
-/// What must be the same for a template to be used again, beside its accounts. To be changed with whatever is done
-/// below.
+/// The version of the cached template. Change it whenever this file makes a different template.
 const RECIPE: &str = "template-4";
 
 /// Sizes as the configuration has them, and small first files.
@@ -22,7 +21,7 @@ const SIZES: [&str; 4] = [
     "--innodb-autoextend-increment=1",
 ];
 
-/// Why there is no template, or no copy of it. A retry is safe.
+/// A failure to make or copy the template. A retry is safe.
 #[derive(Debug, thiserror::Error)]
 pub enum TemplateError {
     /// A program could not be run.
@@ -30,7 +29,7 @@ pub enum TemplateError {
     Run {
         /// The program.
         program: &'static str,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
     /// A program failed.
@@ -38,7 +37,7 @@ pub enum TemplateError {
     Failed {
         /// The program.
         program: &'static str,
-        /// What it said.
+        /// Its output.
         told: String,
     },
     /// A file could not be written.
@@ -46,32 +45,32 @@ pub enum TemplateError {
     Write {
         /// The file or folder.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
 }
 
-/// A data folder that nobody uses.
+/// A data folder that is only copied.
 #[derive(Clone, Debug)]
 pub struct Template {
     data: PathBuf,
-    /// Whose data it is.
+    /// MariaDB or MySQL.
     pub dialect: Dialect,
 }
 
 impl Template {
-    /// The template in `shelf`, made when it is not there yet. Others who ask meanwhile wait for it.
+    /// The MariaDB template in `shelf`. The first caller makes it, while other callers wait.
     ///
     /// # Errors
-    /// [`TemplateError`]; what was begun is not taken for a template.
+    /// [`TemplateError`]. A half-made template is never used.
     pub fn on(shelf: &Path) -> Result<Self, TemplateError> {
         Self::of(Dialect::MariaDb, shelf)
     }
 
-    /// The same, of either store.
+    /// Like [`Self::on`], for either dialect.
     ///
     /// # Errors
-    /// As of [`Self::on`].
+    /// See [`Self::on`].
     pub fn of(dialect: Dialect, shelf: &Path) -> Result<Self, TemplateError> {
         let failed = |path: &Path| {
             let path = path.to_path_buf();
@@ -109,7 +108,7 @@ impl Template {
         };
         fs::create_dir_all(&files.folder).map_err(failed(&files.folder))?;
         let mut copy = Command::new("cp");
-        // Without holes: where the disk is full later, what is there already can be written to.
+        // A write into a hole would fail when a test fills the disk. So the copy has no holes.
         copy.args(["--archive", "--sparse=never"])
             .arg(&self.data)
             .arg(files.data());
@@ -128,7 +127,7 @@ impl Template {
     }
 }
 
-/// Files that nobody else may read.
+/// Makes a file readable only by its owner.
 trait ModeOfASecret {
     fn mode_of_a_secret(&mut self) -> &mut Self;
 }
@@ -157,7 +156,7 @@ fn make(data: &Path, accounts: &str) -> Result<(), TemplateError> {
     let own = || {
         let mut own = vec!["--no-defaults", datadir.as_str()];
         own.extend(SIZES);
-        // It refuses to be run by root without being told so.
+        // The server refuses to run as root without this option.
         if rustix::process::geteuid().is_root() {
             own.push("--user=root");
         }
@@ -210,7 +209,7 @@ fn make_mysql(data: &Path, accounts: &str) -> Result<(), TemplateError> {
     fs::remove_file(&identity).map_err(failed(&identity))
 }
 
-/// A statement a line: that is how it is read.
+/// The statements that create the accounts. Bootstrap mode needs one statement on each line.
 fn accounts(dialect: Dialect) -> String {
     let create = |login: Login| {
         format!(

@@ -11,21 +11,21 @@ use redis::{AsyncConnectionConfig, Client, FromRedisValue, RedisResult};
 /// How long a connection may take.
 pub const CONNECT_BOUND: Duration = Duration::from_millis(250);
 const ANSWER_BOUND: Duration = Duration::from_secs(1);
-/// How many values are asked for at once.
+/// The number of keys in one `MGET`.
 const BATCH: usize = 500;
 
 /// A client of one address, not connected yet.
 ///
 /// # Errors
-/// Never in practice: an address has no form that is refused.
+/// None in practice: every socket address is valid.
 pub fn client(address: SocketAddr) -> RedisResult<Client> {
     Client::open((address.ip().to_string(), address.port()))
 }
 
-/// A connection whose answers may take as long as they like.
+/// Opens a connection without a response timeout.
 ///
 /// # Errors
-/// Nobody accepts within [`CONNECT_BOUND`]. A retry is safe.
+/// No connection within [`CONNECT_BOUND`]. A retry is safe.
 pub async fn patient(address: SocketAddr) -> RedisResult<MultiplexedConnection> {
     let config = AsyncConnectionConfig::new()
         .set_connection_timeout(Some(CONNECT_BOUND))
@@ -35,10 +35,10 @@ pub async fn patient(address: SocketAddr) -> RedisResult<MultiplexedConnection> 
         .await
 }
 
-/// One command on a connection of its own.
+/// Sends one command on a new connection.
 ///
 /// # Errors
-/// It is not reached, does not answer within a second, or refuses. Whether a retry is safe depends on the command.
+/// No connection, no answer within a second, or an error reply. A retry may repeat the command.
 pub async fn ask<T: FromRedisValue>(address: SocketAddr, words: &[&str]) -> RedisResult<T> {
     let config = AsyncConnectionConfig::new()
         .set_connection_timeout(Some(CONNECT_BOUND))
@@ -51,7 +51,7 @@ pub async fn ask<T: FromRedisValue>(address: SocketAddr, words: &[&str]) -> Redi
     command.query_async(&mut connection).await
 }
 
-/// What `INFO` tells.
+/// The reply to `INFO`.
 #[derive(Debug)]
 pub struct Info(String);
 
@@ -59,7 +59,7 @@ impl Info {
     /// Asks for one section.
     ///
     /// # Errors
-    /// As of [`ask`]. A retry is safe.
+    /// See [`ask`]. A retry is safe.
     pub async fn of(address: SocketAddr, section: &str) -> RedisResult<Self> {
         ask(address, &["INFO", section]).await.map(Self)
     }
@@ -72,7 +72,7 @@ impl Info {
         found.unwrap_or_default().trim_end()
     }
 
-    /// How many replicas are attached and have all there is.
+    /// Counts the replicas that have finished their initial sync.
     #[must_use]
     pub fn replicas_online(&self) -> usize {
         let online = |line: &&str| line.starts_with("slave") && line.contains(",state=online,");
@@ -80,10 +80,10 @@ impl Info {
     }
 }
 
-/// The numbers of those of these keys that do not hold their number.
+/// Checks that each key holds its number. Returns the numbers that are missing.
 ///
 /// # Errors
-/// It is not reached, or does not answer within ten seconds, which is a time-out. A retry is safe.
+/// No connection, or no answer within ten seconds. A retry is safe.
 pub async fn missing(address: SocketAddr, keys: &[(String, u64)]) -> RedisResult<BTreeSet<u64>> {
     let mut connection = patient(address).await?;
     let mut missing = BTreeSet::new();
