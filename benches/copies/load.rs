@@ -100,12 +100,12 @@ pub async fn place(address: &str, items: u64) -> Result<Arc<Vec<Item>>, BenchErr
     Ok(Arc::new(all))
 }
 
-fn check(what: &'static str, refusal: Option<&v1::ItemRefusal>) -> Result<(), BenchError> {
+fn check(what: &'static str, refusal: Option<&v1::Reason>) -> Result<(), BenchError> {
     match refusal {
         None => Ok(()),
         Some(refusal) => Err(BenchError::Item {
             what,
-            why: refusal.detail.clone(),
+            why: refusal.sentence.clone(),
         }),
     }
 }

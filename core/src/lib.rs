@@ -52,10 +52,12 @@ mod settings;
 mod state;
 mod status;
 mod stored;
+mod subject;
 mod text;
 mod time;
 mod view;
 mod watch;
+pub mod wording;
 
 pub use assignment::Assignment;
 pub use automation::{Automation, ControlLoss};
@@ -87,7 +89,8 @@ pub use session::{
 };
 pub use settings::Settings;
 pub use state::State;
-pub use status::{Finding, Severity};
+pub use status::{Finding, Problem, Severity};
+pub use subject::Subject;
 pub use text::{Attributes, Endpoint, Note, TextError};
 pub use time::{Millis, Moment, Timestamp};
 pub use view::{Filter, RecordKind};

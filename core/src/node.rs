@@ -108,7 +108,7 @@ impl Node {
 }
 
 /// A node by its id, or by the name that a present node has.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
 #[rustfmt::skip]
 pub enum NodeRef {

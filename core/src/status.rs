@@ -1,8 +1,10 @@
 //! Status: what is wrong with a state, as findings with a severity that monitoring understands.
 
 use crate::{
-    Assignment, CopiesPolicy, Health, Instance, Lifecycle, Policy, PrimaryPolicy, Service, State,
+    Health, Incarnation, Instance, Lifecycle, Member, NodeId, NodeName, Note, Policy,
+    PrimaryPolicy, Service, ServiceName, State, Subject, wording::Unknown,
 };
+use Severity::{Critical, Warning};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -29,14 +31,49 @@ impl fmt::Display for Severity {
 }
 
 /// Something that is wrong.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     /// How bad.
     pub severity: Severity,
-    /// What it is about, such as `service redis-server`.
-    pub subject: String,
-    /// What is wrong, as a sentence.
-    pub what: String,
+    /// The service or node that has the problem.
+    pub subject: Subject,
+    /// What is wrong.
+    pub what: Problem,
+}
+
+/// What is wrong with a service or a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
+#[allow(missing_docs, reason = "the comment of a variant explains its values")]
+pub enum Problem {
+    /// A problem that only a newer server knows.
+    Unknown(Unknown),
+    /// The service has no primary.
+    NoPrimary,
+    /// The primary does not serve.
+    PrimaryUnhealthy { node: NodeId, health: Health },
+    /// The primary's node has joined again since it was assigned.
+    PrimaryRestarted { assigned: Member, now: Incarnation },
+    /// Fewer replicas are in sync than the policy wants.
+    TooFewReplicas { have: u32, need: u32 },
+    /// Fewer peers serve than the policy needs.
+    TooFewPeers { have: u32, need: u32 },
+    /// Fewer holders serve than a write must reach.
+    TooFewHoldersToWrite { have: u32, need: u32 },
+    /// Fewer holders serve than an item should have copies.
+    TooFewHolders { have: u32, need: u32 },
+    /// This many instances are failing.
+    InstancesFailing(u32),
+    /// An instance reports this text in its attribute `warning`.
+    InstanceWarns { node: NodeName, warning: String },
+    /// The node drains or is under maintenance, for the operator's reason.
+    NotActive { lifecycle: Lifecycle, reason: Note },
+}
+
+impl From<Unknown> for Problem {
+    fn from(unknown: Unknown) -> Self {
+        Self::Unknown(unknown)
+    }
 }
 
 impl State {
@@ -54,11 +91,10 @@ impl State {
     pub fn findings(&self) -> Vec<Finding> {
         let mut found = Vec::new();
         for service in self.services().values() {
-            let mut note = |severity, what: String| {
-                let subject = format!("service {}", service.name);
+            let mut note = |severity, what| {
                 found.push(Finding {
                     severity,
-                    subject,
+                    subject: (&service.name).into(),
                     what,
                 });
             };
@@ -67,14 +103,11 @@ impl State {
         }
         for node in self.nodes().values() {
             if matches!(node.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance) {
+                let (lifecycle, reason) = (node.lifecycle, node.reason.clone());
                 found.push(Finding {
-                    severity: Severity::Warning,
-                    subject: format!("node {}", node.name),
-                    what: if node.reason.as_str().is_empty() {
-                        format!("is {}", node.lifecycle)
-                    } else {
-                        format!("is {} ({})", node.lifecycle, node.reason)
-                    },
+                    severity: Warning,
+                    subject: (&node.name).into(),
+                    what: Problem::NotActive { lifecycle, reason },
                 });
             }
         }
@@ -82,102 +115,73 @@ impl State {
         found
     }
 
-    fn assess(&self, service: &Service, note: &mut impl FnMut(Severity, String)) {
-        let healths: Vec<Health> = self
-            .instances(&service.name)
-            .map(|instance| self.health(instance))
-            .collect();
-        let serving = healths.iter().filter(|health| health.serves()).count();
-        let failing = healths
-            .iter()
-            .filter(|health| **health == Health::Failing)
-            .count();
+    fn assess(&self, service: &Service, note: &mut impl FnMut(Severity, Problem)) {
+        let healths = || self.instances(&service.name).map(|it| self.health(it));
+        let failing = count(healths().filter(|health| *health == Health::Failing));
         if failing > 0 {
-            note(Severity::Warning, format!("{failing} instance(s) failing"));
+            note(Warning, Problem::InstancesFailing(failing));
         }
+        let have = count(healths().filter(|health| health.serves()));
         match &service.policy {
-            Policy::Primary(policy) => match self.assignment(&service.name) {
-                Some(assignment) => self.assess_primary(policy, assignment, note),
-                None => note(Severity::Critical, "has no assignment".to_owned()),
-            },
-            Policy::Peers(policy) => {
-                let least = usize::try_from(policy.healthy_min).unwrap_or(usize::MAX);
-                if serving < least {
-                    note(
-                        Severity::Critical,
-                        format!("{serving} healthy peer(s) of {least} needed"),
-                    );
-                }
+            Policy::Primary(policy) => self.assess_primary(&service.name, policy, note),
+            Policy::Peers(policy) if have < policy.healthy_min => {
+                let need = policy.healthy_min;
+                note(Critical, Problem::TooFewPeers { have, need });
             }
-            Policy::Copies(policy) => assess_copies(policy, serving, note),
+            Policy::Copies(policy) if have < policy.write_min => {
+                let need = policy.write_min;
+                note(Critical, Problem::TooFewHoldersToWrite { have, need });
+            }
+            Policy::Copies(policy) if have < policy.copies => {
+                let need = policy.copies;
+                note(Warning, Problem::TooFewHolders { have, need });
+            }
+            Policy::Peers(_) | Policy::Copies(_) => {}
         }
     }
 
     /// Adds the warnings that instances report in their attribute `warning`.
-    fn warnings(&self, service: &Service, note: &mut impl FnMut(Severity, String)) {
+    fn warnings(&self, service: &Service, note: &mut impl FnMut(Severity, Problem)) {
         for instance in self.instances(&service.name) {
             let node = self.nodes().get(&instance.node);
             // A warning from an earlier incarnation of the node does not count.
             let node = node.filter(|node| node.incarnation == instance.reported_in);
             let warning = instance.report.attributes.get("warning");
             if let Some((node, warning)) = node.zip(warning) {
-                note(Severity::Warning, format!("{}: {warning}", node.name));
+                let (node, warning) = (node.name.clone(), warning.to_owned());
+                note(Warning, Problem::InstanceWarns { node, warning });
             }
         }
     }
 
     fn assess_primary(
         &self,
+        name: &ServiceName,
         policy: &PrimaryPolicy,
-        assignment: &Assignment,
-        note: &mut impl FnMut(Severity, String),
+        note: &mut impl FnMut(Severity, Problem),
     ) {
-        let Some(primary) = assignment.primary else {
-            note(Severity::Critical, "has no primary".to_owned());
-            return;
+        let assignment = self.assignment(name);
+        let Some((assignment, assigned)) = assignment.and_then(|it| Some((it, it.primary?))) else {
+            return note(Critical, Problem::NoPrimary);
         };
-        let health = self
-            .instance(&assignment.service, primary.node)
-            .map_or(Health::Unknown, |instance| self.health(instance));
+        let node = assigned.node;
+        let instance = self.instance(name, node);
+        let health = instance.map_or(Health::Unknown, |instance| self.health(instance));
         if !health.serves() {
-            note(
-                Severity::Critical,
-                format!("its primary, node {}, is {health}", primary.node),
-            );
+            note(Critical, Problem::PrimaryUnhealthy { node, health });
         }
-        let node = self.nodes().get(&primary.node);
-        if let Some(node) = node.filter(|node| node.incarnation != primary.incarnation) {
-            note(
-                Severity::Warning,
-                format!(
-                    "its primary, node {}, was assigned in incarnation {} and is in {}",
-                    primary.node, primary.incarnation, node.incarnation
-                ),
-            );
+        let now = self.nodes().get(&node).map(|node| node.incarnation);
+        if let Some(now) = now.filter(|now| *now != assigned.incarnation) {
+            note(Warning, Problem::PrimaryRestarted { assigned, now });
         }
-        let replicas = assignment.in_sync.len().saturating_sub(1);
-        let wanted = usize::try_from(policy.replicas).unwrap_or(usize::MAX);
-        if replicas < wanted {
-            note(
-                Severity::Warning,
-                format!("{replicas} replica(s) in sync of {wanted} wanted"),
-            );
+        let have = count(assignment.in_sync.iter().filter(|it| **it != node));
+        let need = policy.replicas;
+        if have < need {
+            note(Warning, Problem::TooFewReplicas { have, need });
         }
     }
 }
 
-fn assess_copies(policy: &CopiesPolicy, serving: usize, note: &mut impl FnMut(Severity, String)) {
-    let copies = usize::try_from(policy.copies).unwrap_or(usize::MAX);
-    let least = usize::try_from(policy.write_min).unwrap_or(usize::MAX);
-    if serving < least {
-        note(
-            Severity::Critical,
-            format!("{serving} healthy store(s), a write needs {least}"),
-        );
-    } else if serving < copies {
-        note(
-            Severity::Warning,
-            format!("{serving} healthy store(s) for {copies} copies"),
-        );
-    }
+fn count(all: impl Iterator) -> u32 {
+    u32::try_from(all.count()).unwrap_or(u32::MAX)
 }

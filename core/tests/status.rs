@@ -2,19 +2,22 @@
 
 use crate::fixture::*;
 use tenure_core::{
-    Attributes, Command, Health, Kind, Lifecycle, Policy, PrimaryPolicy, Report, Severity, State,
+    Attributes, Command, Finding, Health, Kind, Lifecycle, Policy, PrimaryPolicy, Problem, Report,
+    Severity::{self, Critical, Warning},
+    State, Subject,
 };
 
-fn shown(state: &State) -> Vec<String> {
-    let line = |finding: tenure_core::Finding| {
-        let tenure_core::Finding {
-            severity,
-            subject,
-            what,
-        } = finding;
-        format!("{severity}: {subject}: {what}")
+fn shown(state: &State) -> Vec<(Severity, Problem)> {
+    let of_it = |finding: Finding| {
+        assert_eq!(finding.subject, Subject::Service(service("it")));
+        (finding.severity, finding.what)
     };
-    state.findings().into_iter().map(line).collect()
+    state.findings().into_iter().map(of_it).collect()
+}
+
+fn primary_is(health: Health) -> (Severity, Problem) {
+    let node = tenure_core::NodeId(1);
+    (Critical, Problem::PrimaryUnhealthy { node, health })
 }
 
 fn says(world: &mut World, name: &str, node: u64, health: Health) {
@@ -48,34 +51,31 @@ fn primary() -> World {
 
 #[test]
 fn an_empty_cluster_has_nothing_wrong() {
-    assert_eq!(shown(&World::empty().state), [] as [String; 0]);
+    assert_eq!(shown(&World::empty().state), []);
 }
 
 #[test]
 fn a_service_with_a_primary() {
     let mut world = primary();
-    assert_eq!(
-        shown(&world.state),
-        ["CRITICAL: service it: has no primary"]
-    );
+    assert_eq!(shown(&world.state), [(Critical, Problem::NoPrimary)]);
     world.must(set_primary("it", 1, 0));
-    let lone = "WARNING: service it: 0 replica(s) in sync of 2 wanted";
-    let unknown = "CRITICAL: service it: its primary, node 1, is unknown";
-    assert_eq!(shown(&world.state), [unknown, lone]);
+    let lone = (Warning, Problem::TooFewReplicas { have: 0, need: 2 });
+    let unknown = primary_is(Health::Unknown);
+    assert_eq!(shown(&world.state), [unknown, lone.clone()]);
     says(&mut world, "it", 1, Health::Degraded);
     assert_eq!(shown(&world.state), [lone]);
     world.must(set_in_sync("it", 1, world.at_assignment("it"), &[1, 2, 3]));
-    assert_eq!(shown(&world.state), [] as [String; 0]);
+    assert_eq!(shown(&world.state), []);
     says(&mut world, "it", 2, Health::Failing);
     assert_eq!(
         shown(&world.state),
-        ["WARNING: service it: 1 instance(s) failing"]
+        [(Warning, Problem::InstancesFailing(1))]
     );
     says(&mut world, "it", 1, Health::Failing);
-    let failing = "CRITICAL: service it: its primary, node 1, is failing";
+    let failing = primary_is(Health::Failing);
     assert_eq!(
         shown(&world.state),
-        [failing, "WARNING: service it: 2 instance(s) failing"]
+        [failing, (Warning, Problem::InstancesFailing(2))]
     );
 }
 
@@ -85,16 +85,21 @@ fn a_report_of_an_earlier_incarnation_does_not_count() {
     world.must(set_primary("it", 1, 0));
     world.must(set_in_sync("it", 1, world.at_assignment("it"), &[1, 2, 3]));
     says(&mut world, "it", 1, Health::Healthy);
-    assert_eq!(shown(&world.state), [] as [String; 0]);
+    assert_eq!(shown(&world.state), []);
     world.must(join(1, 0));
-    let restarted =
-        "WARNING: service it: its primary, node 1, was assigned in incarnation 0 and is in 1";
-    let unknown = "CRITICAL: service it: its primary, node 1, is unknown";
-    assert_eq!(shown(&world.state), [unknown, restarted]);
+    let restarted = (
+        Warning,
+        Problem::PrimaryRestarted {
+            assigned: member(1, 0),
+            now: tenure_core::Incarnation(1),
+        },
+    );
+    let unknown = primary_is(Health::Unknown);
+    assert_eq!(shown(&world.state), [unknown, restarted.clone()]);
     says(&mut world, "it", 1, Health::Healthy);
     assert_eq!(shown(&world.state), [restarted]);
     world.must(set_primary("it", 1, 1));
-    assert_eq!(shown(&world.state), [] as [String; 0]);
+    assert_eq!(shown(&world.state), []);
 }
 
 /// A store that comes up taking writes without its agent looks healthy until it does.
@@ -112,16 +117,16 @@ fn the_warning_of_an_instance_is_shown() {
         world.must(report("it", member(2, incarnation), None, said));
         shown(&world.state)
     };
-    let said = "WARNING: service it: n2: its file cannot be written";
-    assert!(warns(Some("its file cannot be written")).contains(&said.to_owned()));
-    assert!(!warns(None).contains(&said.to_owned()));
+    let (node, warning) = (node_name("n2"), "its file cannot be written".to_owned());
+    let said = (Warning, Problem::InstanceWarns { node, warning });
+    assert!(warns(Some("its file cannot be written")).contains(&said));
+    assert!(!warns(None).contains(&said));
 }
 
 #[test]
 fn peers_and_copies() {
     let least = Policy::Peers(tenure_core::PeersPolicy { healthy_min: 2 });
-    let critical = "CRITICAL: service it: ";
-    let table: [(Policy, [Health; 3], Vec<String>); 6] = [
+    let table = [
         (
             least,
             [Health::Healthy, Health::Degraded, Health::Unknown],
@@ -130,12 +135,12 @@ fn peers_and_copies() {
         (
             least,
             [Health::Healthy, Health::Starting, Health::Unknown],
-            vec![format!("{critical}1 healthy peer(s) of 2 needed")],
+            vec![(Critical, Problem::TooFewPeers { have: 1, need: 2 })],
         ),
         (
             least,
             [Health::Healthy, Health::Healthy, Health::Failing],
-            vec!["WARNING: service it: 1 instance(s) failing".to_owned()],
+            vec![(Warning, Problem::InstancesFailing(1))],
         ),
         (
             Policy::default_for(Kind::Copies),
@@ -145,12 +150,12 @@ fn peers_and_copies() {
         (
             Policy::default_for(Kind::Copies),
             [Health::Healthy, Health::Healthy, Health::Starting],
-            vec!["WARNING: service it: 2 healthy store(s) for 3 copies".to_owned()],
+            vec![(Warning, Problem::TooFewHolders { have: 2, need: 3 })],
         ),
         (
             Policy::default_for(Kind::Copies),
             [Health::Healthy, Health::Starting, Health::Starting],
-            vec![format!("{critical}1 healthy store(s), a write needs 2")],
+            vec![(Critical, Problem::TooFewHoldersToWrite { have: 1, need: 2 })],
         ),
     ];
     for (policy, healths, wanted) in table {
@@ -172,8 +177,9 @@ fn findings_on_node_lifecycles_and_their_order() {
         name: service("aa"),
         policy: Policy::default_for(Kind::Peers),
     });
+    let line = |it: &Finding| format!("{}: {}: {}", it.severity, it.subject, it.what);
     assert_eq!(
-        shown(&world.state),
+        world.state.findings().iter().map(line).collect::<Vec<_>>(),
         [
             "CRITICAL: service aa: 0 healthy peer(s) of 1 needed",
             "CRITICAL: service it: 0 healthy store(s), a write needs 2",

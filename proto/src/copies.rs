@@ -1,7 +1,7 @@
 //! Items and their copies, wire ⇄ core. What is asked of one item is refused by itself: its refusal stands where its answer
 //! would.
 
-use crate::v1::{self, item_refusal::Code};
+use crate::v1;
 use bytes::Bytes;
 use tenure_core::{
     NodeId,
@@ -60,61 +60,15 @@ fn ids(nodes: &[NodeId]) -> Vec<u64> {
     nodes.iter().map(|node| node.0).collect()
 }
 
-fn code(refusal: &Refusal) -> Code {
-    match refusal {
-        Refusal::BadName(_) => Code::BadName,
-        Refusal::NoSuchItem(_) => Code::NoSuchItem,
-        Refusal::NoSuchNode(_) | Refusal::NodeKnown(_) => Code::NoSuchNode,
-        Refusal::NodeTakesNone(_) => Code::NodeTakesNone,
-        Refusal::NotACopy { .. } => Code::NotACopy,
-        Refusal::AlreadyACopy { .. } => Code::AlreadyACopy,
-        Refusal::Changed { .. } => Code::Changed,
-        Refusal::OldVersion { .. } => Code::OldVersion,
-        Refusal::ChecksumDiffers { .. } => Code::ChecksumDiffers,
-        Refusal::ChecksumLength { .. } => Code::ChecksumLength,
-        Refusal::NothingToCompare(_) => Code::NothingToCompare,
-        Refusal::TooFewCopies { .. } => Code::TooFewCopies,
-        Refusal::TooMany { .. } => Code::TooMany,
-        Refusal::BadWanted(_) => Code::BadWanted,
-        Refusal::CopyNeeded { .. } => Code::CopyNeeded,
-        Refusal::WouldLeaveTooFew { .. } => Code::WouldLeaveTooFew,
-    }
-}
-
-fn values(refusal: &Refusal) -> Option<(u64, u64)> {
-    let wide = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);
-    match refusal {
-        Refusal::Changed {
-            expected, actual, ..
-        } => Some((*expected, *actual)),
-        Refusal::OldVersion { given, actual, .. } => Some((*given, *actual)),
-        Refusal::ChecksumLength { given, expected } => Some((wide(*expected), wide(*given))),
-        Refusal::TooFewCopies { have, need, .. } => Some((wide(*need), wide(*have))),
-        Refusal::TooMany { given, max, .. } => Some((wide(*max), wide(*given))),
-        Refusal::BadName(_)
-        | Refusal::NoSuchItem(_)
-        | Refusal::NoSuchNode(_)
-        | Refusal::NodeKnown(_)
-        | Refusal::NodeTakesNone(_)
-        | Refusal::NotACopy { .. }
-        | Refusal::AlreadyACopy { .. }
-        | Refusal::ChecksumDiffers { .. }
-        | Refusal::NothingToCompare(_)
-        | Refusal::BadWanted(_)
-        | Refusal::CopyNeeded { .. }
-        | Refusal::WouldLeaveTooFew { .. } => None,
-    }
-}
-
-impl From<&Refusal> for v1::ItemRefusal {
+impl From<&Refusal> for v1::Reason {
     fn from(refusal: &Refusal) -> Self {
-        let values = values(refusal);
-        Self {
-            code: code(refusal).into(),
-            detail: refusal.to_string(),
-            expected: values.map(|(expected, _)| expected),
-            actual: values.map(|(_, actual)| actual),
-        }
+        Self::of(refusal)
+    }
+}
+
+impl From<v1::Reason> for Refusal {
+    fn from(wire: v1::Reason) -> Self {
+        wire.read()
     }
 }
 

@@ -6,7 +6,7 @@ use crate::support;
 use support::Cluster;
 use support::site::{SERVICE, copies, copies_at, locate, place, policy, reports, site, sum, wrote};
 use tenure_proto::refusal::refusal;
-use tenure_proto::v1::{self, item_refusal::Code, refusal::Reason};
+use tenure_proto::v1::{self, refusal::Reason};
 use tonic::Status;
 
 fn reason(status: &Status) -> Reason {
@@ -44,7 +44,7 @@ async fn every_server_locates_placed_and_written_items() {
         assert_eq!(fresh, b[..2]);
         assert_eq!(located.items[2].fresh, [0; 0]);
         let unknown = located.items[3].refusal.clone().expect("no such item");
-        assert_eq!(unknown.code(), Code::NoSuchItem);
+        assert_eq!(unknown.code, "no_such_item");
         let status = v1::CopiesStatusRequest {
             service: SERVICE.into(),
             consistency: None,
@@ -76,7 +76,7 @@ async fn invalid_items_are_refused_one_by_one_and_requests_are_bounded() {
     let placed = leader.place(place(&["a", "", "b"])).await.expect("placed");
     let placed = placed.into_inner().items;
     let named = placed[1].refusal.clone().expect("no name");
-    assert_eq!(named.code(), Code::BadName);
+    assert_eq!(named.code, "bad_name");
     let on = placed[0].writable.clone();
     let elsewhere = (1..=4).find(|node| !on.contains(node)).expect("one more");
     let long = v1::ReportedItem {
@@ -84,19 +84,19 @@ async fn invalid_items_are_refused_one_by_one_and_requests_are_bounded() {
         ..wrote("a", 0, &on)
     };
     let table = [
-        (wrote("nobody", 0, &on), Code::NoSuchItem),
-        (wrote("a", 0, &[99, on[0]]), Code::NoSuchNode),
-        (wrote("a", 0, &[elsewhere, on[0]]), Code::NotACopy),
-        (wrote("a", 0, &on[..1]), Code::TooFewCopies),
-        (wrote("a", 4, &on), Code::Changed),
-        (long, Code::ChecksumLength),
+        (wrote("nobody", 0, &on), "no_such_item"),
+        (wrote("a", 0, &[99, on[0]]), "no_such_node"),
+        (wrote("a", 0, &[elsewhere, on[0]]), "not_a_copy"),
+        (wrote("a", 0, &on[..1]), "too_few_copies"),
+        (wrote("a", 4, &on), "changed"),
+        (long, "checksum_length"),
     ];
     let (items, expected): (Vec<_>, Vec<_>) = table.into_iter().unzip();
     let told = leader.report(reports(items)).await.expect("answers");
     let codes = told.into_inner().items.into_iter().map(|it| {
         let refusal = it.refusal.expect("refused");
-        assert!(!refusal.detail.is_empty());
-        refusal.code()
+        assert!(!refusal.sentence.is_empty());
+        refusal.code
     });
     assert_eq!(codes.collect::<Vec<_>>(), expected);
     let wrote_a = leader.report(reports(vec![wrote("a", 0, &on)])).await;
@@ -117,7 +117,7 @@ async fn invalid_items_are_refused_one_by_one_and_requests_are_bounded() {
         "the same report again is harmless"
     );
     let differs = told[1].refusal.clone().expect("other data");
-    assert_eq!(differs.code(), Code::ChecksumDiffers);
+    assert_eq!(differs.code, "checksum_differs");
     let names: Vec<String> = (0..5_000).map(|n| format!("i{n}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let many = leader.place(place(&names)).await.expect_err("too many");

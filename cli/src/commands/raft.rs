@@ -173,7 +173,7 @@ async fn status(context: &Context) -> Result<Exit, Failure> {
     let mut shapes: Vec<LogShape> = looks.iter().map(Into::into).collect();
     for shape in &mut shapes {
         let own = strays.iter().find(|it| Some(it.server.0) == shape.server);
-        shape.wrong = own.map(|it| it.what.clone());
+        shape.wrong = own.map(|it| it.what.to_string());
     }
     context.out.show(&shapes, || table(context.out, &shapes))?;
     let answered = shapes.iter().filter(|shape| shape.error.is_none()).count();

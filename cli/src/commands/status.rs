@@ -1,5 +1,6 @@
 //! `status`: the leader, the servers and every problem. Monitoring reads its exit code.
 
+mod alert;
 mod moving;
 mod weak;
 
@@ -9,10 +10,11 @@ use crate::{
     exit::{Exit, Failure},
     output::{Out, escape},
 };
+use alert::Alert;
 use clap::Args;
 use serde::Serialize;
 use tenure_client::{ClusterStatus, RaftStatus, ServerState};
-use tenure_core::{Endpoint, Severity};
+use tenure_core::{Endpoint, ServerId, Severity, Subject, wording::worded};
 
 /// `status` has no options of its own.
 #[derive(Debug, Args)]
@@ -83,8 +85,10 @@ impl ServerShape {
 #[derive(Serialize)]
 struct FindingShape {
     severity: Severity,
-    subject: String,
-    what: String,
+    #[serde(serialize_with = "worded")]
+    subject: Subject,
+    #[serde(serialize_with = "worded")]
+    what: Alert,
 }
 
 pub(super) async fn run(_: StatusArgs, context: &Context) -> Result<Exit, Failure> {
@@ -106,8 +110,8 @@ pub(super) async fn run(_: StatusArgs, context: &Context) -> Result<Exit, Failur
     let ((looks, strays), mut more) = tokio::join!(look, moving::findings(&cluster, is_current));
     more.extend(strays.into_iter().map(|stray| FindingShape {
         severity: stray.severity,
-        subject: format!("server {}", stray.server),
-        what: stray.what,
+        subject: Subject::Server(stray.server),
+        what: Alert::Stray(stray.what),
     }));
     let shape = shape(known, &looks, more, is_current);
     context.out.show(&shape, || text(context.out, &shape))?;
@@ -136,7 +140,7 @@ fn shape(
     findings.extend(known.findings.into_iter().map(|finding| FindingShape {
         severity: finding.severity,
         subject: finding.subject,
-        what: finding.what,
+        what: Alert::State(finding.what),
     }));
     findings.extend(more);
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
@@ -161,16 +165,15 @@ fn of_servers(servers: &[ServerShape], has_quorum: bool) -> Vec<FindingShape> {
     if !has_quorum {
         findings.push(FindingShape {
             severity: Severity::Critical,
-            subject: "servers".to_owned(),
-            what: "no leader has a quorum: changes are impossible, and this output may be outdated"
-                .to_owned(),
+            subject: Subject::Servers,
+            what: Alert::NoQuorum,
         });
     }
     for server in servers.iter().filter(|server| !server.reachable) {
         findings.push(FindingShape {
             severity: Severity::Warning,
-            subject: format!("server {}", server.id),
-            what: format!("does not answer at {}", server.api),
+            subject: Subject::Server(ServerId(server.id)),
+            what: Alert::NoAnswer(server.api.clone()),
         });
     }
     findings
@@ -234,8 +237,8 @@ fn text(out: Out, shape: &StatusShape) -> String {
         for finding in &shape.findings {
             grid.row([
                 finding.severity.to_string(),
-                finding.subject.clone(),
-                finding.what.clone(),
+                finding.subject.to_string(),
+                finding.what.to_string(),
             ]);
         }
         text.push_str(&format!("\n\n{grid}"));
@@ -296,6 +299,21 @@ SERVER  API             ROLE      TERM  APPLIED  BEHIND  PID
 2       127.0.0.1:7420  follower  4     90       1       100";
         assert_eq!(text, wanted);
         assert_eq!(exit, Exit::Ok);
+    }
+
+    #[test]
+    fn json_has_code_and_values_beside_the_sentence() {
+        let finding = FindingShape {
+            severity: Severity::Warning,
+            subject: Subject::Services,
+            what: Alert::State(tenure_core::Problem::InstancesFailing(2)),
+        };
+        let wanted = serde_json::json!({
+            "severity": "warning",
+            "subject": {"code": "services", "sentence": "services"},
+            "what": {"code": "instances_failing", "values": 2, "sentence": "2 instance(s) failing"},
+        });
+        assert_eq!(serde_json::to_value(finding).unwrap(), wanted);
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! Finds servers whose log differs from the leader's, or that do not catch up.
 
 use crate::cluster::{Cluster, Look};
+use serde::Serialize;
+use std::fmt;
 use std::time::{Duration, Instant};
 use tenure_client::{RaftRole, RaftStatus};
 use tenure_core::{Endpoint, ServerId, Severity};
@@ -15,7 +17,58 @@ const EVERY: Duration = Duration::from_millis(50);
 pub(super) struct Stray {
     pub(super) server: ServerId,
     pub(super) severity: Severity,
-    pub(super) what: String,
+    pub(super) what: Lag,
+}
+
+/// How a server differs from the leader.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
+pub(super) enum Lag {
+    LogDiffers {
+        server: ServerId,
+        entry: u64,
+        leader: ServerId,
+        leader_entry: u64,
+    },
+    Behind {
+        applied: u64,
+        committed: u64,
+    },
+    OtherTerm {
+        term: u64,
+        leader: ServerId,
+        leader_term: u64,
+    },
+}
+
+impl fmt::Display for Lag {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::LogDiffers {
+                server,
+                entry,
+                leader,
+                leader_entry,
+            } => write!(
+                f,
+                "its log differs from the leader's: it has entry {entry}, server {leader}'s log ends at \
+                 {leader_entry}. Run `tenure raft remove {server}` and add a server with an empty folder \
+                 and a new id"
+            ),
+            Self::Behind { applied, committed } => write!(
+                f,
+                "has not caught up: it has applied entry {applied} of {committed}"
+            ),
+            Self::OtherTerm {
+                term,
+                leader,
+                leader_term,
+            } => write!(
+                f,
+                "does not follow server {leader}: it is in term {term}, the leader in {leader_term}"
+            ),
+        }
+    }
 }
 
 /// Finds these servers. A healthy server always lags for a moment, so the servers are asked again for up to
@@ -71,23 +124,22 @@ fn compare(before: &[Look], now: &[Look], committed: u64) -> Vec<Stray> {
         let before = self::said(before).find(|before| before.server == said.server)?;
         let had = before.last_log.0.min(said.last_log.0);
         let (severity, what) = if had > leader.last_log.0 {
-            let what = format!(
-                "its log differs from the leader's: it has entry {had}, server {}'s log ends at {}. Run \
-                 `tenure raft remove {}` and add a server with an empty folder and a new id",
-                leader.server, leader.last_log, said.server
-            );
+            let what = Lag::LogDiffers {
+                server: said.server,
+                entry: had,
+                leader: leader.server,
+                leader_entry: leader.last_log.0,
+            };
             (Severity::Critical, what)
         } else if said.applied.0 < committed {
-            let what = format!(
-                "has not caught up: it has applied entry {} of {committed}",
-                said.applied
-            );
-            (Severity::Warning, what)
+            let applied = said.applied.0;
+            (Severity::Warning, Lag::Behind { applied, committed })
         } else if said.term != leader.term {
-            let what = format!(
-                "does not follow server {}: it is in term {}, the leader in {}",
-                leader.server, said.term, leader.term
-            );
+            let what = Lag::OtherTerm {
+                term: said.term,
+                leader: leader.server,
+                leader_term: leader.term,
+            };
             (Severity::Warning, what)
         } else {
             return None;
@@ -133,7 +185,10 @@ mod tests {
             let looks = [leader.clone(), follower];
             let strays = compare(&looks, &looks, 21);
             assert_eq!(is_level(&looks, 21), strays.is_empty());
-            strays.into_iter().map(|it| (it.severity, it.what)).next()
+            strays
+                .into_iter()
+                .map(|it| (it.severity, it.what.to_string()))
+                .next()
         };
         assert_eq!(strays(follower(21, 21)), None);
         let (severity, what) = strays(follower(526, 526)).unwrap();

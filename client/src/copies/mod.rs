@@ -3,17 +3,16 @@
 
 mod operate;
 mod read;
-mod refusal;
 mod status;
 mod types;
 mod wire;
 mod write;
 
 pub use operate::{Balanced, BalancedNode, Obstacles, RebalanceAction};
-pub use refusal::{ItemRefusal, RefusalCode};
 pub use status::{
     CopiesStatus, Differing, RebalanceStatus, RepairStatus, StoreStatus, VerifyStatus,
 };
+pub use tenure_core::copies::Refusal as ItemRefusal;
 pub use types::{CopyOf, HolderAt, ItemCopies, Items, Located, Locations, PlaceItem};
 
 use crate::{

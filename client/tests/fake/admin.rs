@@ -103,8 +103,8 @@ impl Admin for Server {
         let leader = inner.leader.map_or(0, |at| id(at).0);
         let finding = v1::Finding {
             severity: v1::Severity::Warning.into(),
-            subject: "node a".to_owned(),
-            what: "is draining".to_owned(),
+            subject: Some(v1::Reason::of(&tenure_core::Subject::Services)),
+            what: Some(v1::Reason::of(&tenure_core::Problem::NoPrimary)),
         };
         Ok(Response::new(v1::StatusResponse {
             header: Some(inner.header(self.at)),

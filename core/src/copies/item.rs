@@ -1,6 +1,6 @@
 //! The name of an item, the checksum of its data, and the states of items and copies.
 
-use super::Refusal;
+use super::{NameFault, Refusal};
 use crate::stored::validated;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -47,15 +47,12 @@ impl ItemName {
     /// [`Refusal::BadName`] says which rule was broken; a retry cannot help.
     pub fn new(text: &str) -> Result<Self, Refusal> {
         let fault = if text.is_empty() {
-            Some("it is empty".to_owned())
+            Some(NameFault::Empty)
         } else if text.len() > ITEM_NAME_BYTES_MAX {
-            let bytes = text.len();
-            Some(format!(
-                "it has {bytes} bytes, at most {ITEM_NAME_BYTES_MAX} are allowed"
-            ))
+            Some(NameFault::TooLong(text.len()))
         } else {
             let control = text.char_indices().find(|(_, c)| c.is_control());
-            control.map(|(at, _)| format!("a control character stands at byte {at}"))
+            control.map(|(at, _)| NameFault::Control(at))
         };
         match fault {
             Some(fault) => Err(Refusal::BadName(fault)),

@@ -6,7 +6,7 @@ use super::item::COPIES_MAX;
 use super::names::Names;
 use super::row::{Cell, Row, Slab};
 use super::stores::{Store, Stores};
-use super::{CopyState, ItemId, ItemName, Refusal};
+use super::{CopyState, Counted, ItemId, ItemName, Refusal};
 use crate::{CopiesPolicy, NodeId, Zone};
 use std::collections::BTreeMap;
 
@@ -282,7 +282,7 @@ pub(super) fn check_wanted(wanted: u8) -> Result<(), Refusal> {
 pub(super) fn check_copies(given: usize) -> Result<(), Refusal> {
     if given > COPIES_MAX {
         return Err(Refusal::TooMany {
-            what: "copies of one item",
+            what: Counted::Copies,
             given,
             max: COPIES_MAX,
         });

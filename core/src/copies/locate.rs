@@ -1,8 +1,8 @@
 //! Where to read an item and where to write it.
 
-use super::placement;
 use super::writes::check_request;
 use super::{Checksum, ItemName, Ledger, Refusal};
+use super::{Counted, placement};
 use crate::{NodeId, Zone};
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ impl Ledger {
         items: &[ItemName],
         reader: Reader<'_>,
     ) -> Result<Vec<Result<Located, Refusal>>, Refusal> {
-        check_request("items", items.len())?;
+        check_request(Counted::Items, items.len())?;
         Ok(items
             .iter()
             .map(|item| self.locate_item(item, reader))

@@ -58,7 +58,7 @@ pub use leaving::TooFew;
 pub use ledger::{Ledger, Summary};
 pub use locate::{Located, Reader};
 pub use records::{ItemRecord, Rebalance, StoreRecord};
-pub use refusal::{Obstacles, Refusal};
+pub use refusal::{Counted, NameFault, Obstacles, Refusal};
 pub(crate) use row::STORES_MAX;
 pub use stores::Store;
 pub use told::Item;

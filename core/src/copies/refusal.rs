@@ -1,11 +1,11 @@
 //! Why a request about copies was refused, with the values that disagree.
 
 use super::ItemName;
-use crate::NodeId;
-use std::fmt;
+use crate::{NodeId, wording::Unknown};
+use serde::{Deserialize, Serialize};
 
 /// Items that block a drain or a removal.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Obstacles {
     /// How many there are.
     pub count: u64,
@@ -15,11 +15,14 @@ pub struct Obstacles {
 
 /// Why a request was refused. Nothing was changed. Unless a variant says otherwise, a retry fails until
 /// the state changes.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
 pub enum Refusal {
+    /// A reason that only a newer server knows.
+    Unknown(Unknown),
     /// The name of an item breaks a rule.
-    BadName(String),
-    /// The item is not known.
+    BadName(NameFault),
+    /// The item does not exist: place it first.
     NoSuchItem(ItemName),
     /// The node is not a holder of copies for this service.
     NoSuchNode(NodeId),
@@ -27,7 +30,7 @@ pub enum Refusal {
     NodeKnown(NodeId),
     /// The node is lost or drains: it takes no new copies.
     NodeTakesNone(NodeId),
-    /// The node was never given a copy of the item.
+    /// The node was never given a copy of the item: locate the item again.
     NotACopy {
         /// The item.
         item: ItemName,
@@ -75,7 +78,7 @@ pub enum Refusal {
     },
     /// No checksum was ever reported, so there is nothing to compare with.
     NothingToCompare(ItemName),
-    /// The write reached fewer copies than it must.
+    /// The write reached fewer copies than it must: write to more nodes, or retry.
     TooFewCopies {
         /// The item.
         item: ItemName,
@@ -87,7 +90,7 @@ pub enum Refusal {
     /// The request has or needs more of something than allowed.
     TooMany {
         /// The things that are too many.
-        what: &'static str,
+        what: Counted,
         /// How many were given or would be.
         given: usize,
         /// How many are allowed.
@@ -111,88 +114,40 @@ pub enum Refusal {
     },
 }
 
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::BadName(fault) => write!(f, "invalid item name: {fault}"),
-            Self::NoSuchItem(item) => write!(
-                f,
-                "item {item:?} does not exist: place it first",
-                item = item.as_str()
-            ),
-            Self::NoSuchNode(node) => write!(f, "node {node} stores nothing for this service"),
-            Self::NodeKnown(node) => write!(f, "node {node} is known already"),
-            Self::NodeTakesNone(node) => {
-                write!(f, "node {node} is lost or drains and takes no new copies")
-            }
-            Self::NotACopy { item, node } => {
-                write!(f, "node {node} was never given a copy of {item}")
-            }
-            Self::AlreadyACopy { item, node } => {
-                write!(f, "node {node} has a copy of {item} already")
-            }
-            Self::Changed {
-                item,
-                expected,
-                actual,
-            } => write!(
-                f,
-                "{item} has changed (expected version {expected}, is {actual}): read it again before you retry"
-            ),
-            Self::OldVersion {
-                item,
-                given,
-                actual,
-            } => {
-                write!(
-                    f,
-                    "version {given} of {item} is not the current one, which is {actual}"
-                )
-            }
-            Self::ChecksumDiffers { item, version } => {
-                write!(
-                    f,
-                    "the checksum of {item} at version {version} differs: the copy does not have the same data"
-                )
-            }
-            Self::ChecksumLength { given, expected } => {
-                write!(
-                    f,
-                    "the checksum has {given} bytes, {expected} are expected (1 to 32 in a first report)"
-                )
-            }
-            Self::NothingToCompare(item) => write!(f, "no checksum of {item} was ever reported"),
-            Self::TooFewCopies { item, have, need } => {
-                write!(
-                    f,
-                    "the write of {item} reached {have} copies, but must reach {need}"
-                )
-            }
-            Self::TooMany { what, given, max } => {
-                write!(f, "{given} {what}, at most {max} are allowed")
-            }
-            Self::BadWanted(wanted) => write!(f, "{wanted} copies are impossible: ask for 1 to 16"),
-            Self::CopyNeeded { item, node } => {
-                write!(
-                    f,
-                    "{item} would have too few fresh copies without the one on node {node}"
-                )
-            }
-            Self::WouldLeaveTooFew { node, obstacles } => obstructed(f, *node, obstacles),
-        }
+impl From<Unknown> for Refusal {
+    fn from(unknown: Unknown) -> Self {
+        Self::Unknown(unknown)
     }
 }
 
-fn obstructed(f: &mut fmt::Formatter<'_>, node: NodeId, obstacles: &Obstacles) -> fmt::Result {
-    write!(
-        f,
-        "without node {node}, {} item(s) would have too few fresh copies:",
-        obstacles.count
-    )?;
-    obstacles
-        .first
-        .iter()
-        .try_for_each(|item| write!(f, " {item}"))
+impl std::error::Error for Refusal {}
+
+/// The rule that the name of an item breaks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NameFault {
+    /// The name is empty.
+    Empty,
+    /// The name has this many bytes.
+    TooLong(usize),
+    /// The name has a control character at this byte.
+    Control(usize),
 }
 
-impl std::error::Error for Refusal {}
+/// The things that a limit counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Counted {
+    /// Items in one request.
+    Items,
+    /// Reports in one request.
+    Reports,
+    /// Checksums to compare in one request.
+    Checksums,
+    /// Copies of one item.
+    Copies,
+    /// Nodes on which one item is placed.
+    Nodes,
+    /// Holders of one service.
+    Holders,
+}

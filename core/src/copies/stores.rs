@@ -2,7 +2,7 @@
 
 use super::row::{Cell, STORES_MAX};
 use super::slots::SlotSet;
-use super::{CopyState, Refusal};
+use super::{CopyState, Counted, Refusal};
 use crate::{NodeId, Zone};
 use std::collections::BTreeMap;
 
@@ -137,7 +137,7 @@ impl Stores {
         let number = u16::try_from(at).unwrap_or(u16::MAX);
         if at >= STORES_MAX {
             return Err(Refusal::TooMany {
-                what: "nodes that store copies of one service",
+                what: Counted::Holders,
                 given: at.saturating_add(1),
                 max: STORES_MAX,
             });

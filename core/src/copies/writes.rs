@@ -3,7 +3,7 @@
 use super::item::ITEMS_PER_REQUEST_MAX;
 use super::ledger::check_copies;
 use super::row::Row;
-use super::{Checksum, CopyState, ItemId, ItemName, Ledger, Refusal, Stage};
+use super::{Checksum, CopyState, Counted, ItemId, ItemName, Ledger, Refusal, Stage};
 use crate::NodeId;
 use minicbor::{Decode, Encode};
 
@@ -70,7 +70,7 @@ impl Ledger {
         let wanted = self.wanted(wanted)?;
         if nodes.len() > usize::from(wanted) {
             let (given, max) = (nodes.len(), wanted.into());
-            let what = "nodes for one item";
+            let what = Counted::Nodes;
             return Err(Refusal::TooMany { what, given, max });
         }
         self.check_minimum(item, wanted, nodes.len())?;
@@ -146,7 +146,7 @@ impl Ledger {
         &mut self,
         batch: &[Reported],
     ) -> Result<Vec<Result<Accepted, Refusal>>, Refusal> {
-        check_request("reports", batch.len())?;
+        check_request(Counted::Reports, batch.len())?;
         Ok(batch.iter().map(|one| self.report_one(one)).collect())
     }
 
@@ -245,7 +245,7 @@ impl Ledger {
     /// [`Refusal::NothingToCompare`], [`Refusal::ChecksumLength`], [`Refusal::OldVersion`] if the node
     /// did not read the current version: read the copy again.
     pub fn verify(&mut self, batch: &[Checked]) -> Result<Vec<Result<bool, Refusal>>, Refusal> {
-        check_request("verifications", batch.len())?;
+        check_request(Counted::Checksums, batch.len())?;
         Ok(batch.iter().map(|one| self.verify_one(one)).collect())
     }
 
@@ -385,7 +385,7 @@ fn overwrite(row: &mut Row, report: &Reported) {
     }
 }
 
-pub(super) fn check_request(what: &'static str, given: usize) -> Result<(), Refusal> {
+pub(super) fn check_request(what: Counted, given: usize) -> Result<(), Refusal> {
     if given > ITEMS_PER_REQUEST_MAX {
         let max = ITEMS_PER_REQUEST_MAX;
         return Err(Refusal::TooMany { what, given, max });

@@ -1,7 +1,7 @@
 //! Each refusal names its subject, and the values that disagree.
 
 use tenure_core::NodeId;
-use tenure_core::copies::{CopyState, ItemName, Obstacles, Refusal};
+use tenure_core::copies::{CopyState, Counted, ItemName, NameFault, Obstacles, Refusal};
 
 fn item() -> ItemName {
     ItemName::new("network/42").unwrap()
@@ -34,7 +34,7 @@ fn with_values() -> Vec<Told> {
         need: 2,
     };
     let many = Refusal::TooMany {
-        what: "copies",
+        what: Counted::Copies,
         given: 99,
         max: 16,
     };
@@ -51,7 +51,7 @@ fn with_values() -> Vec<Told> {
         (changed, &["expected version 3, is 4", "read it again"]),
         (old, &["version 3 of network/42", "is 4"]),
         (few, &["reached 1 copies", "must reach 2"]),
-        (many, &["99 copies, at most 16"]),
+        (many, &["99 copies of one item, at most 16"]),
         (differs, &["network/42 at version 4"]),
         (length, &["40 bytes", "32 are expected"]),
         (would_leave, &["without node 7", "2 item(s)", " network/42"]),
@@ -64,7 +64,7 @@ fn without_values() -> Vec<Told> {
     let already = Refusal::AlreadyACopy { item: item(), node };
     let needed = Refusal::CopyNeeded { item: item(), node };
     vec![
-        (Refusal::BadName("it is empty".to_owned()), &["it is empty"]),
+        (Refusal::BadName(NameFault::Empty), &["it is empty"]),
         (
             Refusal::NoSuchItem(item()),
             &["network/42", "place it first"],

@@ -4,8 +4,8 @@ use super::{REFUSE, ledger, name, nodes, put, sum, wrote, zone};
 use std::collections::BTreeMap;
 use tenure_core::NodeId;
 use tenure_core::copies::{
-    Checked, Checksum, CopyState, ITEMS_PER_REQUEST_MAX, ItemName, Ledger, Reader, Refusal,
-    Reported, TooFew, check,
+    Checked, Checksum, CopyState, Counted, ITEMS_PER_REQUEST_MAX, ItemName, Ledger, Reader,
+    Refusal, Reported, TooFew, check,
 };
 
 fn report(ledger: &mut Ledger, one: Reported) -> Result<(u8, u8), Refusal> {
@@ -135,7 +135,7 @@ fn misfits() -> Vec<(Reported, Refusal)> {
                 ..wrote("a", 2, &[])
             },
             Refusal::TooMany {
-                what: "copies of one item",
+                what: Counted::Copies,
                 given: 33,
                 max: 32,
             },
@@ -186,7 +186,7 @@ fn requests_names_and_checksums_are_bounded() {
         max: ITEMS_PER_REQUEST_MAX,
     };
     let reports = vec![wrote("a", 1, &nodes([1, 2])); many];
-    assert_eq!(ledger.report(&reports), Err(too_many("reports")));
+    assert_eq!(ledger.report(&reports), Err(too_many(Counted::Reports)));
     let loads = BTreeMap::new();
     let reader = Reader {
         zone: None,
@@ -194,7 +194,7 @@ fn requests_names_and_checksums_are_bounded() {
     };
     assert_eq!(
         ledger.locate(&vec![name("a"); many], reader),
-        Err(too_many("items"))
+        Err(too_many(Counted::Items))
     );
     assert_eq!(ledger.list(None, usize::MAX).len(), 1);
     for text in [String::new(), "x".repeat(256), "a\nb".to_owned()] {
@@ -247,7 +247,7 @@ fn placing_is_checked_and_may_be_repeated() {
     for (wanted, on, refusal) in table {
         assert_eq!(ledger.place(&a, wanted, &on), Err(refusal));
     }
-    let what = "nodes for one item";
+    let what = Counted::Nodes;
     let refusal = Refusal::TooMany {
         what,
         given,

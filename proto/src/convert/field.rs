@@ -1,6 +1,6 @@
 //! Parsing of single fields, so that each refusal names its field in the same way.
 
-use crate::ParseError;
+use crate::{ParseError, v1};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -14,6 +14,15 @@ where
 {
     let value = value.ok_or_else(|| ParseError::new(field, "is missing"))?;
     T::try_from(value).map_err(|error| error.within(field))
+}
+
+/// A reason that must be there.
+pub(super) fn reason<T>(field: &str, value: Option<v1::Reason>) -> Result<T, ParseError>
+where
+    T: serde::de::DeserializeOwned + From<tenure_core::wording::Unknown>,
+{
+    let reason = value.map(v1::Reason::read);
+    reason.ok_or_else(|| ParseError::new(field, "is missing"))
 }
 
 /// A message that may be absent, parsed.

@@ -13,6 +13,7 @@ mod node;
 mod operate;
 mod orders;
 mod outcome;
+mod reason;
 mod receipt;
 mod record;
 mod service;

@@ -25,8 +25,8 @@ impl TryFrom<v1::Finding> for Finding {
         };
         Ok(Self {
             severity,
-            subject: wire.subject,
-            what: wire.what,
+            subject: field::reason("subject", wire.subject)?,
+            what: field::reason("what", wire.what)?,
         })
     }
 }
@@ -35,8 +35,8 @@ impl From<&Finding> for v1::Finding {
     fn from(finding: &Finding) -> Self {
         Self {
             severity: v1::Severity::from(finding.severity).into(),
-            subject: finding.subject.clone(),
-            what: finding.what.clone(),
+            subject: Some(v1::Reason::of(&finding.subject)),
+            what: Some(v1::Reason::of(&finding.what)),
         }
     }
 }

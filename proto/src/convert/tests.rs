@@ -6,8 +6,9 @@ use sample::{commands, endpoint, labels, name, note, policies, records};
 use std::{fmt::Debug, sync::Arc};
 use tenure_core::{
     ClientId, Command, Created, Done, Epoch, Event, Finding, Key, Kind, NodeId, NodeName, NodeRef,
-    Policy, PrimaryPolicy, Record, Reject, RejectCode, Report, RequestId, Revision, ServerId,
-    ServiceName, Severity, Step, Topology, TopologyInstance, TopologyNode, TopologyService, Zone,
+    Policy, PrimaryPolicy, Problem, Record, Reject, RejectCode, Report, RequestId, Revision,
+    ServerId, ServiceName, Severity, Step, Subject, Topology, TopologyInstance, TopologyNode,
+    TopologyService, Zone,
 };
 
 mod automation;
@@ -213,8 +214,8 @@ fn outcomes_findings_and_requests_come_back_as_they_were() {
     for severity in [Severity::Ok, Severity::Warning, Severity::Critical] {
         let finding = Finding {
             severity,
-            subject: "a".to_owned(),
-            what: "b".to_owned(),
+            subject: Subject::Server(ServerId(1)),
+            what: Problem::NoPrimary,
         };
         assert_eq!(there_and_back::<v1::Finding, _>(&finding), Ok(finding));
     }

@@ -1,15 +1,17 @@
 //! The findings about failover: primaries that move or are held, unacknowledged failovers, and pauses.
 
 use super::{
-    super::{explain, pause, until},
+    super::explain,
     FindingShape,
+    alert::Alert,
     weak::{primaries, unguarded, unheard},
 };
-use crate::{clock, cluster::Cluster, exit::Failure, output::shape};
+use crate::{clock, cluster::Cluster, exit::Failure};
 use futures::{StreamExt, stream};
 use std::collections::BTreeMap;
 use tenure_core::{
-    Assignment, NodeRef, Receipt, RecordKind, Role, ServiceName, Severity, State, Timestamp,
+    Assignment, NodeRef, Receipt, RecordKind, Role, ServiceName, Severity, State, Subject,
+    Timestamp,
     controller::{Hold, HoldCode},
 };
 
@@ -39,8 +41,8 @@ pub(super) async fn findings(cluster: &Cluster, has_leader: bool) -> Vec<Finding
         Ok(findings) => findings,
         Err(why) => vec![FindingShape {
             severity: Severity::Warning,
-            subject: "automation".to_owned(),
-            what: format!("failovers and pauses cannot be read: {why}"),
+            subject: Subject::Automation,
+            what: Alert::Unreadable(why.to_string()),
         }],
     }
 }
@@ -63,8 +65,8 @@ async fn read(cluster: &Cluster) -> Result<Vec<FindingShape>, Failure> {
     if let Some(more @ 1..) = unserved.len().checked_sub(EXPLAINED_MAX) {
         findings.push(FindingShape {
             severity: Severity::Critical,
-            subject: "services".to_owned(),
-            what: format!("{more} more have no working primary"),
+            subject: Subject::Services,
+            what: Alert::MoreUnserved(more),
         });
     }
     let primaries = stream::iter(primaries(&state)).map(|node| async move {
@@ -77,8 +79,8 @@ async fn read(cluster: &Cluster) -> Result<Vec<FindingShape>, Failure> {
             Ok(forecasts) => findings.extend(unguarded(&state, &forecasts)),
             Err(why) => findings.push(FindingShape {
                 severity: Severity::Warning,
-                subject: "automation".to_owned(),
-                what: format!("cannot check whether another instance could take over: {why}"),
+                subject: Subject::Automation,
+                what: Alert::NoForecast(why.to_string()),
             }),
         }
     }
@@ -118,17 +120,16 @@ pub(super) fn is_served(state: &State, now: &Assignment) -> bool {
 fn of_service(name: &ServiceName, decision: Result<Result<String, Hold>, Failure>) -> FindingShape {
     let (severity, what) = match &decision {
         // The replicated state lags behind the leader, which has already heard that the primary serves.
-        Ok(Err(hold)) if hold.code == HoldCode::Nothing => (Severity::Warning, hold.to_string()),
-        Ok(Ok(doing)) => (Severity::Warning, format!("moving: {doing}")),
-        Ok(held @ Err(_)) => (Severity::Critical, explain::wording(held)),
-        Err(why) => (
-            Severity::Warning,
-            format!("no working primary; the leader's decision is unknown: {why}"),
-        ),
+        Ok(Err(hold)) if hold.code == HoldCode::Nothing => {
+            (Severity::Warning, Alert::Held(hold.to_string()))
+        }
+        Ok(Ok(doing)) => (Severity::Warning, Alert::Moving(doing.clone())),
+        Ok(held @ Err(_)) => (Severity::Critical, Alert::Held(explain::wording(held))),
+        Err(why) => (Severity::Warning, Alert::NoDecision(why.to_string())),
     };
     FindingShape {
         severity,
-        subject: format!("service {name}"),
+        subject: name.into(),
         what,
     }
 }
@@ -146,16 +147,15 @@ fn unacknowledged(state: &State, receipts: &[Receipt]) -> Vec<FindingShape> {
     let open = latest.into_values().filter(|it| !it.acknowledged);
     open.map(|receipt| FindingShape {
         severity: Severity::Warning,
-        subject: format!("service {}", receipt.service),
-        what: format!(
-            "failed over to {}, epoch {}, at {} ({}); {}; check it, then run `tenure ack {}`",
-            shape::node_name(state, receipt.to.node),
-            receipt.epoch,
-            clock::utc(receipt.stamp),
-            receipt.account.cause,
-            receipt.account.completeness,
-            receipt.service
-        ),
+        subject: (&receipt.service).into(),
+        what: Alert::FailedOver {
+            service: receipt.service.clone(),
+            to: state.named(receipt.to.node),
+            epoch: receipt.epoch,
+            at: receipt.stamp,
+            cause: receipt.account.cause,
+            completeness: receipt.account.completeness.clone(),
+        },
     })
     .collect()
 }
@@ -166,12 +166,11 @@ fn pauses(state: &State, now: Timestamp) -> Vec<FindingShape> {
     stand
         .map(|pause| FindingShape {
             severity: Severity::Warning,
-            subject: pause::wording(state, &pause.scope),
-            what: format!(
-                "automation is paused {}: {}",
-                until::wording(pause.until),
-                pause.reason
-            ),
+            subject: Subject::of_scope(state, &pause.scope),
+            what: Alert::Paused {
+                until: pause.until,
+                reason: pause.reason.clone(),
+            },
         })
         .collect()
 }

@@ -1,10 +1,9 @@
 //! Weak points while all services work: primaries that no other instance could replace, and silent nodes.
 
-use super::{FindingShape, moving::is_served};
-use crate::output::shape;
+use super::{FindingShape, alert::Alert, moving::is_served};
 use std::collections::BTreeSet;
 use tenure_core::{
-    Assignment, NodeId, Policy, ServiceName, Severity, State,
+    Assignment, NodeId, Policy, ServiceName, Severity, State, Subject,
     controller::{Forecast, Hearing, HoldCode},
 };
 
@@ -52,8 +51,8 @@ pub(super) fn unguarded(state: &State, forecasts: &[Forecast]) -> Vec<FindingSha
             let is_told = matches!(hold.code, HoldCode::AntiFlap | HoldCode::Paused);
             (!is_told).then(|| FindingShape {
                 severity: Severity::Warning,
-                subject: format!("service {}", forecast.service),
-                what: format!("{}: {hold}", HoldCode::Unguarded),
+                subject: (&forecast.service).into(),
+                what: Alert::Unguarded(format!("{}: {hold}", HoldCode::Unguarded)),
             })
         })
         .collect()
@@ -62,12 +61,12 @@ pub(super) fn unguarded(state: &State, forecasts: &[Forecast]) -> Vec<FindingSha
 /// The silent nodes, even where enough others are left, and the nodes for which two agents report.
 pub(super) fn unheard(state: &State, heard: &[Hearing]) -> Vec<FindingShape> {
     let of = |hearing: &Hearing| {
-        let subject = format!("node {}", shape::node_name(state, hearing.node));
+        let subject = Subject::Node(state.named(hearing.node));
         let troubles = hearing.troubles().into_iter();
         troubles.map(move |what| FindingShape {
             severity: Severity::Warning,
             subject: subject.clone(),
-            what,
+            what: Alert::Unheard(what),
         })
     };
     heard.iter().flat_map(of).collect()

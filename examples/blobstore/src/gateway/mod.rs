@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tenure_client::copies::{ItemRefusal, Located, Locations, RefusalCode};
+use tenure_client::copies::{ItemRefusal, Located, Locations};
 use tenure_client::core::copies::ItemName;
 use tenure_client::{Consistency, Error};
 use tokio::time::{Instant, sleep};
@@ -108,7 +108,7 @@ impl Gateway {
         let removed = self.node.copies.remove(&wanted).await?;
         match only(removed)? {
             Ok(()) => {}
-            Err(refusal) if refusal.code == RefusalCode::NoSuchItem => {}
+            Err(ItemRefusal::NoSuchItem(_)) => {}
             Err(refusal) => return Err(Attempt::again(refusal)),
         }
         // The cluster orders the holders to delete their copies. Telling them now frees the space sooner.
@@ -146,7 +146,7 @@ impl Gateway {
 fn found<'a>(item: &ItemName, locations: &'a Locations) -> Result<&'a Located, Attempt> {
     match locations.items.first() {
         Some(Ok(located)) => Ok(located),
-        Some(Err(refusal)) if refusal.code == RefusalCode::NoSuchItem => {
+        Some(Err(ItemRefusal::NoSuchItem(_))) => {
             Err(Attempt::Final(GatewayError::NotFound(item.clone())))
         }
         Some(Err(refusal)) => Err(refused(refusal)),
@@ -164,24 +164,25 @@ fn only<T>(answers: Vec<T>) -> Result<T, Attempt> {
 
 /// Whether another attempt can help after a refusal.
 fn refused(refusal: &ItemRefusal) -> Attempt {
-    match refusal.code {
-        RefusalCode::BadName
-        | RefusalCode::TooMany
-        | RefusalCode::BadWanted
-        | RefusalCode::ChecksumLength
-        | RefusalCode::Newer(_) => Attempt::Final(GatewayError::Refused(refusal.detail.clone())),
-        RefusalCode::NoSuchItem
-        | RefusalCode::NoSuchNode
-        | RefusalCode::NodeTakesNone
-        | RefusalCode::NotACopy
-        | RefusalCode::AlreadyACopy
-        | RefusalCode::Changed
-        | RefusalCode::OldVersion
-        | RefusalCode::ChecksumDiffers
-        | RefusalCode::NothingToCompare
-        | RefusalCode::TooFewCopies
-        | RefusalCode::CopyNeeded
-        | RefusalCode::WouldLeaveTooFew => Attempt::again(&refusal.detail),
+    match refusal {
+        ItemRefusal::BadName(_)
+        | ItemRefusal::TooMany { .. }
+        | ItemRefusal::BadWanted(_)
+        | ItemRefusal::ChecksumLength { .. }
+        | ItemRefusal::Unknown(_) => Attempt::Final(GatewayError::Refused(refusal.to_string())),
+        ItemRefusal::NoSuchItem(_)
+        | ItemRefusal::NoSuchNode(_)
+        | ItemRefusal::NodeKnown(_)
+        | ItemRefusal::NodeTakesNone(_)
+        | ItemRefusal::NotACopy { .. }
+        | ItemRefusal::AlreadyACopy { .. }
+        | ItemRefusal::Changed { .. }
+        | ItemRefusal::OldVersion { .. }
+        | ItemRefusal::ChecksumDiffers { .. }
+        | ItemRefusal::NothingToCompare(_)
+        | ItemRefusal::TooFewCopies { .. }
+        | ItemRefusal::CopyNeeded { .. }
+        | ItemRefusal::WouldLeaveTooFew { .. } => Attempt::again(refusal),
     }
 }
 

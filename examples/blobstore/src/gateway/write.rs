@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use hyper::body::Bytes;
-use tenure_client::copies::{Locations, PlaceItem, RefusalCode};
+use tenure_client::copies::{ItemRefusal, Locations, PlaceItem};
 use tenure_client::core::NodeId;
 use tenure_client::core::copies::{ItemName, Located, Reported};
 use tokio::time::{Instant, timeout_at};
@@ -114,7 +114,7 @@ impl Gateway {
     async fn locate_or_place(&self, item: &ItemName) -> Result<Locations, Attempt> {
         let locations = self.locate(item).await?;
         match locations.items.first() {
-            Some(Err(refusal)) if refusal.code == RefusalCode::NoSuchItem => {
+            Some(Err(ItemRefusal::NoSuchItem(_))) => {
                 let wanted = [PlaceItem::new(item.clone())];
                 Ok(self.node().copies.place(&wanted).await?)
             }

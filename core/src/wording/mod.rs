@@ -1,0 +1,60 @@
+//! Turns reasons into sentences, with one file for each kind of reason.
+//!
+//! A reason is an enum with values, such as [`Problem`](crate::Problem). Code that decides builds reasons and
+//! never sentences. So programs and tests compare values, and a new wording changes no replicated state.
+//!
+//! A kind of reason needs three things, and then travels as the gRPC message `Reason`:
+//!
+//! 1. `#[serde(tag = "code", content = "values", rename_all = "snake_case")]`. The names of its variants and
+//!    fields are thereby part of the protocol.
+//! 2. A variant that holds [`Unknown`], and `From<Unknown>`.
+//! 3. `Display`, in a file of this module.
+
+mod copies;
+mod status;
+mod subject;
+
+use serde::{Deserialize, Serialize, Serializer};
+use std::fmt;
+
+/// A reason of a newer server that this build cannot read. Only clients hold one.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Unknown {
+    /// The code that the server sent.
+    pub code: Box<str>,
+    /// The sentence that the server sent.
+    pub sentence: Box<str>,
+}
+
+impl fmt::Display for Unknown {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.sentence)
+    }
+}
+
+/// A reason as programs get it in JSON: `{"code": …, "values": …, "sentence": …}`.
+#[derive(Debug, Serialize)]
+pub struct Worded<T> {
+    #[serde(flatten)]
+    reason: T,
+    sentence: String,
+}
+
+impl<T: fmt::Display> Worded<T> {
+    /// Puts the sentence beside the reason.
+    pub fn new(reason: T) -> Self {
+        let sentence = reason.to_string();
+        Self { reason, sentence }
+    }
+}
+
+/// Serializes a field as [`Worded`]: `#[serde(serialize_with = "worded")]`.
+///
+/// # Errors
+/// Those of the serializer.
+pub fn worded<T: Serialize + fmt::Display, S: Serializer>(
+    reason: &T,
+    to: S,
+) -> Result<S::Ok, S::Error> {
+    Worded::new(reason).serialize(to)
+}

@@ -1,0 +1,39 @@
+//! The sentences of findings. Each follows its subject.
+
+use crate::Problem;
+use std::fmt;
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unknown(unknown) => unknown.fmt(f),
+            Self::NoPrimary => write!(f, "has no primary"),
+            Self::PrimaryUnhealthy { node, health } => {
+                write!(f, "its primary, node {node}, is {health}")
+            }
+            Self::PrimaryRestarted { assigned, now } => write!(
+                f,
+                "its primary, node {}, was assigned in incarnation {} and is in {now}",
+                assigned.node, assigned.incarnation
+            ),
+            Self::TooFewReplicas { have, need } => {
+                write!(f, "{have} replica(s) in sync of {need} wanted")
+            }
+            Self::TooFewPeers { have, need } => {
+                write!(f, "{have} healthy peer(s) of {need} needed")
+            }
+            Self::TooFewHoldersToWrite { have, need } => {
+                write!(f, "{have} healthy store(s), a write needs {need}")
+            }
+            Self::TooFewHolders { have, need } => {
+                write!(f, "{have} healthy store(s) for {need} copies")
+            }
+            Self::InstancesFailing(count) => write!(f, "{count} instance(s) failing"),
+            Self::InstanceWarns { node, warning } => write!(f, "{node}: {warning}"),
+            Self::NotActive { lifecycle, reason } => match reason.as_str() {
+                "" => write!(f, "is {lifecycle}"),
+                reason => write!(f, "is {lifecycle} ({reason})"),
+            },
+        }
+    }
+}

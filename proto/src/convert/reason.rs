@@ -1,0 +1,112 @@
+//! Reasons of every kind. Their serde derives make code and values, so no kind is described here again.
+
+use crate::v1;
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+use std::fmt::Display;
+use tenure_core::wording::Unknown;
+
+impl v1::Reason {
+    /// The message for a reason of the core.
+    pub fn of(reason: &(impl Serialize + Display)) -> Self {
+        // A reason without a JSON form still reaches people by its sentence.
+        let tagged = serde_json::to_value(reason).unwrap_or_default();
+        Self {
+            code: tagged["code"].as_str().unwrap_or_default().to_owned(),
+            values: tagged
+                .get("values")
+                .map(Value::to_string)
+                .unwrap_or_default(),
+            sentence: reason.to_string(),
+        }
+    }
+
+    /// The reason in this message. A code or value that this build does not know gives [`Unknown`].
+    #[must_use]
+    pub fn read<T: DeserializeOwned + From<Unknown>>(self) -> T {
+        self.known().unwrap_or_else(|| self.unknown().into())
+    }
+
+    pub(super) fn known<T: DeserializeOwned>(&self) -> Option<T> {
+        serde_json::from_str(&self.tagged()).ok()
+    }
+
+    pub(super) fn unknown(self) -> Unknown {
+        Unknown {
+            code: self.code.into(),
+            sentence: self.sentence.into(),
+        }
+    }
+
+    /// Code and values as one JSON text. A tree of `Value`s would take many times the memory of the message.
+    fn tagged(&self) -> String {
+        let values = if self.values.is_empty() {
+            "null"
+        } else {
+            &self.values
+        };
+        format!(r#"{{"code":{},"values":{values}}}"#, json!(self.code))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tenure_core::Problem;
+
+    fn message(code: &str, values: &str, sentence: &str) -> v1::Reason {
+        v1::Reason {
+            code: code.to_owned(),
+            values: values.to_owned(),
+            sentence: sentence.to_owned(),
+        }
+    }
+
+    #[test]
+    fn a_reason_travels_as_code_values_and_sentence() {
+        let table = [
+            (
+                Problem::NoPrimary,
+                message("no_primary", "", "has no primary"),
+            ),
+            (
+                Problem::InstancesFailing(2),
+                message("instances_failing", "2", "2 instance(s) failing"),
+            ),
+            (
+                Problem::TooFewPeers { have: 1, need: 2 },
+                message(
+                    "too_few_peers",
+                    r#"{"have":1,"need":2}"#,
+                    "1 healthy peer(s) of 2 needed",
+                ),
+            ),
+        ];
+        for (problem, wire) in table {
+            assert_eq!(v1::Reason::of(&problem), wire);
+            assert_eq!(wire.read::<Problem>(), problem);
+        }
+    }
+
+    #[test]
+    fn an_unreadable_reason_keeps_its_sentence() {
+        for (code, values) in [
+            ("on_the_moon", r#"{"km":384400}"#),
+            ("primary_unhealthy", r#"{"node":1,"health":"sleepy"}"#),
+            ("too_few_peers", "{"),
+            ("", ""),
+        ] {
+            let read: Problem = message(code, values, "is far away").read();
+            assert_eq!(read.to_string(), "is far away", "{code}");
+        }
+    }
+
+    #[test]
+    fn a_newer_server_may_add_values() {
+        let wire = message("too_few_peers", r#"{"have":1,"need":2,"zone":"a"}"#, "");
+        assert_eq!(
+            wire.read::<Problem>(),
+            Problem::TooFewPeers { have: 1, need: 2 }
+        );
+    }
+}
