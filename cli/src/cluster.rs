@@ -305,7 +305,7 @@ fn of_refusal(reason: Refusal) -> Why {
         Refusal::Held { .. } => Why::Held,
         Refusal::Overloaded
         | Refusal::Membership
-        | Refusal::RejectedForNewReason { .. }
+        | Refusal::RejectedForNewReason
         | Refusal::Other => Why::Refused,
     }
 }

@@ -43,10 +43,7 @@ pub enum Refusal {
         code: u32,
     },
     /// The cluster rejected the command for a reason that this build does not know. Nothing changed.
-    RejectedForNewReason {
-        /// The number of the reason.
-        code: u32,
-    },
+    RejectedForNewReason,
     /// This build cannot read the answer, because the server is newer.
     Unreadable,
     /// The server failed, or is not a server of Tenure.
@@ -127,7 +124,7 @@ impl Error {
                 Refusal::NotFound
                 | Refusal::Membership
                 | Refusal::Held { .. }
-                | Refusal::RejectedForNewReason { .. }
+                | Refusal::RejectedForNewReason
                 | Refusal::Unreadable
                 | Refusal::Other => false,
             },

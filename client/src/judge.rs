@@ -141,15 +141,14 @@ fn judge_hold(hold: Option<v1::Hold>, detail: String, leader: Option<ServerAddre
     })
 }
 
-fn judge_reject(wire: Option<v1::Reject>, detail: String) -> Judged {
-    let code = wire.as_ref().map_or(0, |reject| reject.code);
+fn judge_reject(wire: Option<v1::Reason>, detail: String) -> Judged {
     match wire.map(Reject::try_from) {
         Some(Ok(reject)) if reject.code == RejectCode::RequestWindowFull => {
             Judged::NotNow(Error::Rejected(reject))
         }
         Some(Ok(reject)) => Judged::Final(Error::Rejected(reject)),
         Some(Err(_)) | None => Judged::Final(Error::Refused {
-            reason: Refusal::RejectedForNewReason { code },
+            reason: Refusal::RejectedForNewReason,
             detail,
             leader: None,
         }),
@@ -164,9 +163,9 @@ mod tests {
     #[test]
     fn a_reason_of_a_newer_server_keeps_its_sentence() {
         let newer = v1::Refusal {
-            reject: Some(v1::Reject {
-                code: 9_999,
-                ..v1::Reject::default()
+            reject: Some(v1::Reason {
+                code: "on_the_moon".to_owned(),
+                ..v1::Reason::default()
             }),
             ..because(Reason::Rejected, "node a is on the moon")
         };

@@ -103,13 +103,27 @@ impl Default for Automation {
     }
 }
 
-fn at_least(name: &str, value: Millis, of: &str, least: u64) -> Result<(), PolicyError> {
-    if value.0 >= least {
+fn check_lease(name: &str, value: Millis, heartbeat: Millis) -> Result<(), PolicyError> {
+    let least = Millis(heartbeat.0.saturating_mul(3));
+    if value >= least {
         return Ok(());
     }
-    Err(PolicyError(format!(
-        "{name} ({value}) must be at least {of} ({least} ms)"
-    )))
+    Err(PolicyError::ShortLease {
+        setting: name.to_owned(),
+        value,
+        least,
+    })
+}
+
+fn check_grace(name: &str, value: Millis, least: Millis) -> Result<(), PolicyError> {
+    if value >= least {
+        return Ok(());
+    }
+    Err(PolicyError::ShortGrace {
+        setting: name.to_owned(),
+        value,
+        least,
+    })
 }
 
 impl Automation {
@@ -123,7 +137,7 @@ impl Automation {
     /// Checks ranges and the relations between settings.
     ///
     /// # Errors
-    /// [`PolicyError`] with a sentence for the person who set it; a retry cannot help.
+    /// [`PolicyError`] names the setting; a retry cannot help.
     pub fn validate(&self) -> Result<(), PolicyError> {
         within("fast_heartbeat", self.fast_heartbeat.0, 10, 10_000)?;
         within("fast_lease", self.fast_lease.0, 30, 60_000)?;
@@ -137,23 +151,10 @@ impl Automation {
         within("switchover", self.switchover.0, 10, 60_000)?;
         within("storm_window", self.storm_window.0, 100, 3_600_000)?;
         within("storm_budget", self.storm_budget.into(), 1, 10_000)?;
-        let beats = |beat: Millis| beat.0.saturating_mul(3);
-        let three = "three heartbeats";
-        at_least(
-            "fast_lease",
-            self.fast_lease,
-            three,
-            beats(self.fast_heartbeat),
-        )?;
-        at_least(
-            "slow_lease",
-            self.slow_lease,
-            three,
-            beats(self.slow_heartbeat),
-        )?;
-        let lease = self.fast_lease.0;
-        at_least("agent_grace", self.agent_grace, "the fast lease", lease)?;
-        at_least("replica_grace", self.replica_grace, "the fast lease", lease)
+        check_lease("fast_lease", self.fast_lease, self.fast_heartbeat)?;
+        check_lease("slow_lease", self.slow_lease, self.slow_heartbeat)?;
+        check_grace("agent_grace", self.agent_grace, self.fast_lease)?;
+        check_grace("replica_grace", self.replica_grace, self.fast_lease)
     }
 }
 
@@ -169,12 +170,12 @@ mod tests {
             ..Automation::default()
         };
         let sentence = "fast_lease (250 ms) must be at least three heartbeats (300 ms)";
-        assert_eq!(short.validate(), Err(PolicyError(sentence.to_owned())));
+        assert_eq!(short.validate().unwrap_err().to_string(), sentence);
         let hasty = Automation {
             agent_grace: Millis(999),
             ..Automation::default()
         };
         let sentence = "agent_grace (999 ms) must be at least the fast lease (1000 ms)";
-        assert_eq!(hasty.validate(), Err(PolicyError(sentence.to_owned())));
+        assert_eq!(hasty.validate().unwrap_err().to_string(), sentence);
     }
 }

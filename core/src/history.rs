@@ -1,6 +1,9 @@
 //! History: what was changed, when and by whom, bounded.
 
-use crate::{Note, Revision, Timestamp};
+use crate::{
+    Cause, Endpoint, Epoch, Lifecycle, NodeRef, Note, PinKind, Revision, ServerId, ServiceName,
+    Subject, Timestamp, wording::Unknown,
+};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -11,9 +14,64 @@ pub struct HistoryEntry {
     /// The change's revision.
     #[n(0)] pub revision: Revision,
     /// The proposer's wall clock, for people.
+    #[serde(rename = "stamp_ms")]
     #[n(1)] pub stamp: Timestamp,
     /// Who asked for it, as the caller said.
     #[n(2)] pub actor: Note,
-    /// What was done, as a sentence.
-    #[n(3)] pub what: Note,
+    /// What was done. Of a batch, this is the first change.
+    #[serde(serialize_with = "crate::wording::worded")]
+    #[n(3)] pub what: HistoryEvent,
+    /// Why, as the caller said. May be empty.
+    #[n(4)] pub reason: Note,
+    /// How many more changes the same batch made.
+    #[n(5)] pub more: u64,
+}
+
+/// A change in the history. Nodes have the names that they had then.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
+#[allow(missing_docs, reason = "the comment of a variant explains its values")]
+#[rustfmt::skip]
+pub enum HistoryEvent {
+    /// A change that only a newer server knows.
+    #[n(0)] Unknown(#[n(0)] Unknown),
+    /// A node, service or instance was added.
+    #[n(1)] Added(#[n(0)] Subject),
+    /// Settings, a policy, a node or an instance were changed.
+    #[n(2)] Changed(#[n(0)] Subject),
+    /// A node, service or instance was removed.
+    #[n(3)] Removed(#[n(0)] Subject),
+    /// The feature level was raised to this one.
+    #[n(4)] LevelRaised(#[n(0)] u32),
+    /// A server was admitted.
+    #[n(5)] Admitted { #[n(0)] id: ServerId, #[n(1)] raft: Endpoint },
+    /// A server was retired.
+    #[n(6)] Retired(#[n(0)] ServerId),
+    /// A node began a new incarnation.
+    #[n(7)] Joined(#[n(0)] NodeRef),
+    /// A node made a step of its lifecycle.
+    #[n(8)] Lifecycle { #[n(0)] node: NodeRef, #[n(1)] to: Lifecycle },
+    /// A node was pinned.
+    #[n(9)] Pinned { #[n(0)] node: NodeRef, #[n(1)] kind: PinKind },
+    /// The pin of a node was removed.
+    #[n(10)] Unpinned(#[n(0)] NodeRef),
+    /// The automation was paused.
+    #[n(11)] Paused(#[n(0)] Subject),
+    /// The automation was resumed.
+    #[n(12)] Resumed(#[n(0)] Subject),
+    /// A service got a new primary. A primary that was named by hand has no cause.
+    #[n(13)] Promoted {
+        #[n(0)] service: ServiceName,
+        #[n(1)] to: NodeRef,
+        #[n(2)] succeeds: Epoch,
+        #[n(3)] cause: Option<Cause>,
+    },
+    /// An operator gave up all copies of an instance.
+    #[n(14)] Emptied { #[n(0)] store: Subject, #[n(1)] accept_loss: bool },
+}
+
+impl From<Unknown> for HistoryEvent {
+    fn from(unknown: Unknown) -> Self {
+        Self::Unknown(unknown)
+    }
 }

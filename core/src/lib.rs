@@ -65,7 +65,7 @@ pub use client::{Client, RequestId};
 pub use command::{Command, Envelope};
 pub use digest::Digest;
 pub use event::Event;
-pub use history::HistoryEntry;
+pub use history::{HistoryEntry, HistoryEvent};
 pub use id::{ClientId, Epoch, Incarnation, LogIndex, Loss, Member, NodeId, Revision, ServerId};
 pub use instance::{Health, Instance, Position, Report, Role};
 pub use name::{NameError, NodeName, ServiceName, Zone};
@@ -80,7 +80,7 @@ pub use planner::topology::{
 pub use policy::{CopiesPolicy, Kind, LossPolicy, PeersPolicy, Policy, PolicyError, PrimaryPolicy};
 pub use receipt::{Account, Cause, Completeness, Considered, FenceProof, Phase, Receipt, Timeline};
 pub use record::{Key, Record};
-pub use reject::{Reject, RejectCode};
+pub use reject::{Detail, Reject, RejectCode, RejectValues};
 pub use server::{ServerRecord, ServerStatus};
 pub use service::Service;
 pub use session::{

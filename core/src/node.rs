@@ -118,6 +118,18 @@ pub enum NodeRef {
     #[n(1)] Name(#[n(0)] NodeName),
 }
 
+impl From<NodeId> for NodeRef {
+    fn from(id: NodeId) -> Self {
+        Self::Id(id)
+    }
+}
+
+impl From<&NodeName> for NodeRef {
+    fn from(name: &NodeName) -> Self {
+        Self::Name(name.clone())
+    }
+}
+
 impl fmt::Display for NodeRef {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -52,10 +52,7 @@ impl Outcome {
     pub(crate) fn text_bytes(&self) -> usize {
         match self {
             Self::Done(_) | Self::Answered { .. } => 0,
-            Self::Rejected(reject) => {
-                let (subject, detail) = (reject.subject.as_str(), reject.detail.as_str());
-                subject.len().saturating_add(detail.len())
-            }
+            Self::Rejected(reject) => reject.text_bytes(),
         }
     }
 

@@ -8,15 +8,17 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The three kinds of service.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
+#[cbor(index_only)]
+#[rustfmt::skip]
 pub enum Kind {
     /// One primary, the others follow it.
-    Primary,
+    #[n(0)] Primary,
     /// Equals; load is spread over them.
-    Peers,
+    #[n(1)] Peers,
     /// Data items, each kept on several nodes.
-    Copies,
+    #[n(2)] Copies,
 }
 
 impl fmt::Display for Kind {
@@ -137,14 +139,30 @@ pub enum Policy {
     #[n(2)] Copies(#[n(0)] CopiesPolicy),
 }
 
-/// A setting that is out of its range or contradicts another, as a sentence with the values.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PolicyError(pub String);
-
-impl fmt::Display for PolicyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
+/// A setting that is out of its range or contradicts another. `setting` is the name of its field.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
+#[allow(missing_docs, reason = "the comment of a variant explains its values")]
+#[rustfmt::skip]
+pub enum PolicyError {
+    /// The value is outside its fixed range.
+    #[n(0)] OutOfRange {
+        #[n(0)] setting: String,
+        #[n(1)] value: u64,
+        #[n(2)] least: u64,
+        #[n(3)] most: u64,
+    },
+    /// The value exceeds that of another setting.
+    #[n(1)] Exceeds {
+        #[n(0)] setting: String,
+        #[n(1)] value: u32,
+        #[n(2)] other: String,
+        #[n(3)] most: u32,
+    },
+    /// A lease is shorter than three heartbeats.
+    #[n(2)] ShortLease { #[n(0)] setting: String, #[n(1)] value: Millis, #[n(2)] least: Millis },
+    /// A grace period is shorter than the fast lease.
+    #[n(3)] ShortGrace { #[n(0)] setting: String, #[n(1)] value: Millis, #[n(2)] least: Millis },
 }
 
 impl std::error::Error for PolicyError {}
@@ -153,9 +171,12 @@ pub(crate) fn within(name: &str, value: u64, least: u64, most: u64) -> Result<()
     if (least..=most).contains(&value) {
         Ok(())
     } else {
-        Err(PolicyError(format!(
-            "{name} ({value}) must be from {least} to {most}"
-        )))
+        Err(PolicyError::OutOfRange {
+            setting: name.to_owned(),
+            value,
+            least,
+            most,
+        })
     }
 }
 
@@ -163,9 +184,12 @@ fn at_most(name: &str, value: u32, of: &str, most: u32) -> Result<(), PolicyErro
     if value <= most {
         Ok(())
     } else {
-        Err(PolicyError(format!(
-            "{name} ({value}) must be at most {of} ({most})"
-        )))
+        Err(PolicyError::Exceeds {
+            setting: name.to_owned(),
+            value,
+            other: of.to_owned(),
+            most,
+        })
     }
 }
 
@@ -193,7 +217,7 @@ impl Policy {
     /// Checks ranges and the relations between settings.
     ///
     /// # Errors
-    /// [`PolicyError`] with a sentence for the person who set it; a retry cannot help.
+    /// [`PolicyError`] names the setting; a retry cannot help.
     pub fn validate(&self) -> Result<(), PolicyError> {
         match self {
             Self::Primary(p) => {
@@ -244,7 +268,7 @@ mod tests {
             ),
         ];
         for (policy, sentence) in table {
-            assert_eq!(policy.validate(), Err(PolicyError(sentence.to_owned())));
+            assert_eq!(policy.validate().unwrap_err().to_string(), sentence);
         }
         for kind in [Kind::Primary, Kind::Peers, Kind::Copies] {
             assert_eq!(Policy::default_for(kind).validate(), Ok(()));

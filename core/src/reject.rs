@@ -1,13 +1,16 @@
 //! Rejects: commands that were committed but changed nothing, with the reason as data.
 
-use crate::Note;
+mod detail;
+
+pub use detail::Detail;
+
+use crate::{Note, Subject};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 macro_rules! codes {
-    ($($(#[$doc:meta])* $name:ident = $number:literal, $text:literal;)*) => {
-        /// Why a command was rejected. The numbers are part of the formats on disk and on the wire.
+    ($($(#[$doc:meta])* $name:ident = $number:literal;)*) => {
+        /// Why a command was rejected. The numbers are part of the format on disk; the wire has the names.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         #[derive(Encode, Decode)]
         #[serde(rename_all = "snake_case")]
@@ -19,106 +22,85 @@ macro_rules! codes {
         impl RejectCode {
             /// Every code.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
-
-            /// The code under which it is stored and sent.
-            #[must_use]
-            pub fn number(self) -> u32 {
-                self as u32
-            }
-
-            /// The code with this number, if there is one.
-            #[must_use]
-            pub fn from_number(number: u32) -> Option<Self> {
-                match number {
-                    $($number => Some(Self::$name),)*
-                    _ => None,
-                }
-            }
-
-            fn sentence(self) -> &'static str {
-                match self {
-                    $(Self::$name => $text,)*
-                }
-            }
         }
     };
 }
 
 codes! {
     /// Something that the command names does not exist.
-    NotFound = 1, "does not exist";
+    NotFound = 1;
     /// What the command would add exists already.
-    AlreadyExists = 2, "exists already";
+    AlreadyExists = 2;
     /// The record changed since the caller read it. Read it again before you retry.
-    Changed = 3, "has changed since it was read";
+    Changed = 3;
     /// The service is at another epoch than the caller expected.
-    WrongEpoch = 4, "is at another epoch";
+    WrongEpoch = 4;
     /// The node is in another incarnation than the command names.
-    WrongIncarnation = 5, "is in another incarnation";
+    WrongIncarnation = 5;
     /// A value is out of its range or contradicts another.
-    Invalid = 6, "is not valid";
+    Invalid = 6;
     /// The command would exceed a limit of the cluster.
-    LimitReached = 7, "would exceed a limit";
+    LimitReached = 7;
     /// The lifecycle does not allow this step.
-    TransitionNotAllowed = 8, "cannot make this lifecycle step";
+    TransitionNotAllowed = 8;
     /// The node still has instances.
-    NodeHasInstances = 9, "still has instances";
+    NodeHasInstances = 9;
     /// The node is the primary of a service.
-    NodeHoldsPrimary = 10, "is the primary of a service";
+    NodeHoldsPrimary = 10;
     /// The node takes no new roles or instances.
-    NodeNotPlaceable = 11, "takes no new roles";
+    NodeNotPlaceable = 11;
     /// An operator pinned the node down.
-    NodePinnedDown = 12, "is pinned down";
+    NodePinnedDown = 12;
     /// The service still has instances.
-    ServiceHasInstances = 13, "still has instances";
+    ServiceHasInstances = 13;
     /// The instance is the primary.
-    InstanceIsPrimary = 14, "is the primary";
+    InstanceIsPrimary = 14;
     /// The service has no primary by its kind.
-    NotAPrimaryService = 15, "is not a service with a primary";
+    NotAPrimaryService = 15;
     /// The kind of a service never changes.
-    KindIsFixed = 16, "cannot change its kind";
+    KindIsFixed = 16;
     /// The candidate is not known to hold every acknowledged write.
-    NotInSync = 17, "is not known to hold every acknowledged write";
+    NotInSync = 17;
     /// The candidate is primary already.
-    AlreadyPrimary = 18, "is primary already";
+    AlreadyPrimary = 18;
     /// The candidate's preference is 0: never.
-    NeverPrimary = 19, "must never be primary (preference 0)";
+    NeverPrimary = 19;
     /// The in-sync set is not made of instances, or lacks the primary.
-    BadInSyncSet = 20, "cannot have this in-sync set";
+    BadInSyncSet = 20;
     /// The server's id belonged to a removed server.
-    ServerIdUsed = 21, "was removed, and its id is never used again";
+    ServerIdUsed = 21;
     /// The server's data folder is not the one it came with before.
-    StoreMismatch = 22, "came with another data folder";
+    StoreMismatch = 22;
     /// The client is not registered, or its registration was dropped. So it is unknown whether an earlier
     /// try was applied.
-    UnknownClient = 23, "is not registered (any more)";
+    UnknownClient = 23;
     /// The client has confirmed already that this request was answered.
-    RequestSettled = 24, "has settled this request already";
+    RequestSettled = 24;
     /// Too many requests of this client are under way.
-    RequestWindowFull = 25, "has too many requests under way";
+    RequestWindowFull = 25;
     /// Not every server understands this command yet.
-    FeatureLevelTooLow = 26, "needs a higher feature level";
+    FeatureLevelTooLow = 26;
     /// Batches do not nest, and registrations do not come in batches.
-    NotInBatch = 27, "cannot be part of a batch";
+    NotInBatch = 27;
     /// The policy forbids losing acknowledged writes.
-    LossForbidden = 28, "may lack acknowledged writes, which its policy forbids";
+    LossForbidden = 28;
     /// The change rests on no fence proof that fits.
-    NotFenced = 29, "is not proven to be fenced";
+    NotFenced = 29;
     /// The survey does not prove that the candidate holds every acknowledged write.
-    NotProven = 30, "is not proven to hold every acknowledged write";
+    NotProven = 30;
     /// Agents manage the service. A manual command may not change its primary or its members.
-    KeptByAgents = 31, "is managed by agents";
+    KeptByAgents = 31;
     /// Items would be left with too few fresh copies; the detail names the first of them.
-    CopiesNeeded = 32, "holds copies that are needed";
+    CopiesNeeded = 32;
     /// Copies on the node are still known.
-    StoreHoldsCopies = 33, "still holds copies";
+    StoreHoldsCopies = 33;
     /// The service still has items.
-    ServiceHasItems = 34, "still has items";
+    ServiceHasItems = 34;
     /// The service does not store copies of items by its kind.
-    NotACopiesService = 35, "is not a service that stores copies of items";
+    NotACopiesService = 35;
     /// Another agent reports for the node already. The leader answers with this code; nothing was
     /// committed.
-    NodeIsHeard = 36, "has a running agent already";
+    NodeIsHeard = 36;
 }
 
 /// Why a committed command changed nothing, with the values that disagree.
@@ -128,15 +110,24 @@ codes! {
 pub struct Reject {
     /// Why.
     #[n(0)] pub code: RejectCode,
-    /// What the reason is about, such as `node db-1`.
-    #[n(1)] pub subject: Note,
-    /// The value that the caller expected.
-    #[n(2)] pub expected: Option<u64>,
+    /// The facts. They are boxed to keep every `Result` small.
+    #[n(1)] pub values: Box<RejectValues>,
+}
+
+/// The facts of a reject.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
+pub struct RejectValues {
+    /// What the reject is about.
+    #[n(0)] pub subject: Subject,
+    /// The value that the caller expected, or the limit.
+    #[n(1)] pub expected: Option<u64>,
     /// The actual value.
-    #[n(3)] pub actual: Option<u64>,
-    /// More, such as what blocks the command or what to do. This text is replicated state, because the
-    /// answers to clients are kept.
-    #[n(4)] pub detail: Note,
+    #[n(2)] pub actual: Option<u64>,
+    /// What blocks the command.
+    #[n(3)] pub detail: Option<Detail>,
+    /// Which command of a batch was rejected, counted from 0.
+    #[n(4)] pub step: Option<u64>,
 }
 
 /// Shortens a text to the length of a note, and replaces control characters by spaces.
@@ -153,66 +144,42 @@ pub(crate) fn note(text: &str) -> Note {
 }
 
 impl Reject {
-    pub(crate) fn new(code: RejectCode, subject: impl fmt::Display) -> Self {
-        Self {
-            code,
-            subject: note(&subject.to_string()),
+    /// A reject without further facts.
+    pub fn new(code: RejectCode, subject: impl Into<Subject>) -> Self {
+        let values = Box::new(RejectValues {
+            subject: subject.into(),
             expected: None,
             actual: None,
-            detail: Note::default(),
-        }
+            detail: None,
+            step: None,
+        });
+        Self { code, values }
     }
 
-    pub(crate) fn values(self, expected: u64, actual: u64) -> Self {
-        Self {
-            expected: Some(expected),
-            actual: Some(actual),
-            ..self
-        }
+    /// Adds the two values that disagree.
+    pub fn values(mut self, expected: u64, actual: u64) -> Self {
+        self.values.expected = Some(expected);
+        self.values.actual = Some(actual);
+        self
     }
 
-    pub(crate) fn detail(self, detail: impl fmt::Display) -> Self {
-        Self {
-            detail: note(&detail.to_string()),
-            ..self
-        }
+    /// Adds what blocks the command.
+    pub fn detail(mut self, detail: Detail) -> Self {
+        self.values.detail = Some(detail);
+        self
     }
-}
 
-impl fmt::Display for Reject {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.subject, self.code.sentence())?;
-        if let (Some(expected), Some(actual)) = (self.expected, self.actual) {
-            write!(f, " (expected {expected}, is {actual})")?;
-        }
-        if self.detail.as_str().is_empty() {
-            Ok(())
-        } else {
-            write!(f, ": {}", self.detail)
-        }
+    /// Adds the place of the command in its batch.
+    pub fn step(mut self, step: u64) -> Self {
+        self.values.step = Some(step);
+        self
+    }
+
+    /// The stored size of subject and detail, in bytes. The rest of a reject is a few numbers.
+    #[must_use]
+    pub fn text_bytes(&self) -> usize {
+        crate::stored::bytes((&self.values.subject, &self.values.detail))
     }
 }
 
 impl std::error::Error for Reject {}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_code_has_a_number_of_its_own() {
-        for code in RejectCode::ALL {
-            assert_eq!(RejectCode::from_number(code.number()), Some(*code));
-        }
-        assert_eq!(RejectCode::from_number(0), None);
-    }
-
-    #[test]
-    fn a_reject_reads_as_a_sentence() {
-        let reject = Reject::new(RejectCode::WrongEpoch, "service redis-server").values(3, 4);
-        assert_eq!(
-            reject.to_string(),
-            "service redis-server is at another epoch (expected 3, is 4)"
-        );
-    }
-}

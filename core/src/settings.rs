@@ -1,6 +1,6 @@
 //! Settings of the whole cluster, replicated so that all servers agree.
 
-use crate::{Note, Revision};
+use crate::{PolicyError, Revision, policy::within};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -26,22 +26,10 @@ impl Settings {
     /// Checks the ranges.
     ///
     /// # Errors
-    /// A sentence that names the setting, its value and what would be right.
-    pub fn validate(&self) -> Result<(), Note> {
-        let sentence = if !(1..=100_000).contains(&self.history_max) {
-            format!(
-                "history_max ({}) must be from 1 to 100000",
-                self.history_max
-            )
-        } else if !(16..=1_000_000).contains(&self.clients_max) {
-            format!(
-                "clients_max ({}) must be from 16 to 1000000",
-                self.clients_max
-            )
-        } else {
-            return Ok(());
-        };
-        Err(Note::new(&sentence).unwrap_or_default())
+    /// [`PolicyError`] names the setting, its value and what would be right.
+    pub fn validate(&self) -> Result<(), PolicyError> {
+        within("history_max", self.history_max.into(), 1, 100_000)?;
+        within("clients_max", self.clients_max.into(), 16, 1_000_000)
     }
 }
 

@@ -81,3 +81,20 @@ pub(crate) mod optional_folder_id {
         Ok(id.map(u128::from_be_bytes))
     }
 }
+
+/// How many bytes a value takes when it is stored.
+pub(crate) fn bytes(value: impl minicbor::Encode<()>) -> usize {
+    struct Counter(usize);
+
+    impl minicbor::encode::Write for Counter {
+        type Error = std::convert::Infallible;
+
+        fn write_all(&mut self, bytes: &[u8]) -> Result<(), Self::Error> {
+            self.0 = self.0.saturating_add(bytes.len());
+            Ok(())
+        }
+    }
+
+    let mut counter = Counter(0);
+    minicbor::encode(value, &mut counter).map_or(0, |()| counter.0)
+}

@@ -1,31 +1,85 @@
-//! Subjects: what a finding or a reject is about.
+//! Subjects: what a finding, a reject or an entry of the history is about.
 
-use crate::{NodeId, NodeName, NodeRef, Scope, ServerId, ServiceName, State, wording::Unknown};
+use crate::{
+    ClientId, Epoch, NodeId, NodeName, NodeRef, Scope, ServerId, ServiceName, State,
+    wording::Unknown,
+};
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-/// What a finding or a reject is about.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// What a finding, a reject or an entry of the history is about.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
 #[serde(tag = "code", content = "values", rename_all = "snake_case")]
+#[allow(missing_docs, reason = "the comment of a variant explains its values")]
+#[rustfmt::skip]
 pub enum Subject {
     /// A subject that only a newer server knows.
-    Unknown(Unknown),
+    #[n(0)] Unknown(#[n(0)] Unknown),
     /// The whole cluster.
-    Cluster,
+    #[n(1)] Cluster,
+    /// The cluster's settings.
+    #[n(2)] Settings,
+    /// The cluster's feature level.
+    #[n(3)] FeatureLevel,
     /// The automation, or its settings.
-    Automation,
+    #[n(4)] Automation,
     /// All servers.
-    Servers,
+    #[n(5)] Servers,
     /// A server.
-    Server(ServerId),
+    #[n(6)] Server(#[n(0)] ServerId),
+    /// A client's registration.
+    #[n(7)] Client(#[n(0)] ClientId),
+    /// All nodes.
+    #[n(8)] Nodes,
     /// A node.
-    Node(NodeRef),
+    #[n(9)] Node(#[n(0)] NodeRef),
+    /// The pin of a node.
+    #[n(10)] Pin(#[n(0)] NodeId),
     /// All services.
-    Services,
+    #[n(11)] Services,
     /// A service.
-    Service(ServiceName),
+    #[n(12)] Service(#[n(0)] ServiceName),
+    /// The policy of a service.
+    #[n(13)] Policy(#[n(0)] ServiceName),
+    /// All assignments. They outlive their services.
+    #[n(14)] Assignments,
+    /// The assignment of a service.
+    #[n(15)] Assignment(#[n(0)] ServiceName),
+    /// The primary of a service.
+    #[n(16)] Primary(#[n(0)] ServiceName),
+    /// The instances of a service that are in sync or syncing.
+    #[n(17)] Members(#[n(0)] ServiceName),
+    /// The nodes that hold copies for a service.
+    #[n(18)] Holders(#[n(0)] ServiceName),
+    /// The rebalance of a service.
+    #[n(19)] Rebalance(#[n(0)] ServiceName),
+    /// The receipt of a change of primary.
+    #[n(20)] Receipt { #[n(0)] service: ServiceName, #[n(1)] epoch: Epoch },
+    /// All instances.
+    #[n(21)] Instances,
+    /// An instance.
+    #[n(22)] Instance { #[n(0)] service: ServiceName, #[n(1)] node: NodeRef },
+    /// All pauses.
+    #[n(23)] Pauses,
+    /// A pause.
+    #[n(24)] Pause(#[n(0)] Scope),
+    /// The command itself.
+    #[n(25)] Command,
+    /// The batch of commands or of items.
+    #[n(26)] Batch,
+    /// The evidence in a promotion.
+    #[n(27)] Evidence,
+    /// The candidates that a promotion names.
+    #[n(28)] Candidates,
 }
 
 impl Subject {
+    /// The instance of a service on a node.
+    pub fn instance(service: &ServiceName, node: impl Into<NodeRef>) -> Self {
+        let (service, node) = (service.clone(), node.into());
+        Self::Instance { service, node }
+    }
+
     /// What a pause covers, with the name of a node.
     #[must_use]
     pub fn of_scope(state: &State, scope: &Scope) -> Self {
@@ -54,7 +108,7 @@ impl From<Unknown> for Subject {
 
 impl From<&NodeName> for Subject {
     fn from(name: &NodeName) -> Self {
-        Self::Node(NodeRef::Name(name.clone()))
+        Self::Node(name.into())
     }
 }
 

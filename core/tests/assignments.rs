@@ -3,7 +3,7 @@
 use crate::fixture::*;
 use tenure_core::{
     Assignment, Command, Created, Epoch, Instance, Kind, Lifecycle, Loss, NodeId, Outcome, PinKind,
-    Policy, RejectCode, Report, Revision, Role, limits::IN_SYNC_MAX,
+    Policy, RejectCode, Report, Revision, Role, Subject, limits::IN_SYNC_MAX,
 };
 
 use Expect::{Changes, Nothing, Rejects};
@@ -80,52 +80,64 @@ fn choosing_a_primary() {
         (
             "not in sync",
             set_primary("sql", 3, 1),
-            Rejects(RejectCode::NotInSync, "sql on c", None),
+            Rejects(RejectCode::NotInSync, of_instance("sql", named("c")), None),
         ),
         (
             "not in sync, loss accepted and forbidden",
             losing("safe", 2, 1),
-            Rejects(RejectCode::LossForbidden, "safe on b", None),
+            Rejects(
+                RejectCode::LossForbidden,
+                of_instance("safe", named("b")),
+                None,
+            ),
         ),
         (
             "decided on an old epoch",
             set_primary("sql", 2, 0),
-            Rejects(RejectCode::WrongEpoch, "service sql", Some((0, 1))),
+            Rejects(RejectCode::WrongEpoch, of_service("sql"), Some((0, 1))),
         ),
         (
             "decided on an epoch to come",
             set_primary("sql", 2, 2),
-            Rejects(RejectCode::WrongEpoch, "service sql", Some((2, 1))),
+            Rejects(RejectCode::WrongEpoch, of_service("sql"), Some((2, 1))),
         ),
         (
             "primary already",
             set_primary("sql", 1, 1),
-            Rejects(RejectCode::AlreadyPrimary, "sql on a", None),
+            Rejects(
+                RejectCode::AlreadyPrimary,
+                of_instance("sql", named("a")),
+                None,
+            ),
         ),
         (
             "preference 0, even with loss accepted",
             losing("sql", 4, 1),
-            Rejects(RejectCode::NeverPrimary, "sql on d", None),
+            Rejects(
+                RejectCode::NeverPrimary,
+                of_instance("sql", named("d")),
+                None,
+            ),
         ),
         (
             "no instance there",
             set_primary("safe", 3, 1),
-            Rejects(RejectCode::NotFound, "safe on node 3", None),
+            Rejects(RejectCode::NotFound, of_instance("safe", id(3)), None),
         ),
         (
             "unknown node",
             set_primary("sql", 9, 1),
-            Rejects(RejectCode::NotFound, "node 9", None),
+            Rejects(RejectCode::NotFound, Subject::Node(id(9)), None),
         ),
         (
             "unknown service",
             set_primary("none", 1, 0),
-            Rejects(RejectCode::NotFound, "service none", None),
+            Rejects(RejectCode::NotFound, of_service("none"), None),
         ),
         (
             "peers have none",
             set_primary("web", 1, 0),
-            Rejects(RejectCode::NotAPrimaryService, "service web", None),
+            Rejects(RejectCode::NotAPrimaryService, of_service("web"), None),
         ),
     ]);
 }
@@ -212,42 +224,46 @@ fn stating_who_is_in_sync() {
         (
             "without the primary",
             set_in_sync("sql", 1, at, &[2, 3]),
-            Rejects(RejectCode::BadInSyncSet, "service sql", None),
+            Rejects(RejectCode::BadInSyncSet, of_service("sql"), None),
         ),
         (
             "empty",
             set_in_sync("sql", 1, at, &[]),
-            Rejects(RejectCode::BadInSyncSet, "service sql", None),
+            Rejects(RejectCode::BadInSyncSet, of_service("sql"), None),
         ),
         (
             "with a stranger",
             set_in_sync("sql", 1, at, &[1, 5]),
-            Rejects(RejectCode::BadInSyncSet, "service sql", None),
+            Rejects(RejectCode::BadInSyncSet, of_service("sql"), None),
         ),
         (
             "before the first primary",
             set_in_sync("idle", 0, World::small().at_assignment("idle"), &[2]),
-            Rejects(RejectCode::BadInSyncSet, "service idle", None),
+            Rejects(RejectCode::BadInSyncSet, of_service("idle"), None),
         ),
         (
             "by an old epoch",
             set_in_sync("sql", 0, at, &[1]),
-            Rejects(RejectCode::WrongEpoch, "service sql", Some((0, 1))),
+            Rejects(RejectCode::WrongEpoch, of_service("sql"), Some((0, 1))),
         ),
         (
             "stale",
             set_in_sync("sql", 1, Revision(1), &[1]),
-            Rejects(RejectCode::Changed, "assignment of sql", Some((1, at.0))),
+            Rejects(
+                RejectCode::Changed,
+                Subject::Assignment(service("sql")),
+                Some((1, at.0)),
+            ),
         ),
         (
             "unknown service",
             set_in_sync("none", 1, at, &[1]),
-            Rejects(RejectCode::NotFound, "service none", None),
+            Rejects(RejectCode::NotFound, of_service("none"), None),
         ),
         (
             "peers have none",
             set_in_sync("web", 0, at, &[1]),
-            Rejects(RejectCode::NotAPrimaryService, "service web", None),
+            Rejects(RejectCode::NotAPrimaryService, of_service("web"), None),
         ),
     ]);
 }
@@ -271,7 +287,7 @@ fn an_in_sync_set_is_bounded() {
     let late = set_in_sync("sql", 1, world.at_assignment("sql"), &nodes);
     let reject = world.must_reject(late);
     assert_eq!(
-        (reject.code, reject.expected, reject.actual),
+        (reject.code, reject.values.expected, reject.values.actual),
         (RejectCode::LimitReached, Some(most), Some(most + 1))
     );
 }

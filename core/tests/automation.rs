@@ -4,7 +4,7 @@ use crate::{fixture::*, promotions::said};
 use std::sync::Arc;
 use tenure_core::{
     Automation, Command, Epoch, Key, Millis, NodeId, Pause, Record, RejectCode, Revision, Scope,
-    Timeline, Timestamp, limits::PAUSES_MAX,
+    Subject, Timeline, Timestamp, limits::PAUSES_MAX,
 };
 
 use Expect::{Changes, Nothing, Rejects};
@@ -60,7 +60,7 @@ fn the_longest_lease_is_remembered() {
 
 #[test]
 fn setting_the_automation() {
-    let invalid = || Rejects(RejectCode::Invalid, "automation", None);
+    let invalid = || Rejects(RejectCode::Invalid, Subject::Automation, None);
     table_on(
         &risen(),
         [
@@ -73,7 +73,7 @@ fn setting_the_automation() {
             (
                 "stale",
                 set(1, |it| it.storm_budget = 3),
-                Rejects(RejectCode::Changed, "automation", Some((1, 0))),
+                Rejects(RejectCode::Changed, Subject::Automation, Some((1, 0))),
             ),
             (
                 "no storm at all",
@@ -129,7 +129,10 @@ fn a_change_records_its_revision() {
         (world.state.revision(), 3)
     );
     let late = world.must_reject(set(0, |it| it.storm_budget = 4));
-    assert_eq!((late.code, late.actual), (RejectCode::Changed, Some(at.0)));
+    assert_eq!(
+        (late.code, late.values.actual),
+        (RejectCode::Changed, Some(at.0))
+    );
     world.must(set(at.0, |_| ()));
     assert_eq!(world.state.automation().storm_budget, 2);
 }
@@ -172,36 +175,44 @@ fn pausing() {
             (
                 "there is one",
                 pause(Scope::Cluster, None, "y"),
-                Rejects(RejectCode::AlreadyExists, "pause of the cluster", None),
+                Rejects(
+                    RejectCode::AlreadyExists,
+                    Subject::Pause(Scope::Cluster),
+                    None,
+                ),
             ),
             (
                 "there is none",
                 pause(on_node(3), Some(Revision(1)), "y"),
-                Rejects(RejectCode::NotFound, "pause of node 3", None),
+                Rejects(
+                    RejectCode::NotFound,
+                    Subject::Pause(Scope::Node(NodeId(3))),
+                    None,
+                ),
             ),
             (
                 "stale",
                 pause(on_service("sql"), Some(Revision(1)), "y"),
                 Rejects(
                     RejectCode::Changed,
-                    "pause of service sql",
+                    Subject::Pause(Scope::Service(service("sql"))),
                     Some((1, at(on_service("sql")).0)),
                 ),
             ),
             (
                 "of no service",
                 pause(on_service("none"), None, "x"),
-                Rejects(RejectCode::NotFound, "service none", None),
+                Rejects(RejectCode::NotFound, of_service("none"), None),
             ),
             (
                 "of no node",
                 pause(on_node(9), None, "x"),
-                Rejects(RejectCode::NotFound, "node 9", None),
+                Rejects(RejectCode::NotFound, Subject::Node(id(9)), None),
             ),
             (
                 "of a removed node",
                 pause(on_node(5), None, "x"),
-                Rejects(RejectCode::NotFound, "node e", None),
+                Rejects(RejectCode::NotFound, Subject::Node(named("e")), None),
             ),
         ],
     );
@@ -223,12 +234,20 @@ fn resuming() {
             (
                 "there is none",
                 resume(on_node(3), at),
-                Rejects(RejectCode::NotFound, "pause of node 3", None),
+                Rejects(
+                    RejectCode::NotFound,
+                    Subject::Pause(Scope::Node(NodeId(3))),
+                    None,
+                ),
             ),
             (
                 "stale",
                 resume(on_node(2), Revision(1)),
-                Rejects(RejectCode::Changed, "pause of node 2", Some((1, at.0))),
+                Rejects(
+                    RejectCode::Changed,
+                    Subject::Pause(Scope::Node(NodeId(2))),
+                    Some((1, at.0)),
+                ),
             ),
         ],
     );
@@ -279,7 +298,7 @@ fn pauses_are_bounded() {
         .unwrap_err();
     let most = PAUSES_MAX as u64;
     assert_eq!(
-        (reject.code, reject.expected, reject.actual),
+        (reject.code, reject.values.expected, reject.values.actual),
         (RejectCode::LimitReached, Some(most), Some(most))
     );
 }
@@ -325,7 +344,7 @@ fn below_level_1_all_of_these_are_rejected() {
         for command in [command, batch] {
             let reject = world.must_reject(command);
             assert_eq!(
-                (reject.code, reject.expected, reject.actual),
+                (reject.code, reject.values.expected, reject.values.actual),
                 (RejectCode::FeatureLevelTooLow, Some(1), Some(0))
             );
         }
@@ -348,7 +367,7 @@ fn the_history_says_what_was_decided() {
         .values()
         .rev()
         .take(4)
-        .map(|it| it.what.as_str().to_owned())
+        .map(|it| it.to_string())
         .collect();
     assert_eq!(
         said,

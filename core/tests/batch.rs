@@ -2,8 +2,8 @@
 
 use crate::fixture::*;
 use tenure_core::{
-    ClientId, Command, Epoch, Key, Kind, Lifecycle, NodeId, Policy, RejectCode, Revision,
-    limits::BATCH_COMMANDS_MAX,
+    ClientId, Command, Epoch, HistoryEvent, Key, Kind, Lifecycle, NodeId, Policy, RejectCode,
+    Revision, Subject, limits::BATCH_COMMANDS_MAX,
 };
 
 use Expect::{Changes, Nothing, Rejects};
@@ -31,33 +31,33 @@ fn a_batch_is_all_or_nothing() {
         (
             "the last is rejected",
             Command::Batch(broken),
-            Rejects(RejectCode::AlreadyExists, "node f", None),
+            Rejects(RejectCode::AlreadyExists, Subject::Node(named("f")), None),
         ),
         (
             "too long",
             Command::Batch(over),
             Rejects(
                 RejectCode::LimitReached,
-                "the batch",
+                Subject::Batch,
                 Some((most, most + 1)),
             ),
         ),
         (
             "nested",
             Command::Batch(vec![Command::Batch(vec![])]),
-            Rejects(RejectCode::NotInBatch, "command 0", None),
+            Rejects(RejectCode::NotInBatch, Subject::Command, None),
         ),
         (
             "with a registration",
             Command::Batch(vec![add_node("f"), Command::OpenClient]),
-            Rejects(RejectCode::NotInBatch, "command 1", None),
+            Rejects(RejectCode::NotInBatch, Subject::Command, None),
         ),
         (
             "with the end of one",
             Command::Batch(vec![Command::CloseClient {
                 client: ClientId(1),
             }]),
-            Rejects(RejectCode::NotInBatch, "command 0", None),
+            Rejects(RejectCode::NotInBatch, Subject::Command, None),
         ),
     ]);
 }
@@ -71,7 +71,9 @@ fn a_reject_says_which_command_of_the_batch_it_was() {
         "node a exists already: (command 1 of the batch) it is node 1"
     );
     let reject = world.must_reject(Command::Batch(vec![join(1, 0)]));
-    assert_eq!(reject.detail.as_str(), "(command 0 of the batch)");
+    assert_eq!(reject.values.step, Some(0));
+    let nested = Command::Batch(vec![add_node("f"), Command::OpenClient]);
+    assert_eq!(world.must_reject(nested).values.step, Some(1));
 }
 
 #[test]
@@ -147,8 +149,8 @@ fn the_history_has_one_entry_for_a_batch() {
     assert_eq!(world.state.history().len(), before + 1);
     let newest = world.state.history().last_key_value().unwrap().1;
     assert_eq!(
-        newest.what.as_str(),
-        "node f was added, and 2 more in one batch"
+        (&newest.what, newest.more),
+        (&HistoryEvent::Added(Subject::Node(named("f"))), 2)
     );
     let key = Key::History(newest.revision);
     assert!(!key.is_visible());

@@ -5,7 +5,7 @@ use tenure_core::{
     Applied, Attributes, Command, Created, Endpoint, Envelope, Epoch, Health, Incarnation, Key,
     Kind, Lifecycle, LossPolicy, Member, NodeId, NodeName, NodeRef, Note, Outcome, Policy,
     PrimaryPolicy, Record, Reject, RejectCode, Report, RequestId, Revision, ServerId, ServiceName,
-    State, Timestamp, Zone, invariants,
+    State, Subject, Timestamp, Zone, invariants,
 };
 
 /// A state to which tests apply log entries.
@@ -181,7 +181,7 @@ pub enum Expect {
     /// Accepted, and nothing differs.
     Nothing,
     /// Rejected: code, subject, and the two values that disagree.
-    Rejects(RejectCode, &'static str, Option<(u64, u64)>),
+    Rejects(RejectCode, Subject, Option<(u64, u64)>),
 }
 
 /// A label, the command, and its expected effect.
@@ -210,9 +210,9 @@ pub fn table_on(world: &World, rows: impl IntoIterator<Item = Row>) {
                 unchanged(world, &tried, label);
             }
             (Expect::Rejects(code, subject, values), Outcome::Rejected(reject)) => {
-                let seen = (reject.code, reject.subject.as_str());
-                assert_eq!(seen, (code, subject), "{label}: {reject}");
-                let seen = reject.expected.zip(reject.actual);
+                let seen = (reject.code, &reject.values.subject);
+                assert_eq!(seen, (code, &subject), "{label}: {reject}");
+                let seen = reject.values.expected.zip(reject.values.actual);
                 assert_eq!(seen, values, "{label}: {reject}");
                 unchanged(world, &tried, label);
             }
@@ -238,6 +238,14 @@ pub fn envelope(request: Option<RequestId>, command: Command) -> Envelope {
 
 pub fn service(name: &str) -> ServiceName {
     ServiceName::new(name).expect("the tests' names are names")
+}
+
+pub fn of_service(name: &str) -> Subject {
+    Subject::Service(service(name))
+}
+
+pub fn of_instance(name: &str, node: NodeRef) -> Subject {
+    Subject::instance(&service(name), node)
 }
 
 pub fn node_name(name: &str) -> NodeName {

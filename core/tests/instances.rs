@@ -1,7 +1,9 @@
 //! Commands on instances.
 
 use crate::fixture::*;
-use tenure_core::{Command, Incarnation, Lifecycle, NodeId, NodeRef, RejectCode, Report, Revision};
+use tenure_core::{
+    Command, Incarnation, Lifecycle, NodeId, NodeRef, RejectCode, Report, Revision, Subject,
+};
 
 use Expect::{Changes, Nothing, Rejects};
 
@@ -39,22 +41,26 @@ fn adding() {
         (
             "twice",
             add_instance("sql", 1, 100),
-            Rejects(RejectCode::AlreadyExists, "sql on a", None),
+            Rejects(
+                RejectCode::AlreadyExists,
+                of_instance("sql", named("a")),
+                None,
+            ),
         ),
         (
             "unknown service",
             add_instance("none", 1, 100),
-            Rejects(RejectCode::NotFound, "service none", None),
+            Rejects(RejectCode::NotFound, of_service("none"), None),
         ),
         (
             "unknown node",
             add_instance("git", 9, 100),
-            Rejects(RejectCode::NotFound, "node 9", None),
+            Rejects(RejectCode::NotFound, Subject::Node(id(9)), None),
         ),
         (
             "removed node",
             add_instance("git", 5, 100),
-            Rejects(RejectCode::NotFound, "node e", None),
+            Rejects(RejectCode::NotFound, Subject::Node(named("e")), None),
         ),
     ]);
     for lifecycle in [Lifecycle::Draining, Lifecycle::Maintenance] {
@@ -90,19 +96,19 @@ fn changing() {
             update("sql", id(1), Revision(4), 7),
             Rejects(
                 RejectCode::Changed,
-                "instance of sql on node 1",
+                of_instance("sql", id(1)),
                 Some((4, at.0)),
             ),
         ),
         (
             "not there",
             update("web", id(2), at, 7),
-            Rejects(RejectCode::NotFound, "web on node 2", None),
+            Rejects(RejectCode::NotFound, of_instance("web", id(2)), None),
         ),
         (
             "unknown node",
             update("sql", id(9), at, 7),
-            Rejects(RejectCode::NotFound, "node 9", None),
+            Rejects(RejectCode::NotFound, Subject::Node(id(9)), None),
         ),
     ]);
 }
@@ -129,26 +135,30 @@ fn removing() {
         (
             "the primary",
             remove("sql", 1, world.at_instance("sql", 1)),
-            Rejects(RejectCode::InstanceIsPrimary, "sql on a", None),
+            Rejects(
+                RejectCode::InstanceIsPrimary,
+                of_instance("sql", named("a")),
+                None,
+            ),
         ),
         (
             "stale",
             remove("sql", 3, Revision(1)),
             Rejects(
                 RejectCode::Changed,
-                "instance of sql on node 3",
+                of_instance("sql", id(3)),
                 Some((1, world.at_instance("sql", 3).0)),
             ),
         ),
         (
             "not there",
             remove("web", 2, Revision(1)),
-            Rejects(RejectCode::NotFound, "web on node 2", None),
+            Rejects(RejectCode::NotFound, of_instance("web", id(2)), None),
         ),
         (
             "unknown node",
             remove("web", 9, Revision(1)),
-            Rejects(RejectCode::NotFound, "node 9", None),
+            Rejects(RejectCode::NotFound, Subject::Node(id(9)), None),
         ),
     ]);
 }
@@ -173,19 +183,27 @@ fn reporting() {
             report("sql", member(1, 1), Some(Revision(1)), healthy()),
             Rejects(
                 RejectCode::Changed,
-                "instance of sql on node 1",
+                of_instance("sql", id(1)),
                 Some((1, at.0)),
             ),
         ),
         (
             "from an earlier life",
             report("sql", member(1, 0), None, healthy()),
-            Rejects(RejectCode::WrongIncarnation, "node a", Some((0, 1))),
+            Rejects(
+                RejectCode::WrongIncarnation,
+                Subject::Node(named("a")),
+                Some((0, 1)),
+            ),
         ),
         (
             "from a life to come",
             report("sql", member(1, 2), None, healthy()),
-            Rejects(RejectCode::WrongIncarnation, "node a", Some((2, 1))),
+            Rejects(
+                RejectCode::WrongIncarnation,
+                Subject::Node(named("a")),
+                Some((2, 1)),
+            ),
         ),
         (
             "nothing, before anything was reported",
@@ -195,12 +213,12 @@ fn reporting() {
         (
             "no such instance",
             report("web", member(2, 1), None, healthy()),
-            Rejects(RejectCode::NotFound, "web on node 2", None),
+            Rejects(RejectCode::NotFound, of_instance("web", id(2)), None),
         ),
         (
             "from a removed node",
             report("web", member(5, 0), None, healthy()),
-            Rejects(RejectCode::NotFound, "node e", None),
+            Rejects(RejectCode::NotFound, Subject::Node(named("e")), None),
         ),
     ]);
 }

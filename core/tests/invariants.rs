@@ -12,7 +12,7 @@ use std::{
 };
 use tenure_core::{
     Applied, Command, Done, Epoch, Event, Key, LogIndex, Node, NodeId, Outcome, Record, Reject,
-    RejectCode, Revision, State, invariants::check_step, limits::IN_SYNC_MAX,
+    RejectCode, Revision, State, Subject, invariants::check_step, limits::IN_SYNC_MAX,
 };
 
 /// The differences between two states, as `apply` would report them.
@@ -133,13 +133,7 @@ fn a_false_report_of_an_entry_is_found() {
     let doubled = lie(|it| it.events.push(it.events[0].clone()));
     assert_eq!(doubled, [10], "an event is told twice");
     let refused = lie(|it| {
-        let reject = Reject {
-            code: RejectCode::NotFound,
-            subject: note("it"),
-            expected: None,
-            actual: None,
-            detail: note(""),
-        };
+        let reject = Reject::new(RejectCode::NotFound, Subject::Nodes);
         it.outcome = Outcome::Rejected(reject);
     });
     assert_eq!(refused, [13], "rejected, and changed all the same");

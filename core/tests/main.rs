@@ -28,6 +28,7 @@ mod pins;
 mod plants;
 mod promotions;
 mod proofs;
+mod reasons;
 mod retries;
 mod servers;
 mod services;

@@ -6,7 +6,7 @@ use crate::{
 };
 use tenure_core::{
     Assignment, Command, Epoch, Key, LossPolicy, Millis, NodeId, Outcome, Phase, Receipt,
-    RejectCode, Revision,
+    RejectCode, Revision, Subject,
     limits::{IN_SYNC_MAX, RECEIPTS_PER_SERVICE_MAX},
 };
 
@@ -73,56 +73,60 @@ fn invalid_members_are_rejected() {
             (
                 "without the primary",
                 set("sql", 1, at, &[2], &[1]),
-                bad("service sql"),
+                bad(of_service("sql")),
             ),
             (
                 "in both",
                 set("sql", 1, at, &[1, 2], &[2]),
-                bad("service sql"),
+                bad(of_service("sql")),
             ),
             (
                 "a stranger",
                 set("sql", 1, at, &[1], &[5]),
-                bad("service sql"),
+                bad(of_service("sql")),
             ),
             (
                 "before the first primary",
                 set("idle", 0, idle, &[2], &[]),
-                bad("service idle"),
+                bad(of_service("idle")),
             ),
             (
                 "too many together",
                 set("sql", 1, at, &[1, 2], &many),
                 Rejects(
                     RejectCode::LimitReached,
-                    "members of sql",
+                    Subject::Members(service("sql")),
                     Some((most, most + 2)),
                 ),
             ),
             (
                 "as many as may be, and most of them strangers",
                 set("sql", 1, at, &[1], &many[1..]),
-                bad("service sql"),
+                bad(of_service("sql")),
             ),
             (
                 "by an old epoch",
                 set("sql", 0, at, &[1], &[]),
-                Rejects(RejectCode::WrongEpoch, "service sql", Some((0, 1))),
+                Rejects(RejectCode::WrongEpoch, of_service("sql"), Some((0, 1))),
             ),
             (
                 "stale",
                 set("sql", 1, Revision(1), &[1], &[]),
-                Rejects(RejectCode::Changed, "assignment of sql", Some((1, at.0))),
+                Rejects(
+                    RejectCode::Changed,
+                    Subject::Assignment(service("sql")),
+                    Some((1, at.0)),
+                ),
             ),
             (
                 "unknown service",
                 set("none", 1, at, &[1], &[]),
-                Rejects(RejectCode::NotFound, "service none", None),
+                Rejects(RejectCode::NotFound, of_service("none"), None),
             ),
             (
                 "peers have none",
                 set("web", 0, at, &[1], &[]),
-                Rejects(RejectCode::NotAPrimaryService, "service web", None),
+                Rejects(RejectCode::NotAPrimaryService, of_service("web"), None),
             ),
         ],
     );
@@ -303,8 +307,22 @@ fn a_return_and_an_acknowledgement_are_noted() {
 #[test]
 fn updates_of_a_missing_receipt_are_rejected() {
     let missing = |epoch| match epoch {
-        1 => Rejects(RejectCode::NotFound, "receipt of sql at epoch 1", None),
-        _ => Rejects(RejectCode::NotFound, "receipt of sql at epoch 3", None),
+        1 => Rejects(
+            RejectCode::NotFound,
+            Subject::Receipt {
+                service: service("sql"),
+                epoch: Epoch(1),
+            },
+            None,
+        ),
+        _ => Rejects(
+            RejectCode::NotFound,
+            Subject::Receipt {
+                service: service("sql"),
+                epoch: Epoch(3),
+            },
+            None,
+        ),
     };
     table_on(
         &promoted(),

@@ -3,7 +3,7 @@
 use crate::fixture::*;
 use tenure_core::{
     Attributes, Command, Created, Incarnation, Key, Lifecycle, NodeId, NodeRef, RejectCode,
-    Revision,
+    Revision, Subject,
     copies::{CopiesCommand, ItemName, Placing},
     limits::WEIGHT_MAX,
 };
@@ -39,12 +39,12 @@ fn adding_and_changing() {
         (
             "name in use",
             add_node("a"),
-            Rejects(RejectCode::AlreadyExists, "node a", None),
+            Rejects(RejectCode::AlreadyExists, Subject::Node(named("a")), None),
         ),
         (
             "too heavy",
             weighing(WEIGHT_MAX + 1),
-            Rejects(RejectCode::Invalid, "weight of node new", heavy),
+            Rejects(RejectCode::Invalid, Subject::Node(named("new")), heavy),
         ),
         ("changed", update(id(1), now, 5), Changes("node 1")),
         ("by name", update(named("a"), now, 5), Changes("node 1")),
@@ -52,27 +52,27 @@ fn adding_and_changing() {
         (
             "changed to too heavy",
             update(id(1), now, WEIGHT_MAX + 1),
-            Rejects(RejectCode::Invalid, "weight of node a", heavy),
+            Rejects(RejectCode::Invalid, Subject::Node(named("a")), heavy),
         ),
         (
             "stale",
             update(id(1), Revision(1), 5),
-            Rejects(RejectCode::Changed, "node 1", Some((1, now.0))),
+            Rejects(RejectCode::Changed, Subject::Node(id(1)), Some((1, now.0))),
         ),
         (
             "unknown id",
             update(id(9), now, 5),
-            Rejects(RejectCode::NotFound, "node 9", None),
+            Rejects(RejectCode::NotFound, Subject::Node(id(9)), None),
         ),
         (
             "unknown name",
             update(named("e"), now, 5),
-            Rejects(RejectCode::NotFound, "node e", None),
+            Rejects(RejectCode::NotFound, Subject::Node(named("e")), None),
         ),
         (
             "removed",
             update(id(5), now, 5),
-            Rejects(RejectCode::NotFound, "node e", None),
+            Rejects(RejectCode::NotFound, Subject::Node(named("e")), None),
         ),
     ]);
 }
@@ -85,12 +85,16 @@ fn a_new_incarnation_is_another_member() {
         (
             "a life that is over",
             join(1, 0),
-            Rejects(RejectCode::WrongIncarnation, "node a", Some((0, 1))),
+            Rejects(
+                RejectCode::WrongIncarnation,
+                Subject::Node(named("a")),
+                Some((0, 1)),
+            ),
         ),
         (
             "removed",
             join(5, 0),
-            Rejects(RejectCode::NotFound, "node e", None),
+            Rejects(RejectCode::NotFound, Subject::Node(named("e")), None),
         ),
     ]);
     let mut world = World::small();
@@ -122,7 +126,11 @@ fn moving_along_the_lifecycle() {
         (
             "a primary hands over before maintenance",
             set_lifecycle(1, a, Lifecycle::Maintenance),
-            Rejects(RejectCode::NodeHoldsPrimary, "node a", None),
+            Rejects(
+                RejectCode::NodeHoldsPrimary,
+                Subject::Node(named("a")),
+                None,
+            ),
         ),
         (
             "maintenance",
@@ -132,27 +140,39 @@ fn moving_along_the_lifecycle() {
         (
             "never back to joining",
             set_lifecycle(3, c, Lifecycle::Joining),
-            Rejects(RejectCode::TransitionNotAllowed, "node c", None),
+            Rejects(
+                RejectCode::TransitionNotAllowed,
+                Subject::Node(named("c")),
+                None,
+            ),
         ),
         (
             "removal is another command",
             set_lifecycle(3, c, Lifecycle::Removed),
-            Rejects(RejectCode::TransitionNotAllowed, "node c", None),
+            Rejects(
+                RejectCode::TransitionNotAllowed,
+                Subject::Node(named("c")),
+                None,
+            ),
         ),
         (
             "no step",
             set_lifecycle(3, c, Lifecycle::Active),
-            Rejects(RejectCode::TransitionNotAllowed, "node c", None),
+            Rejects(
+                RejectCode::TransitionNotAllowed,
+                Subject::Node(named("c")),
+                None,
+            ),
         ),
         (
             "stale",
             set_lifecycle(3, Revision(2), Lifecycle::Draining),
-            Rejects(RejectCode::Changed, "node 3", Some((2, c.0))),
+            Rejects(RejectCode::Changed, Subject::Node(id(3)), Some((2, c.0))),
         ),
         (
             "unknown",
             set_lifecycle(9, c, Lifecycle::Draining),
-            Rejects(RejectCode::NotFound, "node 9", None),
+            Rejects(RejectCode::NotFound, Subject::Node(id(9)), None),
         ),
     ]);
 }
@@ -196,18 +216,26 @@ fn removing() {
         (
             "holds instances",
             remove_node(1, world.at_node(1)),
-            Rejects(RejectCode::NodeHasInstances, "node a", None),
+            Rejects(
+                RejectCode::NodeHasInstances,
+                Subject::Node(named("a")),
+                None,
+            ),
         ),
         (
             "stale",
             remove_node(1, Revision(3)),
-            Rejects(RejectCode::Changed, "node 1", Some((3, world.at_node(1).0))),
+            Rejects(
+                RejectCode::Changed,
+                Subject::Node(id(1)),
+                Some((3, world.at_node(1).0)),
+            ),
         ),
         ("removed before", remove_node(5, Revision(3)), Nothing),
         (
             "unknown",
             remove_node(9, Revision(3)),
-            Rejects(RejectCode::NotFound, "node 9", None),
+            Rejects(RejectCode::NotFound, Subject::Node(id(9)), None),
         ),
     ]);
 }

@@ -1,7 +1,7 @@
 //! Commands on pins.
 
 use crate::fixture::*;
-use tenure_core::{Command, Key, NodeId, PinKind, RejectCode, Revision, Timestamp};
+use tenure_core::{Command, Key, NodeId, PinKind, RejectCode, Revision, Subject, Timestamp};
 
 use Expect::{Changes, Nothing, Rejects};
 
@@ -45,27 +45,31 @@ fn pinning() {
         (
             "there is one",
             pin(3, None, PinKind::Down, None),
-            Rejects(RejectCode::AlreadyExists, "pin of node 3", None),
+            Rejects(RejectCode::AlreadyExists, Subject::Pin(NodeId(3)), None),
         ),
         (
             "there is none",
             pin(1, Some(at), PinKind::Down, None),
-            Rejects(RejectCode::NotFound, "pin of node 1", None),
+            Rejects(RejectCode::NotFound, Subject::Pin(NodeId(1)), None),
         ),
         (
             "stale",
             pin(3, Some(Revision(1)), PinKind::Down, None),
-            Rejects(RejectCode::Changed, "pin of node 3", Some((1, at.0))),
+            Rejects(
+                RejectCode::Changed,
+                Subject::Pin(NodeId(3)),
+                Some((1, at.0)),
+            ),
         ),
         (
             "removed node",
             pin(5, None, PinKind::Down, None),
-            Rejects(RejectCode::NotFound, "node e", None),
+            Rejects(RejectCode::NotFound, Subject::Node(named("e")), None),
         ),
         (
             "unknown node",
             pin(9, None, PinKind::Down, None),
-            Rejects(RejectCode::NotFound, "node 9", None),
+            Rejects(RejectCode::NotFound, Subject::Node(id(9)), None),
         ),
     ]);
 }
@@ -78,17 +82,21 @@ fn unpinning() {
         (
             "stale",
             unpin(3, Revision(1)),
-            Rejects(RejectCode::Changed, "pin of node 3", Some((1, at.0))),
+            Rejects(
+                RejectCode::Changed,
+                Subject::Pin(NodeId(3)),
+                Some((1, at.0)),
+            ),
         ),
         (
             "there is none",
             unpin(1, at),
-            Rejects(RejectCode::NotFound, "pin of node 1", None),
+            Rejects(RejectCode::NotFound, Subject::Pin(NodeId(1)), None),
         ),
         (
             "unknown node",
             unpin(9, at),
-            Rejects(RejectCode::NotFound, "node 9", None),
+            Rejects(RejectCode::NotFound, Subject::Node(id(9)), None),
         ),
     ]);
 }

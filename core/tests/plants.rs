@@ -6,10 +6,10 @@ use crate::{
 };
 use std::sync::Arc;
 use tenure_core::{
-    Assignment, Automation, Cause, Client, ClientId, Completeness, Done, Epoch, FenceProof,
+    Assignment, Automation, Cause, Client, ClientId, Completeness, Detail, Done, Epoch, FenceProof,
     Incarnation, Instance, Key, Kind, Lifecycle, LogIndex, Loss, Millis, Node, NodeId, Outcome,
     Pause, Pin, PinKind, Policy, PrimaryPolicy, Receipt, Record, Reject, RejectCode, Revision,
-    Scope, ServerId, ServerStatus, Service, State, Timestamp,
+    Scope, ServerId, ServerStatus, Service, State, Subject, Timestamp,
     limits::{CLIENT_WINDOW_MAX, PAUSES_MAX, RECEIPTS_PER_SERVICE_MAX, WEIGHT_MAX},
 };
 
@@ -207,13 +207,8 @@ pub const BOUNDS: &[Plant] = &[
     }),
     (&[11], "answers that say too much", |state| {
         client(state, 1, 1, 1, 0);
-        let reject = Reject {
-            code: RejectCode::NotFound,
-            subject: note(&"x".repeat(512)),
-            expected: None,
-            actual: None,
-            detail: note(""),
-        };
+        let reject = Reject::new(RejectCode::NodePinnedDown, Subject::Nodes)
+            .detail(Detail::PinReason(note(&"x".repeat(512))));
         change!(state, Client, Key::Client(ClientId(1)), |it| {
             it.answers = (1..=49)
                 .map(|n| (n, Outcome::Rejected(reject.clone())))

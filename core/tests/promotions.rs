@@ -4,7 +4,8 @@ use crate::fixture::*;
 use std::collections::BTreeSet;
 use tenure_core::{
     Account, Assignment, Cause, Command, Completeness, Considered, Epoch, FenceProof, Lifecycle,
-    Loss, LossPolicy, Member, NodeId, PinKind, Policy, PrimaryPolicy, RejectCode, Timeline,
+    Loss, LossPolicy, Member, NodeId, PinKind, Policy, PrimaryPolicy, RejectCode, Subject,
+    Timeline,
     limits::{CONSIDERED_MAX, EVIDENCE_MAX, IN_SYNC_MAX},
 };
 
@@ -97,17 +98,21 @@ fn a_promotion_must_match_the_current_state() {
             (
                 "decided on an old epoch",
                 with(|it| it.succeeds = 0),
-                Rejects(RejectCode::WrongEpoch, "service sql", Some((0, 1))),
+                Rejects(RejectCode::WrongEpoch, of_service("sql"), Some((0, 1))),
             ),
             (
                 "decided on an epoch to come",
                 with(|it| it.succeeds = 2),
-                Rejects(RejectCode::WrongEpoch, "service sql", Some((2, 1))),
+                Rejects(RejectCode::WrongEpoch, of_service("sql"), Some((2, 1))),
             ),
             (
                 "in a life that is over, or has not begun",
                 with(|it| it.to = member(2, 2)),
-                Rejects(RejectCode::WrongIncarnation, "node b", Some((2, 1))),
+                Rejects(
+                    RejectCode::WrongIncarnation,
+                    Subject::Node(named("b")),
+                    Some((2, 1)),
+                ),
             ),
             (
                 "primary already",
@@ -115,7 +120,11 @@ fn a_promotion_must_match_the_current_state() {
                     it.to = member(1, 1);
                     it.in_sync = vec![1, 2];
                 }),
-                Rejects(RejectCode::AlreadyPrimary, "sql on a", None),
+                Rejects(
+                    RejectCode::AlreadyPrimary,
+                    of_instance("sql", named("a")),
+                    None,
+                ),
             ),
             (
                 "preference 0",
@@ -123,7 +132,11 @@ fn a_promotion_must_match_the_current_state() {
                     it.to = member(4, 0);
                     it.in_sync = vec![4];
                 }),
-                Rejects(RejectCode::NeverPrimary, "sql on d", None),
+                Rejects(
+                    RejectCode::NeverPrimary,
+                    of_instance("sql", named("d")),
+                    None,
+                ),
             ),
         ],
     );
@@ -137,27 +150,27 @@ fn a_missing_instance_is_not_promoted() {
             (
                 "no instance there",
                 with(|it| it.service = "idle"),
-                Rejects(RejectCode::WrongEpoch, "service idle", Some((1, 0))),
+                Rejects(RejectCode::WrongEpoch, of_service("idle"), Some((1, 0))),
             ),
             (
                 "a node that was removed",
                 with(|it| it.to = member(5, 0)),
-                Rejects(RejectCode::NotFound, "node e", None),
+                Rejects(RejectCode::NotFound, Subject::Node(named("e")), None),
             ),
             (
                 "unknown node",
                 with(|it| it.to = member(9, 1)),
-                Rejects(RejectCode::NotFound, "node 9", None),
+                Rejects(RejectCode::NotFound, Subject::Node(id(9)), None),
             ),
             (
                 "unknown service",
                 with(|it| it.service = "none"),
-                Rejects(RejectCode::NotFound, "service none", None),
+                Rejects(RejectCode::NotFound, of_service("none"), None),
             ),
             (
                 "peers have none",
                 with(|it| it.service = "web"),
-                Rejects(RejectCode::NotAPrimaryService, "service web", None),
+                Rejects(RejectCode::NotAPrimaryService, of_service("web"), None),
             ),
             (
                 "an instance elsewhere",
@@ -165,7 +178,7 @@ fn a_missing_instance_is_not_promoted() {
                     it.service = "safe";
                     it.to = member(3, 1);
                 }),
-                Rejects(RejectCode::NotFound, "safe on node 3", None),
+                Rejects(RejectCode::NotFound, of_instance("safe", id(3)), None),
             ),
         ],
     );
@@ -186,29 +199,29 @@ fn a_promotion_names_the_replicas() {
             (
                 "without the new primary",
                 with(|it| it.in_sync = vec![1, 3]),
-                Rejects(RejectCode::BadInSyncSet, "service sql", None),
+                Rejects(RejectCode::BadInSyncSet, of_service("sql"), None),
             ),
             (
                 "with a stranger in sync",
                 with(|it| it.in_sync = vec![2, 5]),
-                Rejects(RejectCode::BadInSyncSet, "service sql", None),
+                Rejects(RejectCode::BadInSyncSet, of_service("sql"), None),
             ),
             (
                 "with a stranger syncing",
                 with(|it| it.syncing = vec![9]),
-                Rejects(RejectCode::BadInSyncSet, "service sql", None),
+                Rejects(RejectCode::BadInSyncSet, of_service("sql"), None),
             ),
             (
                 "one in both",
                 with(|it| (it.in_sync, it.syncing) = (vec![2, 3], vec![3])),
-                Rejects(RejectCode::BadInSyncSet, "service sql", None),
+                Rejects(RejectCode::BadInSyncSet, of_service("sql"), None),
             ),
             (
                 "too many",
                 with(|it| (it.in_sync, it.syncing) = (vec![2], many)),
                 Rejects(
                     RejectCode::LimitReached,
-                    "members of sql",
+                    Subject::Members(service("sql")),
                     Some((most, most + 2)),
                 ),
             ),
@@ -297,7 +310,10 @@ fn an_account_is_bounded() {
             it.account.considered = vec![considered.clone(); candidates];
         })
     };
-    let over = || Rejects(RejectCode::LimitReached, "the account", None);
+    let over = |subject, max: usize| {
+        let values = (max as u64, max as u64 + 1);
+        Rejects(RejectCode::LimitReached, subject, Some(values))
+    };
     table_on(
         &risen(),
         [
@@ -306,8 +322,16 @@ fn an_account_is_bounded() {
                 sized(EVIDENCE_MAX, CONSIDERED_MAX),
                 Changes("assignment of sql"),
             ),
-            ("too much evidence", sized(EVIDENCE_MAX + 1, 0), over()),
-            ("too many candidates", sized(0, CONSIDERED_MAX + 1), over()),
+            (
+                "too much evidence",
+                sized(EVIDENCE_MAX + 1, 0),
+                over(Subject::Evidence, EVIDENCE_MAX),
+            ),
+            (
+                "too many candidates",
+                sized(0, CONSIDERED_MAX + 1),
+                over(Subject::Candidates, CONSIDERED_MAX),
+            ),
         ],
     );
 }

@@ -6,7 +6,7 @@ use crate::{
 };
 use tenure_core::{
     Cause, Command, Completeness, Created, Epoch, FenceProof, Loss, LossPolicy, Millis, NodeId,
-    RejectCode,
+    RejectCode, Subject,
 };
 
 use Expect::{Changes, Rejects};
@@ -16,7 +16,13 @@ use Expect::{Changes, Rejects};
 fn a_promotion_rests_on_a_fence_proof_that_fits() {
     let silent = Millis(1_100);
     let proven = || heard(&[2]);
-    let unfenced = || Rejects(RejectCode::NotFenced, "the primary of sql", None);
+    let unfenced = || {
+        Rejects(
+            RejectCode::NotFenced,
+            Subject::Primary(service("sql")),
+            None,
+        )
+    };
     table_on(
         &risen(),
         [
@@ -63,7 +69,13 @@ fn a_first_promotion_needs_no_fence_proof() {
             it.account = account(Cause::First, fence, Completeness::First);
         })
     };
-    let unfenced = || Rejects(RejectCode::NotFenced, "the primary of idle", None);
+    let unfenced = || {
+        Rejects(
+            RejectCode::NotFenced,
+            Subject::Primary(service("idle")),
+            None,
+        )
+    };
     table_on(
         &risen(),
         [
@@ -105,7 +117,7 @@ fn a_first_promotion_needs_no_fence_proof() {
 /// Promise 3, under the policies of `sql` (may lose 10) and `safe` (may lose nothing).
 #[test]
 fn a_promotion_must_be_as_complete_as_the_policy_requires() {
-    let unproven = || Rejects(RejectCode::NotProven, "sql on node 2", None);
+    let unproven = || Rejects(RejectCode::NotProven, of_instance("sql", id(2)), None);
     let exited = |completeness| resting_on(FenceProof::Exited, completeness);
     let lease_over = || FenceProof::LeaseOver {
         silent: Millis(1_100),
@@ -174,7 +186,7 @@ fn a_promotion_needs_the_answer_of_the_new_primary() {
         syncing: [].into(),
     });
     let by = |nodes: &[u64]| resting_on(FenceProof::Exited, heard(nodes));
-    let unproven = Rejects(RejectCode::NotProven, "sql on node 2", None);
+    let unproven = Rejects(RejectCode::NotProven, of_instance("sql", id(2)), None);
     table_on(&world, [("heard from another one", by(&[3]), unproven)]);
 }
 
@@ -205,27 +217,27 @@ fn a_promotion_loses_no_more_than_the_policy_allows() {
             (
                 "over the bound",
                 exited(Completeness::Bounded { lacks: 11 }),
-                forbidden("sql on node 2"),
+                forbidden(of_instance("sql", id(2))),
             ),
             (
                 "not known",
                 exited(Completeness::Unknown),
-                forbidden("sql on node 2"),
+                forbidden(of_instance("sql", id(2))),
             ),
             (
                 "a loss of nothing, under never",
                 safe(Completeness::Bounded { lacks: 0 }),
-                forbidden("safe on node 2"),
+                forbidden(of_instance("safe", id(2))),
             ),
             (
                 "not known, under never",
                 safe(Completeness::Unknown),
-                forbidden("safe on node 2"),
+                forbidden(of_instance("safe", id(2))),
             ),
             (
                 "nobody else was in sync, under never",
                 safe(heard(&[2])),
-                Rejects(RejectCode::NotProven, "safe on node 2", None),
+                Rejects(RejectCode::NotProven, of_instance("safe", id(2)), None),
             ),
         ],
     );

@@ -93,7 +93,10 @@ fn a_settled_request_is_not_answered_again() {
         let late = world.apply_as(request(client, sequence, 1), add_node("late"));
         let reject = rejected(late.outcome);
         assert_eq!(reject.code, RejectCode::RequestSettled);
-        assert_eq!((reject.expected, reject.actual), (Some(3), Some(sequence)));
+        assert_eq!(
+            (reject.values.expected, reject.values.actual),
+            (Some(3), Some(sequence))
+        );
     }
     assert_eq!(world.state.find_node(&named("late")), None);
     let third = twice(&mut world, request(client, 3, 1), &add_node("f3"));
@@ -106,7 +109,10 @@ fn a_request_that_settles_itself_is_refused_without_effect() {
     let client = world.client();
     let reject = rejected(world.apply_as(request(client, 4, 5), add_node("f")).outcome);
     assert_eq!(reject.code, RejectCode::Invalid);
-    assert_eq!((reject.expected, reject.actual), (Some(5), Some(4)));
+    assert_eq!(
+        (reject.values.expected, reject.values.actual),
+        (Some(5), Some(4))
+    );
     assert_eq!(world.state.find_node(&named("f")), None);
     assert_eq!(world.state.clients()[&client].first_incomplete, 1);
 }
@@ -164,7 +170,7 @@ fn the_text_kept_for_a_client_is_bounded() {
     }
     let verbose = remove_node(1, world.at_node(1));
     let one = world.must_reject(verbose.clone());
-    let bytes = one.subject.as_str().len() + one.detail.as_str().len();
+    let bytes = one.text_bytes();
     let mut sequence = 0;
     let full = loop {
         sequence += 1;

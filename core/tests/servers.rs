@@ -1,7 +1,9 @@
 //! Commands on the records of servers.
 
 use crate::fixture::*;
-use tenure_core::{Command, Key, Record, RejectCode, ServerId, ServerStatus, limits::SERVERS_MAX};
+use tenure_core::{
+    Command, Key, Record, RejectCode, ServerId, ServerStatus, Subject, limits::SERVERS_MAX,
+};
 
 use Expect::{Changes, Nothing, Rejects};
 
@@ -27,31 +29,35 @@ fn servers_are_admitted_bound_and_retired_for_good() {
         (
             "came back",
             admit(2, 2),
-            Rejects(RejectCode::ServerIdUsed, "server 2", None),
+            Rejects(RejectCode::ServerIdUsed, Subject::Server(ServerId(2)), None),
         ),
         ("bound", bind(3, 9), Changes("server 3")),
         ("bound as before", bind(1, 7), Nothing),
         (
             "another folder",
             bind(1, 8),
-            Rejects(RejectCode::StoreMismatch, "server 1", None),
+            Rejects(
+                RejectCode::StoreMismatch,
+                Subject::Server(ServerId(1)),
+                None,
+            ),
         ),
         (
             "bound after removal",
             bind(2, 8),
-            Rejects(RejectCode::ServerIdUsed, "server 2", None),
+            Rejects(RejectCode::ServerIdUsed, Subject::Server(ServerId(2)), None),
         ),
         (
             "bound before admission",
             bind(4, 8),
-            Rejects(RejectCode::NotFound, "server 4", None),
+            Rejects(RejectCode::NotFound, Subject::Server(ServerId(4)), None),
         ),
         ("retired", retire(1), Changes("server 1")),
         ("retired before", retire(2), Nothing),
         (
             "never there",
             retire(4),
-            Rejects(RejectCode::NotFound, "server 4", None),
+            Rejects(RejectCode::NotFound, Subject::Server(ServerId(4)), None),
         ),
     ]);
 }
@@ -76,8 +82,11 @@ fn ids_of_servers_are_bounded() {
     world.must(Command::Batch(batch));
     let reject = world.must_reject(admit(most + 1, 1));
     assert_eq!(
-        (reject.code, reject.subject.as_str()),
-        (RejectCode::LimitReached, "servers")
+        (reject.code, &reject.values.subject),
+        (RejectCode::LimitReached, &Subject::Servers)
     );
-    assert_eq!((reject.expected, reject.actual), (Some(most), Some(most)));
+    assert_eq!(
+        (reject.values.expected, reject.values.actual),
+        (Some(most), Some(most))
+    );
 }

@@ -3,7 +3,7 @@
 use crate::fixture::*;
 use tenure_core::{
     Command, CopiesPolicy, Epoch, Key, Kind, Loss, Millis, PeersPolicy, Policy, PrimaryPolicy,
-    RejectCode, Revision, limits::SERVICES_MAX,
+    RejectCode, Revision, Subject, limits::SERVICES_MAX,
 };
 
 use Expect::{Changes, Nothing, Rejects};
@@ -52,12 +52,12 @@ fn adding() {
         (
             "name in use",
             add_service("sql", bounded()),
-            Rejects(RejectCode::AlreadyExists, "service sql", None),
+            Rejects(RejectCode::AlreadyExists, of_service("sql"), None),
         ),
         (
             "contradictory",
             add_service("new", contradictory()),
-            Rejects(RejectCode::Invalid, "policy of new", None),
+            Rejects(RejectCode::Invalid, Subject::Policy(service("new")), None),
         ),
     ]);
 }
@@ -90,22 +90,22 @@ fn changing() {
         (
             "out of range",
             update("git", git, copies),
-            Rejects(RejectCode::Invalid, "policy of git", None),
+            Rejects(RejectCode::Invalid, Subject::Policy(service("git")), None),
         ),
         (
             "another kind",
             update("web", web, patient),
-            Rejects(RejectCode::KindIsFixed, "service web", None),
+            Rejects(RejectCode::KindIsFixed, of_service("web"), None),
         ),
         (
             "stale",
             update("sql", Revision(2), patient),
-            Rejects(RejectCode::Changed, "service sql", Some((2, sql.0))),
+            Rejects(RejectCode::Changed, of_service("sql"), Some((2, sql.0))),
         ),
         (
             "unknown",
             update("none", sql, patient),
-            Rejects(RejectCode::NotFound, "service none", None),
+            Rejects(RejectCode::NotFound, of_service("none"), None),
         ),
     ]);
 }
@@ -122,31 +122,31 @@ fn removing() {
         (
             "with instances",
             remove("web", world.at_service("web")),
-            Rejects(RejectCode::ServiceHasInstances, "service web", None),
+            Rejects(RejectCode::ServiceHasInstances, of_service("web"), None),
         ),
         (
             "with an instance and no primary",
             remove("idle", world.at_service("idle")),
-            Rejects(RejectCode::ServiceHasInstances, "service idle", None),
+            Rejects(RejectCode::ServiceHasInstances, of_service("idle"), None),
         ),
         (
             "with others beside the primary",
             remove("sql", world.at_service("sql")),
-            Rejects(RejectCode::ServiceHasInstances, "service sql", None),
+            Rejects(RejectCode::ServiceHasInstances, of_service("sql"), None),
         ),
         (
             "stale",
             remove("git", Revision(1)),
             Rejects(
                 RejectCode::Changed,
-                "service git",
+                of_service("git"),
                 Some((1, world.at_service("git").0)),
             ),
         ),
         (
             "unknown",
             remove("none", Revision(1)),
-            Rejects(RejectCode::NotFound, "service none", None),
+            Rejects(RejectCode::NotFound, of_service("none"), None),
         ),
     ]);
 }
@@ -217,7 +217,7 @@ fn neither_services_nor_remembered_epochs_grow_without_bound() {
     let max = SERVICES_MAX as u64;
     let reject = apply(add_service("new", primary)).0.unwrap_err();
     assert_eq!(
-        (reject.code, reject.expected, reject.actual),
+        (reject.code, reject.values.expected, reject.values.actual),
         (RejectCode::LimitReached, Some(max), Some(max))
     );
     let (again, _) = apply(add_service(&name(0), primary));
@@ -230,8 +230,8 @@ fn neither_services_nor_remembered_epochs_grow_without_bound() {
     let policy = Policy::default_for(Kind::Peers);
     let reject = apply(add_service("one-more", policy)).0.unwrap_err();
     assert_eq!(
-        (reject.code, reject.subject.as_str()),
-        (RejectCode::LimitReached, "services")
+        (reject.code, &reject.values.subject),
+        (RejectCode::LimitReached, &Subject::Services)
     );
     assert_eq!(state.get(&Key::Service(service("one-more"))), None);
 }

@@ -1,7 +1,7 @@
 //! Commands on the cluster's settings.
 
 use crate::fixture::*;
-use tenure_core::{Command, Key, RejectCode, Revision, Settings};
+use tenure_core::{Command, HistoryEvent, Key, RejectCode, Revision, Settings, Subject};
 
 use Expect::{Changes, Nothing, Rejects};
 
@@ -20,7 +20,7 @@ fn raise(from: u32, to: u32) -> Command {
 #[test]
 fn setting() {
     let most = Settings::FEATURE_LEVEL_SUPPORTED;
-    let level = "the feature level";
+
     table([
         ("least", set(0, 1, 16), Changes("settings")),
         ("most", set(0, 100_000, 1_000_000), Changes("settings")),
@@ -28,45 +28,45 @@ fn setting() {
         (
             "no history",
             set(0, 0, 16),
-            Rejects(RejectCode::Invalid, "settings", None),
+            Rejects(RejectCode::Invalid, Subject::Settings, None),
         ),
         (
             "too much history",
             set(0, 100_001, 16),
-            Rejects(RejectCode::Invalid, "settings", None),
+            Rejects(RejectCode::Invalid, Subject::Settings, None),
         ),
         (
             "too few clients",
             set(0, 1, 15),
-            Rejects(RejectCode::Invalid, "settings", None),
+            Rejects(RejectCode::Invalid, Subject::Settings, None),
         ),
         (
             "too many clients",
             set(0, 1, 1_000_001),
-            Rejects(RejectCode::Invalid, "settings", None),
+            Rejects(RejectCode::Invalid, Subject::Settings, None),
         ),
         (
             "stale",
             set(1, 1, 16),
-            Rejects(RejectCode::Changed, "settings", Some((1, 0))),
+            Rejects(RejectCode::Changed, Subject::Settings, Some((1, 0))),
         ),
         ("as high as it is", raise(1, 1), Nothing),
         (
             "decided on another level",
             raise(0, 1),
-            Rejects(RejectCode::Changed, level, Some((0, 1))),
+            Rejects(RejectCode::Changed, Subject::FeatureLevel, Some((0, 1))),
         ),
         (
             "lowered",
             raise(1, 0),
-            Rejects(RejectCode::Invalid, level, Some((1, 0))),
+            Rejects(RejectCode::Invalid, Subject::FeatureLevel, Some((1, 0))),
         ),
         (
             "higher than anyone understands",
             raise(1, most + 1),
             Rejects(
                 RejectCode::Invalid,
-                level,
+                Subject::FeatureLevel,
                 Some((most.into(), (most + 1).into())),
             ),
         ),
@@ -80,7 +80,7 @@ fn a_smaller_history_is_cut_at_once() {
     let applied = world.apply(set(0, 3, 16));
     assert_eq!(world.state.history().len(), 3);
     let newest = world.state.history().last_key_value().unwrap().1;
-    assert_eq!(newest.what.as_str(), "settings were changed");
+    assert_eq!(newest.what, HistoryEvent::Changed(Subject::Settings));
     assert_eq!(newest.actor.as_str(), "tester");
     let forgotten = |key: &&Key| matches!(key, Key::History(_)) && world.state.get(key).is_none();
     assert!(applied.hidden.iter().any(|key| forgotten(&key)));
@@ -110,7 +110,7 @@ fn a_command_above_the_feature_level_is_rejected() {
     for command in [add_node("a"), Command::Batch(vec![add_node("a")])] {
         let reject = world.must_reject(command);
         assert_eq!(
-            (reject.code, reject.expected, reject.actual),
+            (reject.code, reject.values.expected, reject.values.actual),
             (RejectCode::FeatureLevelTooLow, Some(1), Some(0))
         );
     }

@@ -110,18 +110,12 @@ pub fn hold(refusal: &v1::Refusal) -> Option<(u32, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::{Note, RejectCode, controller::HoldCode};
+    use tenure_core::{RejectCode, Subject, controller::HoldCode};
     use tonic::Code;
 
     #[test]
     fn a_refusal_survives_the_status() {
-        let reject = Reject {
-            code: RejectCode::WrongEpoch,
-            subject: Note::new("service redis-server").unwrap(),
-            expected: Some(3),
-            actual: Some(4),
-            detail: Note::default(),
-        };
+        let reject = Reject::new(RejectCode::WrongEpoch, Subject::Services).values(3, 4);
         let api = Endpoint::new("127.0.0.1:7411").unwrap();
         for (sent, code) in [
             (rejected(&reject), Code::FailedPrecondition),

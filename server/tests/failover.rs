@@ -240,7 +240,7 @@ async fn the_leader_explains_and_holds_and_names_who_asked() {
     };
     let history = asked(&cluster, None, ask).await.expect("history").entries;
     let by_controller = history.iter().filter(|entry| entry.actor == "controller");
-    let mut said = by_controller.map(|entry| &entry.what);
+    let mut said = by_controller.map(|entry| &entry.reason);
     assert!(
         said.any(|what| what.contains("ada: the first")),
         "{history:?}"

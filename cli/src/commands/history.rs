@@ -4,7 +4,7 @@ use super::Context;
 use crate::{
     clock,
     exit::{Exit, Failure},
-    output::{Out, shape},
+    output::Out,
 };
 use clap::Args;
 use tenure_core::HistoryEntry;
@@ -20,8 +20,9 @@ pub struct HistoryArgs {
 
 pub(super) async fn run(args: HistoryArgs, context: &Context) -> Result<Exit, Failure> {
     let entries = context.cluster().await?.history(args.limit).await?;
-    let shapes: Vec<shape::HistoryEntry> = entries.iter().map(Into::into).collect();
-    context.out.show(&shapes, || table(context.out, &entries))?;
+    context
+        .out
+        .show(&entries, || table(context.out, &entries))?;
     Ok(Exit::Ok)
 }
 
@@ -32,7 +33,7 @@ fn table(out: Out, entries: &[HistoryEntry]) -> String {
             entry.revision.to_string(),
             clock::utc(entry.stamp),
             entry.actor.to_string(),
-            entry.what.to_string(),
+            entry.to_string(),
         ]);
     }
     grid.to_string()

@@ -123,26 +123,6 @@ impl Pin {
     }
 }
 
-/// One change. `stamp_ms` is the leader's wall clock, milliseconds since 1970.
-#[derive(Debug, Serialize)]
-pub struct HistoryEntry {
-    revision: u64,
-    stamp_ms: u64,
-    actor: String,
-    what: String,
-}
-
-impl From<&core::HistoryEntry> for HistoryEntry {
-    fn from(entry: &core::HistoryEntry) -> Self {
-        Self {
-            revision: entry.revision.0,
-            stamp_ms: entry.stamp.0,
-            actor: entry.actor.to_string(),
-            what: entry.what.to_string(),
-        }
-    }
-}
-
 /// The result of a command: the new revision, and the node or the epoch that the command created.
 #[derive(Debug, Serialize)]
 pub struct Done {

@@ -1,10 +1,10 @@
 //! Commands on assignments: who is primary, and who holds every acknowledged write.
 
-use super::{Verdict, instance::instance, present_node, service, unchanged};
+use super::{Verdict, at_most, instance::instance, present_node, service, unchanged};
 use crate::{
-    Assignment, Command, Created, Epoch, Instance, Key, Kind, LossPolicy, Node, NodeId, NodeRef,
-    Note, PinKind, Policy, Record, Reject, RejectCode, Revision, ServiceName, change::Change,
-    limits::IN_SYNC_MAX,
+    Assignment, Command, Created, Detail, Epoch, Instance, Kind, LossPolicy, Node, NodeId, NodeRef,
+    Note, PinKind, Policy, Record, Reject, RejectCode, Revision, ServiceName, Subject,
+    change::Change, limits::IN_SYNC_MAX,
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -46,10 +46,7 @@ fn set_primary(
 ) -> Verdict {
     let now = assignment(change, name)?;
     if now.epoch != succeeds {
-        return Err(
-            Reject::new(RejectCode::WrongEpoch, format!("service {name}"))
-                .values(succeeds.0, now.epoch.0),
-        );
+        return Err(Reject::new(RejectCode::WrongEpoch, name).values(succeeds.0, now.epoch.0));
     }
     let node = present_node(change.state, to)?;
     let candidate = instance(change, name, node.id)?;
@@ -57,16 +54,12 @@ fn set_primary(
     if now.primary == Some(node.member()) {
         return Err(Reject::new(
             RejectCode::AlreadyPrimary,
-            format!("{name} on {}", node.name),
+            Subject::instance(name, &node.name),
         ));
     }
     let first = now.primary.is_none();
     if !first {
-        beside_agents(
-            change,
-            name,
-            "move its primary with `switchover` or `failover`",
-        )?;
+        beside_agents(change, name, Detail::ManualPrimary)?;
     }
     let complete = first || now.in_sync.contains(&node.id);
     if !complete {
@@ -99,11 +92,9 @@ fn set_primary(
 /// Rejects a manual change of a service that agents manage, because it rests on no proof. Promises 1 and
 /// 3: until their agents receive new directives, the old primary keeps its lease and the members
 /// acknowledge its writes.
-fn beside_agents(change: &Change<'_>, name: &ServiceName, instead: &str) -> Result<(), Reject> {
+fn beside_agents(change: &Change<'_>, name: &ServiceName, what: Detail) -> Result<(), Reject> {
     if change.state.is_kept_by_agents(name) {
-        return Err(
-            Reject::new(RejectCode::KeptByAgents, format!("service {name}")).detail(instead),
-        );
+        return Err(Reject::new(RejectCode::KeptByAgents, name).detail(what));
     }
     Ok(())
 }
@@ -114,21 +105,17 @@ pub(super) fn may_be_primary(
     candidate: &Instance,
 ) -> Result<(), Reject> {
     if !node.lifecycle.accepts_placement() {
-        return Err(
-            Reject::new(RejectCode::NodeNotPlaceable, format!("node {}", node.name))
-                .detail(format!("it is {}", node.lifecycle)),
-        );
+        return Err(Reject::new(RejectCode::NodeNotPlaceable, &node.name)
+            .detail(Detail::Lifecycle(node.lifecycle)));
     }
     if let Some(pin) = change.state.pins.get(&node.id)
         && pin.kind == PinKind::Down
     {
-        return Err(
-            Reject::new(RejectCode::NodePinnedDown, format!("node {}", node.name))
-                .detail(&pin.reason),
-        );
+        return Err(Reject::new(RejectCode::NodePinnedDown, &node.name)
+            .detail(Detail::PinReason(pin.reason.clone())));
     }
     if candidate.preference == 0 {
-        let subject = format!("{} on {}", candidate.service, node.name);
+        let subject = Subject::instance(&candidate.service, &node.name);
         return Err(Reject::new(RejectCode::NeverPrimary, subject));
     }
     Ok(())
@@ -140,15 +127,14 @@ fn allow_loss(
     node: &Node,
     accept_loss: bool,
 ) -> Result<(), Reject> {
-    let subject = format!("{name} on {}", node.name);
+    let subject = Subject::instance(name, &node.name);
     if !accept_loss {
-        return Err(Reject::new(RejectCode::NotInSync, subject)
-            .detail("choose one of the in-sync set, or accept the loss explicitly"));
+        return Err(Reject::new(RejectCode::NotInSync, subject));
     }
     match service(change.state, name)?.policy {
         Policy::Primary(policy) if policy.loss == LossPolicy::Never => {
             Err(Reject::new(RejectCode::LossForbidden, subject)
-                .detail("change the service's policy first, if it may lose data"))
+                .detail(Detail::LossPolicy(policy.loss)))
         }
         Policy::Primary(_) | Policy::Peers(_) | Policy::Copies(_) => Ok(()),
     }
@@ -163,25 +149,16 @@ fn set_in_sync(
 ) -> Verdict {
     let now = assignment(change, name)?;
     if now.epoch != epoch {
-        return Err(
-            Reject::new(RejectCode::WrongEpoch, format!("service {name}"))
-                .values(epoch.0, now.epoch.0),
-        );
+        return Err(Reject::new(RejectCode::WrongEpoch, name).values(epoch.0, now.epoch.0));
     }
-    unchanged(&Key::Assignment(name.clone()), expected, now.modified)?;
-    beside_agents(change, name, "its members follow what the agents report")?;
-    if in_sync.len() > IN_SYNC_MAX {
-        return Err(
-            Reject::new(RejectCode::LimitReached, format!("in-sync set of {name}"))
-                .values(IN_SYNC_MAX as u64, in_sync.len() as u64),
-        );
-    }
-    let subject = format!("service {name}");
-    let bad = |why: String| Err(Reject::new(RejectCode::BadInSyncSet, &subject).detail(why));
+    unchanged(&Subject::Assignment(name.clone()), expected, now.modified)?;
+    beside_agents(change, name, Detail::ManualMembers)?;
+    at_most(Subject::Members(name.clone()), in_sync.len(), IN_SYNC_MAX)?;
+    let bad = |why| Err(Reject::new(RejectCode::BadInSyncSet, name).detail(why));
     match now.primary {
-        None => return bad("there is no primary yet".to_owned()),
+        None => return bad(Detail::NoPrimary),
         Some(primary) if !in_sync.contains(&primary.node) => {
-            return bad(format!("the primary, node {}, is not in it", primary.node));
+            return bad(Detail::PrimaryLeftOut(primary.node));
         }
         Some(_) => {}
     }
@@ -189,7 +166,7 @@ fn set_in_sync(
         .iter()
         .find(|node| change.state.instance(name, **node).is_none());
     if let Some(stranger) = stranger {
-        return bad(format!("node {stranger} has no instance of it"));
+        return bad(Detail::NoInstance(*stranger));
     }
     if *in_sync != now.in_sync {
         let next = Assignment {
@@ -208,7 +185,7 @@ pub(super) fn assignment(
     name: &ServiceName,
 ) -> Result<Arc<Assignment>, Reject> {
     let service = service(change.state, name)?;
-    let none = || Reject::new(RejectCode::NotAPrimaryService, format!("service {name}"));
+    let none = || Reject::new(RejectCode::NotAPrimaryService, name);
     if service.kind() != Kind::Primary {
         return Err(none());
     }

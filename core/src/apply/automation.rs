@@ -2,8 +2,8 @@
 
 use super::{Verdict, present_node, service, unchanged, within_limit};
 use crate::{
-    Automation, Command, Key, Millis, NodeRef, Note, Pause, Record, Reject, RejectCode, Revision,
-    Scope, Timestamp, change::Change, limits::PAUSES_MAX,
+    Automation, Command, Detail, Key, Millis, NodeRef, Note, Pause, Record, Reject, RejectCode,
+    Revision, Scope, Subject, Timestamp, change::Change, limits::PAUSES_MAX,
 };
 use std::sync::Arc;
 
@@ -30,10 +30,10 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
 
 fn set(change: &mut Change<'_>, expected: Revision, wanted: &Automation) -> Verdict {
     let now = change.state.automation.clone();
-    unchanged(&Key::Automation, expected, now.modified)?;
-    wanted
-        .validate()
-        .map_err(|why| Reject::new(RejectCode::Invalid, "automation").detail(why))?;
+    unchanged(&Subject::Automation, expected, now.modified)?;
+    wanted.validate().map_err(|why| {
+        Reject::new(RejectCode::Invalid, Subject::Automation).detail(Detail::Setting(why))
+    })?;
     let longest = now.longest_lease();
     let same = Automation {
         earlier_lease: if longest > wanted.fast_lease {
@@ -66,15 +66,19 @@ fn pause(
         Scope::Service(name) => drop(service(change.state, name)?),
         Scope::Node(node) => drop(present_node(change.state, &NodeRef::Id(*node))?),
     }
-    let key = Key::Pause(scope.clone());
+    let subject = Subject::Pause(scope.clone());
     match (change.state.pauses.get(scope), expected) {
-        (None, None) => within_limit("pauses", change.state.pauses.len(), PAUSES_MAX)?,
-        (Some(now), Some(expected)) => unchanged(&key, expected, now.modified)?,
+        (None, None) => within_limit(Subject::Pauses, change.state.pauses.len(), PAUSES_MAX)?,
+        (Some(now), Some(expected)) => unchanged(&subject, expected, now.modified)?,
         (Some(now), None) => {
-            return Err(Reject::new(RejectCode::AlreadyExists, &key)
-                .detail(format!("since revision {}: {}", now.modified, now.reason)));
+            return Err(
+                Reject::new(RejectCode::AlreadyExists, subject).detail(Detail::Paused {
+                    since: now.modified,
+                    reason: now.reason.clone(),
+                }),
+            );
         }
-        (None, Some(_)) => return Err(Reject::new(RejectCode::NotFound, &key)),
+        (None, Some(_)) => return Err(Reject::new(RejectCode::NotFound, subject)),
     }
     let next = Pause {
         scope: scope.clone(),
@@ -91,11 +95,11 @@ fn pause(
 }
 
 fn resume(change: &mut Change<'_>, scope: &Scope, expected: Revision) -> Verdict {
-    let key = Key::Pause(scope.clone());
+    let subject = Subject::Pause(scope.clone());
     let Some(now) = change.state.pauses.get(scope) else {
-        return Err(Reject::new(RejectCode::NotFound, &key));
+        return Err(Reject::new(RejectCode::NotFound, subject));
     };
-    unchanged(&key, expected, now.modified)?;
-    change.delete(&key);
+    unchanged(&subject, expected, now.modified)?;
+    change.delete(&Key::Pause(scope.clone()));
     Ok(None)
 }

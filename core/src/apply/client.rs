@@ -2,8 +2,8 @@
 
 use super::Verdict;
 use crate::{
-    Client, ClientId, Created, Key, LogIndex, Outcome, Record, Reject, RejectCode, RequestId,
-    State,
+    Client, ClientId, Created, Detail, Key, LogIndex, Outcome, Record, Reject, RejectCode,
+    RequestId, State, Subject,
     change::Change,
     limits::{CLIENT_TEXT_BYTES_MAX, CLIENT_WINDOW_MAX, NOTE_BYTES_MAX},
 };
@@ -49,7 +49,7 @@ impl State {
     /// Only an existing registration proves that a request was not applied before. So a request without
     /// one is rejected.
     pub(super) fn answer_known(&self, request: &RequestId) -> Option<Outcome> {
-        let subject = || format!("client {}", request.client);
+        let subject = || Subject::Client(request.client);
         let rejected = |code| Some(Outcome::Rejected(Reject::new(code, subject())));
         let Some(client) = self.clients.get(&request.client) else {
             return rejected(RejectCode::UnknownClient);
@@ -65,7 +65,7 @@ impl State {
         if request.sequence < request.first_incomplete {
             let reject = Reject::new(RejectCode::Invalid, subject())
                 .values(request.first_incomplete, request.sequence)
-                .detail("a request cannot be older than the first incomplete one");
+                .detail(Detail::RequestTooOld);
             return Some(Outcome::Rejected(reject));
         }
         // If later requests took the last place, the oldest request would be refused and the window could

@@ -1,14 +1,14 @@
 //! Commands on the copies of items. A batch is never rolled back. Each item is checked on its own, and an
 //! accepted item stays accepted.
 
-use super::{Verdict, present_node, service};
+use super::{Verdict, at_most, present_node, service};
 use crate::copies::{
     Accepted, CopiesCommand, ItemName, Ledger, Obstacles, OneCopy, Placing, Rebalance,
     RebalanceStep, Refusal, Removing, StoreRecord,
 };
 use crate::{
-    Instance, Key, Member, Node, NodeId, NodeRef, Record, Reject, RejectCode, ServiceName, State,
-    change::Change, copies::ITEMS_PER_REQUEST_MAX,
+    Detail, Instance, Key, Member, Node, NodeId, NodeRef, Record, Reject, RejectCode, ServiceName,
+    State, Subject, change::Change, copies::ITEMS_PER_REQUEST_MAX,
 };
 use std::sync::Arc;
 
@@ -20,13 +20,10 @@ type Answer = Result<Accepted, Refusal>;
 pub(super) fn run(change: &mut Change<'_>, name: &ServiceName, what: &CopiesCommand) -> Verdict {
     if change.state.ledger(name).is_none() {
         let kind = service(change.state, name)?.kind();
-        let reject = Reject::new(RejectCode::NotACopiesService, format!("service {name}"));
-        return Err(reject.detail(format!("it is of kind {kind}")));
+        let reject = Reject::new(RejectCode::NotACopiesService, name);
+        return Err(reject.detail(Detail::Kind(kind)));
     }
-    if what.items() > ITEMS_PER_REQUEST_MAX {
-        let (most, given) = (ITEMS_PER_REQUEST_MAX as u64, what.items() as u64);
-        return Err(Reject::new(RejectCode::LimitReached, "the batch of items").values(most, given));
-    }
+    at_most(Subject::Batch, what.items(), ITEMS_PER_REQUEST_MAX)?;
     match what {
         CopiesCommand::Lose { member } => turn(change, name, *member, true),
         CopiesCommand::Regain { member } => turn(change, name, *member, false),
@@ -115,7 +112,7 @@ fn each<'a>(
 fn member(change: &Change<'_>, name: &ServiceName, member: Member) -> Result<Arc<Node>, Reject> {
     let node = present_node(change.state, &NodeRef::Id(member.node))?;
     if node.incarnation != member.incarnation {
-        let reject = Reject::new(RejectCode::WrongIncarnation, format!("node {}", node.name));
+        let reject = Reject::new(RejectCode::WrongIncarnation, &node.name);
         return Err(reject.values(member.incarnation.0, node.incarnation.0));
     }
     instance(change, name, &node)?;
@@ -124,7 +121,7 @@ fn member(change: &Change<'_>, name: &ServiceName, member: Member) -> Result<Arc
 
 fn instance(change: &Change<'_>, name: &ServiceName, node: &Node) -> Result<Arc<Instance>, Reject> {
     let found = change.state.instance(name, node.id).cloned();
-    found.ok_or_else(|| Reject::new(RejectCode::NotFound, format!("{name} on {}", node.name)))
+    found.ok_or_else(|| Reject::new(RejectCode::NotFound, Subject::instance(name, &node.name)))
 }
 
 fn turn(change: &mut Change<'_>, name: &ServiceName, of: Member, lost: bool) -> Verdict {
@@ -156,8 +153,8 @@ fn put_store(change: &mut Change<'_>, name: &ServiceName, node: NodeId, lost: bo
 fn renew(change: &mut Change<'_>, name: &ServiceName, of: Member, folder: u64) -> Verdict {
     let node = member(change, name, of)?.id;
     if folder == 0 {
-        let reject = Reject::new(RejectCode::Invalid, format!("the data of {name} on {node}"));
-        return Err(reject.detail("its id must not be 0"));
+        let reject = Reject::new(RejectCode::Invalid, Subject::instance(name, node));
+        return Err(reject.detail(Detail::FolderIdZero));
     }
     let Some(ledger) = change.state.ledger_mut(name) else {
         return Ok(None);
@@ -218,8 +215,8 @@ fn rebalance(change: &mut Change<'_>, name: &ServiceName, step: RebalanceStep) -
         (RebalanceStep::Start, Some(now)) => now.paused,
         (RebalanceStep::Start, None) => false,
         (RebalanceStep::Pause | RebalanceStep::Resume, None) => {
-            let reject = Reject::new(RejectCode::NotFound, format!("a rebalance of {name}"));
-            return Err(reject.detail("start one first"));
+            let subject = Subject::Rebalance(name.clone());
+            return Err(Reject::new(RejectCode::NotFound, subject));
         }
         (RebalanceStep::Pause, Some(_)) => true,
         (RebalanceStep::Resume, Some(_)) => false,
@@ -255,9 +252,9 @@ pub(super) fn check_removal(state: &State, name: &ServiceName, node: &Node) -> R
     if store.items() == 0 {
         return Ok(());
     }
-    let subject = format!("{name} on {}", node.name);
+    let subject = Subject::instance(name, &node.name);
     let reject = Reject::new(RejectCode::StoreHoldsCopies, subject).values(0, store.items());
-    Err(reject.detail("drain the node and wait, or first empty it (which shows what is lost)"))
+    Err(reject)
 }
 
 /// Refuses to remove a service that still has items.
@@ -266,20 +263,16 @@ pub(super) fn check_service(state: &State, name: &ServiceName) -> Result<(), Rej
     if items == 0 {
         return Ok(());
     }
-    let reject = Reject::new(RejectCode::ServiceHasItems, format!("service {name}"));
-    Err(reject.values(0, items).detail("remove its items first"))
+    let reject = Reject::new(RejectCode::ServiceHasItems, name);
+    Err(reject.values(0, items))
 }
 
 fn refuse(node: &Node, service: &ServiceName, obstacles: Obstacles) -> Result<(), Reject> {
     if obstacles.count == 0 {
         return Ok(());
     }
-    let subject = format!("node {} for {service}", node.name);
-    let named: Vec<&str> = obstacles.first.iter().map(ItemName::as_str).collect();
+    let subject = Subject::instance(service, &node.name);
+    let (count, first) = (obstacles.count, Detail::first(&obstacles.first));
     let reject = Reject::new(RejectCode::CopiesNeeded, subject).values(0, obstacles.count);
-    Err(reject.detail(format!(
-        "{} item(s) would have too few fresh copies, or in too few zones: {}",
-        obstacles.count,
-        named.join(", ")
-    )))
+    Err(reject.detail(Detail::Items { count, first }))
 }

@@ -3,13 +3,14 @@
 use super::{
     Verdict,
     assignment::{assignment, may_be_primary},
+    at_most,
     instance::instance,
     present_node, service, unchanged,
 };
 use crate::{
-    Account, Assignment, Cause, Command, Completeness, Created, Epoch, FenceProof, Key, LossPolicy,
-    Member, NodeId, NodeRef, Note, Policy, PrimaryPolicy, Receipt, Record, Reject, RejectCode,
-    Revision, ServiceName, Timestamp,
+    Account, Assignment, Cause, Command, Completeness, Created, Detail, Epoch, FenceProof, Key,
+    LossPolicy, Member, NodeId, NodeRef, Note, Policy, PrimaryPolicy, Receipt, Record, Reject,
+    RejectCode, Revision, ServiceName, Subject, Timestamp,
     change::Change,
     limits::{CONSIDERED_MAX, EVIDENCE_MAX, IN_SYNC_MAX, RECEIPTS_PER_SERVICE_MAX},
 };
@@ -93,14 +94,11 @@ fn promote(
 ) -> Verdict {
     let now = assignment(change, name)?;
     if now.epoch != succeeds {
-        return Err(
-            Reject::new(RejectCode::WrongEpoch, format!("service {name}"))
-                .values(succeeds.0, now.epoch.0),
-        );
+        return Err(Reject::new(RejectCode::WrongEpoch, name).values(succeeds.0, now.epoch.0));
     }
     let node = present_node(change.state, &NodeRef::Id(to.node))?;
     if node.member() != to {
-        let subject = format!("node {}", node.name);
+        let subject = &node.name;
         return Err(Reject::new(RejectCode::WrongIncarnation, subject)
             .values(to.incarnation.0, node.incarnation.0));
     }
@@ -109,7 +107,7 @@ fn promote(
     if now.primary == Some(to) {
         return Err(Reject::new(
             RejectCode::AlreadyPrimary,
-            format!("{name} on {}", node.name),
+            Subject::instance(name, &node.name),
         ));
     }
     check_fence(&now, account)?;
@@ -163,8 +161,8 @@ fn check_fence(now: &Assignment, account: &Account) -> Result<(), Reject> {
     if fits {
         return Ok(());
     }
-    let subject = format!("the primary of {}", now.service);
-    Err(Reject::new(RejectCode::NotFenced, subject).detail(account.fence))
+    let subject = Subject::Primary(now.service.clone());
+    Err(Reject::new(RejectCode::NotFenced, subject).detail(Detail::Fence(account.fence)))
 }
 
 /// Promise 3: rejects a new primary that is less complete than the policy demands.
@@ -175,20 +173,21 @@ fn check_complete(
     account: &Account,
 ) -> Result<(), Reject> {
     let policy = primary_policy(change, &now.service)?;
-    let holds = match &account.completeness {
-        Completeness::First => now.primary.is_none(),
-        Completeness::Equal => matches!(account.fence, FenceProof::Confirmed),
-        Completeness::Proven { heard } => {
-            heard.contains(&to) && now.proves_complete(heard, policy.write_acks)
-        }
+    let (holds, otherwise) = match &account.completeness {
+        Completeness::First => (now.primary.is_none(), Detail::NotFirst),
+        Completeness::Equal => (account.fence == FenceProof::Confirmed, Detail::NotPaused),
+        Completeness::Proven { heard } => (
+            heard.contains(&to) && now.proves_complete(heard, policy.write_acks),
+            Detail::Surveyed(heard.len() as u64),
+        ),
         Completeness::Bounded { lacks } => return allow(policy.loss, Some(*lacks), now, to),
         Completeness::Unknown => return allow(policy.loss, None, now, to),
     };
     if holds {
         return Ok(());
     }
-    let subject = format!("{} on node {to}", now.service);
-    Err(Reject::new(RejectCode::NotProven, subject).detail(&account.completeness))
+    let subject = Subject::instance(&now.service, to);
+    Err(Reject::new(RejectCode::NotProven, subject).detail(otherwise))
 }
 
 fn allow(loss: LossPolicy, lacks: Option<u64>, now: &Assignment, to: NodeId) -> Result<(), Reject> {
@@ -200,34 +199,25 @@ fn allow(loss: LossPolicy, lacks: Option<u64>, now: &Assignment, to: NodeId) -> 
     if allowed {
         return Ok(());
     }
-    let subject = format!("{} on node {to}", now.service);
-    Err(
-        Reject::new(RejectCode::LossForbidden, subject).detail(format!(
-            "the policy is {loss}; change it first, if the service may lose data"
-        )),
-    )
+    let subject = Subject::instance(&now.service, to);
+    Err(Reject::new(RejectCode::LossForbidden, subject).detail(Detail::LossPolicy(loss)))
 }
 
 fn primary_policy(change: &Change<'_>, name: &ServiceName) -> Result<PrimaryPolicy, Reject> {
     match service(change.state, name)?.policy {
         Policy::Primary(policy) => Ok(policy),
-        Policy::Peers(_) | Policy::Copies(_) => Err(Reject::new(
-            RejectCode::NotAPrimaryService,
-            format!("service {name}"),
-        )),
+        Policy::Peers(_) | Policy::Copies(_) => {
+            Err(Reject::new(RejectCode::NotAPrimaryService, name))
+        }
     }
 }
 
 fn check_size(account: &Account) -> Result<(), Reject> {
-    let (evidence, considered) = (account.evidence.len(), account.considered.len());
-    if evidence <= EVIDENCE_MAX && considered <= CONSIDERED_MAX {
-        return Ok(());
-    }
-    Err(
-        Reject::new(RejectCode::LimitReached, "the account").detail(format!(
-            "{evidence} pieces of evidence (at most {EVIDENCE_MAX}), \
-             {considered} candidates (at most {CONSIDERED_MAX})"
-        )),
+    at_most(Subject::Evidence, account.evidence.len(), EVIDENCE_MAX)?;
+    at_most(
+        Subject::Candidates,
+        account.considered.len(),
+        CONSIDERED_MAX,
     )
 }
 
@@ -238,25 +228,18 @@ fn check_members(
     followers: Followers<'_>,
 ) -> Result<(), Reject> {
     let Followers { in_sync, syncing } = followers;
-    let bad = |why: String| {
-        Err(Reject::new(RejectCode::BadInSyncSet, format!("service {name}")).detail(why))
-    };
+    let bad = |why| Err(Reject::new(RejectCode::BadInSyncSet, name).detail(why));
     let count = in_sync.len().saturating_add(syncing.len());
-    if count > IN_SYNC_MAX {
-        return Err(
-            Reject::new(RejectCode::LimitReached, format!("members of {name}"))
-                .values(IN_SYNC_MAX as u64, count as u64),
-        );
-    }
+    at_most(Subject::Members(name.clone()), count, IN_SYNC_MAX)?;
     if !in_sync.contains(&primary) {
-        return bad(format!("the primary, node {primary}, is not in it"));
+        return bad(Detail::PrimaryLeftOut(primary));
     }
     if let Some(both) = in_sync.intersection(syncing).next() {
-        return bad(format!("node {both} is both in sync and syncing"));
+        return bad(Detail::InBothSets(*both));
     }
     let mut all = in_sync.union(syncing);
     match all.find(|node| change.state.instance(name, **node).is_none()) {
-        Some(stranger) => bad(format!("node {stranger} has no instance of it")),
+        Some(stranger) => bad(Detail::NoInstance(*stranger)),
         None => Ok(()),
     }
 }
@@ -270,17 +253,11 @@ fn set_members(
 ) -> Verdict {
     let now = assignment(change, name)?;
     if now.epoch != epoch {
-        return Err(
-            Reject::new(RejectCode::WrongEpoch, format!("service {name}"))
-                .values(epoch.0, now.epoch.0),
-        );
+        return Err(Reject::new(RejectCode::WrongEpoch, name).values(epoch.0, now.epoch.0));
     }
-    unchanged(&Key::Assignment(name.clone()), expected, now.modified)?;
+    unchanged(&Subject::Assignment(name.clone()), expected, now.modified)?;
     let Some(primary) = now.primary else {
-        let subject = format!("service {name}");
-        return Err(
-            Reject::new(RejectCode::BadInSyncSet, subject).detail("there is no primary yet")
-        );
+        return Err(Reject::new(RejectCode::BadInSyncSet, name).detail(Detail::NoPrimary));
     };
     check_members(change, name, primary.node, members)?;
     if *members.in_sync != now.in_sync || *members.syncing != now.syncing {
@@ -302,8 +279,9 @@ fn on_receipt(
     edit: impl FnOnce(&mut Receipt),
 ) -> Verdict {
     let Some(now) = change.state.receipt(name, epoch) else {
-        let key = Key::Receipt(name.clone(), epoch);
-        return Err(Reject::new(RejectCode::NotFound, key));
+        let service = name.clone();
+        let subject = Subject::Receipt { service, epoch };
+        return Err(Reject::new(RejectCode::NotFound, subject));
     };
     let mut next = (**now).clone();
     edit(&mut next);

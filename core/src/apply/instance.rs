@@ -2,9 +2,9 @@
 
 use super::{Verdict, node, present_node, service, unchanged, within_limit};
 use crate::{
-    Assignment, Command, Endpoint, Incarnation, Instance, Key, Member, NodeId, NodeRef, Record,
-    Reject, RejectCode, Report, Revision, ServiceName, change::Change, copies::STORES_MAX,
-    limits::INSTANCES_MAX,
+    Assignment, Command, Detail, Endpoint, Incarnation, Instance, Key, Member, NodeId, NodeRef,
+    Record, Reject, RejectCode, Report, Revision, ServiceName, Subject, change::Change,
+    copies::STORES_MAX, limits::INSTANCES_MAX,
 };
 use std::sync::Arc;
 
@@ -52,21 +52,23 @@ fn add(
     service(change.state, name)?;
     let node = present_node(change.state, wanted)?;
     if !node.lifecycle.accepts_placement() {
-        return Err(
-            Reject::new(RejectCode::NodeNotPlaceable, format!("node {}", node.name))
-                .detail(format!("it is {}", node.lifecycle)),
-        );
+        return Err(Reject::new(RejectCode::NodeNotPlaceable, &node.name)
+            .detail(Detail::Lifecycle(node.lifecycle)));
     }
     if change.state.instance(name, node.id).is_some() {
         return Err(Reject::new(
             RejectCode::AlreadyExists,
-            format!("{name} on {}", node.name),
+            Subject::instance(name, &node.name),
         ));
     }
-    within_limit("instances", change.state.instance_count(), INSTANCES_MAX)?;
+    within_limit(
+        Subject::Instances,
+        change.state.instance_count(),
+        INSTANCES_MAX,
+    )?;
     if let Some(ledger) = change.state.ledger(name) {
-        let subject = format!("nodes that store copies of {name}");
-        within_limit(&subject, ledger.stores().count(), STORES_MAX)?;
+        let subject = Subject::Holders(name.clone());
+        within_limit(subject, ledger.stores().count(), STORES_MAX)?;
     }
     let instance = Instance {
         service: name.clone(),
@@ -92,11 +94,7 @@ fn update(
 ) -> Verdict {
     let node = present_node(change.state, wanted)?;
     let now = instance(change, name, node.id)?;
-    unchanged(
-        &Key::Instance(name.clone(), node.id),
-        expected,
-        now.modified,
-    )?;
+    unchanged(&Subject::instance(name, node.id), expected, now.modified)?;
     let next = Instance {
         endpoint: endpoint.clone(),
         preference,
@@ -114,11 +112,7 @@ fn remove(
 ) -> Verdict {
     let node = node(change.state, wanted)?;
     let now = instance(change, name, node.id)?;
-    unchanged(
-        &Key::Instance(name.clone(), node.id),
-        expected,
-        now.modified,
-    )?;
+    unchanged(&Subject::instance(name, node.id), expected, now.modified)?;
     if let Some(assignment) = change.state.assignment(name).cloned() {
         if assignment
             .primary
@@ -126,9 +120,8 @@ fn remove(
         {
             return Err(Reject::new(
                 RejectCode::InstanceIsPrimary,
-                format!("{name} on {}", node.name),
-            )
-            .detail("make another one primary first"));
+                Subject::instance(name, &node.name),
+            ));
         }
         if assignment.in_sync.contains(&node.id) || assignment.syncing.contains(&node.id) {
             leave_members(change, &assignment, node.id);
@@ -149,18 +142,12 @@ fn take_report(
 ) -> Verdict {
     let node = present_node(change.state, &NodeRef::Id(member.node))?;
     if node.incarnation != member.incarnation {
-        return Err(
-            Reject::new(RejectCode::WrongIncarnation, format!("node {}", node.name))
-                .values(member.incarnation.0, node.incarnation.0),
-        );
+        return Err(Reject::new(RejectCode::WrongIncarnation, &node.name)
+            .values(member.incarnation.0, node.incarnation.0));
     }
     let now = instance(change, name, node.id)?;
     if let Some(expected) = expected {
-        unchanged(
-            &Key::Instance(name.clone(), node.id),
-            expected,
-            now.modified,
-        )?;
+        unchanged(&Subject::instance(name, node.id), expected, now.modified)?;
     }
     let next = Instance {
         report: report.clone(),
@@ -191,7 +178,7 @@ pub(super) fn instance(
     name: &ServiceName,
     node: NodeId,
 ) -> Result<Arc<Instance>, Reject> {
-    let missing = || Reject::new(RejectCode::NotFound, format!("{name} on node {node}"));
+    let missing = || Reject::new(RejectCode::NotFound, Subject::instance(name, node));
     change
         .state
         .instance(name, node)

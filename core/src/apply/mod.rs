@@ -6,18 +6,18 @@ mod automation;
 mod client;
 mod copies;
 mod failover;
+mod history;
 mod instance;
 mod node;
 mod pin;
-mod sentence;
 mod server;
 mod service;
 mod settings;
 
 use crate::{
-    Applied, Command, Created, Done, Envelope, HistoryEntry, Key, LogIndex, Node, NodeRef, Outcome,
-    Record, Reject, RejectCode, Revision, Service, ServiceName, State, Timestamp, change::Change,
-    limits::BATCH_COMMANDS_MAX, reject::note,
+    Applied, Command, Created, Detail, Done, Envelope, Key, LogIndex, Node, NodeRef, Outcome,
+    Record, Reject, RejectCode, Revision, Service, ServiceName, State, Subject, Timestamp,
+    change::Change, limits::BATCH_COMMANDS_MAX,
 };
 use std::sync::Arc;
 
@@ -51,8 +51,8 @@ impl State {
             (&envelope.request, &envelope.command)
             && what.changes_items()
         {
-            let reject = Reject::new(RejectCode::Invalid, format!("client {}", request.client))
-                .detail("send a command on items without a request id");
+            let reject = Reject::new(RejectCode::Invalid, Subject::Client(request.client))
+                .detail(Detail::RequestIdOnItems);
             return Applied {
                 outcome: Outcome::Rejected(reject),
                 events: vec![],
@@ -110,13 +110,7 @@ impl State {
     /// Adds an entry to the history, and drops the oldest entries over the limit.
     fn remember(&mut self, envelope: &Envelope, hidden: &mut Vec<Key>) {
         let max = usize::try_from(self.settings.history_max).unwrap_or(usize::MAX);
-        if let Some(what) = sentence::of(self, &envelope.command) {
-            let entry = HistoryEntry {
-                revision: self.revision,
-                stamp: envelope.stamp,
-                actor: envelope.actor.clone(),
-                what: note(&what),
-            };
+        if let Some(entry) = history::entry(self, envelope) {
             hidden.push(Key::History(self.revision));
             self.put(Record::History(Arc::new(entry)));
         }
@@ -132,8 +126,10 @@ fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) -> Verdict 
     let needed = command.feature_level();
     let active = change.state.settings.feature_level;
     if needed > active {
-        return Err(Reject::new(RejectCode::FeatureLevelTooLow, "the command")
-            .values(needed.into(), active.into()));
+        return Err(
+            Reject::new(RejectCode::FeatureLevelTooLow, Subject::Command)
+                .values(needed.into(), active.into()),
+        );
     }
     match command {
         Command::OpenClient => client::open(change),
@@ -172,33 +168,24 @@ fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) -> Verdict 
 }
 
 fn batch(change: &mut Change<'_>, stamp: Timestamp, commands: &[Command]) -> Verdict {
-    if commands.len() > BATCH_COMMANDS_MAX {
-        return Err(Reject::new(RejectCode::LimitReached, "the batch")
-            .values(BATCH_COMMANDS_MAX as u64, commands.len() as u64));
-    }
-    for (step, command) in commands.iter().enumerate() {
+    at_most(Subject::Batch, commands.len(), BATCH_COMMANDS_MAX)?;
+    for (step, command) in (0..).zip(commands) {
         let of_items = matches!(command, Command::Copies { what, .. } if what.changes_items());
         let alone = matches!(
             command,
             Command::Batch(_) | Command::OpenClient | Command::CloseClient { .. }
         );
         if of_items || alone {
-            return Err(Reject::new(
-                RejectCode::NotInBatch,
-                format!("command {step}"),
-            ));
+            return Err(Reject::new(RejectCode::NotInBatch, Subject::Command).step(step));
         }
-        run(change, stamp, command).map_err(|reject| {
-            let detail = format!("(command {step} of the batch) {}", reject.detail);
-            reject.detail(detail.trim_end())
-        })?;
+        run(change, stamp, command).map_err(|reject| reject.step(step))?;
     }
     Ok(None)
 }
 
 /// The node that a command names, present or removed.
 fn node(state: &State, node: &NodeRef) -> Result<Arc<Node>, Reject> {
-    let missing = || Reject::new(RejectCode::NotFound, format!("node {node}"));
+    let missing = || Reject::new(RejectCode::NotFound, Subject::Node(node.clone()));
     state.find_node(node).cloned().ok_or_else(missing)
 }
 
@@ -208,30 +195,35 @@ fn present_node(state: &State, wanted: &NodeRef) -> Result<Arc<Node>, Reject> {
     if found.is_present() {
         Ok(found)
     } else {
-        Err(
-            Reject::new(RejectCode::NotFound, format!("node {}", found.name))
-                .detail("it was removed"),
-        )
+        Err(Reject::new(RejectCode::NotFound, &found.name)
+            .detail(Detail::Lifecycle(found.lifecycle)))
     }
 }
 
 fn service(state: &State, name: &ServiceName) -> Result<Arc<Service>, Reject> {
-    let missing = || Reject::new(RejectCode::NotFound, format!("service {name}"));
+    let missing = || Reject::new(RejectCode::NotFound, name);
     state.services.get(name).cloned().ok_or_else(missing)
 }
 
 /// Checks the condition of most commands: the record has not changed since the caller read it.
-fn unchanged(subject: &Key, expected: Revision, actual: Revision) -> Result<(), Reject> {
+fn unchanged(subject: &Subject, expected: Revision, actual: Revision) -> Result<(), Reject> {
     if expected == actual {
         Ok(())
     } else {
-        Err(Reject::new(RejectCode::Changed, subject)
-            .values(expected.0, actual.0)
-            .detail("read it again before you retry"))
+        Err(Reject::new(RejectCode::Changed, subject.clone()).values(expected.0, actual.0))
     }
 }
 
-fn within_limit(subject: &str, count: usize, max: usize) -> Result<(), Reject> {
+/// Checks the size of something that a command brings.
+fn at_most(subject: Subject, count: usize, max: usize) -> Result<(), Reject> {
+    if count <= max {
+        return Ok(());
+    }
+    Err(Reject::new(RejectCode::LimitReached, subject).values(max as u64, count as u64))
+}
+
+/// Checks that the state has room for one more.
+fn within_limit(subject: Subject, count: usize, max: usize) -> Result<(), Reject> {
     if count < max {
         Ok(())
     } else {

@@ -2,10 +2,11 @@
 
 use super::{Verdict, copies, node, present_node, unchanged, within_limit};
 use crate::{
-    Attributes, Command, Created, Incarnation, Key, Lifecycle, Node, NodeName, NodeRef, Note,
-    Record, Reject, RejectCode, Revision, Scope, ServiceName, Zone,
+    Attributes, Command, Created, Detail, Incarnation, Key, Lifecycle, Node, NodeName, NodeRef,
+    Note, Record, Reject, RejectCode, Revision, Scope, ServiceName, Subject, Zone,
     change::Change,
     limits::{NODES_MAX, WEIGHT_MAX},
+    policy::within,
 };
 use std::sync::Arc;
 
@@ -58,12 +59,9 @@ fn add(
     weight: u32,
 ) -> Verdict {
     if let Some(holder) = change.state.derived.node_names.get(name) {
-        return Err(
-            Reject::new(RejectCode::AlreadyExists, format!("node {name}"))
-                .detail(format!("it is node {holder}")),
-        );
+        return Err(Reject::new(RejectCode::AlreadyExists, name).detail(Detail::NameOf(*holder)));
     }
-    within_limit("nodes", change.state.nodes.len(), NODES_MAX)?;
+    within_limit(Subject::Nodes, change.state.nodes.len(), NODES_MAX)?;
     check_weight(name, weight)?;
     let id = change.state.next_node();
     let node = Node {
@@ -91,7 +89,7 @@ fn update(
     weight: u32,
 ) -> Verdict {
     let now = present_node(change.state, wanted)?;
-    unchanged(&Key::Node(now.id), expected, now.modified)?;
+    unchanged(&Subject::Node(now.id.into()), expected, now.modified)?;
     check_weight(&now.name, weight)?;
     let next = Node {
         zone: zone.cloned(),
@@ -107,8 +105,7 @@ fn join(change: &mut Change<'_>, wanted: &NodeRef, last: Incarnation) -> Verdict
     let now = present_node(change.state, wanted)?;
     if now.incarnation != last {
         return Err(
-            Reject::new(RejectCode::WrongIncarnation, format!("node {}", now.name))
-                .values(last.0, now.incarnation.0),
+            Reject::new(RejectCode::WrongIncarnation, &now.name).values(last.0, now.incarnation.0)
         );
     }
     let lifecycle = match now.lifecycle {
@@ -135,16 +132,14 @@ fn set_lifecycle(
     reason: &Note,
 ) -> Verdict {
     let now = present_node(change.state, wanted)?;
-    unchanged(&Key::Node(now.id), expected, now.modified)?;
+    unchanged(&Subject::Node(now.id.into()), expected, now.modified)?;
     if !now.lifecycle.may_become(to) {
-        return Err(Reject::new(
-            RejectCode::TransitionNotAllowed,
-            format!("node {}", now.name),
-        )
-        .detail(format!(
-            "it is {}, and this command cannot make it {to}",
-            now.lifecycle
-        )));
+        return Err(
+            Reject::new(RejectCode::TransitionNotAllowed, &now.name).detail(Detail::Transition {
+                from: now.lifecycle,
+                to,
+            }),
+        );
     }
     if to == Lifecycle::Maintenance {
         holds_no_primary(change, &now)?;
@@ -165,21 +160,11 @@ fn holds_no_primary(change: &Change<'_>, node: &Node) -> Result<(), Reject> {
         let primary = change.state.assignment(name).and_then(|now| now.primary);
         primary.is_some_and(|primary| primary.node == node.id)
     };
-    let services: Vec<&str> = change
-        .state
-        .services_on(node.id)
-        .filter(is_primary)
-        .map(ServiceName::as_str)
-        .collect();
+    let services = Detail::first(change.state.services_on(node.id).filter(is_primary));
     if services.is_empty() {
         return Ok(());
     }
-    Err(
-        Reject::new(RejectCode::NodeHoldsPrimary, format!("node {}", node.name)).detail(format!(
-            "first make another instance the primary of: {}",
-            services.join(", ")
-        )),
-    )
+    Err(Reject::new(RejectCode::NodeHoldsPrimary, &node.name).detail(Detail::PrimaryOf(services)))
 }
 
 /// Promise 9: removes only a node that has no instances. There is no exception.
@@ -188,18 +173,11 @@ fn remove(change: &mut Change<'_>, wanted: &NodeRef, expected: Revision, reason:
     if !now.is_present() {
         return Ok(None);
     }
-    unchanged(&Key::Node(now.id), expected, now.modified)?;
-    let services: Vec<&str> = change
-        .state
-        .services_on(now.id)
-        .map(ServiceName::as_str)
-        .collect();
+    unchanged(&Subject::Node(now.id.into()), expected, now.modified)?;
+    let services = Detail::first(change.state.services_on(now.id));
     if !services.is_empty() {
-        return Err(
-            Reject::new(RejectCode::NodeHasInstances, format!("node {}", now.name)).detail(
-                format!("remove its instances first: {}", services.join(", ")),
-            ),
-        );
+        return Err(Reject::new(RejectCode::NodeHasInstances, &now.name)
+            .detail(Detail::InstancesOf(services)));
     }
     change.delete(&Key::Pin(now.id));
     change.delete(&Key::Pause(Scope::Node(now.id)));
@@ -213,14 +191,11 @@ fn remove(change: &mut Change<'_>, wanted: &NodeRef, expected: Revision, reason:
 }
 
 fn check_weight(name: &NodeName, weight: u32) -> Result<(), Reject> {
-    if weight <= WEIGHT_MAX {
-        return Ok(());
-    }
-    Err(
-        Reject::new(RejectCode::Invalid, format!("weight of node {name}"))
-            .values(WEIGHT_MAX.into(), weight.into())
-            .detail(format!("it must be from 0 to {WEIGHT_MAX}")),
-    )
+    let (weight, most) = (weight.into(), WEIGHT_MAX.into());
+    within("weight", weight, 0, most).map_err(|why| {
+        let reject = Reject::new(RejectCode::Invalid, name).values(most, weight);
+        reject.detail(Detail::Setting(why))
+    })
 }
 
 fn put_if_other(change: &mut Change<'_>, now: &Node, next: Node) {

@@ -1,7 +1,7 @@
 //! Commands on pins.
 
 use super::{Verdict, present_node, unchanged};
-use crate::{Command, Key, Pin, Record, Reject, RejectCode, change::Change};
+use crate::{Command, Detail, Key, Pin, Record, Reject, RejectCode, Subject, change::Change};
 use std::sync::Arc;
 
 #[expect(
@@ -18,15 +18,19 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
             reason,
         } => {
             let node = present_node(change.state, node)?;
-            let key = Key::Pin(node.id);
+            let subject = Subject::Pin(node.id);
             match (change.state.pins.get(&node.id), expected) {
                 (None, None) => {}
-                (Some(now), Some(expected)) => unchanged(&key, *expected, now.modified)?,
+                (Some(now), Some(expected)) => unchanged(&subject, *expected, now.modified)?,
                 (Some(now), None) => {
-                    return Err(Reject::new(RejectCode::AlreadyExists, &key)
-                        .detail(format!("pinned {} at revision {}", now.kind, now.modified)));
+                    return Err(Reject::new(RejectCode::AlreadyExists, subject).detail(
+                        Detail::Pinned {
+                            kind: now.kind,
+                            since: now.modified,
+                        },
+                    ));
                 }
-                (None, Some(_)) => return Err(Reject::new(RejectCode::NotFound, &key)),
+                (None, Some(_)) => return Err(Reject::new(RejectCode::NotFound, subject)),
             }
             let pin = Pin {
                 node: node.id,
@@ -50,12 +54,12 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
         }
         Command::RemovePin { node, expected } => {
             let node = present_node(change.state, node)?;
-            let key = Key::Pin(node.id);
+            let subject = Subject::Pin(node.id);
             let Some(now) = change.state.pins.get(&node.id) else {
-                return Err(Reject::new(RejectCode::NotFound, &key));
+                return Err(Reject::new(RejectCode::NotFound, subject));
             };
-            unchanged(&key, *expected, now.modified)?;
-            change.delete(&key);
+            unchanged(&subject, *expected, now.modified)?;
+            change.delete(&Key::Pin(node.id));
         }
         other => unreachable!("{other:?} is no command on pins"),
     }

@@ -2,7 +2,7 @@
 
 use super::{Verdict, within_limit};
 use crate::{
-    Command, Endpoint, Record, Reject, RejectCode, ServerId, ServerRecord, ServerStatus,
+    Command, Endpoint, Record, Reject, RejectCode, ServerId, ServerRecord, ServerStatus, Subject,
     change::Change, limits::SERVERS_MAX,
 };
 use std::sync::Arc;
@@ -26,7 +26,7 @@ fn admit(change: &mut Change<'_>, id: ServerId, raft: &Endpoint, api: &Endpoint)
         Some(known) if (&known.raft, &known.api) == (raft, api) => return Ok(None),
         Some(known) => known.store,
         None => {
-            within_limit("servers", change.state.servers.len(), SERVERS_MAX)?;
+            within_limit(Subject::Servers, change.state.servers.len(), SERVERS_MAX)?;
             None
         }
     };
@@ -46,10 +46,7 @@ fn bind(change: &mut Change<'_>, id: ServerId, store: u128) -> Verdict {
     let known = admitted(change, id)?;
     match known.store {
         Some(bound) if bound == store => Ok(None),
-        Some(_) => Err(
-            Reject::new(RejectCode::StoreMismatch, format!("server {id}"))
-                .detail("remove it, and add it again with an id that was never used"),
-        ),
+        Some(_) => Err(Reject::new(RejectCode::StoreMismatch, Subject::Server(id))),
         None => {
             let server = ServerRecord {
                 store: Some(store),
@@ -64,7 +61,7 @@ fn bind(change: &mut Change<'_>, id: ServerId, store: u128) -> Verdict {
 
 fn retire(change: &mut Change<'_>, id: ServerId) -> Verdict {
     let Some(known) = change.state.servers.get(&id).cloned() else {
-        return Err(Reject::new(RejectCode::NotFound, format!("server {id}")));
+        return Err(Reject::new(RejectCode::NotFound, Subject::Server(id)));
     };
     if known.status == ServerStatus::Admitted {
         let server = ServerRecord {
@@ -81,10 +78,10 @@ fn admitted(change: &Change<'_>, id: ServerId) -> Result<Arc<ServerRecord>, Reje
     match change.state.servers.get(&id) {
         Some(known) if known.status == ServerStatus::Admitted => Ok(known.clone()),
         Some(_) => Err(used(id)),
-        None => Err(Reject::new(RejectCode::NotFound, format!("server {id}"))),
+        None => Err(Reject::new(RejectCode::NotFound, Subject::Server(id))),
     }
 }
 
 fn used(id: ServerId) -> Reject {
-    Reject::new(RejectCode::ServerIdUsed, format!("server {id}"))
+    Reject::new(RejectCode::ServerIdUsed, Subject::Server(id))
 }

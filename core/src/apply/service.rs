@@ -2,8 +2,8 @@
 
 use super::{Verdict, copies, service, unchanged, within_limit};
 use crate::{
-    Assignment, Command, Key, Kind, NodeId, Policy, Record, Reject, RejectCode, Revision, Scope,
-    Service, ServiceName, change::Change, limits::SERVICES_MAX,
+    Assignment, Command, Detail, Key, Kind, NodeId, Policy, Record, Reject, RejectCode, Revision,
+    Scope, Service, ServiceName, Subject, change::Change, limits::SERVICES_MAX,
 };
 use std::sync::Arc;
 
@@ -26,18 +26,15 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
 
 fn add(change: &mut Change<'_>, name: &ServiceName, policy: Policy) -> Verdict {
     if change.state.services.contains_key(name) {
-        return Err(Reject::new(
-            RejectCode::AlreadyExists,
-            format!("service {name}"),
-        ));
+        return Err(Reject::new(RejectCode::AlreadyExists, name));
     }
-    within_limit("services", change.state.services.len(), SERVICES_MAX)?;
+    within_limit(Subject::Services, change.state.services.len(), SERVICES_MAX)?;
     check(name, &policy)?;
     let vacant = policy.kind() == Kind::Primary && !change.state.assignments.contains_key(name);
     if vacant {
         // Assignments outlive their services, so the bound on services does not bound them.
         let known = change.state.assignments.len();
-        within_limit("names of services with a primary", known, SERVICES_MAX)?;
+        within_limit(Subject::Assignments, known, SERVICES_MAX)?;
     }
     let at = change.revision;
     let service = Service {
@@ -63,14 +60,13 @@ fn update(
     policy: Policy,
 ) -> Verdict {
     let now = service(change.state, name)?;
-    unchanged(&Key::Service(name.clone()), expected, now.modified)?;
+    unchanged(&Subject::Service(name.clone()), expected, now.modified)?;
     if policy.kind() != now.kind() {
         return Err(
-            Reject::new(RejectCode::KindIsFixed, format!("service {name}")).detail(format!(
-                "it is of kind {}; remove it and add it as {}",
-                now.kind(),
-                policy.kind()
-            )),
+            Reject::new(RejectCode::KindIsFixed, name).detail(Detail::KindChange {
+                from: now.kind(),
+                to: policy.kind(),
+            }),
         );
     }
     check(name, &policy)?;
@@ -116,7 +112,7 @@ fn state_members_anew(change: &mut Change<'_>, name: &ServiceName) {
 /// stays, vacant but with its epoch, and the later service continues from that epoch.
 fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> Verdict {
     let now = service(change.state, name)?;
-    unchanged(&Key::Service(name.clone()), expected, now.modified)?;
+    unchanged(&Subject::Service(name.clone()), expected, now.modified)?;
     copies::check_service(change.state, name)?;
     let assignment = change.state.assignment(name).cloned();
     let primary = assignment
@@ -130,11 +126,8 @@ fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> Ve
         .collect();
     let others = nodes.iter().filter(|node| Some(**node) != primary).count();
     if others > 0 {
-        return Err(
-            Reject::new(RejectCode::ServiceHasInstances, format!("service {name}")).detail(
-                format!("remove the {others} instance(s) that are not its primary first"),
-            ),
-        );
+        return Err(Reject::new(RejectCode::ServiceHasInstances, name)
+            .detail(Detail::Replicas(others as u64)));
     }
     change.delete(&Key::Rebalance(name.clone()));
     if let Some(node) = primary {
@@ -158,7 +151,7 @@ fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> Ve
 }
 
 fn check(name: &ServiceName, policy: &Policy) -> Result<(), Reject> {
-    policy
-        .validate()
-        .map_err(|why| Reject::new(RejectCode::Invalid, format!("policy of {name}")).detail(why))
+    policy.validate().map_err(|why| {
+        Reject::new(RejectCode::Invalid, Subject::Policy(name.clone())).detail(Detail::Setting(why))
+    })
 }

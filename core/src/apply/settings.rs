@@ -1,7 +1,7 @@
 //! Commands on the cluster's settings.
 
 use super::{Verdict, client, unchanged};
-use crate::{Command, Key, Record, Reject, RejectCode, Settings, change::Change};
+use crate::{Command, Detail, Record, Reject, RejectCode, Settings, Subject, change::Change};
 use std::sync::Arc;
 
 #[expect(
@@ -16,7 +16,7 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
             history_max,
             clients_max,
         } => {
-            unchanged(&Key::Settings, *expected, now.modified)?;
+            unchanged(&Subject::Settings, *expected, now.modified)?;
             Settings {
                 history_max: *history_max,
                 clients_max: *clients_max,
@@ -25,19 +25,19 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
         }
         Command::RaiseFeatureLevel { from, to } => {
             if *from != now.feature_level {
-                return Err(Reject::new(RejectCode::Changed, "the feature level")
+                return Err(Reject::new(RejectCode::Changed, Subject::FeatureLevel)
                     .values((*from).into(), now.feature_level.into()));
             }
             if to < from {
-                return Err(Reject::new(RejectCode::Invalid, "the feature level")
+                return Err(Reject::new(RejectCode::Invalid, Subject::FeatureLevel)
                     .values((*from).into(), (*to).into())
-                    .detail("it is never lowered"));
+                    .detail(Detail::LevelLowered));
             }
             if *to > Settings::FEATURE_LEVEL_SUPPORTED {
                 let most = Settings::FEATURE_LEVEL_SUPPORTED;
-                return Err(Reject::new(RejectCode::Invalid, "the feature level")
+                return Err(Reject::new(RejectCode::Invalid, Subject::FeatureLevel)
                     .values(most.into(), (*to).into())
-                    .detail("no server understands it"));
+                    .detail(Detail::LevelUnsupported));
             }
             Settings {
                 feature_level: *to,
@@ -46,8 +46,9 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
         }
         other => unreachable!("{other:?} is no command on settings"),
     };
-    next.validate()
-        .map_err(|why| Reject::new(RejectCode::Invalid, "settings").detail(why))?;
+    next.validate().map_err(|why| {
+        Reject::new(RejectCode::Invalid, Subject::Settings).detail(Detail::Setting(why))
+    })?;
     if next != *now {
         next.modified = change.revision;
         client::keep_at_most(change, next.clients_max);

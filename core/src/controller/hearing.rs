@@ -2,7 +2,8 @@
 
 use super::{Look, gate::tempo, leading::Leading};
 use crate::{
-    Command, Health, Incarnation, Lifecycle, Millis, Node, NodeId, Reject, RejectCode, lease,
+    Command, Detail, Health, Incarnation, Lifecycle, Millis, Node, NodeId, Reject, RejectCode,
+    lease,
 };
 use std::fmt;
 
@@ -125,22 +126,14 @@ impl Leading {
         let is_over = self.authority.silence(look, known) >= lease;
         let why = match known {
             _ if is_over => return Ok(()),
-            Some(known) => format!(
-                "it was heard {} ago; two agents have this node name, or a copied state folder: \
-                 give each its own",
-                known.silent(look.now)
-            ),
+            Some(known) => Detail::AgentHeard(known.silent(look.now)),
             None if !has_spoken(look, node) => return Ok(()),
-            None => format!(
-                "the leader was elected {} ago, and does not know yet whether its agent lives; try again",
-                look.now.since(self.authority.since)
-            ),
+            None => Detail::LeaderIsNew(look.now.since(self.authority.since)),
         };
         if known.is_some() {
             self.members.double(look.now, node.member());
         }
-        let subject = format!("node {}", node.name);
-        Err(Reject::new(RejectCode::NodeIsHeard, subject).detail(why))
+        Err(Reject::new(RejectCode::NodeIsHeard, &node.name).detail(why))
     }
 }
 

@@ -9,21 +9,28 @@
 //!    fields are thereby part of the protocol.
 //! 2. A variant that holds [`Unknown`], and `From<Unknown>`.
 //! 3. `Display`, in a file of this module.
+//!
+//! `core/tests/reasons` has an example of every reason.
 
 mod copies;
+mod history;
+mod policy;
+mod reject;
 mod status;
 mod subject;
 
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 
 /// A reason of a newer server that this build cannot read. Only clients hold one.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Unknown {
     /// The code that the server sent.
-    pub code: Box<str>,
+    #[n(0)] pub code: Box<str>,
     /// The sentence that the server sent.
-    pub sentence: Box<str>,
+    #[n(1)] pub sentence: Box<str>,
 }
 
 impl fmt::Display for Unknown {

@@ -1,6 +1,6 @@
 //! The words for subjects. They start the sentence of a finding or a reject.
 
-use crate::Subject;
+use crate::{NodeRef, Subject};
 use std::fmt;
 
 impl fmt::Display for Subject {
@@ -8,12 +8,36 @@ impl fmt::Display for Subject {
         match self {
             Self::Unknown(unknown) => unknown.fmt(f),
             Self::Cluster => write!(f, "the cluster"),
+            Self::Settings => write!(f, "settings"),
+            Self::FeatureLevel => write!(f, "the feature level"),
             Self::Automation => write!(f, "automation"),
             Self::Servers => write!(f, "servers"),
             Self::Server(id) => write!(f, "server {id}"),
+            Self::Client(id) => write!(f, "client {id}"),
+            Self::Nodes => write!(f, "nodes"),
             Self::Node(node) => write!(f, "node {node}"),
+            Self::Pin(node) => write!(f, "pin of node {node}"),
             Self::Services => write!(f, "services"),
             Self::Service(name) => write!(f, "service {name}"),
+            Self::Policy(name) => write!(f, "policy of {name}"),
+            Self::Assignments => write!(f, "names of services with a primary"),
+            Self::Assignment(name) => write!(f, "assignment of {name}"),
+            Self::Primary(name) => write!(f, "the primary of {name}"),
+            Self::Members(name) => write!(f, "members of {name}"),
+            Self::Holders(name) => write!(f, "nodes that store copies of {name}"),
+            Self::Rebalance(name) => write!(f, "a rebalance of {name}"),
+            Self::Receipt { service, epoch } => write!(f, "receipt of {service} at epoch {epoch}"),
+            Self::Instances => write!(f, "instances"),
+            Self::Instance { service, node } => match node {
+                NodeRef::Id(id) => write!(f, "{service} on node {id}"),
+                NodeRef::Name(name) => write!(f, "{service} on {name}"),
+            },
+            Self::Pauses => write!(f, "pauses"),
+            Self::Pause(scope) => write!(f, "pause of {scope}"),
+            Self::Command => write!(f, "the command"),
+            Self::Batch => write!(f, "the batch"),
+            Self::Evidence => write!(f, "the evidence"),
+            Self::Candidates => write!(f, "the candidates"),
         }
     }
 }

@@ -50,8 +50,7 @@ impl Counts {
         match &applied.outcome {
             Outcome::Rejected(reject) => {
                 *self.rejects.entry(reject.code).or_default() += 1;
-                let late = reject.detail.as_str().contains("of the batch)")
-                    && !reject.detail.as_str().contains("(command 0 ");
+                let late = reject.values.step.is_some_and(|step| step > 0);
                 self.add_if(late, "a batch rolled back after its first command");
                 return;
             }

@@ -98,7 +98,9 @@ impl TryFrom<v1::HistoryEntry> for HistoryEntry {
             revision: Revision(wire.revision),
             stamp: Timestamp(wire.stamp_ms),
             actor: field::note("actor", &wire.actor)?,
-            what: field::note("what", &wire.what)?,
+            what: field::reason("what", wire.what)?,
+            reason: field::note("reason", &wire.reason)?,
+            more: wire.more,
         })
     }
 }
@@ -109,7 +111,9 @@ impl From<&HistoryEntry> for v1::HistoryEntry {
             revision: entry.revision.0,
             stamp_ms: entry.stamp.0,
             actor: entry.actor.as_str().to_owned(),
-            what: entry.what.as_str().to_owned(),
+            what: Some(v1::Reason::of(&entry.what)),
+            reason: entry.reason.as_str().to_owned(),
+            more: entry.more,
         }
     }
 }

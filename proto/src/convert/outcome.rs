@@ -1,6 +1,5 @@
 //! Requests' ids and what came of them.
 
-use super::field;
 use crate::{ParseError, v1, v1::execute_response::Created as WireCreated};
 use tenure_core::{
     ClientId, Created, Done, Epoch, NodeId, Reject, RejectCode, RequestId, Revision,
@@ -72,35 +71,21 @@ impl From<v1::ExecuteResponse> for Done {
     }
 }
 
-impl TryFrom<v1::Reject> for Reject {
+impl TryFrom<v1::Reason> for Reject {
     type Error = ParseError;
 
-    /// Refuses a code that only a newer server knows: show the refusal's sentence instead.
-    fn try_from(wire: v1::Reject) -> Result<Self, ParseError> {
-        let code = RejectCode::from_number(wire.code).ok_or_else(|| {
-            ParseError::new(
-                "code",
-                format!("is {}, which this build does not know", wire.code),
-            )
-        })?;
-        Ok(Self {
-            code,
-            subject: field::note("subject", &wire.subject)?,
-            expected: wire.expected,
-            actual: wire.actual,
-            detail: field::note("detail", &wire.detail)?,
-        })
+    /// Refuses a code that only a newer server knows: show the sentence instead. Clients decide on retries
+    /// by the code, so a known code survives values that this build cannot read.
+    fn try_from(wire: v1::Reason) -> Result<Self, ParseError> {
+        let code: RejectCode = serde_json::from_value(wire.code.as_str().into())
+            .map_err(|_| ParseError::new("code", "is one that this build does not know"))?;
+        let known = wire.known();
+        Ok(known.unwrap_or_else(|| Self::new(code, wire.unknown())))
     }
 }
 
-impl From<&Reject> for v1::Reject {
+impl From<&Reject> for v1::Reason {
     fn from(reject: &Reject) -> Self {
-        Self {
-            code: reject.code.number(),
-            subject: reject.subject.as_str().to_owned(),
-            expected: reject.expected,
-            actual: reject.actual,
-            detail: reject.detail.as_str().to_owned(),
-        }
+        Self::of(reject)
     }
 }

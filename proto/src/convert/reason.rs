@@ -52,7 +52,7 @@ impl v1::Reason {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::Problem;
+    use tenure_core::{Problem, Reject, RejectCode};
 
     fn message(code: &str, values: &str, sentence: &str) -> v1::Reason {
         v1::Reason {
@@ -99,6 +99,18 @@ mod tests {
             let read: Problem = message(code, values, "is far away").read();
             assert_eq!(read.to_string(), "is far away", "{code}");
         }
+    }
+
+    #[test]
+    fn a_reject_with_unreadable_values_keeps_its_code() {
+        let wire = message(
+            "changed",
+            r#"{"subject":{"code":"moon"}}"#,
+            "the moon has changed",
+        );
+        let reject = Reject::try_from(wire).unwrap();
+        assert_eq!(reject.code, RejectCode::Changed);
+        assert_eq!(reject.to_string(), "the moon has changed");
     }
 
     #[test]

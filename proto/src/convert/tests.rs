@@ -5,10 +5,10 @@ use prost::Message;
 use sample::{commands, endpoint, labels, name, note, policies, records};
 use std::{fmt::Debug, sync::Arc};
 use tenure_core::{
-    ClientId, Command, Created, Done, Epoch, Event, Finding, Key, Kind, NodeId, NodeName, NodeRef,
-    Policy, PrimaryPolicy, Problem, Record, Reject, RejectCode, Report, RequestId, Revision,
-    ServerId, ServiceName, Severity, Step, Subject, Topology, TopologyInstance, TopologyNode,
-    TopologyService, Zone,
+    ClientId, Command, Created, Detail, Done, Epoch, Event, Finding, Key, Kind, NodeId, NodeName,
+    NodeRef, Policy, PrimaryPolicy, Problem, Record, Reject, RejectCode, Report, RequestId,
+    Revision, ServerId, ServiceName, Severity, Step, Subject, Topology, TopologyInstance,
+    TopologyNode, TopologyService, Zone,
 };
 
 mod automation;
@@ -199,15 +199,12 @@ fn outcomes_findings_and_requests_come_back_as_they_were() {
         assert_eq!(Done::from(v1::ExecuteResponse::from(done)), done);
     }
     for code in RejectCode::ALL {
-        let reject = Reject {
-            code: *code,
-            subject: note("node a"),
-            expected: Some(0),
-            actual: None,
-            detail: note("x"),
-        };
+        let reject = Reject::new(*code, Subject::Pin(NodeId(1)))
+            .values(0, u64::MAX)
+            .detail(Detail::PinReason(note("x")))
+            .step(2);
         assert_eq!(
-            there_and_back::<v1::Reject, _>(&reject).as_ref(),
+            there_and_back::<v1::Reason, _>(&reject).as_ref(),
             Ok(&reject)
         );
     }

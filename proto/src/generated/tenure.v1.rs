@@ -394,6 +394,20 @@ pub mod receipt {
         pub confirmed_ms: ::core::option::Option<u64>,
     }
 }
+/// A reason of any kind, as data and as a sentence. Each field of this type names the enum of `tenure-core` that
+/// lists its codes and values. A newer server may send other codes and more values: show the sentence then.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Reason {
+    /// The variant in snake case, such as `too_few_replicas`. It is stable across versions.
+    #[prost(string, tag = "1")]
+    pub code: ::prost::alloc::string::String,
+    /// The values as JSON, such as `{"have":0,"need":1}`. A single value may stand alone. Empty without values.
+    #[prost(string, tag = "2")]
+    pub values: ::prost::alloc::string::String,
+    /// For people. The wording may change in any version.
+    #[prost(string, tag = "3")]
+    pub sentence: ::prost::alloc::string::String,
+}
 /// The leader's reason for not acting.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Hold {
@@ -411,8 +425,15 @@ pub struct HistoryEntry {
     pub stamp_ms: u64,
     #[prost(string, tag = "3")]
     pub actor: ::prost::alloc::string::String,
-    #[prost(string, tag = "4")]
-    pub what: ::prost::alloc::string::String,
+    /// A `HistoryEvent`. Of a batch, this is the first change.
+    #[prost(message, optional, tag = "4")]
+    pub what: ::core::option::Option<Reason>,
+    /// Why, as the caller said.
+    #[prost(string, tag = "5")]
+    pub reason: ::prost::alloc::string::String,
+    /// How many more changes the same batch made.
+    #[prost(uint64, tag = "6")]
+    pub more: u64,
 }
 /// Any record that clients can read.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -485,21 +506,6 @@ pub struct InstanceKey {
     #[prost(uint64, tag = "2")]
     pub node: u64,
 }
-/// Why a command was rejected. The cluster has committed the command, but nothing changed.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Reject {
-    /// The number of the reason, stable across versions.
-    #[prost(uint32, tag = "1")]
-    pub code: u32,
-    #[prost(string, tag = "2")]
-    pub subject: ::prost::alloc::string::String,
-    #[prost(uint64, optional, tag = "3")]
-    pub expected: ::core::option::Option<u64>,
-    #[prost(uint64, optional, tag = "4")]
-    pub actual: ::core::option::Option<u64>,
-    #[prost(string, tag = "5")]
-    pub detail: ::prost::alloc::string::String,
-}
 /// Why a call was refused. It is part of the details of the gRPC status.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Refusal {
@@ -510,8 +516,9 @@ pub struct Refusal {
     /// The server to ask instead, if known.
     #[prost(message, optional, tag = "3")]
     pub leader: ::core::option::Option<ServerHint>,
+    /// A `Reject`: the cluster has committed the command, but nothing changed.
     #[prost(message, optional, tag = "4")]
-    pub reject: ::core::option::Option<Reject>,
+    pub reject: ::core::option::Option<Reason>,
     /// Only with REASON_TOO_STALE: the age of the server's state.
     #[prost(uint64, tag = "5")]
     pub age_ms: u64,
@@ -2095,10 +2102,12 @@ pub struct StatusRequest {
 pub struct Finding {
     #[prost(enumeration = "Severity", tag = "1")]
     pub severity: i32,
-    #[prost(string, tag = "2")]
-    pub subject: ::prost::alloc::string::String,
-    #[prost(string, tag = "3")]
-    pub what: ::prost::alloc::string::String,
+    /// A `Subject`.
+    #[prost(message, optional, tag = "2")]
+    pub subject: ::core::option::Option<Reason>,
+    /// A `Problem`.
+    #[prost(message, optional, tag = "3")]
+    pub what: ::core::option::Option<Reason>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatusResponse {
@@ -4785,116 +4794,6 @@ pub mod pledge_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// Why a request for one item was refused.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ItemRefusal {
-    #[prost(enumeration = "item_refusal::Code", tag = "1")]
-    pub code: i32,
-    /// The reason as a sentence.
-    #[prost(string, tag = "2")]
-    pub detail: ::prost::alloc::string::String,
-    /// The two values that disagree, if there are any.
-    #[prost(uint64, optional, tag = "3")]
-    pub expected: ::core::option::Option<u64>,
-    #[prost(uint64, optional, tag = "4")]
-    pub actual: ::core::option::Option<u64>,
-}
-/// Nested message and enum types in `ItemRefusal`.
-pub mod item_refusal {
-    #[derive(
-        Clone,
-        Copy,
-        Debug,
-        PartialEq,
-        Eq,
-        Hash,
-        PartialOrd,
-        Ord,
-        ::prost::Enumeration
-    )]
-    #[repr(i32)]
-    pub enum Code {
-        Unspecified = 0,
-        /// The name is invalid.
-        BadName = 1,
-        /// The item does not exist: place it first.
-        NoSuchItem = 2,
-        /// The node holds no copies for the service.
-        NoSuchNode = 3,
-        /// The node is lost, drains, or takes no new copies.
-        NodeTakesNone = 4,
-        /// The node has no copy of the item: locate the item again.
-        NotACopy = 5,
-        AlreadyACopy = 6,
-        /// The item has another version than the caller expected: locate it again before you decide what to do.
-        Changed = 7,
-        /// The version was overwritten, or is 0.
-        OldVersion = 8,
-        /// The data differ from the first report of this version.
-        ChecksumDiffers = 9,
-        ChecksumLength = 10,
-        /// There is no recorded checksum.
-        NothingToCompare = 11,
-        /// The write reached too few copies: write to more nodes, or retry.
-        TooFewCopies = 12,
-        TooMany = 13,
-        /// The number of copies is not from 1 to 16.
-        BadWanted = 14,
-        /// The item needs this copy: it would have too few fresh ones without it.
-        CopyNeeded = 15,
-        WouldLeaveTooFew = 16,
-    }
-    impl Code {
-        /// String value of the enum field names used in the ProtoBuf definition.
-        ///
-        /// The values are not transformed in any way and thus are considered stable
-        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-        pub fn as_str_name(&self) -> &'static str {
-            match self {
-                Self::Unspecified => "CODE_UNSPECIFIED",
-                Self::BadName => "CODE_BAD_NAME",
-                Self::NoSuchItem => "CODE_NO_SUCH_ITEM",
-                Self::NoSuchNode => "CODE_NO_SUCH_NODE",
-                Self::NodeTakesNone => "CODE_NODE_TAKES_NONE",
-                Self::NotACopy => "CODE_NOT_A_COPY",
-                Self::AlreadyACopy => "CODE_ALREADY_A_COPY",
-                Self::Changed => "CODE_CHANGED",
-                Self::OldVersion => "CODE_OLD_VERSION",
-                Self::ChecksumDiffers => "CODE_CHECKSUM_DIFFERS",
-                Self::ChecksumLength => "CODE_CHECKSUM_LENGTH",
-                Self::NothingToCompare => "CODE_NOTHING_TO_COMPARE",
-                Self::TooFewCopies => "CODE_TOO_FEW_COPIES",
-                Self::TooMany => "CODE_TOO_MANY",
-                Self::BadWanted => "CODE_BAD_WANTED",
-                Self::CopyNeeded => "CODE_COPY_NEEDED",
-                Self::WouldLeaveTooFew => "CODE_WOULD_LEAVE_TOO_FEW",
-            }
-        }
-        /// Creates an enum from field names used in the ProtoBuf definition.
-        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-            match value {
-                "CODE_UNSPECIFIED" => Some(Self::Unspecified),
-                "CODE_BAD_NAME" => Some(Self::BadName),
-                "CODE_NO_SUCH_ITEM" => Some(Self::NoSuchItem),
-                "CODE_NO_SUCH_NODE" => Some(Self::NoSuchNode),
-                "CODE_NODE_TAKES_NONE" => Some(Self::NodeTakesNone),
-                "CODE_NOT_A_COPY" => Some(Self::NotACopy),
-                "CODE_ALREADY_A_COPY" => Some(Self::AlreadyACopy),
-                "CODE_CHANGED" => Some(Self::Changed),
-                "CODE_OLD_VERSION" => Some(Self::OldVersion),
-                "CODE_CHECKSUM_DIFFERS" => Some(Self::ChecksumDiffers),
-                "CODE_CHECKSUM_LENGTH" => Some(Self::ChecksumLength),
-                "CODE_NOTHING_TO_COMPARE" => Some(Self::NothingToCompare),
-                "CODE_TOO_FEW_COPIES" => Some(Self::TooFewCopies),
-                "CODE_TOO_MANY" => Some(Self::TooMany),
-                "CODE_BAD_WANTED" => Some(Self::BadWanted),
-                "CODE_COPY_NEEDED" => Some(Self::CopyNeeded),
-                "CODE_WOULD_LEAVE_TOO_FEW" => Some(Self::WouldLeaveTooFew),
-                _ => None,
-            }
-        }
-    }
-}
 /// The address of a node that holds copies, for readers and writers.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Holder {
@@ -4927,8 +4826,9 @@ pub struct Located {
     #[prost(uint64, repeated, tag = "5")]
     pub writable: ::prost::alloc::vec::Vec<u64>,
     /// Set when the item was refused. The other fields are empty then.
+    /// A `copies::Refusal`.
     #[prost(message, optional, tag = "6")]
-    pub refusal: ::core::option::Option<ItemRefusal>,
+    pub refusal: ::core::option::Option<Reason>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlaceItemsRequest {
@@ -5013,8 +4913,9 @@ pub mod report_copies_response {
         /// The number of missing copies. The cluster makes them.
         #[prost(uint32, tag = "2")]
         pub missing: u32,
+        /// A `copies::Refusal`.
         #[prost(message, optional, tag = "3")]
-        pub refusal: ::core::option::Option<super::ItemRefusal>,
+        pub refusal: ::core::option::Option<super::Reason>,
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -5048,8 +4949,9 @@ pub struct RemoveItemsResponse {
 pub mod remove_items_response {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Result {
+        /// A `copies::Refusal`.
         #[prost(message, optional, tag = "1")]
-        pub refusal: ::core::option::Option<super::ItemRefusal>,
+        pub refusal: ::core::option::Option<super::Reason>,
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

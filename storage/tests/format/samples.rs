@@ -298,7 +298,7 @@ pub fn envelope(command: Command) -> Envelope {
 /// A record of every kind.
 pub fn records() -> Vec<Record> {
     let (created, modified) = (Revision(3), Revision(8));
-    let mut all = vec![
+    let all = vec![
         Record::Settings(Arc::new(Settings {
             modified,
             ..Settings::default()
@@ -357,16 +357,21 @@ pub fn records() -> Vec<Record> {
             reason: note("fragile"),
             modified,
         })),
-        Record::History(Arc::new(HistoryEntry {
-            revision: modified,
-            stamp: Timestamp(1_790_000_000_123),
-            actor: note("operator alice"),
-            what: note("node db-1 was added"),
-        })),
+        Record::History(Arc::new(history(modified))),
         Record::Client(Arc::new(client())),
     ];
-    all.extend([failover::records(), super::copies::records()].concat());
-    all
+    [all, failover::records(), super::copies::records()].concat()
+}
+
+fn history(revision: Revision) -> HistoryEntry {
+    HistoryEntry {
+        revision,
+        stamp: Timestamp(1_790_000_000_123),
+        actor: note("operator alice"),
+        what: HistoryEvent::Removed(Subject::Node(NodeId(7).into())),
+        reason: note("sold"),
+        more: 2,
+    }
 }
 
 fn client() -> Client {
@@ -376,13 +381,10 @@ fn client() -> Client {
             created,
         })
     };
-    let reject = Reject {
-        code: RejectCode::WrongEpoch,
-        subject: note("service redis-server"),
-        expected: Some(3),
-        actual: Some(4),
-        detail: note("read it again"),
-    };
+    let reject = Reject::new(RejectCode::WrongEpoch, Subject::Pin(NodeId(7)))
+        .values(3, 4)
+        .detail(Detail::NameOf(NodeId(8)))
+        .step(2);
     Client {
         id: ClientId(42),
         last_active: LogIndex(99),

@@ -79,7 +79,7 @@ impl Register {
                 return Written::Unknown(error.to_string());
             }
             if let Some(reject) = error.reject() {
-                return match (reject.code, reject.actual) {
+                return match (reject.code, reject.values.actual) {
                     (RejectCode::Changed, Some(actual)) => Written::Changed(actual),
                     (_, _) => Written::Nothing(reject.to_string()),
                 };

@@ -169,7 +169,7 @@ fn nobody_is_surveyed_before_the_old_primary_is_fenced() {
     assert_eq!(ballot(&mut bench, 2, 3), None, "it says that it serves");
     bench.beat(1, beat(7, 4, (5, 2), idle()));
     let asked = ballot(&mut bench, 2, 4).unwrap();
-    assert_eq!(bench.promotions(), [], "and nobody has answered");
+    assert_eq!(bench.promotions(), [0_u64; 0], "and nobody has answered");
     bench.beat(3, beat(7, 2, (5, 1), answering(asked, 0)));
     bench.beat(2, beat(7, 5, (5, 1), answering(asked, 0)));
     assert_eq!(bench.promotions(), [2]);
@@ -217,9 +217,13 @@ fn a_promotion_waits_for_a_pledge_to_expire() {
     bench.beat(2, beat(7, 3, (5, 2), answering(asked, 400)));
     bench.beat(3, beat(7, 2, (5, 2), answering(asked, 400)));
     bench.pass(100);
-    assert_eq!(bench.promotions(), []);
+    assert_eq!(bench.promotions(), [0_u64; 0]);
     bench.beat(2, beat(7, 4, (5, 2), answering(asked, 0)));
-    assert_eq!(bench.promotions(), [], "n3 is as good, and has pledged");
+    assert_eq!(
+        bench.promotions(),
+        [0_u64; 0],
+        "n3 is as good, and has pledged"
+    );
     bench.beat(3, beat(7, 3, (5, 2), answering(asked, 0)));
     assert_eq!(bench.promotions(), [2]);
 }
@@ -250,7 +254,7 @@ fn a_position_from_before_the_primary_confirmed_is_ignored() {
         answer.surveyed.as_mut().unwrap().position = at(history, offset);
         bench.beat(node, beat(7, 4, (5, 3), answer));
     }
-    assert_eq!(bench.promotions(), [], "n2 never had what n1 wrote");
+    assert_eq!(bench.promotions(), [0_u64; 0], "n2 never had what n1 wrote");
 }
 
 /// An unconfirmed primary may have less data, and would overwrite the replica's data.
@@ -284,7 +288,7 @@ fn answers_to_another_survey_are_ignored() {
     for node in [2, 3] {
         bench.beat(node, beat(7, 3, (5, 2), answering(asked - 1, 0)));
     }
-    assert_eq!(bench.promotions(), []);
+    assert_eq!(bench.promotions(), [0_u64; 0]);
 }
 
 /// A member may still send an answer to an earlier leader's survey. That answer must not match.

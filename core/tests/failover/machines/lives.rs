@@ -43,7 +43,11 @@ fn an_answer_of_an_earlier_incarnation_proves_nothing() {
     bench.beat(2, beat(7, 3, (5, 2), answering(ballot, 0)));
     begins_anew(&mut bench, 2);
     bench.beat(3, beat(7, 2, (5, 2), answering(ballot, 0)));
-    assert_eq!(bench.promotions(), [], "n2 may have lost what it had");
+    assert_eq!(
+        bench.promotions(),
+        [0_u64; 0],
+        "n2 may have lost what it had"
+    );
 }
 
 #[test]
@@ -53,5 +57,5 @@ fn a_heartbeat_of_an_earlier_incarnation_is_ignored() {
     let late = beat(7, 3, (5, 2), answering(ballot, 0));
     assert_eq!(bench.beat(2, late), None);
     bench.beat(3, beat(7, 2, (5, 2), answering(ballot, 0)));
-    assert_eq!(bench.promotions(), []);
+    assert_eq!(bench.promotions(), [0_u64; 0]);
 }

@@ -59,7 +59,7 @@ fn a_second_process_is_not_believed_while_the_first_is_heard() {
         let grant = bench.answer(1, beat(7, sequence, (5, 1), serving(1)));
         assert!(is_primary(&grant), "session {session}");
     }
-    assert_eq!(bench.promotions(), []);
+    assert_eq!(bench.promotions(), [0_u64; 0]);
     let troubles = hearing(&bench, 1).troubles();
     assert!(troubles[0].contains("two agents have this node name"));
     assert_eq!(hearing(&bench, 2).troubles(), [] as [String; 0]);

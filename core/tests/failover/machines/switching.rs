@@ -127,14 +127,14 @@ fn the_steps_of_a_switchover_wait_for_one_another() {
         (false, false),
         "it is to be fenced"
     );
-    assert_eq!(of.bench.promotions(), []);
+    assert_eq!(of.bench.promotions(), [0_u64; 0]);
     // At the fence, the primary is further ahead than it had reported.
     of.from(FENCED, 120);
     let third = of.to(110, None).unwrap();
     let fourth = of.to(110, Some(third)).unwrap();
     assert_eq!(
         of.bench.promotions(),
-        [],
+        [0_u64; 0],
         "it lacks what came before the fence"
     );
     of.to(120, Some(fourth));
@@ -189,7 +189,7 @@ fn reports_of_the_old_primary_from_before_its_directive_are_ignored() {
     of.from(HELD_BACK, 100);
     let asked = of.to(100, None).unwrap();
     of.to(100, Some(asked));
-    assert_eq!(of.bench.promotions(), []);
+    assert_eq!(of.bench.promotions(), [0_u64; 0]);
     assert_eq!(of.from(HELD_BACK, 100), (false, false));
 }
 

@@ -363,9 +363,9 @@ fn requests_that_cannot_be_are_refused_with_the_field() {
 
 #[test]
 fn a_code_of_a_newer_server_is_named() {
-    let wire = v1::Reject {
-        code: 9_999,
-        ..v1::Reject::default()
+    let wire = v1::Reason {
+        code: "on_the_moon".to_owned(),
+        ..v1::Reason::default()
     };
     assert_eq!(Reject::try_from(wire).unwrap_err().field, "code");
 }

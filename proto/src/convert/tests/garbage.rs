@@ -11,8 +11,8 @@ use proptest::prelude::*;
 use prost::Message;
 use std::fmt::Debug;
 use tenure_core::{
-    Command, ControlLoss, Event, Grant, Heartbeat, Key, PledgeRequest, Receipt, Record, Reject,
-    RejectCode, Step,
+    Command, ControlLoss, Detail, Event, Grant, Heartbeat, Key, PledgeRequest, Receipt, Record,
+    Reject, RejectCode, Step, Subject,
     controller::{Explanation, Hold, HoldCode},
 };
 use tenure_garble::{frugally, garbled};
@@ -61,12 +61,10 @@ fn events() -> Vec<Event> {
 }
 
 fn rejects() -> Vec<Reject> {
-    let reject = |code: &RejectCode| Reject {
-        code: *code,
-        subject: super::note("node a"),
-        expected: Some(u64::MAX),
-        actual: None,
-        detail: super::note("x"),
+    let reject = |code: &RejectCode| {
+        Reject::new(*code, Subject::Nodes)
+            .values(u64::MAX, 0)
+            .detail(Detail::PinReason(super::note("x")))
     };
     RejectCode::ALL.iter().map(reject).collect()
 }
@@ -137,10 +135,10 @@ proptest! {
 
     #[test]
     fn every_no(
-        reject in any_of::<v1::Reject, Reject>(rejects()),
+        reject in any_of::<v1::Reason, Reject>(rejects()),
         hold in any_of::<v1::Hold, Hold>(holds()),
     ) {
-        parsed::<v1::Reject, Reject>(&reject);
+        parsed::<v1::Reason, Reject>(&reject);
         parsed::<v1::Hold, Hold>(&hold);
         // A message of one kind in the place of another.
         parsed::<v1::Hold, Hold>(&reject);

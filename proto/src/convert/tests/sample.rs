@@ -4,9 +4,9 @@ use super::automation;
 use std::{collections::BTreeMap, sync::Arc};
 use tenure_core::{
     Assignment, Attributes, ClientId, Command, CopiesPolicy, Endpoint, Epoch, Health, HistoryEntry,
-    Incarnation, Instance, Kind, Lifecycle, Loss, LossPolicy, Member, Millis, Node, NodeId,
-    NodeName, NodeRef, Note, Pin, PinKind, Policy, Position, PrimaryPolicy, Record, Report,
-    Revision, Role, ServerId, ServerRecord, ServerStatus, Service, ServiceName, Settings,
+    HistoryEvent, Incarnation, Instance, Kind, Lifecycle, Loss, LossPolicy, Member, Millis, Node,
+    NodeId, NodeName, NodeRef, Note, Pin, PinKind, Policy, Position, PrimaryPolicy, Record, Report,
+    Revision, Role, ServerId, ServerRecord, ServerStatus, Service, ServiceName, Settings, Subject,
     Timestamp, Zone,
 };
 
@@ -171,7 +171,9 @@ pub(super) fn records() -> Vec<Record> {
         revision: Revision(3),
         stamp: Timestamp(4),
         actor: note("ops"),
-        what: note("did it"),
+        what: HistoryEvent::Removed(Subject::Node(NodeId(7).into())),
+        reason: note("sold"),
+        more: 2,
     };
     let mut all = vec![
         Record::Settings(Arc::new(Settings::default())),

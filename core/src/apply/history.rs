@@ -1,0 +1,100 @@
+//! The entry that a command leaves in the history.
+
+use crate::copies::CopiesCommand;
+use crate::{
+    Command, Envelope, HistoryEntry, HistoryEvent as Event, NodeRef, Note, State, Subject,
+};
+
+/// The entry for a command that has changed the state.
+pub(super) fn entry(state: &State, envelope: &Envelope) -> Option<HistoryEntry> {
+    let commands = if let Command::Batch(commands) = &envelope.command {
+        commands.as_slice()
+    } else {
+        std::slice::from_ref(&envelope.command)
+    };
+    let mut all = commands
+        .iter()
+        .filter_map(|it| Some((it, event(state, it)?)));
+    let (first, what) = all.next()?;
+    Some(HistoryEntry {
+        revision: state.revision,
+        stamp: envelope.stamp,
+        actor: envelope.actor.clone(),
+        what,
+        reason: reason(first),
+        more: all.count() as u64,
+    })
+}
+
+/// None for frequent commands, which would hide all others.
+#[rustfmt::skip]
+fn event(state: &State, command: &Command) -> Option<Event> {
+    let named = |node: &NodeRef| match node {
+        NodeRef::Id(id) => state.named(*id),
+        NodeRef::Name(_) => node.clone(),
+    };
+    let instance = |service, node: &NodeRef| Subject::instance(service, named(node));
+    Some(match command {
+        Command::SetSettings { .. } => Event::Changed(Subject::Settings),
+        Command::SetAutomation { .. } => Event::Changed(Subject::Automation),
+        Command::RaiseFeatureLevel { to, .. } => Event::LevelRaised(*to),
+        Command::AdmitServer { id, raft, .. } => Event::Admitted { id: *id, raft: raft.clone() },
+        Command::RetireServer { id } => Event::Retired(*id),
+        Command::AddNode { name, .. } => Event::Added(name.into()),
+        Command::UpdateNode { node, .. } => Event::Changed(Subject::Node(named(node))),
+        Command::RemoveNode { node, .. } => Event::Removed(Subject::Node(named(node))),
+        Command::JoinNode { node, .. } => Event::Joined(named(node)),
+        Command::SetLifecycle { node, to, .. } => Event::Lifecycle { node: named(node), to: *to },
+        Command::AddService { name, .. } => Event::Added(name.into()),
+        Command::UpdateService { name, .. } => Event::Changed(Subject::Policy(name.clone())),
+        Command::RemoveService { name, .. } => Event::Removed(name.into()),
+        Command::AddInstance { service, node, .. } => Event::Added(instance(service, node)),
+        Command::UpdateInstance { service, node, .. } => Event::Changed(instance(service, node)),
+        Command::RemoveInstance { service, node, .. } => Event::Removed(instance(service, node)),
+        Command::SetPin { node, kind, .. } => Event::Pinned { node: named(node), kind: *kind },
+        Command::RemovePin { node, .. } => Event::Unpinned(named(node)),
+        Command::SetPause { scope, .. } => Event::Paused(Subject::of_scope(state, scope)),
+        Command::RemovePause { scope, .. } => Event::Resumed(Subject::of_scope(state, scope)),
+        Command::SetPrimary { service, to, succeeds, .. } => Event::Promoted {
+            service: service.clone(),
+            to: named(to),
+            succeeds: *succeeds,
+            cause: None,
+        },
+        Command::Promote { service, to, succeeds, account, .. } => Event::Promoted {
+            service: service.clone(),
+            to: state.named(to.node),
+            succeeds: *succeeds,
+            cause: Some(account.cause),
+        },
+        Command::Copies { service, what: CopiesCommand::Empty { node, accept_loss } } => {
+            let store = instance(service, &NodeRef::Id(*node));
+            Event::Emptied { store, accept_loss: *accept_loss }
+        }
+        Command::Batch(_)
+        | Command::Copies { .. }
+        | Command::OpenClient
+        | Command::CloseClient { .. }
+        | Command::BindServer { .. }
+        | Command::ReportInstance { .. }
+        | Command::SetInSync { .. }
+        | Command::SetMembers { .. }
+        | Command::CompleteReceipt { .. }
+        | Command::NoteReturn { .. }
+        | Command::Acknowledge { .. } => return None,
+    })
+}
+
+/// The reason that the caller gave.
+fn reason(command: &Command) -> Note {
+    if let Command::SetPrimary { reason, .. }
+    | Command::Promote { reason, .. }
+    | Command::SetLifecycle { reason, .. }
+    | Command::RemoveNode { reason, .. }
+    | Command::SetPin { reason, .. }
+    | Command::SetPause { reason, .. } = command
+    {
+        return reason.clone();
+    }
+    Note::default()
+}

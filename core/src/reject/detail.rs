@@ -1,0 +1,92 @@
+//! Details of rejects: the facts that code and subject do not tell.
+
+use crate::{
+    FenceProof, Kind, Lifecycle, LossPolicy, Millis, NodeId, Note, PinKind, PolicyError, Revision,
+    ServiceName, copies::ItemName, limits::NOTE_BYTES_MAX,
+};
+use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+/// What blocks a command. The answers to clients are kept, so no detail is much longer than a [`Note`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
+#[allow(missing_docs, reason = "the comment of a variant explains its values")]
+#[rustfmt::skip]
+pub enum Detail {
+    /// A setting is invalid.
+    #[n(0)] Setting(#[n(0)] PolicyError),
+    /// The node is in this state.
+    #[n(1)] Lifecycle(#[n(0)] Lifecycle),
+    /// The step of the lifecycle that the command asked for.
+    #[n(2)] Transition { #[n(0)] from: Lifecycle, #[n(1)] to: Lifecycle },
+    /// This node has the name.
+    #[n(3)] NameOf(#[n(0)] NodeId),
+    /// The pin that exists.
+    #[n(4)] Pinned { #[n(0)] kind: PinKind, #[n(1)] since: Revision },
+    /// The operator's reason for the pin.
+    #[n(5)] PinReason(#[n(0)] Note),
+    /// The pause that exists.
+    #[n(6)] Paused { #[n(0)] since: Revision, #[n(1)] reason: Note },
+    /// The service is of this kind.
+    #[n(7)] Kind(#[n(0)] Kind),
+    /// The change of kind that the command asked for.
+    #[n(8)] KindChange { #[n(0)] from: Kind, #[n(1)] to: Kind },
+    /// The first of the services whose primary is on the node.
+    #[n(9)] PrimaryOf(#[n(0)] Vec<ServiceName>),
+    /// The first of the services that have an instance on the node.
+    #[n(10)] InstancesOf(#[n(0)] Vec<ServiceName>),
+    /// The service has this many instances beside its primary.
+    #[n(11)] Replicas(#[n(0)] u64),
+    /// The items that need the copies.
+    #[n(12)] Items { #[n(0)] count: u64, #[n(1)] first: Vec<ItemName> },
+    /// The service has no primary.
+    #[n(13)] NoPrimary,
+    /// The in-sync set lacks this node, which is the primary.
+    #[n(14)] PrimaryLeftOut(#[n(0)] NodeId),
+    /// This member has no instance of the service.
+    #[n(15)] NoInstance(#[n(0)] NodeId),
+    /// This member is both in sync and syncing.
+    #[n(16)] InBothSets(#[n(0)] NodeId),
+    /// The fence proof that does not fit.
+    #[n(17)] Fence(#[n(0)] FenceProof),
+    /// The promotion claims to be the first, but the service has a primary.
+    #[n(18)] NotFirst,
+    /// The promotion claims equal positions, but the old primary confirmed no fence.
+    #[n(19)] NotPaused,
+    /// The survey reached this many instances.
+    #[n(20)] Surveyed(#[n(0)] u64),
+    /// The policy that forbids the loss.
+    #[n(21)] LossPolicy(#[n(0)] LossPolicy),
+    /// The command names a primary by hand.
+    #[n(22)] ManualPrimary,
+    /// The command names the members by hand.
+    #[n(23)] ManualMembers,
+    /// The command would lower the feature level.
+    #[n(24)] LevelLowered,
+    /// The feature level is higher than this build supports.
+    #[n(25)] LevelUnsupported,
+    /// A command on items has a request id.
+    #[n(26)] RequestIdOnItems,
+    /// The request is older than the first incomplete one that it names.
+    #[n(27)] RequestTooOld,
+    /// The id of a holder's data is 0.
+    #[n(28)] FolderIdZero,
+    /// The leader heard another agent of the node this long ago.
+    #[n(29)] AgentHeard(#[n(0)] Millis),
+    /// The leader was elected this long ago, and may still hear another agent.
+    #[n(30)] LeaderIsNew(#[n(0)] Millis),
+}
+
+impl Detail {
+    /// As many of the names as fit into a detail.
+    pub(crate) fn first<'a, N: Clone + Encode<()> + 'a>(
+        names: impl IntoIterator<Item = &'a N>,
+    ) -> Vec<N> {
+        let mut bytes = 0_usize;
+        let fits = |name: &&N| {
+            bytes = bytes.saturating_add(crate::stored::bytes(name));
+            bytes <= NOTE_BYTES_MAX
+        };
+        names.into_iter().take_while(fits).cloned().collect()
+    }
+}

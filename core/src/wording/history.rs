@@ -1,0 +1,60 @@
+//! The sentences of the history.
+
+use crate::{HistoryEntry, HistoryEvent, Subject};
+use std::fmt;
+
+impl fmt::Display for HistoryEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.what)?;
+        if !self.reason.as_str().is_empty() {
+            write!(f, ": {}", self.reason)?;
+        }
+        match self.more {
+            0 => Ok(()),
+            more => write!(f, ", and {more} more in one batch"),
+        }
+    }
+}
+
+impl fmt::Display for HistoryEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Added(Subject::Instance { service, node }) => {
+                write!(f, "{service} was added on {node}")
+            }
+            Self::Removed(Subject::Instance { service, node }) => {
+                write!(f, "{service} was removed from {node}")
+            }
+            Self::Changed(Subject::Settings) => write!(f, "settings were changed"),
+            Self::Unknown(unknown) => unknown.fmt(f),
+            Self::Added(subject) => write!(f, "{subject} was added"),
+            Self::Changed(subject) => write!(f, "{subject} was changed"),
+            Self::Removed(subject) => write!(f, "{subject} was removed"),
+            Self::LevelRaised(level) => write!(f, "feature level was raised to {level}"),
+            Self::Admitted { id, raft } => write!(f, "server {id} at {raft} was admitted"),
+            Self::Retired(id) => write!(f, "server {id} was retired"),
+            Self::Joined(node) => write!(f, "node {node} joined"),
+            Self::Lifecycle { node, to } => write!(f, "node {node} is {to}"),
+            Self::Pinned { node, kind } => write!(f, "node {node} was pinned {kind}"),
+            Self::Unpinned(node) => write!(f, "pin of node {node} was taken away"),
+            Self::Paused(subject) => write!(f, "automation was paused for {subject}"),
+            Self::Resumed(subject) => write!(f, "automation was resumed for {subject}"),
+            Self::Promoted {
+                service,
+                to,
+                succeeds,
+                cause,
+            } => {
+                write!(f, "{to} became primary of {service} after epoch {succeeds}")?;
+                cause.map_or(Ok(()), |cause| write!(f, " ({cause})"))
+            }
+            Self::Emptied { store, accept_loss } => {
+                write!(f, "copies of {store} were given up")?;
+                if *accept_loss {
+                    write!(f, ", and the loss of what is nowhere else was accepted")?;
+                }
+                Ok(())
+            }
+        }
+    }
+}
