@@ -274,7 +274,7 @@ fn actor(global: &Global) -> String {
 /// Turns an error of the client library into a failure of the command.
 pub fn failure(error: Error) -> Failure {
     let why = match &error {
-        Error::Rejected(_) => Why::Rejected,
+        Error::Rejected(reject) => return Failure::new(Why::Rejected, &error).with_reason(reject),
         Error::Refused { reason, .. } => of_refusal(*reason),
         Error::Unreachable { .. } => Why::Unreachable,
         Error::Deadline { .. } => Why::Deadline,

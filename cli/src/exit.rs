@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use std::process::ExitCode;
+use tenure_core::wording::Worded;
 
 /// Exit codes with the meaning that monitoring plug-ins use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,6 +87,8 @@ pub struct Failure {
     pub sentence: String,
     /// The exit code.
     pub exit: Exit,
+    /// The cluster's reason as programs get it: code, values and sentence.
+    pub reason: Option<serde_json::Value>,
 }
 
 impl Failure {
@@ -95,6 +98,7 @@ impl Failure {
             why,
             sentence: sentence.to_string(),
             exit: why.exit(),
+            reason: None,
         }
     }
 
@@ -111,6 +115,12 @@ impl Failure {
     /// Something on this machine failed.
     pub fn local(sentence: impl ToString) -> Self {
         Self::new(Why::Local, sentence)
+    }
+
+    /// The same failure with the cluster's reason.
+    pub fn with_reason(self, reason: impl Serialize + std::fmt::Display) -> Self {
+        let reason = serde_json::to_value(Worded::new(reason)).ok();
+        Self { reason, ..self }
     }
 
     /// The same failure with another exit code.

@@ -32,6 +32,8 @@ struct ErrorShape<'a> {
     error: Why,
     message: &'a str,
     exit: u8,
+    /// Null unless the cluster gave its reason as data.
+    reason: &'a Option<serde_json::Value>,
 }
 
 impl Out {
@@ -88,12 +90,14 @@ impl Out {
             why,
             sentence,
             exit,
+            reason,
         } = failure;
         let text = if self.json {
             let shape = ErrorShape {
                 error: *why,
                 message: sentence,
                 exit: exit.code(),
+                reason,
             };
             serde_json::to_string(&shape)
                 .map_or_else(|_| sentence.clone(), |text| escape::json(&text))
