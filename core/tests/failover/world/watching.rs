@@ -31,7 +31,7 @@ impl Default for Watching {
     fn default() -> Self {
         let watcher = |keenness| Watcher {
             cursor: Revision(0),
-            copy: BTreeMap::new(),
+            copy: visible(&State::default()),
             keenness,
         };
         Self {
