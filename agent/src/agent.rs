@@ -20,7 +20,6 @@ use crate::error::Error;
 use crate::instance::{Instance, Slot, Told};
 use crate::join::{self, Membership};
 use crate::launch::Addresses;
-use crate::register::{Registrar, Troubles};
 use crate::runner::{Carrier, Hands, Parts, Runner, Wish, pace};
 use crate::state::{Folder, Keeper, KeptFile, boot_id};
 
@@ -156,25 +155,17 @@ impl Equipment {
         };
         let (slots, books) = ways.take_up(self.drivers, &mut tasks);
         let link = Sessions::start(&client, member, session, &self.config.cluster);
-        let troubles = Troubles::default();
+        let problems = join::register(&self.config, client, member, link.attendance(), &mut tasks);
         let joined = Joined {
             member,
             board: board.clone(),
             attendance: link.attendance(),
-            troubles: troubles.clone(),
+            problems,
             pace: paced,
         };
         if sight.joined.set(joined).is_err() {
             return Err(Error::System("the agent joined twice".to_owned()));
         }
-        let registrar = Registrar {
-            client,
-            member,
-            services: self.config.services,
-            troubles,
-            attendance: link.attendance(),
-        };
-        tasks.spawn(registrar.run());
         self.member.send_replace(Some(member));
         let hands = Hands {
             slots,

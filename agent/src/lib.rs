@@ -19,7 +19,6 @@ mod error;
 mod instance;
 mod join;
 mod launch;
-mod register;
 mod runner;
 mod state;
 

@@ -36,8 +36,8 @@
 //! A process that stores such copies joins as a [`Holder`]. The cluster orders it to fetch, drop and verify
 //! copies.
 //!
-//! Two more parts are for agents: [`Sessions`] are the permanent connections of a member, and [`pledge`]
-//! carries the requests between agents.
+//! Three more parts are for agents. [`member`] joins a node and registers its instances. [`Sessions`] are the
+//! permanent connections of a member. [`pledge`] carries the requests between agents.
 //!
 //! All records and terms come from [`core`], the crate `tenure-core`.
 
@@ -52,6 +52,7 @@ mod error;
 mod follow;
 mod holder;
 mod judge;
+pub mod member;
 mod options;
 pub mod pledge;
 mod requests;

@@ -18,7 +18,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tenure_client::Attendance;
+use tenure_client::{Attendance, member::Problem};
 use tenure_core::{Member, Millis};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
@@ -26,7 +26,6 @@ use tokio::time::timeout;
 
 use crate::board::Board;
 use crate::clock;
-use crate::register::Troubles;
 use answer::{Answer, Check};
 use status::{Server, Status};
 
@@ -52,7 +51,7 @@ pub(crate) struct Joined {
     pub(crate) member: Member,
     pub(crate) board: Arc<Board>,
     pub(crate) attendance: Attendance,
-    pub(crate) troubles: Troubles,
+    pub(crate) problems: watch::Receiver<Vec<Problem>>,
     pub(crate) pace: watch::Receiver<Millis>,
 }
 
@@ -165,7 +164,12 @@ impl Sight {
             return status;
         };
         status.member = Some(joined.member);
-        status.troubles = joined.troubles.now();
+        status.troubles = joined
+            .problems
+            .borrow()
+            .iter()
+            .map(Problem::to_string)
+            .collect();
         let servers = joined.attendance.now().into_iter();
         status.servers = servers.map(Server::from).collect();
         let inner = joined.board.lock();

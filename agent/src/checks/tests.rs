@@ -85,7 +85,7 @@ fn sight(board: Option<Arc<Board>>) -> Arc<Sight> {
             member: member(),
             board,
             attendance: Attendance::default(),
-            troubles: Troubles::default(),
+            problems: watch::channel(Vec::new()).1,
             pace,
         };
         assert!(joined.set(known).is_ok());

@@ -2,18 +2,17 @@
 //! to fetch, drop and verify copies.
 
 mod book;
-mod join;
 mod order;
-mod register;
 mod run;
 
 pub use book::OrderBook;
 pub use order::Order;
 
+use crate::member::{self, InstanceSpec, JoinError, NodeSpec, Problem, Registrar};
 use crate::{Attendance, Client, Error, Sessions};
-use register::Registration;
 use run::Run;
 use std::{
+    ops::ControlFlow,
     sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
 };
@@ -97,7 +96,7 @@ impl Holder {
     /// # Errors
     /// [`HolderError`]; a retry cannot help.
     pub async fn join(client: &Client, options: HolderOptions) -> Result<Self, HolderError> {
-        let member = join::join(client, &options).await?;
+        let member = join(client, &options).await?;
         let book = Arc::new(OrderBook::new(options.folder));
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
         let session = since.map_or(1, |since| {
@@ -120,13 +119,20 @@ impl Holder {
             run.run().await;
             over.send_replace(Some(HolderError::Ended));
         });
-        let registration = Registration {
+        let registrar = Registrar {
             client: client.clone(),
             member,
-            options,
+            instances: vec![InstanceSpec {
+                service: options.service,
+                endpoint: options.endpoint,
+                preference: None,
+            }],
+            // Each process joins with its own incarnation, so no two speak for one member.
+            attendance: None,
+            waits_for_placement: true,
         };
         tasks.spawn(async move {
-            let why = registration.keep().await;
+            let why = registrar.run(end_of_membership).await;
             end.send_replace(Some(why));
         });
         Ok(Self {
@@ -179,5 +185,41 @@ impl Holder {
     /// the process counts as healthy.
     pub fn set_health(&self, health: Health, note: Note) {
         self.book.set_health(health, note);
+    }
+}
+
+async fn join(client: &Client, options: &HolderOptions) -> Result<Member, HolderError> {
+    let spec = NodeSpec {
+        cluster: options.cluster.clone(),
+        name: options.node.clone(),
+        id: None,
+        zone: options.zone.clone(),
+        labels: None,
+        weight: options.weight,
+    };
+    let joined = member::join(client, &spec).await;
+    let joined = joined.map_err(|error| match error {
+        JoinError::OtherCluster(found) => HolderError::OtherCluster {
+            found,
+            expected: spec.cluster,
+        },
+        JoinError::NotThisNode { .. } => HolderError::Displaced { node: spec.name },
+        JoinError::Refused(error) => HolderError::Refused(error),
+    })?;
+    tracing::info!(member = %joined.member, node = %options.node, "joined");
+    Ok(joined.member)
+}
+
+/// Breaks when the process is no longer a member.
+fn end_of_membership(problems: &[Problem]) -> ControlFlow<HolderError> {
+    match problems {
+        [Problem::Removed(node)] => ControlFlow::Break(HolderError::Removed {
+            node: node.name.clone(),
+            reason: node.reason.clone(),
+        }),
+        [Problem::Displaced { node, .. }] => ControlFlow::Break(HolderError::Displaced {
+            node: node.name.clone(),
+        }),
+        _ => ControlFlow::Continue(()),
     }
 }

@@ -1,0 +1,200 @@
+//! Joins a node to the cluster. Each join begins a new incarnation of the node.
+
+use crate::{Client, Consistency, Error};
+use std::{sync::Arc, time::Duration};
+use tenure_core::{
+    Attributes, Automation, Command, Created, Filter, Incarnation, Member, Millis, Node, NodeId,
+    NodeName, NodeRef, Record, RecordKind, Revision, Zone,
+};
+
+/// The pauses between attempts. They double each time.
+const PAUSE_FIRST: Duration = Duration::from_millis(50);
+const PAUSE_LONGEST: Duration = Duration::from_secs(1);
+
+/// The default weight of a new node.
+const USUAL_WEIGHT: u32 = 100;
+
+/// The node that joins.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeSpec {
+    /// The name of the cluster. Empty accepts any cluster.
+    pub cluster: String,
+    /// The name of the node.
+    pub name: NodeName,
+    /// The id from an earlier join. With None, the node is found by its name, or added.
+    pub id: Option<NodeId>,
+    /// The failure domain. None keeps the current one.
+    pub zone: Option<Zone>,
+    /// The labels. None keeps the current ones.
+    pub labels: Option<Attributes>,
+    /// The weight. None keeps the current one; a new node gets 100.
+    pub weight: Option<u32>,
+}
+
+/// The result of a join.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Joined {
+    /// The node and its new incarnation.
+    pub member: Member,
+    /// The longest lease that the cluster's settings allowed at the join.
+    pub longest_lease: Millis,
+}
+
+/// Why a node cannot join. A retry cannot help.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum JoinError {
+    /// The servers belong to the cluster of this name.
+    #[error("the servers belong to cluster {0:?}: name the right servers")]
+    OtherCluster(String),
+    /// The node of [`NodeSpec::id`] is unknown, was removed, or has another name.
+    #[error("node {id} is no longer this node: join without an id")]
+    NotThisNode {
+        /// The id from the earlier join.
+        id: NodeId,
+        /// The cluster's record of that id.
+        found: Option<Arc<Node>>,
+    },
+    /// A call is invalid.
+    #[error("the cluster refuses this node: {0}")]
+    Refused(Error),
+}
+
+/// Why an attempt failed.
+enum Failure {
+    Again(String),
+    Final(JoinError),
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Invalid(_) => Self::Final(JoinError::Refused(error)),
+            // The next attempt reads the state again. That also resolves unknown outcomes and conflicts.
+            Error::Rejected(_)
+            | Error::Refused { .. }
+            | Error::Unreachable { .. }
+            | Error::Deadline { .. }
+            | Error::OutcomeUnknown { .. } => Self::Again(error.to_string()),
+        }
+    }
+}
+
+/// Joins with a new incarnation. Retries without a limit while no server answers.
+///
+/// # Errors
+/// [`JoinError`]; a retry cannot help.
+pub async fn join(client: &Client, spec: &NodeSpec) -> Result<Joined, JoinError> {
+    let mut pause = PAUSE_FIRST;
+    let mut logged = String::new();
+    loop {
+        match attempt(client, spec).await {
+            Ok(joined) => return Ok(joined),
+            Err(Failure::Final(error)) => return Err(error),
+            Err(Failure::Again(why)) => {
+                if why != logged {
+                    tracing::warn!(%why, "cannot join yet");
+                    logged = why;
+                }
+                tokio::time::sleep(pause).await;
+                pause = (pause * 2).min(PAUSE_LONGEST);
+            }
+        }
+    }
+}
+
+async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
+    let status = client.admin().status(Consistency::ANY_AGE).await?;
+    if !spec.cluster.is_empty() && status.cluster != spec.cluster {
+        return Err(Failure::Final(JoinError::OtherCluster(status.cluster)));
+    }
+    let (nodes, automation) = read(client).await?;
+    let known = find(spec, nodes)?;
+    let (id, last) = match &known {
+        Some(node) => (node.id, node.incarnation),
+        None => (add(client, spec).await?, Incarnation(0)),
+    };
+    let node = NodeRef::Id(id);
+    let join = Command::JoinNode { node, last };
+    let done = client.admin().execute(join).await?;
+    // A second process with the same name must not change the node's zone or labels. The cluster refuses its
+    // join, so the update comes after the join.
+    if let Some(node) = known {
+        update(client, spec, &node, done.revision).await?;
+    }
+    Ok(Joined {
+        member: Member {
+            node: id,
+            incarnation: last.next(),
+        },
+        longest_lease: automation.longest_lease(),
+    })
+}
+
+async fn read(client: &Client) -> Result<(Vec<Arc<Node>>, Automation), Failure> {
+    let filter = Filter {
+        kinds: [RecordKind::Node, RecordKind::Automation].into(),
+        ..Filter::default()
+    };
+    let discovery = client.discovery();
+    let listed = discovery.list(&filter, Consistency::Linearizable).await?;
+    let (mut nodes, mut automation) = (Vec::new(), Automation::default());
+    for record in listed.records {
+        if let Record::Node(node) = record {
+            nodes.push(node);
+        } else if let Record::Automation(set) = record {
+            automation = *set;
+        }
+    }
+    Ok((nodes, automation))
+}
+
+/// The cluster's record of the node, if there is one.
+fn find(spec: &NodeSpec, nodes: Vec<Arc<Node>>) -> Result<Option<Arc<Node>>, Failure> {
+    let named = |node: &Arc<Node>| node.is_present() && node.name == spec.name;
+    let Some(id) = spec.id else {
+        return Ok(nodes.into_iter().find(named));
+    };
+    match nodes.into_iter().find(|node| node.id == id) {
+        Some(node) if named(&node) => Ok(Some(node)),
+        found => Err(Failure::Final(JoinError::NotThisNode { id, found })),
+    }
+}
+
+async fn add(client: &Client, spec: &NodeSpec) -> Result<NodeId, Failure> {
+    let add = Command::AddNode {
+        name: spec.name.clone(),
+        zone: spec.zone.clone(),
+        labels: spec.labels.clone().unwrap_or_default(),
+        weight: spec.weight.unwrap_or(USUAL_WEIGHT),
+    };
+    match client.admin().execute(add).await?.created {
+        Some(Created::Node(id)) => Ok(id),
+        Some(Created::Client(_) | Created::Epoch(_)) | None => {
+            Err(Failure::Again("the answer names no node".to_owned()))
+        }
+    }
+}
+
+/// Writes zone, labels and weight to the node's record. The join has modified the record at `joined_at`.
+async fn update(
+    client: &Client,
+    spec: &NodeSpec,
+    node: &Node,
+    joined_at: Revision,
+) -> Result<(), Failure> {
+    let zone = spec.zone.clone().or_else(|| node.zone.clone());
+    let labels = spec.labels.as_ref().unwrap_or(&node.labels).clone();
+    let weight = spec.weight.unwrap_or(node.weight);
+    if (&zone, &labels, weight) == (&node.zone, &node.labels, node.weight) {
+        return Ok(());
+    }
+    let update = Command::UpdateNode {
+        node: NodeRef::Id(node.id),
+        expected: joined_at,
+        zone,
+        labels,
+        weight,
+    };
+    client.admin().execute(update).await?;
+    Ok(())
+}

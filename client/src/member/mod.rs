@@ -1,0 +1,8 @@
+//! Makes a process a member of the cluster: [`join()`] joins its node, and a [`Registrar`] registers its
+//! instances. The agent and [`Holder`](crate::Holder) both use this module.
+
+mod join;
+mod register;
+
+pub use join::{JoinError, Joined, NodeSpec, join};
+pub use register::{InstanceSpec, Problem, Registrar};
