@@ -1,7 +1,4 @@
-//! The connection of the commands to the cluster. It wraps the client library and turns its errors into
-//! failures of a command.
-
-mod operate;
+//! The connection of the commands to the cluster. Errors of the client library become failures of a command.
 
 use crate::{
     args::Global,
@@ -9,12 +6,10 @@ use crate::{
 };
 use std::{future::Future, time::Duration};
 use tenure_client::{
-    Client, ClusterStatus, Consistency, Error, Options, RaftStatus, Refusal, ServerDigest, Target,
+    Admin, Client, ClusterStatus, Consistency, Error, Options, RaftStatus, Refusal, ServerDigest,
+    Target,
 };
-use tenure_core::{
-    Command, Done, Endpoint, Filter, HistoryEntry, LogIndex, Plan, RecordKind, ServerId,
-    ServiceName, State, Topology,
-};
+use tenure_core::{Command, Done, Endpoint, Filter, RecordKind, ServiceName, State};
 
 /// Timeout for the status of one server. The servers are on the same site.
 const LOOK_WITHIN: Duration = Duration::from_secs(1);
@@ -53,8 +48,7 @@ impl Cluster {
     /// When none of them answers; a retry is safe.
     pub async fn connect(global: &Global) -> Result<Self, Failure> {
         let endpoints = global.server.iter().map(ToString::to_string);
-        let client = Client::connect(endpoints, options(global)).await;
-        let client = client.map_err(failure)?;
+        let client = Client::connect(endpoints, options(global)).await?;
         Ok(Self { client })
     }
 
@@ -63,17 +57,17 @@ impl Cluster {
         &self.client
     }
 
+    /// The calls of operators.
+    pub fn admin(&self) -> Admin {
+        self.client.admin()
+    }
+
     /// Carries out a command, and then removes the client registration that it needed.
     ///
     /// # Errors
     /// Rejected, refused, unreachable, or of unknown outcome.
     pub async fn execute(&self, command: Command) -> Result<Done, Failure> {
-        let done = self
-            .client
-            .admin()
-            .execute(command)
-            .await
-            .map_err(failure)?;
+        let done = self.client.admin().execute(command).await?;
         // The cluster drops old registrations anyway, so a failure or a timeout here does no harm.
         let _closed = tokio::time::timeout(LOOK_WITHIN, self.client.clone().close()).await;
         Ok(done)
@@ -98,7 +92,7 @@ impl Cluster {
             .list(&filter, Consistency::Linearizable)
             .await;
         let mut state = State::default();
-        for record in listed.map_err(failure)?.records {
+        for record in listed?.records {
             state.put(record);
         }
         Ok(state)
@@ -117,35 +111,11 @@ impl Cluster {
                 is_current: true,
             });
         }
-        let status = admin.status(Consistency::ANY_AGE).await.map_err(failure)?;
+        let status = admin.status(Consistency::ANY_AGE).await?;
         Ok(Known {
             status,
             is_current: false,
         })
-    }
-
-    /// The steps that bring the cluster to a topology.
-    ///
-    /// # Errors
-    /// When no server answers in time; a retry is safe.
-    pub async fn plan(&self, topology: &Topology, remove: bool) -> Result<Plan, Failure> {
-        self.client
-            .admin()
-            .plan(topology, remove)
-            .await
-            .map_err(failure)
-    }
-
-    /// The latest changes, newest first.
-    ///
-    /// # Errors
-    /// When no server answers in time; a retry is safe.
-    pub async fn history(&self, limit: u32) -> Result<Vec<HistoryEntry>, Failure> {
-        self.client
-            .admin()
-            .history(limit, Consistency::Linearizable)
-            .await
-            .map_err(failure)
     }
 
     /// Asks all of these servers for their status at the same time.
@@ -172,70 +142,6 @@ impl Cluster {
             Ok(digest) => digest.map_err(|why| why.to_string()),
             Err(_) => Err("no answer within 30 s".to_owned()),
         }
-    }
-
-    /// Adds a server. Returns whether it votes.
-    ///
-    /// # Errors
-    /// The refusal of the servers; a retry is safe.
-    pub async fn add_server(
-        &self,
-        id: ServerId,
-        raft: Endpoint,
-        api: Endpoint,
-        learner: bool,
-    ) -> Result<bool, Failure> {
-        self.client
-            .admin()
-            .add_server(id, raft, api, learner)
-            .await
-            .map_err(failure)
-    }
-
-    /// Sets the new addresses of a server.
-    ///
-    /// # Errors
-    /// The refusal of the servers; a retry is safe.
-    pub async fn move_server(
-        &self,
-        id: ServerId,
-        raft: Endpoint,
-        api: Endpoint,
-    ) -> Result<(), Failure> {
-        let moved = self.client.admin().move_server(id, raft, api).await;
-        moved.map_err(failure)
-    }
-
-    /// Removes a server for good.
-    ///
-    /// # Errors
-    /// The refusal of the servers; a retry is safe.
-    pub async fn remove_server(&self, id: ServerId) -> Result<(), Failure> {
-        self.client.admin().remove_server(id).await.map_err(failure)
-    }
-
-    /// Hands leadership to another voter. Returns the new leader.
-    ///
-    /// # Errors
-    /// The refusal of the servers; a retry is safe.
-    pub async fn transfer_leader(&self, to: Option<ServerId>) -> Result<ServerId, Failure> {
-        self.client
-            .admin()
-            .transfer_leader(to)
-            .await
-            .map_err(failure)
-    }
-
-    /// Makes a server write a checkpoint. Returns the last log entry that the checkpoint covers.
-    ///
-    /// # Errors
-    /// When the server does not answer, or cannot write the checkpoint.
-    pub async fn checkpoint(&self, server: ServerId) -> Result<LogIndex, Failure> {
-        self.client
-            .admin()
-            .checkpoint(Target::Id(server))
-            .await
-            .map_err(failure)
     }
 }
 
@@ -271,24 +177,25 @@ fn actor(global: &Global) -> String {
         .map_or_else(|| login().unwrap_or_default(), ToString::to_string)
 }
 
-/// Turns an error of the client library into a failure of the command.
-pub fn failure(error: Error) -> Failure {
-    let why = match &error {
-        Error::Rejected(reject) => return Failure::new(Why::Rejected, &error).with_reason(reject),
-        Error::Refused { reason, .. } => of_refusal(*reason),
-        Error::Unreachable { .. } => Why::Unreachable,
-        Error::Deadline { .. } => Why::Deadline,
-        Error::OutcomeUnknown { .. } => Why::OutcomeUnknown,
-        Error::Invalid(_) => Why::Invalid,
-    };
-    match error.held() {
-        Some(held) => {
-            let kind = held
-                .code
-                .map_or_else(String::new, |code| format!("{code}: "));
-            Failure::new(why, format!("held: {kind}{}", held.why))
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let why = match &error {
+            Error::Rejected(reject) => return Self::new(Why::Rejected, &error).with_reason(reject),
+            Error::Refused { reason, .. } => of_refusal(*reason),
+            Error::Unreachable { .. } => Why::Unreachable,
+            Error::Deadline { .. } => Why::Deadline,
+            Error::OutcomeUnknown { .. } => Why::OutcomeUnknown,
+            Error::Invalid(_) => Why::Invalid,
+        };
+        match error.held() {
+            Some(held) => {
+                let kind = held
+                    .code
+                    .map_or_else(String::new, |code| format!("{code}: "));
+                Self::new(why, format!("held: {kind}{}", held.why))
+            }
+            None => Self::new(why, error),
         }
-        None => Failure::new(why, error),
     }
 }
 
@@ -345,7 +252,7 @@ mod tests {
         ];
         for (error, code) in table {
             let told = format!("{error:?}");
-            assert_eq!(failure(error).exit.code(), code, "{told}");
+            assert_eq!(Failure::from(error).exit.code(), code, "{told}");
         }
     }
 
@@ -367,7 +274,7 @@ mod tests {
 
     #[test]
     fn a_hold_is_told_as_one() {
-        let held = failure(Error::Refused {
+        let held = Failure::from(Error::Refused {
             reason: Refusal::Held { code: 5 },
             detail: "db-1 may still take writes".to_owned(),
             leader: None,

@@ -42,7 +42,7 @@ pub(super) async fn run(args: AckArgs, context: &Context) -> Result<Exit, Failur
         .await?;
     find_service(&state, &service)?;
     let limit = u32::try_from(RECEIPTS_PER_SERVICE_MAX).unwrap_or(u32::MAX);
-    let receipts = cluster.receipts(Some(&service), limit).await?;
+    let (_, receipts) = cluster.admin().receipts(Some(&service), limit).await?;
     let epochs = unacknowledged(&receipts, epoch.map_or(Epoch(u64::MAX), Epoch));
     let commands = epochs.iter().map(|epoch| Command::Acknowledge {
         service: service.clone(),

@@ -8,6 +8,7 @@ use crate::{
 };
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use tenure_client::Consistency;
 use tenure_core::{Automation, Command, ControlLoss, Millis, RecordKind, Revision, State};
 
 /// The commands of `automation`.
@@ -153,7 +154,10 @@ fn short(length: Millis) -> String {
 
 async fn set(args: SetArgs, context: &Context) -> Result<Exit, Failure> {
     let cluster = context.cluster().await?;
-    let now = cluster.automation().await?;
+    let now = cluster
+        .admin()
+        .automation(Consistency::Linearizable)
+        .await?;
     let mut wanted = now;
     for (key, value) in &args.settings {
         change(&mut wanted, key, value)?;

@@ -30,7 +30,7 @@ pub(super) async fn run(args: ExplainArgs, context: &Context) -> Result<Exit, Fa
         .state(&[RecordKind::Service], std::slice::from_ref(&args.service))
         .await?;
     find_service(&state, &args.service)?;
-    let explained = cluster.explain(&args.service).await?;
+    let (_, explained) = cluster.admin().explain(&args.service).await?;
     let shape = shape::Explanation::new(&args.service, &explained);
     context
         .out

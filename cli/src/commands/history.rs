@@ -7,6 +7,7 @@ use crate::{
     output::Out,
 };
 use clap::Args;
+use tenure_client::Consistency;
 use tenure_core::HistoryEntry;
 
 /// How many changes to show.
@@ -19,7 +20,8 @@ pub struct HistoryArgs {
 }
 
 pub(super) async fn run(args: HistoryArgs, context: &Context) -> Result<Exit, Failure> {
-    let entries = context.cluster().await?.history(args.limit).await?;
+    let admin = context.cluster().await?.admin();
+    let entries = admin.history(args.limit, Consistency::Linearizable).await?;
     context
         .out
         .show(&entries, || table(context.out, &entries))?;

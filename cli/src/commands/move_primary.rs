@@ -62,9 +62,10 @@ pub(super) async fn switchover(args: SwitchoverArgs, context: &Context) -> Resul
     let cluster = context.cluster().await?;
     let state = known(&cluster, &args.service, args.to.as_ref()).await?;
     let moved = cluster
+        .admin()
         .switchover(&args.service, args.to, args.reason)
         .await;
-    let moved = moved.map_err(|why| unfinished(why, &args.service))?;
+    let moved = moved.map_err(|why| unfinished(why.into(), &args.service))?;
     tell(&state, &args.service, &moved, context)
 }
 
@@ -84,8 +85,8 @@ pub(super) async fn failover(args: FailoverArgs, context: &Context) -> Result<Ex
         fenced,
         reason,
     };
-    let moved = cluster.failover(&service, options).await;
-    let moved = moved.map_err(|why| unfinished(why, &service))?;
+    let moved = cluster.admin().failover(&service, options).await;
+    let moved = moved.map_err(|why| unfinished(why.into(), &service))?;
     tell(&state, &service, &moved, context)
 }
 

@@ -103,8 +103,8 @@ pub(super) async fn run(command: NodeCommand, context: &Context) -> Result<Exit,
 
 async fn list(removed: bool, context: &Context) -> Result<Exit, Failure> {
     let cluster = context.cluster().await?;
-    let (state, heard) =
-        tokio::try_join!(cluster.state(&[RecordKind::Node], &[]), cluster.hearing())?;
+    let heard = async { Ok(cluster.admin().hearing().await?.1) };
+    let (state, heard) = tokio::try_join!(cluster.state(&[RecordKind::Node], &[]), heard)?;
     let nodes: Vec<&Node> = state
         .nodes()
         .values()

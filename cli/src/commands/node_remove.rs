@@ -7,7 +7,7 @@ use super::{
     lifecycle::{self, LifecycleArgs, evacuation},
 };
 use crate::{
-    cluster::{Cluster, failure},
+    cluster::Cluster,
     exit::{Exit, Failure, Why},
 };
 use clap::Args;
@@ -96,7 +96,7 @@ async fn take_away(
     let id = NodeRef::Id(node.id);
     let copies = cluster.client().copies(service.clone());
     if let Err(why) = copies.empty_store(&id, accept_loss).await {
-        let why = evacuation::explained(failure(why), cluster, node, Step::Removal);
+        let why = evacuation::explained(why.into(), cluster, node, Step::Removal);
         return Err(why.await);
     }
     let kinds = [RecordKind::Service, RecordKind::Instance];

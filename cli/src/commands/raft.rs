@@ -12,6 +12,7 @@ use crate::{
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::collections::BTreeSet;
+use tenure_client::Target;
 use tenure_core::{Endpoint, RecordKind, ServerId, ServerStatus, Severity};
 
 /// The commands of `raft`.
@@ -259,6 +260,7 @@ async fn add(args: AddArgs, context: &Context) -> Result<Exit, Failure> {
     let votes = context
         .cluster()
         .await?
+        .admin()
         .add_server(id, raft, api, learner)
         .await?;
     let part = if votes { "a voter" } else { "a learner" };
@@ -271,12 +273,12 @@ async fn relocate(
 ) -> Result<Exit, Failure> {
     let (id, at) = (ServerId(id), api.clone());
     let cluster = context.cluster().await?;
-    cluster.move_server(id, raft, api).await?;
+    cluster.admin().move_server(id, raft, api).await?;
     changed(format!("server {id} is reached at {at}"), id, context)
 }
 
 async fn remove(id: ServerId, context: &Context) -> Result<Exit, Failure> {
-    context.cluster().await?.remove_server(id).await?;
+    context.cluster().await?.admin().remove_server(id).await?;
     changed(
         format!("server {id} is removed; its process can be stopped"),
         id,
@@ -285,12 +287,17 @@ async fn remove(id: ServerId, context: &Context) -> Result<Exit, Failure> {
 }
 
 async fn transfer(to: Option<ServerId>, context: &Context) -> Result<Exit, Failure> {
-    let leader = context.cluster().await?.transfer_leader(to).await?;
+    let leader = context.cluster().await?.admin().transfer_leader(to).await?;
     changed(format!("server {leader} leads"), leader, context)
 }
 
 async fn checkpoint(id: ServerId, context: &Context) -> Result<Exit, Failure> {
-    let applied = context.cluster().await?.checkpoint(id).await?;
+    let applied = context
+        .cluster()
+        .await?
+        .admin()
+        .checkpoint(Target::Id(id))
+        .await?;
     changed(
         format!("the checkpoint of server {id} reaches up to entry {applied}"),
         id,

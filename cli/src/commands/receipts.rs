@@ -34,7 +34,10 @@ pub(super) async fn run(args: ReceiptsArgs, context: &Context) -> Result<Exit, F
     if let Some(name) = &args.service {
         find_service(&state, name)?;
     }
-    let receipts = cluster.receipts(args.service.as_ref(), args.limit).await?;
+    let (_, receipts) = cluster
+        .admin()
+        .receipts(args.service.as_ref(), args.limit)
+        .await?;
     let shapes: Vec<_> = receipts
         .iter()
         .map(|receipt| shape::Receipt::new(&state, receipt))

@@ -85,7 +85,7 @@ impl PlanShape {
 async fn planned(wanted: &Wanted, context: &Context) -> Result<(Cluster, Plan), Failure> {
     let topology = topology::read(&wanted.file).map_err(Failure::invalid)?;
     let cluster = context.cluster().await?;
-    let plan = cluster.plan(&topology, wanted.remove).await?;
+    let plan = cluster.admin().plan(&topology, wanted.remove).await?;
     Ok((cluster, plan))
 }
 

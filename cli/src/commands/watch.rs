@@ -4,7 +4,6 @@ mod wording;
 
 use super::Context;
 use crate::{
-    cluster,
     exit::{Exit, Failure},
     output::{self, Out, escape, shape},
 };
@@ -67,7 +66,7 @@ pub(super) async fn run(args: WatchArgs, context: &Context) -> Result<Exit, Fail
         out: context.out,
     };
     loop {
-        match watch.next().await.map_err(cluster::failure)? {
+        match watch.next().await? {
             WatchEvent::Snapshot { revision, records } => picture.replace(revision, records)?,
             WatchEvent::Changes { revision, events } => {
                 let changes = events.into_iter().map(|Event { key, after }| (key, after));

@@ -46,7 +46,7 @@ pub(super) async fn run(command: WhatIfCommand, context: &Context) -> Result<Exi
     let cluster = context.cluster().await?;
     let state = cluster.state(&[RecordKind::Node], &[]).await?;
     let node = find_node(&state, &args.node)?;
-    let forecasts = cluster.what_if_lost(&NodeRef::Id(node.id)).await?;
+    let (_, forecasts) = cluster.admin().what_if_lost(&NodeRef::Id(node.id)).await?;
     let shapes: Vec<_> = forecasts
         .iter()
         .map(|forecast| shape::Forecast::new(&state, forecast))

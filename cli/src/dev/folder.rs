@@ -65,7 +65,7 @@ impl Folder {
             let servers = ports::choose(servers.unwrap_or(SERVERS_DEFAULT), free_ports)?;
             let count = u64::try_from(NODES.len()).unwrap_or(0);
             let nodes = ports::choose_for_nodes(count, &servers)?;
-            Ok((servers, nodes, store))
+            Ok::<_, Failure>((servers, nodes, store))
         };
         let Some(path) = given else {
             let temporary = tempfile::Builder::new().prefix("tenure-dev-").tempdir();

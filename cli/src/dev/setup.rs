@@ -43,7 +43,7 @@ pub async fn nodes(cluster: &Cluster, example: &Topology) -> Result<bool, Failur
         nodes: example.nodes.clone(),
         ..Topology::default()
     };
-    carry_out(cluster, &cluster.plan(&nodes, false).await?).await?;
+    carry_out(cluster, &cluster.admin().plan(&nodes, false).await?).await?;
     batch(cluster, joins(&cluster.state(KINDS, &[]).await?)).await?;
     Ok(true)
 }
@@ -58,7 +58,7 @@ pub async fn services(cluster: &Cluster, kind: Kind, example: &Topology) -> Resu
     }
     // An agent adds its own instance if it finds the service without it. One log entry for all steps avoids
     // that race.
-    carry_out(cluster, &cluster.plan(example, false).await?).await?;
+    carry_out(cluster, &cluster.admin().plan(example, false).await?).await?;
     let state = cluster.state(KINDS, &[]).await?;
     let commands = reports(&state, kind, |_| true).chain(in_sync_sets(&state, kind));
     batch(cluster, commands.collect()).await
@@ -109,7 +109,7 @@ pub async fn simulate(cluster: Cluster, kind: Kind, seen: Arc<Mutex<Seen>>) {
 /// Whether the leader hears from the primary that it serves. The report in the state alone may be from the
 /// previous run.
 async fn is_heard(cluster: &Cluster, kind: Kind) -> bool {
-    let explained = cluster.client().admin().explain(&kind.service()).await;
+    let explained = cluster.admin().explain(&kind.service()).await;
     explained.is_ok_and(|(_, explained)| {
         explained
             .decision

@@ -77,7 +77,7 @@ pub async fn receipts(cluster: Cluster, seen: Arc<Mutex<Seen>>) {
             continue;
         }
         // After an error, the next round asks again.
-        if let Ok(receipts) = cluster.receipts(None, RECEIPTS).await {
+        if let Ok((_, receipts)) = cluster.admin().receipts(None, RECEIPTS).await {
             seen.lock().unwrap_or_else(PoisonError::into_inner).receipts = receipts;
         }
     }

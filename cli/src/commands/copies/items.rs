@@ -2,7 +2,6 @@
 
 use super::{Context, OfService, item};
 use crate::{
-    cluster::failure,
     exit::{Exit, Failure},
     output::{Out, amount, remark, shape},
 };
@@ -43,8 +42,7 @@ pub(super) async fn find(args: WhereArgs, context: &Context) -> Result<Exit, Fai
     }
     let cluster = context.cluster().await?;
     let copies = args.of.find(&cluster).await?;
-    let found = copies.items(&args.items, Consistency::Linearizable).await;
-    let found = found.map_err(failure)?;
+    let found = copies.items(&args.items, Consistency::Linearizable).await?;
     show(&found, context)?;
     let there: BTreeSet<&ItemName> = found.items.iter().map(|item| &item.name).collect();
     let mut exit = found.items.iter().map(exit).max().unwrap_or(Exit::Ok);
@@ -62,7 +60,7 @@ pub(super) async fn under_replicated(
     let cluster = context.cluster().await?;
     let copies = args.of.find(&cluster).await?;
     let found = copies.under_replicated(args.limit, Consistency::Linearizable);
-    let found = found.await.map_err(failure)?;
+    let found = found.await?;
     show(&found, context)?;
     if found.more {
         remark("there are more items; raise --limit to see them");

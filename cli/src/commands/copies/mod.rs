@@ -8,7 +8,7 @@ mod verify;
 
 use super::Context;
 use crate::{
-    cluster::{Cluster, failure},
+    cluster::Cluster,
     exit::{Exit, Failure},
 };
 use clap::{Args, Subcommand};
@@ -122,7 +122,7 @@ fn item(text: &str) -> Result<ItemName, String> {
 /// Reads the current numbers of a service from the leader.
 async fn look(copies: &Copies) -> Result<CopiesStatus, Failure> {
     let status = copies.status(tenure_client::Consistency::Linearizable);
-    status.await.map_err(failure)
+    status.await.map_err(Failure::from)
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 use super::Context;
 use crate::{
     args,
-    cluster::failure,
     commands::find_node,
     exit::{Exit, Failure},
     output::escape,
@@ -27,9 +26,8 @@ pub(super) async fn run(args: ObstaclesArgs, context: &Context) -> Result<Exit, 
     let cluster = context.cluster().await?;
     let state = cluster.state(&[RecordKind::Node], &[]).await?;
     let node = find_node(&state, &args.node)?;
-    let admin = cluster.client().admin();
-    let all = admin.obstacles(&NodeRef::Id(node.id), args.limit).await;
-    let all = all.map_err(failure)?;
+    let admin = cluster.admin();
+    let all = admin.obstacles(&NodeRef::Id(node.id), args.limit).await?;
     context.out.show(&all, || {
         if all.is_empty() {
             return format!("{} holds no copies of items", node.name);

@@ -2,7 +2,6 @@
 
 use super::{Context, OfService, look};
 use crate::{
-    cluster::failure,
     exit::{Exit, Failure},
     output::{Bar, Out, amount, escape, shape},
 };
@@ -67,7 +66,7 @@ pub(super) async fn run(args: RebalanceArgs, context: &Context) -> Result<Exit, 
     let cluster = context.cluster().await?;
     let copies = args.of.find(&cluster).await?;
     let (action, told) = args.what.action();
-    let balanced = copies.rebalance(action).await.map_err(failure)?;
+    let balanced = copies.rebalance(action).await?;
     if action == RebalanceAction::DryRun {
         let status = look(&copies).await?;
         let shape = shape::DryRun::new(copies.service(), &balanced);

@@ -2,7 +2,6 @@
 
 use super::{Context, OfService, item, look};
 use crate::{
-    cluster::failure,
     exit::{Exit, Failure},
     output::{Bar, amount, escape},
 };
@@ -38,11 +37,11 @@ pub(super) async fn run(args: VerifyArgs, context: &Context) -> Result<Exit, Fai
     let cluster = context.cluster().await?;
     let copies = args.of.find(&cluster).await?;
     if args.cancel {
-        copies.cancel_verify().await.map_err(failure)?;
+        copies.cancel_verify().await?;
         let verify = look(&copies).await?.verify.unwrap_or_default();
         return show(&verify, "no comparison is running", context);
     }
-    let to_compare = copies.verify(&args.items).await.map_err(failure)?;
+    let to_compare = copies.verify(&args.items).await?;
     if !args.wait {
         let verify = VerifyStatus {
             running: true,

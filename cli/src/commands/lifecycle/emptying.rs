@@ -212,7 +212,7 @@ impl Progress {
 
     async fn ask(&mut self, cluster: &Cluster, left: &[ServiceName]) {
         for name in left {
-            if let Ok(explained) = cluster.explain(name).await {
+            if let Ok((_, explained)) = cluster.admin().explain(name).await {
                 self.decisions.insert(name.clone(), explained.decision);
             }
         }

@@ -5,7 +5,7 @@ use super::super::{
     copies::{Step, told},
 };
 use crate::{
-    cluster::{Cluster, failure},
+    cluster::Cluster,
     exit::{Failure, Why},
     output::{Bar, amount},
 };
@@ -64,7 +64,7 @@ pub async fn look(
 async fn status(cluster: &Cluster, service: &ServiceName) -> Result<CopiesStatus, Failure> {
     let copies = cluster.client().copies(service.clone());
     let status = copies.status(Consistency::Linearizable).await;
-    status.map_err(failure)
+    status.map_err(Failure::from)
 }
 
 fn remaining(service: &ServiceName, status: &CopiesStatus, node: NodeId) -> Option<Remaining> {
@@ -127,7 +127,7 @@ pub async fn explained(refused: Failure, cluster: &Cluster, node: &Node, step: S
         return refused;
     }
     let node = NodeRef::Id(node.id);
-    let obstacles = cluster.client().admin().obstacles(&node, NAMED).await;
+    let obstacles = cluster.admin().obstacles(&node, NAMED).await;
     let stands = obstacles.into_iter().flatten().filter(|of| match step {
         Step::Drain => of.drain > 0,
         Step::Removal => of.removal > 0,

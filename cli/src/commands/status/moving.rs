@@ -50,13 +50,13 @@ pub(super) async fn findings(cluster: &Cluster, has_leader: bool) -> Vec<Finding
 async fn read(cluster: &Cluster) -> Result<Vec<FindingShape>, Failure> {
     let (state, receipts, heard) = tokio::try_join!(
         cluster.state(KINDS, &[]),
-        cluster.receipts(None, RECEIPTS_MAX),
-        cluster.hearing()
+        async { Ok(cluster.admin().receipts(None, RECEIPTS_MAX).await?.1) },
+        async { Ok(cluster.admin().hearing().await?.1) }
     )?;
     let unserved = unserved(&state);
     let asked = unserved.iter().take(EXPLAINED_MAX).map(|name| async move {
-        let explained = cluster.explain(name).await;
-        of_service(name, explained.map(|it| it.decision))
+        let explained = cluster.admin().explain(name).await.map_err(Failure::from);
+        of_service(name, explained.map(|(_, it)| it.decision))
     });
     let mut findings: Vec<FindingShape> = stream::iter(asked)
         .buffered(ASKED_AT_ONCE)
@@ -71,12 +71,12 @@ async fn read(cluster: &Cluster) -> Result<Vec<FindingShape>, Failure> {
     }
     let primaries = stream::iter(primaries(&state)).map(|node| async move {
         let node = NodeRef::Id(node);
-        cluster.what_if_lost(&node).await
+        cluster.admin().what_if_lost(&node).await
     });
     let forecasts: Vec<_> = primaries.buffered(ASKED_AT_ONCE).collect().await;
     for forecasts in forecasts {
-        match forecasts {
-            Ok(forecasts) => findings.extend(unguarded(&state, &forecasts)),
+        match forecasts.map_err(Failure::from) {
+            Ok((_, forecasts)) => findings.extend(unguarded(&state, &forecasts)),
             Err(why) => findings.push(FindingShape {
                 severity: Severity::Warning,
                 subject: Subject::Automation,
