@@ -1,10 +1,12 @@
 //! The agent's state machine and its latest inputs, shared with the HTTP checks and the status page.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use tenure_core::agent::{Agent, Feat, Input, Observation, Output};
 use tenure_core::{Moment, ServiceName};
+
+use crate::lock;
 
 /// The latest observation of an instance, and its time.
 #[derive(Debug, Clone)]
@@ -43,7 +45,7 @@ impl Board {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

@@ -26,3 +26,10 @@ pub use config::{Config, ConfigError, EMBEDDED, OnStop};
 pub use error::Error;
 pub use launch::{Handle, Launch, run};
 pub use state::StateError;
+
+/// Locks a mutex, also after a panic of a thread that held it. Release builds end at a panic.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex
+        .lock()
+        .unwrap_or_else(std::sync::PoisonError::into_inner)
+}

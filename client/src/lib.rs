@@ -84,3 +84,10 @@ pub use watch::{Watch, WatchEvent};
 pub fn is_simulated() -> bool {
     tenure_proto::net::is_simulated()
 }
+
+/// Locks a mutex, also after a panic of a thread that held it. Release builds end at a panic.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex
+        .lock()
+        .unwrap_or_else(std::sync::PoisonError::into_inner)
+}

@@ -1,14 +1,9 @@
 //! Pledges between agents. A primary that hears no leader asks the other agents to refuse promotion for a
 //! while.
 
+use crate::lock;
 use crate::servers::connection;
-use std::{
-    collections::BTreeMap,
-    io,
-    net::SocketAddr,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, net::SocketAddr, sync::Mutex, time::Duration};
 use tenure_core::{Endpoint, PledgeRequest};
 use tenure_proto::net::{self, Listener};
 use tenure_proto::v1::{
@@ -174,8 +169,7 @@ impl Asker {
     }
 
     fn connection(&self, agent: &Endpoint, within: Duration) -> Channel {
-        let connections = self.connections.lock();
-        let mut connections = connections.unwrap_or_else(PoisonError::into_inner);
+        let mut connections = lock(&self.connections);
         if let Some(channel) = connections.get(agent) {
             return channel.clone();
         }
@@ -193,8 +187,7 @@ impl Asker {
     /// Drops the connection, so that the next question uses a new one. Data in a broken connection would
     /// arrive late.
     fn forget(&self, agent: &Endpoint) {
-        let connections = self.connections.lock();
-        let mut connections = connections.unwrap_or_else(PoisonError::into_inner);
+        let mut connections = lock(&self.connections);
         connections.remove(agent);
     }
 }

@@ -4,9 +4,11 @@
 //! window of requests. A new request waits until it fits into the window. So the answer to a request is kept
 //! as long as the client may retry it.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use tenure_core::{ClientId, RequestId, limits::CLIENT_WINDOW_MAX};
 use tokio::sync::Semaphore;
+
+use crate::lock;
 
 const WORDS: usize = CLIENT_WINDOW_MAX.div_ceil(64);
 
@@ -40,13 +42,9 @@ pub(crate) struct Ticket {
     sequence: u64,
 }
 
-fn unpoisoned<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Requests {
     pub(crate) fn present(&self) -> Option<Arc<Registration>> {
-        unpoisoned(&self.present).clone()
+        lock(&self.present).clone()
     }
 
     pub(crate) fn registered(&self, client: ClientId) -> Arc<Registration> {
@@ -59,13 +57,13 @@ impl Requests {
                 settled: [0; WORDS],
             }),
         });
-        *unpoisoned(&self.present) = Some(registration.clone());
+        *lock(&self.present) = Some(registration.clone());
         registration
     }
 
     /// Forgets a registration that the cluster has dropped. The next request registers again.
     pub(crate) fn forget(&self, client: ClientId) {
-        let mut present = unpoisoned(&self.present);
+        let mut present = lock(&self.present);
         if present.as_ref().is_some_and(|now| now.client == client) {
             *present = None;
         }
@@ -73,7 +71,7 @@ impl Requests {
 
     /// Takes the registration out. The next request registers again.
     pub(crate) fn take(&self) -> Option<ClientId> {
-        unpoisoned(&self.present).take().map(|now| now.client)
+        lock(&self.present).take().map(|now| now.client)
     }
 }
 
@@ -82,7 +80,7 @@ impl Registration {
     pub(crate) async fn begin(self: Arc<Self>) -> Ticket {
         let place = self.places.acquire().await;
         place.expect("the semaphore is never closed").forget();
-        let mut window = unpoisoned(&self.window);
+        let mut window = lock(&self.window);
         let sequence = window.next;
         window.next += 1;
         drop(window);
@@ -100,7 +98,7 @@ impl Ticket {
         RequestId {
             client: self.registration.client,
             sequence: self.sequence,
-            first_incomplete: unpoisoned(&self.registration.window).lowest,
+            first_incomplete: lock(&self.registration.window).lowest,
         }
     }
 
@@ -136,7 +134,7 @@ impl Window {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let freed = unpoisoned(&self.registration.window).settle(self.sequence);
+        let freed = lock(&self.registration.window).settle(self.sequence);
         self.registration.places.add_permits(freed);
     }
 }

@@ -1,10 +1,12 @@
 //! The next order for an instance. A new order replaces one that has not begun.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use tenure_core::Moment;
 use tenure_core::agent::Action;
 use tokio::sync::Notify;
+
+use crate::lock;
 
 /// An order for a driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +35,7 @@ pub(crate) struct Slot {
 
 impl Slot {
     fn waiting(&self) -> MutexGuard<'_, Option<Order>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.waiting)
     }
 
     /// Sets the next order. It replaces one that has not begun.

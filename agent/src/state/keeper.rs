@@ -10,6 +10,7 @@ use tenure_core::agent::Kept;
 use tokio::sync::watch;
 
 use super::StateError;
+use crate::lock;
 
 /// The pause before a failed write is retried.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
@@ -48,7 +49,7 @@ struct Tray {
 
 impl Desk {
     fn tray(&self) -> MutexGuard<'_, Tray> {
-        self.tray.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.tray)
     }
 }
 

@@ -17,11 +17,12 @@ use crate::{
     cluster::Cluster,
     commands::Context,
     exit::{Exit, Failure},
+    lock,
     output::{self, Out, Screen},
     signals,
 };
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 use tenure_core::{Endpoint, RecordKind};
@@ -64,7 +65,7 @@ pub(super) async fn run(args: DevArgs, context: &Context) -> Result<Exit, Failur
 }
 
 fn farewell(kind: Kind, seen: &Mutex<Seen>, kept: Option<&str>) {
-    let seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+    let seen = lock(seen);
     let data = match kept {
         Some(path) => format!("the data stays in {path}"),
         None => "the data is removed".to_owned(),
@@ -214,7 +215,7 @@ impl Dev {
         }
         let now = self.origin.elapsed();
         let seen = self.seen.clone();
-        let seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = lock(&seen);
         let events = self.view.look(&seen, now);
         events.into_iter().try_for_each(|event| self.tell(event))?;
         if let Some(screen) = &mut self.screen {

@@ -4,10 +4,10 @@ use super::{
     store::{Kind, NODES, has_agent},
     view::Seen,
 };
-use crate::{cluster::Cluster, commands::carry_out, exit::Failure};
+use crate::{cluster::Cluster, commands::carry_out, exit::Failure, lock};
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 use tenure_core::controller::HoldCode;
@@ -88,7 +88,7 @@ pub async fn simulate(cluster: Cluster, kind: Kind, seen: Arc<Mutex<Seen>>) {
     loop {
         tokio::time::sleep(SIMULATE_EVERY).await;
         let commands: Vec<Command> = {
-            let seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+            let seen = lock(&seen);
             let state = &seen.state;
             let heard = |node| {
                 let own = state.instance(&kind.service(), node);

@@ -2,8 +2,9 @@
 
 use super::view::{Said, Seen};
 use crate::cluster::Cluster;
+use crate::lock;
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 use tenure_client::WatchEvent;
@@ -22,7 +23,7 @@ const RECEIPTS: u32 = 16;
 pub async fn watch(cluster: Cluster, seen: Arc<Mutex<Seen>>) {
     let mut watch = cluster.client().watch(&Filter::default());
     while let Ok(event) = watch.next().await {
-        let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = lock(&seen);
         match event {
             WatchEvent::Snapshot { records, .. } => {
                 let mut state = State::default();
@@ -57,7 +58,7 @@ pub async fn look(cluster: Cluster, server: u64, api: Endpoint, seen: Arc<Mutex<
             term: said.term,
             applied: said.applied.0,
         });
-        let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = lock(&seen);
         seen.said.insert(server, said);
     }
 }
@@ -68,7 +69,7 @@ pub async fn receipts(cluster: Cluster, seen: Arc<Mutex<Seen>>) {
     let mut until = Instant::now();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let epochs = epochs(&seen.lock().unwrap_or_else(PoisonError::into_inner).state);
+        let epochs = epochs(&lock(&seen).state);
         if epochs != known {
             known = epochs;
             until = Instant::now() + COMPLETED_WITHIN;
@@ -78,7 +79,7 @@ pub async fn receipts(cluster: Cluster, seen: Arc<Mutex<Seen>>) {
         }
         // After an error, the next round asks again.
         if let Ok((_, receipts)) = cluster.admin().receipts(None, RECEIPTS).await {
-            seen.lock().unwrap_or_else(PoisonError::into_inner).receipts = receipts;
+            lock(&seen).receipts = receipts;
         }
     }
 }

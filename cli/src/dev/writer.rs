@@ -1,8 +1,9 @@
 //! Writes one change to the servers every 50 ms. This shows the effect of the loss of a leader.
 
 use super::view::Seen;
+use crate::lock;
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 use tenure_client::{Client, Consistency, Error};
@@ -116,7 +117,7 @@ struct Writer {
 
 impl Writer {
     fn note<T>(&self, change: impl FnOnce(&mut Written) -> T) -> T {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = lock(&self.seen);
         change(&mut seen.written)
     }
 

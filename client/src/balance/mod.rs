@@ -4,10 +4,10 @@ mod choice;
 mod picture;
 mod track;
 
-use crate::{Error, shared::Shared, watch::Pair};
+use crate::{Error, lock, shared::Shared, watch::Pair};
 use picture::{Peer, Picture};
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 use tenure_core::{Endpoint, Filter, NodeId, RecordKind, ServiceName, Zone};
@@ -176,15 +176,14 @@ impl Balance {
     }
 
     fn present(&self) -> Peers {
-        let peers = self.peers.lock();
-        peers.unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.peers).clone()
     }
 }
 
 /// Replaces the list of peers. A peer keeps its record of requests and failures as long as its address stays
 /// the same.
 fn show(shown: &Mutex<Peers>, picture: &Picture) {
-    let mut shown = shown.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut shown = lock(shown);
     let track = |peer: &Peer| {
         let is_it =
             |(old, _): &&(Peer, Arc<Track>)| old.node == peer.node && old.endpoint == peer.endpoint;

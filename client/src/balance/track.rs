@@ -2,11 +2,13 @@
 
 use std::{
     sync::{
-        Mutex, PoisonError,
+        Mutex,
         atomic::{AtomicU32, Ordering},
     },
     time::{Duration, Instant},
 };
+
+use crate::lock;
 
 /// When a failing peer is ejected, and for how long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,18 +52,18 @@ impl Track {
 
     /// The end of the ejection; None when the peer is not ejected.
     pub(super) fn ejected_until(&self, now: Instant) -> Option<Instant> {
-        let trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
+        let trouble = lock(&self.trouble);
         trouble.until.filter(|until| now < *until)
     }
 
     pub(super) fn succeeded(&self) {
-        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = Trouble::default();
+        *lock(&self.trouble) = Trouble::default();
     }
 
     /// Records a failure. A peer that has just returned is ejected again after a single failure. Failures
     /// during an ejection do not count, because those requests were sent before it.
     pub(super) fn failed(&self, now: Instant, ejection: &Ejection) {
-        let mut trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut trouble = lock(&self.trouble);
         if trouble.until.is_some_and(|until| now < until) {
             return;
         }

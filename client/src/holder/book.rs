@@ -1,9 +1,10 @@
 //! The open orders of a holder, their progress, and the other reports of the process.
 
 use super::order::{Order, name};
+use crate::lock;
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 use tenure_core::{
     CopyOrder, Health, Note, OrderKind, OrderProgress, OrderReport, StoreSign, copies::ItemName,
@@ -92,7 +93,7 @@ impl OrderBook {
     }
 
     fn lock(&self) -> MutexGuard<'_, Pages> {
-        self.pages.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.pages)
     }
 
     /// Waits for the next order, and takes it. Only one task may call this at a time. You may drop the future

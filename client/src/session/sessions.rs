@@ -1,10 +1,10 @@
 //! The sessions of a member: one with each current server.
 
 use super::attend::Attending;
-use crate::{Client, Watch, WatchEvent, servers::Server, shared::Shared};
+use crate::{Client, Watch, WatchEvent, lock, servers::Server, shared::Shared};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 use tenure_core::{
@@ -54,7 +54,7 @@ impl Attendance {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<Endpoint, Attended>> {
-        self.servers.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.servers)
     }
 
     pub(super) fn granted(&self) {

@@ -5,14 +5,14 @@ use super::{
     event::{Cursor, Trouble, WatchEvent},
 };
 use crate::{
-    Error,
+    Error, lock,
     servers::{Server, is_same},
     shared::Shared,
 };
 use futures::future::BoxFuture;
 use std::{
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -64,7 +64,7 @@ impl Seat {
 
     /// Chooses the next server for this watch.
     pub(super) fn choose(&self, shared: &Shared, last: Option<&Arc<Server>>) -> Arc<Server> {
-        let mut servers = self.servers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut servers = lock(&self.servers);
         let other = servers[1 - self.own].clone();
         let server = shared.servers.next_beside(last, other.as_ref());
         servers[self.own] = Some(server.clone());
@@ -73,7 +73,7 @@ impl Seat {
 
     /// Whether both watches use the same server.
     fn is_crowded(&self) -> bool {
-        let servers = self.servers.lock().unwrap_or_else(PoisonError::into_inner);
+        let servers = lock(&self.servers);
         match &servers[self.own] {
             Some(own) => is_same(servers[1 - self.own].as_ref(), own),
             None => false,

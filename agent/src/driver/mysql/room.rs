@@ -1,10 +1,11 @@
 //! Raises `max_connections` while few connections are left for replicas and the agent.
 
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use super::super::store::{Needed, Room};
 use super::line::{Dial, Line};
+use crate::lock;
 
 const LOOK: &str = "SHOW GLOBAL STATUS LIKE 'Threads_connected'; SELECT @@max_connections AS most";
 
@@ -30,6 +31,6 @@ impl Dial {
     }
 
     pub(super) fn room(&self) -> MutexGuard<'_, Room> {
-        self.limit.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.limit)
     }
 }

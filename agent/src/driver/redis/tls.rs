@@ -1,7 +1,7 @@
 //! TLS connections to an instance: which certificates the agent trusts, and which one it shows.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use serde::Deserialize;
 use tokio_rustls::TlsConnector;
@@ -12,6 +12,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use super::super::ConfigError;
 use super::super::settings::read;
+use crate::lock;
 
 /// The table `tls` as the operator writes it. Files are PEM.
 #[derive(Debug, Clone, Deserialize)]
@@ -84,7 +85,7 @@ impl Tls {
     }
 
     fn loaded(&self) -> MutexGuard<'_, Loaded> {
-        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.loaded)
     }
 
     pub(super) fn connector(&self) -> TlsConnector {

@@ -3,9 +3,11 @@
 use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tenure_core::ServiceName;
+
+use crate::lock;
 
 /// What the agent remembers of one kind of store.
 pub(in super::super) trait Remembered:
@@ -84,10 +86,6 @@ impl<M: Remembered> Keeper<M> {
             }
         });
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tenure_core::Endpoint;
@@ -14,6 +14,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
 use super::host_and_port;
+use crate::lock;
 
 /// More names than any cluster has. When the list is full, the agent clears it.
 const NAMES_MAX: usize = 4_096;
@@ -30,10 +31,6 @@ struct Name {
 }
 
 static NAMES: LazyLock<Mutex<BTreeMap<String, Arc<Name>>>> = LazyLock::new(Mutex::default);
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 fn known(host: &str) -> Arc<Name> {
     let mut names = lock(&NAMES);

@@ -2,7 +2,7 @@
 //!
 //! The probe has its own connection and its own task, so that a write that hangs delays nothing else.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tenure_core::{Epoch, Millis};
@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::super::error::millis;
 use super::Trouble;
+use crate::lock;
 
 /// The probe gives up a write that is not answered within this time, and opens another connection. The stall
 /// continues.
@@ -222,10 +223,6 @@ impl Probe {
         }
         lock(&self.progress).verdict(self.every, self.write)
     }
-}
-
-fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {
-    progress.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 struct Task<W: Writer> {

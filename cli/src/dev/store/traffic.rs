@@ -3,10 +3,11 @@
 
 use super::{Kind, session::Session};
 use crate::dev::view::Seen;
+use crate::lock;
 use std::{
     convert::Infallible,
     io,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 use tenure_client::{Client, Error, Follow, Primary};
@@ -132,7 +133,7 @@ struct Writer {
 
 impl Writer {
     fn note<T>(&self, change: impl FnOnce(&mut Traffic) -> T) -> T {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = lock(&self.seen);
         change(&mut seen.traffic)
     }
 
