@@ -5,6 +5,7 @@ use crate::{
     ControlLoss, CopyOrder, Endpoint, Epoch, Grant, Heartbeat, Member, Millis, Moment, NodeId,
     PledgeRequest, ServiceName, StoreSign,
 };
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// An event for the agent's state machine.
@@ -121,7 +122,7 @@ pub struct Kept {
 }
 
 /// The rules of the latest grant.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptRules {
     /// How long a grant or a pledge holds.
     pub lease: Millis,
@@ -134,7 +135,7 @@ pub struct KeptRules {
 }
 
 /// The state of one service that outlives the agent's process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct KeptService {
     /// The latest epoch that the agent has heard of.
     pub epoch: Epoch,
@@ -154,9 +155,11 @@ pub struct KeptService {
     pub surveyed: Epoch,
     /// The primary that the latest directive named. Without it a restarted agent could not pledge to any
     /// primary.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub holder: Option<Member>,
     /// The terms of the last promotion: how many replicas must have a write, and whether that is strict.
     /// None while unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub terms: Option<(u32, bool)>,
 }
 

@@ -7,8 +7,6 @@ use super::super::store::Remembered;
 use super::follow::Verdict;
 
 const HEAD: &str = "tenure mysql 1";
-/// The format with one more line: the verdict.
-const HEAD_WITH_VERDICT: &str = "tenure mysql 2";
 
 /// The role that the instance was last given.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,11 +42,7 @@ impl Remembered for Memory {
 
     fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines();
-        let judged = match lines.next()? {
-            HEAD => false,
-            HEAD_WITH_VERDICT => true,
-            _ => return None,
-        };
+        lines.next().filter(|head| *head == HEAD)?;
         let given = match lines.next()?.split_once(' ') {
             None => return None,
             Some(("none", _)) => None,
@@ -60,9 +54,9 @@ impl Remembered for Memory {
         };
         let number = lines.next()?.parse().ok().filter(|number| *number > 0)?;
         let run = lines.next()?.to_owned();
-        let verdict = match judged {
-            true => Some(verdict(lines.next()?)?),
-            false => None,
+        let verdict = match lines.next()? {
+            "none" => None,
+            line => Some(verdict(line)?),
         };
         let memory = Self {
             given,
@@ -79,14 +73,12 @@ impl Remembered for Memory {
             Some(Given::Replica) => "replica 0".to_owned(),
             Some(Given::Primary { acks }) => format!("primary {acks}"),
         };
+        let verdict = match &self.verdict {
+            None => "none".to_owned(),
+            Some((rejoin, tail)) => format!("{rejoin} {}", tail.replace(['\n', '\r'], " ")),
+        };
         let (number, run) = (self.number, &self.run);
-        match &self.verdict {
-            None => format!("{HEAD}\n{given}\n{number}\n{run}\n"),
-            Some((rejoin, tail)) => {
-                let tail = tail.replace(['\n', '\r'], " ");
-                format!("{HEAD_WITH_VERDICT}\n{given}\n{number}\n{run}\n{rejoin} {tail}\n")
-            }
-        }
+        format!("{HEAD}\n{given}\n{number}\n{run}\n{verdict}\n")
     }
 }
 
@@ -123,12 +115,12 @@ mod tests {
         }
         for rubbish in [
             "",
-            "tenure mysql 2\nnone 0\n9\na\n",
-            "tenure mysql 2\nnone 0\n9\na\nodd x\n",
-            "tenure mysql 1\nnone 0\n9\na\nahead x\n",
-            "tenure mysql 3\nnone 0\n9\na\n",
-            "tenure mysql 1\nprimary x\n9\na\n",
-            "tenure mysql 1\nnone 0\n0\na\n",
+            "tenure mysql 1\nnone 0\n9\na\n",
+            "tenure mysql 1\nnone 0\n9\na\nodd x\n",
+            "tenure mysql 1\nnone 0\n9\na\nnone\nahead x\n",
+            "tenure mysql 2\nnone 0\n9\na\nnone\n",
+            "tenure mysql 1\nprimary x\n9\na\nnone\n",
+            "tenure mysql 1\nnone 0\n0\na\nnone\n",
         ] {
             assert_eq!(Memory::parse(rubbish), None, "{rubbish:?}");
         }

@@ -3,9 +3,7 @@
 
 use super::super::store::Remembered;
 
-/// The first line of an older file, which lacks the number of acknowledgements.
-const FIRST: &str = "tenure redis 1";
-const HEAD: &str = "tenure redis 2";
+const HEAD: &str = "tenure redis 1";
 
 /// The role that the instance was last given.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,20 +27,16 @@ impl Remembered for Memory {
 
     fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines();
-        let head = lines.next()?;
+        lines.next().filter(|head| *head == HEAD)?;
         let given = match lines.next()? {
             "primary" => Given::Primary,
             "replica" => Given::Replica,
             _ => return None,
         };
         let run = lines.next()?.to_owned();
-        let acks = match head {
-            FIRST => None,
-            HEAD => match lines.next()? {
-                "unknown" => None,
-                acks => Some(acks.parse().ok()?),
-            },
-            _ => return None,
+        let acks = match lines.next()? {
+            "unknown" => None,
+            acks => Some(acks.parse().ok()?),
         };
         lines.next().is_none().then_some(Self { given, run, acks })
     }
@@ -72,13 +66,11 @@ mod tests {
                 assert_eq!(Memory::parse(&memory.text()), Some(memory));
             }
         }
-        let earlier = Memory::parse("tenure redis 1\nprimary\nabc\n").unwrap();
-        assert_eq!((earlier.given, earlier.acks), (Given::Primary, None));
         for rubbish in [
             "",
-            "tenure redis 2\nprimary\nabc\n",
-            "tenure redis 2\nprimary\nabc\nmany\n",
-            "tenure redis 3\nprimary\nabc\n1\n",
+            "tenure redis 1\nprimary\nabc\n",
+            "tenure redis 1\nprimary\nabc\nmany\n",
+            "tenure redis 2\nprimary\nabc\n1\n",
             "tenure redis 1\nx\nabc\n",
         ] {
             assert_eq!(Memory::parse(rubbish), None, "{rubbish:?}");
