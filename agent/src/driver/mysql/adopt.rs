@@ -76,7 +76,12 @@ impl Mysql {
         if !waits && self.waits_for_replicas(dialect).await.is_err() {
             return false;
         }
-        if semi.clients > 0 || self.quiesced_until.is_none_or(|it| Instant::now() >= it) {
+        if semi.clients > 0
+            || self
+                .supervisor
+                .quiesced_until
+                .is_none_or(|it| Instant::now() >= it)
+        {
             self.adoption = None;
             // If this fails, the lock still ends with its connection.
             let _ = self.resume().await;

@@ -78,7 +78,11 @@ impl Job {
             ));
         }
         let start = "set `start`: after the copy the agent must start the instance again";
-        self.settings.start.is_none().then(|| start.to_owned())
+        self.settings
+            .process
+            .start
+            .is_none()
+            .then(|| start.to_owned())
     }
 
     pub(super) async fn run(self) -> Result<(), DriverError> {
@@ -266,8 +270,8 @@ impl Job {
 
     /// Stops the instance by the operator's `stop`, or else by `SHUTDOWN`, and waits until it is gone.
     async fn stop(&self) -> Result<(), DriverError> {
-        let within = self.settings.start_within;
-        if let Some(argv) = &self.settings.stop {
+        let within = self.settings.process.start_within;
+        if let Some(argv) = &self.settings.process.stop {
             let stopped = run(Errand {
                 argv,
                 verb: None,

@@ -14,27 +14,17 @@ use std::time::Duration;
 use tenure_core::agent::Feat;
 use tokio::time::{Instant, sleep};
 
-use super::super::run::{Errand, run};
+use super::super::store::FenceFailure;
 use super::dialect::Dialect;
 use super::line::{Answers, Line, Trouble};
 use super::status::Replication;
 use super::{DriverError, Mysql};
 
-/// How long a killed or stopped process may take to exit.
-const GONE_WITHIN: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// A statement that normally takes a millisecond counts as blocked after this time.
 const HELD_UP_AFTER: Duration = Duration::from_millis(100);
 /// Timeout of each statement that helps to end connections.
 const ENDED_WITHIN: Duration = Duration::from_millis(500);
-const STOP_OUTPUT_MAX: usize = 64 * 1024;
-
-/// Why the statements of a fence failed.
-enum Failed {
-    /// No process listens, so nothing can be written.
-    Gone,
-    Error(DriverError),
-}
 
 /// Which connections to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,36 +127,39 @@ impl Mysql {
         let failed = match self.fence_by_statement(orderly).await {
             Ok(own) => {
                 // Keep the probe running until here: it shows whether the instance is stuck.
-                self.beside().probe.turn(None);
-                self.fence_due = false;
+                self.supervisor.probe().turn(None);
+                self.supervisor.fence_due = false;
                 let lineage = self.lineage().await?;
                 return Ok(Feat::At(self.position(&own, &lineage)));
             }
-            Err(Failed::Gone) => {
-                self.beside().probe.turn(None);
+            Err(FenceFailure::Gone) => {
+                self.supervisor.probe().turn(None);
                 return Ok(Feat::At(None));
             }
-            Err(Failed::Error(error)) => error,
+            Err(FenceFailure::Error(error)) => error,
         };
-        self.last_resort(failed).await?;
+        // An orderly stop of MySQL may report success for commits that no replica has. A killed process reports
+        // nothing, so the agent kills MySQL first. `stop` then keeps a service manager from restarting it.
+        let kill_first = self.dialect != Some(Dialect::MariaDb);
+        self.supervisor.last_resort(failed, kill_first).await?;
         Ok(Feat::At(None))
     }
 
-    async fn fence_by_statement(&mut self, orderly: bool) -> Result<Replication, Failed> {
+    async fn fence_by_statement(&mut self, orderly: bool) -> Result<Replication, FenceFailure> {
         let error = |this: &Self, trouble: Trouble| match trouble {
-            Trouble::Refused => Failed::Gone,
+            Trouble::Refused => FenceFailure::Gone,
             trouble @ (Trouble::Unreachable(_)
             | Trouble::Silent(_)
             | Trouble::Denied(_)
             | Trouble::Said { .. }) => {
-                Failed::Error(trouble.about(&this.dial.endpoint, "the fence"))
+                FenceFailure::Error(trouble.about(&this.dial.endpoint, "the fence"))
             }
         };
         let until = Instant::now() + self.settings.fence_within * 2;
         let dialect = loop {
             match self.acting.line(&self.dial).await {
                 Ok(line) => break line.dialect,
-                Err(Trouble::Refused) => return Err(Failed::Gone),
+                Err(Trouble::Refused) => return Err(FenceFailure::Gone),
                 Err(trouble) if Instant::now() >= until => return Err(error(self, trouble)),
                 Err(_) => sleep(LOOK_EVERY).await,
             }
@@ -177,10 +170,10 @@ impl Mysql {
                 .await
                 .map_err(|trouble| error(self, trouble))?;
         }
-        self.quiesced_until = None;
-        let own = self.proven(dialect).await.map_err(Failed::Error)?;
+        self.supervisor.quiesced_until = None;
+        let own = self.proven(dialect).await.map_err(FenceFailure::Error)?;
         if !orderly {
-            self.let_replicas_go().await.map_err(Failed::Error)?;
+            self.let_replicas_go().await.map_err(FenceFailure::Error)?;
         }
         Ok(own)
     }
@@ -293,61 +286,6 @@ impl Mysql {
             self.end_connection(id).await?;
         }
         Ok(())
-    }
-
-    /// Stops or kills an instance that cannot be fenced by statements, if the operator's settings allow it.
-    async fn last_resort(&mut self, failed: DriverError) -> Result<(), DriverError> {
-        let settings = self.settings.clone();
-        if let Some(stop) = &settings.stop {
-            let killed = self.killed_before_stop().await;
-            let stopped = run(Errand {
-                argv: stop,
-                verb: None,
-                environment: &[],
-                within: settings.start_within,
-                output_max: STOP_OUTPUT_MAX,
-            });
-            let stopped = stopped.await.is_ok_and(|ran| ran.status.success());
-            if (stopped || killed) && self.is_gone_soon().await {
-                return Ok(());
-            }
-        }
-        if !settings.kill_when_stuck {
-            return Err(failed);
-        }
-        let Some(process) = self.beside().exit.process() else {
-            return Err(DriverError::Local {
-                what: format!("cannot kill the instance at {}", self.dial.endpoint),
-                why: format!("its process was not found on this machine ({failed})"),
-            });
-        };
-        let killed = process.kill(GONE_WITHIN).await;
-        killed.map_err(|why| DriverError::Local {
-            what: format!("cannot kill the instance at {}", self.dial.endpoint),
-            why,
-        })
-    }
-
-    /// An orderly stop of MySQL may report success for commits that no replica has. A killed process reports
-    /// nothing, so the agent kills MySQL first. `stop` then keeps a service manager from restarting it.
-    async fn killed_before_stop(&mut self) -> bool {
-        let process = self.beside().exit.process();
-        match process.filter(|_| self.dialect != Some(Dialect::MariaDb)) {
-            Some(process) => process.kill(GONE_WITHIN).await.is_ok(),
-            None => false,
-        }
-    }
-
-    /// Waits until the port refuses connections. False if it still accepts them after [`GONE_WITHIN`].
-    pub(super) async fn is_gone_soon(&self) -> bool {
-        let until = Instant::now() + GONE_WITHIN;
-        while Instant::now() < until {
-            if matches!(self.dial.tcp().await, Err(Trouble::Refused)) {
-                return true;
-            }
-            sleep(LOOK_EVERY).await;
-        }
-        false
     }
 }
 

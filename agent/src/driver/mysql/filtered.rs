@@ -35,7 +35,7 @@ impl Mysql {
     /// Notes the filter of a replica durably, because the next run of the server may have no filter.
     pub(super) fn note_filter(&mut self, seen: &Seen) {
         let replica = seen.replication.replica.as_ref();
-        let replica = replica.filter(|_| self.managed && !self.was_primary());
+        let replica = replica.filter(|_| self.supervisor.managed && !self.was_primary());
         let Some(filter) = replica.and_then(|replica| replica.filter.clone()) else {
             return;
         };

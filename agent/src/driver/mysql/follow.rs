@@ -70,7 +70,7 @@ impl Mysql {
     }
 
     async fn follow_now(&mut self, epoch: Epoch, primary: Endpoint) -> Result<Feat, DriverError> {
-        self.beside().probe.turn(None);
+        self.supervisor.probe().turn(None);
         self.permits = None;
         self.copy_goes_on(COPY_PATIENCE).await?;
         let (dialect, own) = self.is_as_seen().await?;
@@ -98,7 +98,7 @@ impl Mysql {
         }
         self.attach(dialect, &primary).await?;
         self.is_fed_by(&primary, &theirs);
-        self.fence_due = false;
+        self.supervisor.fence_due = false;
         self.given = Some(Given::Replica);
         self.verdict = None;
         self.upkeep.is_misattached = false;
@@ -290,7 +290,7 @@ impl Mysql {
         );
         self.told("setting up replication", &text).await?;
         self.pause = None;
-        self.quiesced_until = None;
+        self.supervisor.quiesced_until = None;
         // The next look notices a link that is still down.
         let _ = timeout(self.settings.link_within, self.link(dialect)).await;
         Ok(())

@@ -49,7 +49,6 @@ mod reclone;
 mod rejoin;
 mod roles;
 mod room;
-mod saving;
 mod scheduled;
 mod semisync;
 mod settings;
@@ -68,12 +67,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tenure_core::agent::{Action, Feat, Observation};
-use tenure_core::{Endpoint, Epoch, Position, ServiceName};
+use tenure_core::{Endpoint, Epoch, ServiceName};
 use tokio::time::Instant;
 
-use super::presence::PresenceTeller;
-use super::start::Starter;
-use super::store::{ExitWatch, Keeper, Probe, Sight};
+use super::store::{Keeper, Saving, Sight, Supervisor};
 use super::{ConfigError, Doing, Driver, DriverError, InstanceAt, PresenceWatch};
 use acting::Acting;
 use adopt::Adoption;
@@ -85,7 +82,6 @@ use pause::Pause;
 use probe::RowWriter;
 use process::is_same;
 use reclone::Copying;
-use saving::Saving;
 use settings::Settings;
 use stuck::Stuck;
 use upkeep::Upkeep;
@@ -104,13 +100,9 @@ pub(super) struct Mysql {
     acting: Acting,
     /// The connection to the primary that the agent asked last.
     beyond: Option<(Endpoint, Line)>,
-    presence: PresenceTeller,
-    /// Background tasks. The first call starts them, because they need a tokio runtime.
-    beside: Option<Beside>,
-    starter: Starter,
+    supervisor: Supervisor,
     memory: Keeper<Memory>,
-    sight: Sight,
-    saving: Saving,
+    saving: Saving<tail::Wanted, tail::Tail>,
     /// Of the server that answered last.
     dialect: Option<Dialect>,
     version: String,
@@ -121,11 +113,6 @@ pub(super) struct Mysql {
     sought: bool,
     /// The role that the agent gave the instance last.
     given: Option<Given>,
-    /// Whether the agent has ever commanded this instance. It changes nothing on an instance that it never
-    /// commanded.
-    managed: bool,
-    /// The instance has restarted, and is not fenced yet.
-    fence_due: bool,
     /// Whether accounts and plug-ins are in place in this run of the server.
     prepared: bool,
     has_tables: bool,
@@ -139,7 +126,6 @@ pub(super) struct Mysql {
     pause: Option<Pause>,
     /// Set while the agent takes over a primary that already takes writes.
     adoption: Option<Adoption>,
-    quiesced_until: Option<Instant>,
     /// Why commits did not wait for replicas, and when the agent saw that.
     gap: Option<(String, Instant)>,
     /// How the data compared with the primary's, before a copy replaced it.
@@ -171,16 +157,8 @@ pub(super) struct Mysql {
 /// What the latest answered observation saw.
 #[derive(Debug, Default)]
 struct Last {
-    writable: bool,
-    position: Option<Position>,
     datadir: String,
     server_id: u64,
-}
-
-/// Background tasks that run beside observations and actions.
-struct Beside {
-    exit: ExitWatch,
-    probe: Probe,
 }
 
 impl Mysql {
@@ -189,26 +167,31 @@ impl Mysql {
         let settings = Settings::parse(&instance, table)?;
         let memory = Keeper::<Memory>::new(&instance.folder, &instance.service);
         let known = memory.latest().cloned();
+        let dial = Dial::new(&settings);
+        let mut supervisor = Supervisor::new(
+            settings.endpoint.clone(),
+            settings.connect_within,
+            settings.process.clone(),
+            Sight::new(&instance.folder, &instance.service, sight::PATIENCE),
+            dial.clone(),
+            RowWriter(dial.by(Self::probe_login(&settings))),
+        );
+        supervisor.managed = known.as_ref().is_some_and(|known| known.given.is_some());
         Ok(Self {
-            dial: Dial::new(&settings),
-            starter: Starter::new(settings.start.clone(), settings.start_within),
+            dial,
+            supervisor,
             announced: instance.endpoint,
             watching: None,
             acting: Acting::default(),
             beyond: None,
-            presence: PresenceTeller::new(),
-            beside: None,
             memory,
-            sight: Sight::new(&instance.folder, &instance.service, sight::PATIENCE),
-            saving: Saving::default(),
+            saving: Saving::new("transactions"),
             dialect: None,
             version: String::new(),
-            managed: known.as_ref().is_some_and(|known| known.given.is_some()),
             given: known.as_ref().and_then(|known| known.given),
             number: known.as_ref().map_or(0, |known| known.number),
             process: known.as_ref().map(|known| known.run.clone()),
             sought: false,
-            fence_due: false,
             prepared: false,
             has_tables: false,
             careless: false,
@@ -217,7 +200,6 @@ impl Mysql {
             permits: None,
             pause: None,
             adoption: None,
-            quiesced_until: None,
             gap: None,
             verdict: known.and_then(|known| known.verdict),
             copying: None,
@@ -238,14 +220,9 @@ impl Mysql {
         })
     }
 
-    fn beside(&mut self) -> &Beside {
-        self.beside.get_or_insert_with(|| {
-            let probing = self.dial.by(Self::probe_login(&self.settings));
-            Beside {
-                exit: ExitWatch::start(self.dial.clone(), self.presence.clone()),
-                probe: Probe::start(RowWriter(probing), self.settings.probe_every),
-            }
-        })
+    /// The core's number for the process that was seen last; 0 if there was none.
+    fn run_number(&self) -> u64 {
+        self.process.as_ref().map_or(0, |_| self.number)
     }
 
     /// Whether the instance is MariaDB or MySQL. Asks it only once.
@@ -315,8 +292,7 @@ impl Mysql {
     }
 
     async fn carry_out(&mut self, action: Action) -> Result<Feat, DriverError> {
-        self.beside();
-        self.managed |= !matches!(action, Action::Measure | Action::Probe { .. });
+        self.supervisor.action_begins(&action);
         match action {
             Action::Promote {
                 epoch,
@@ -350,7 +326,6 @@ impl Driver for Mysql {
     }
 
     fn presence(&mut self) -> PresenceWatch {
-        self.beside();
-        self.presence.watch()
+        self.supervisor.presence()
     }
 }

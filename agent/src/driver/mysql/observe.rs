@@ -3,11 +3,10 @@
 
 use std::time::Duration;
 
+use tenure_core::Presence;
 use tenure_core::agent::{Observation, Observed};
-use tenure_core::{Attributes, Health, Millis, Presence};
 use tokio::time::Instant;
 
-use super::super::note;
 use super::dialect::Dialect;
 use super::lineage::{self, Lineage};
 use super::probe;
@@ -43,12 +42,17 @@ impl Look {
 
 impl Mysql {
     pub(super) async fn look(&mut self) -> Observation {
-        self.beside();
+        self.supervisor.tasks();
         match self.looked().await {
             Ok(Ok(look)) => self.answered(look).await,
-            Ok(Err(error)) => self.unanswered(Presence::Running, &error.to_string()),
+            Ok(Err(error)) => {
+                self.supervisor
+                    .unanswered(self.run_number(), Presence::Running, &error.to_string())
+            }
             Err(Trouble::Refused) => self.gone().await,
-            Err(trouble) => self.unseen(trouble.at_login()),
+            Err(trouble) => self
+                .supervisor
+                .unseen(self.run_number(), &trouble.at_login()),
         }
     }
 
@@ -92,52 +96,23 @@ impl Mysql {
 
     /// The port refuses connections, so there is no process.
     async fn gone(&mut self) -> Observation {
-        self.presence.say(Presence::Exited);
-        self.beside().probe.turn(None);
+        self.supervisor.note_exit();
         self.end_lingering().await;
         self.last = Last::default();
         self.watching = None;
-        let copying = self.copying.as_ref().is_some_and(Copying::is_under_way);
         // The instance must not run while its data is replaced.
-        if !copying && self.starter.is_down().await {
-            // An instance that the agent starts must take no writes until the agent promotes it.
-            self.fence_due = true;
-        }
-        if !copying {
+        if !self.copying.as_ref().is_some_and(Copying::is_under_way) {
+            self.supervisor.start_if_due().await;
             // Take in a completed copy now, so that the next process counts as a new store.
             let _ = self.copy_goes_on(Duration::ZERO).await;
         }
-        let why = match self.starter.failed() {
-            Some(why) => format!("not running; its start failed: {why}"),
-            None => format!("nothing listens at {}", self.dial.endpoint),
-        };
-        self.unanswered(Presence::Exited, &why)
-    }
-
-    /// What the agent reports of an instance that does not answer. It repeats what it knew last.
-    pub(super) fn unanswered(&mut self, presence: Presence, why: &str) -> Observation {
-        let stalled = match self.last.writable {
-            true => self.beside().probe.verdict().stalled,
-            false => Millis(0),
-        };
-        let known = presence != Presence::Exited && self.process.is_some();
-        Observation {
-            presence,
-            run: if known { self.number } else { 0 },
-            health: Health::Failing,
-            role: Observed::Nothing,
-            position: self.last.position.clone(),
-            stalled,
-            note: note(why),
-            attributes: Attributes::default(),
-        }
+        self.supervisor.exited()
     }
 
     async fn answered(&mut self, mut look: Look) -> Observation {
-        self.presence.say(Presence::Running);
-        self.starter.is_up();
+        self.supervisor.note_running();
         self.is_run(&look);
-        if self.fence_due && self.fence(false).await.is_ok() {
+        if self.supervisor.fence_due && self.fence(false).await.is_ok() {
             look.seen.read_only = true;
         }
         if !self.has_tables {
@@ -167,12 +142,12 @@ impl Mysql {
         self.keep_as_set(look.dialect, &look.seen).await;
         self.keep_probing(&look).await;
         let linked = look.role(self.given) == Observed::Following { linked: true };
-        if linked && self.managed {
+        if linked && self.supervisor.managed {
             self.remember(Given::Replica);
         }
+        self.supervisor.writable = look.role(self.given) == Observed::Writable;
+        self.supervisor.position = self.position(&look.seen.replication, &look.lineage);
         self.last = Last {
-            writable: look.role(self.given) == Observed::Writable,
-            position: self.position(&look.seen.replication, &look.lineage),
             datadir: look.seen.datadir.clone(),
             server_id: look.seen.server_id,
         };
@@ -191,7 +166,10 @@ impl Mysql {
         self.process = Some(look.run.clone());
         self.sought = true;
         let process = self.watching.as_ref().and_then(|line| line.process.clone());
-        self.beside().exit.is(process.map(|process| process.local));
+        self.supervisor
+            .tasks()
+            .exit
+            .is(process.map(|process| process.local));
         if !another {
             return;
         }
@@ -209,7 +187,7 @@ impl Mysql {
             self.number = number_of(&look.run);
         }
         self.careless = look.seen.acknowledges && !first;
-        self.fence_due = self.managed && !first;
+        self.supervisor.fence_due = self.supervisor.managed && !first;
         self.keep_in_mind();
     }
 
@@ -245,23 +223,12 @@ impl Mysql {
         }
     }
 
-    /// The probe writes real data. So it writes only to a primary that the agent manages.
+    /// Turns the probe's writes on or off, and finds out what an overdue one waits for.
     async fn keep_probing(&mut self, look: &Look) {
         let writable = look.role(self.given) == Observed::Writable;
-        let epoch = self.epoch;
-        let epoch = (writable && self.managed && self.has_tables && self.prepared).then_some(epoch);
-        let held = self
-            .quiesced_until
-            .is_some_and(|until| Instant::now() < until);
-        if !held {
-            self.quiesced_until = None;
-        }
-        let probe = &self.beside().probe;
-        probe.turn(epoch);
-        if held {
-            probe.forgive();
-        }
-        let Some(connection) = probe.overdue() else {
+        let writes = writable && self.has_tables && self.prepared;
+        self.supervisor.keep_probing(writes.then_some(self.epoch));
+        let Some(connection) = self.supervisor.probe().overdue() else {
             return;
         };
         // A commit that waits for replicas also blocks the commits behind it. So look for such a commit, not
@@ -276,7 +243,7 @@ impl Mysql {
             return;
         };
         let wait = probe::wait(found.text("state"), look.seen.semi.clients > 0);
-        self.beside().probe.waits_for(connection, wait);
+        self.supervisor.probe().waits_for(connection, wait);
     }
 }
 

@@ -64,7 +64,7 @@ impl Mysql {
         let until = Instant::now() + lasting;
         self.pause = None;
         // Set this before the lock is requested, because the lock may hold the probe's write at once.
-        self.quiesced_until = Some(until);
+        self.supervisor.quiesced_until = Some(until);
         let about = |trouble: Trouble| trouble.about(&self.dial.endpoint, "a pause of writes");
         let mut line = self.dial.line().await.map_err(about)?;
         // A lock that waits behind a long statement already blocks everybody else. So give up before the
@@ -74,7 +74,7 @@ impl Mysql {
         if let Err(trouble) = locked {
             let error = trouble.about(&self.dial.endpoint, "FLUSH TABLES WITH READ LOCK");
             self.end_connection(u64::from(line.id())).await?;
-            self.quiesced_until = None;
+            self.supervisor.quiesced_until = None;
             return Err(error);
         }
         self.pause = Some(Pause::new(line, until));
@@ -89,8 +89,8 @@ impl Mysql {
             // If this fails, the lock still ends with the connection.
             let _ = line.ask("UNLOCK TABLES", within).await;
         }
-        self.quiesced_until = None;
-        self.beside().probe.forgive();
+        self.supervisor.quiesced_until = None;
+        self.supervisor.probe().forgive();
         Ok(Feat::Done)
     }
 

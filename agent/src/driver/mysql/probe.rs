@@ -38,6 +38,7 @@ fn is_for_replicas(state: &str) -> bool {
 }
 
 /// Writes the probe's row. Its connections use the probe's account.
+#[derive(Clone)]
 pub(super) struct RowWriter(pub(super) Dial);
 
 impl Writer for RowWriter {

@@ -8,11 +8,11 @@ use std::time::Duration;
 use tenure_core::{Endpoint, Epoch, Note, Rejoin};
 
 use super::super::note;
+use super::super::store::OnDiverged;
 use super::dialect::Dialect;
 use super::follow::{Theirs, Verdict};
 use super::gtid::{Gtids, Written};
 use super::lineage::{Compared, Holding};
-use super::settings::OnDiverged;
 use super::strays::Strays;
 use super::tail::{Tail, Wanted};
 use super::{DriverError, Given, Mysql};
@@ -115,7 +115,10 @@ impl Mysql {
             strays,
             to: saves.then(|| self.settings.save_dir.join(name)),
         };
-        self.saving.tail(wanted, SAVE_PATIENCE).await
+        let saving = self.saving.tail(wanted, SAVE_PATIENCE, |wanted, bytes| {
+            tokio::task::spawn_blocking(move || super::tail::read(&wanted, &bytes))
+        });
+        saving.await
     }
 
     /// The paths of the binary logs. Only an agent on the same machine can read them.

@@ -106,8 +106,8 @@ impl Mysql {
         }
         self.prepare(dialect).await?;
         self.epoch = epoch;
-        self.fence_due = false;
-        self.beside().probe.turn(Some(epoch));
+        self.supervisor.fence_due = false;
+        self.supervisor.probe().turn(Some(epoch));
         Ok(Feat::Done)
     }
 

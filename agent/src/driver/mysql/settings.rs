@@ -7,18 +7,8 @@ use serde::Deserialize;
 use tenure_core::{Endpoint, Millis};
 
 use super::super::settings::{program, secret, typed, within};
-use super::super::store::Secret;
+use super::super::store::{OnDiverged, ProcessSettings, Secret};
 use super::super::{ConfigError, InstanceAt, store};
-
-/// What to do with transactions that no other instance has, before an instance follows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum OnDiverged {
-    /// Save them to a file, then copy all data from the primary.
-    SaveAndResync,
-    /// Keep the instance fenced until an operator decides.
-    Hold,
-}
 
 /// The table as an operator writes it. Times are in milliseconds.
 #[derive(Debug, Deserialize)]
@@ -92,9 +82,7 @@ pub(super) struct Settings {
     pub(super) login: Login,
     /// The password of the accounts that the agent creates for replicas.
     pub(super) replication_password: Secret,
-    pub(super) start: Option<Vec<String>>,
-    pub(super) stop: Option<Vec<String>>,
-    pub(super) kill_when_stuck: bool,
+    pub(super) process: ProcessSettings,
     pub(super) connect_within: Duration,
     /// How long one round trip may take.
     pub(super) answer_within: Duration,
@@ -105,8 +93,6 @@ pub(super) struct Settings {
     pub(super) link_within: Duration,
     /// How long one call waits for the instance to apply what it received.
     pub(super) apply_within: Duration,
-    pub(super) start_within: Duration,
-    pub(super) probe_every: Duration,
     pub(super) on_diverged: OnDiverged,
     /// Accounts that may stay attached although they are not members, because they acknowledge nothing.
     pub(super) readers: Vec<String>,
@@ -143,16 +129,18 @@ impl Settings {
                 password,
             },
             replication_password,
-            start: argv("start", written.start)?,
-            stop: argv("stop", written.stop)?,
-            kill_when_stuck: written.kill_when_stuck,
+            process: ProcessSettings {
+                start: argv("start", written.start)?,
+                stop: argv("stop", written.stop)?,
+                kill_when_stuck: written.kill_when_stuck,
+                start_within: within("start_within", written.start_within, 100, 600_000)?,
+                probe_every: within("probe_every", written.probe_every, 20, 60_000)?,
+            },
             connect_within: within("connect_within", written.connect_within, 10, 10_000)?,
             answer_within: within("answer_within", written.answer_within, 10, 10_000)?,
             fence_within: within("fence_within", written.fence_within, 10, 60_000)?,
             link_within: within("link_within", written.link_within, 1, 10_000)?,
             apply_within: within("apply_within", written.apply_within, 10, 60_000)?,
-            start_within: within("start_within", written.start_within, 100, 600_000)?,
-            probe_every: within("probe_every", written.probe_every, 20, 60_000)?,
             on_diverged: written.on_diverged,
             readers: written.readers,
             save_dir: written.save_dir.unwrap_or(instance.folder.join("tails")),
@@ -184,7 +172,7 @@ mod tests {
         assert_eq!(settings.login.username, "tenure");
         assert_eq!(settings.replication_password.text(), "a");
         assert_eq!(settings.save_dir, PathBuf::from("/nowhere/tails"));
-        assert!(!settings.kill_when_stuck && settings.start.is_none());
+        assert!(!settings.process.kill_when_stuck && settings.process.start.is_none());
         assert_eq!(format!("{:?}", settings.login), "Login(\"tenure\")");
     }
 

@@ -19,7 +19,7 @@ const VALUE_MAX: usize = 1_000;
 
 impl Mysql {
     pub(super) fn as_seen(&mut self, look: &Look, stranger: Option<String>) -> Observation {
-        let verdict = self.beside().probe.verdict();
+        let verdict = self.supervisor.probe().verdict();
         let own = &look.seen.replication;
         let replica = own.replica.as_ref().filter(|_| !self.was_primary());
         self.stuck = Stuck::after(self.stuck.take(), own);
@@ -71,7 +71,7 @@ impl Mysql {
     }
 
     fn last_position(&self) -> Option<Position> {
-        self.last.position.clone()
+        self.supervisor.position.clone()
     }
 
     fn gap_told(&mut self) -> Option<String> {

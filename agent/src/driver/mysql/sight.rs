@@ -6,7 +6,7 @@ use tenure_core::Presence;
 use tenure_core::agent::{Action, Feat, Observation};
 
 use super::super::store::{by_address, warn};
-use super::{DriverError, Mysql, Trouble};
+use super::{DriverError, Mysql};
 
 /// How long a server may answer nothing while its process works. One long statement does not silence a
 /// server, because its statements run side by side. So a silent server that works is short of processors.
@@ -18,9 +18,8 @@ impl Mysql {
         let mut seen = self.look().await;
         let line = self.watching.as_ref();
         let process = line.and_then(|line| line.id);
-        let exits = self.presence.exits();
-        let _busy = self.sight.saw(&seen, process, exits);
-        if self.managed && seen.presence == Presence::Running {
+        let _busy = self.supervisor.saw(&seen, process);
+        if self.supervisor.managed && seen.presence == Presence::Running {
             self.keep_room().await;
             warn(&mut seen, self.dial.room().said());
         }
@@ -44,23 +43,8 @@ impl Mysql {
         let action = by_address(action, self.settings.connect_within).await;
         let done = self.carry_out(action.clone()).await;
         if done.is_ok() {
-            self.sight.did(&action);
+            self.supervisor.action_succeeded(&action);
         }
         done
-    }
-
-    /// What the agent reports after a look that failed.
-    pub(super) fn unseen(&mut self, trouble: Trouble) -> Observation {
-        let exits = self.presence.exits();
-        if let Some(unseen) = self.sight.instead(&trouble, exits) {
-            // The agent could not look, so this time must not count as a stall.
-            self.beside().probe.forgive();
-            return unseen;
-        }
-        let presence = match trouble.is_answer() {
-            true => Presence::Running,
-            false => self.presence.now(),
-        };
-        self.unanswered(presence, &trouble.to_string())
     }
 }

@@ -78,7 +78,8 @@ impl Mysql {
     pub(super) async fn apply_again(&mut self, dialect: Dialect, own: &Replication) {
         let stopped = own.replica.as_ref();
         let stopped = stopped.filter(|it| !it.applies && !it.apply_error.is_empty());
-        let Some(replica) = stopped.filter(|_| self.managed && !self.was_primary()) else {
+        let Some(replica) = stopped.filter(|_| self.supervisor.managed && !self.was_primary())
+        else {
             return;
         };
         self.stuck = Stuck::after(self.stuck.take(), own);

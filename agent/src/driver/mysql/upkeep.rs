@@ -133,7 +133,7 @@ impl Mysql {
     /// Creates the agent's tables again if somebody has dropped or changed them. Without them the probe
     /// fails, and no position is known.
     async fn keep_tables(&mut self, done: &Gtids) -> Result<(), DriverError> {
-        if self.epoch == Epoch(0) || self.beside().probe.overdue().is_some() {
+        if self.epoch == Epoch(0) || self.supervisor.probe().overdue().is_some() {
             return Ok(());
         }
         let answers = self.told("checking the agent's tables", COLUMNS).await?;
@@ -162,7 +162,8 @@ impl Mysql {
     /// Continues with a primary that an earlier agent promoted. This agent does not know the epoch yet, nor
     /// whether the accounts are in order.
     pub(super) async fn take_over(&mut self, dialect: Dialect, epoch: Option<u64>) {
-        let Some(epoch) = epoch.filter(|_| self.managed && !self.prepared && !self.fence_due)
+        let Some(epoch) = epoch
+            .filter(|_| self.supervisor.managed && !self.prepared && !self.supervisor.fence_due)
         else {
             return;
         };
@@ -174,8 +175,10 @@ impl Mysql {
 
     /// Repairs what differs from what the agent needs. The next look retries what fails now.
     pub(super) async fn keep_up(&mut self, dialect: Dialect, seen: &Seen) {
-        let held = self.pause.is_some() || self.quiesced_until.is_some() || self.copying.is_some();
-        if !self.managed || !self.prepared || held {
+        let held = self.pause.is_some()
+            || self.supervisor.quiesced_until.is_some()
+            || self.copying.is_some();
+        if !self.supervisor.managed || !self.prepared || held {
             return;
         }
         for (what, text) in seen.repairs(dialect) {
@@ -237,7 +240,7 @@ impl Mysql {
         let told = match seen.read_only {
             true => self.events_of_replica(dialect, &events).await?,
             // A commit that waits for replicas would block this look too.
-            false if self.beside().probe.overdue().is_some() => None,
+            false if self.supervisor.probe().overdue().is_some() => None,
             false => self.events_of_primary(&events).await?,
         };
         remarks.extend(told);

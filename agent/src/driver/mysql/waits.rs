@@ -123,7 +123,7 @@ impl Mysql {
             self.waits.cut_off = None;
         }
         // A copy needs the instance open. A promotion does too, but no look runs during one.
-        if seen.read_only && !seen.sealed && self.managed && self.copying.is_none() {
+        if seen.read_only && !seen.sealed && self.supervisor.managed && self.copying.is_none() {
             let what = "the switch to super-read-only";
             let _ = self.told(what, dialect.close()).await;
         }

@@ -201,7 +201,7 @@ impl Redis {
         pipe.cmd("CLIENT").arg("UNPAUSE");
         let answers = self.told(&["REPLICAOF"], &pipe).await?;
         answers.all_done()?;
-        self.quiesced_until = None;
+        self.supervisor.quiesced_until = None;
         self.followed = Some(Followed {
             epoch,
             primary: primary.clone(),

@@ -6,19 +6,16 @@ use redis::Pipeline;
 use tenure_core::agent::Feat;
 use tokio::time::{Instant, sleep};
 
-use super::super::run::{Errand, run};
+use super::super::store::FenceFailure;
 use super::answer::Answers;
 use super::info::Replication;
 use super::roles::replication;
 use super::{DriverError, FENCED, NOWHERE, Redis, Trouble};
 
-/// How long a process may take to exit after the agent has stopped or killed it.
-const GONE_WITHIN: Duration = Duration::from_secs(5);
-/// Poll interval for a remote process, whose exit the agent cannot await.
+/// The pause before the next attempt.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// The pause after the agent has told a script to end.
 const SCRIPT_ENDS: Duration = Duration::from_millis(2);
-const STOP_OUTPUT_MAX: usize = 64 * 1024;
 
 /// The commands of a fence. The last two are sent only outside a switchover.
 pub(super) const FENCE_WORDS: &[&str] = &[
@@ -33,13 +30,6 @@ pub(super) const FENCE_WORDS: &[&str] = &[
 ];
 const SET: usize = 4;
 const INFO: usize = 5;
-
-/// How a fence failed.
-enum Failed {
-    /// No process runs, so nothing can take writes.
-    Gone,
-    Error(DriverError),
-}
 
 impl Redis {
     /// The commands that fence the instance.
@@ -73,7 +63,7 @@ impl Redis {
 
     /// Fences the instance, and proves it by the settings that the instance shows afterwards.
     pub(super) async fn fence(&mut self, orderly: bool) -> Result<Feat, DriverError> {
-        self.beside().probe.turn(None);
+        self.supervisor.probe().turn(None);
         (self.permits, self.acks) = (None, None);
         let mut told = self.fence_by_command(orderly).await;
         if orderly && told.is_ok() {
@@ -84,14 +74,14 @@ impl Redis {
         }
         let failed = match told {
             Ok(own) => return Ok(Feat::At(own.position(self.was_primary()))),
-            Err(Failed::Gone) => return Ok(Feat::At(None)),
-            Err(Failed::Error(error)) => error,
+            Err(FenceFailure::Gone) => return Ok(Feat::At(None)),
+            Err(FenceFailure::Error(error)) => error,
         };
-        self.last_resort(failed).await?;
+        self.supervisor.last_resort(failed, false).await?;
         Ok(Feat::At(None))
     }
 
-    async fn fence_by_command(&mut self, orderly: bool) -> Result<Replication, Failed> {
+    async fn fence_by_command(&mut self, orderly: bool) -> Result<Replication, FenceFailure> {
         let pipe = self.fencing(orderly);
         let until = Instant::now() + self.settings.fence_within;
         // The open connection may be dead without an error. So one attempt gets only half of the time.
@@ -99,10 +89,10 @@ impl Redis {
         loop {
             let answers = match self.acting.ask(&self.dial, &pipe, half).await {
                 Ok(values) => Answers::new(FENCE_WORDS, values),
-                Err(Trouble::Refused) => return Err(Failed::Gone),
+                Err(Trouble::Refused) => return Err(FenceFailure::Gone),
                 Err(trouble) if Instant::now() >= until => {
                     let error = trouble.about(&self.dial.endpoint, "the fence");
-                    return Err(Failed::Error(error));
+                    return Err(FenceFailure::Error(error));
                 }
                 Err(trouble) => {
                     if !matches!(trouble, Trouble::Silent(_)) {
@@ -115,7 +105,7 @@ impl Redis {
                 self.end_scripts(half).await;
                 continue;
             }
-            return self.proven(&answers).map_err(Failed::Error);
+            return self.proven(&answers).map_err(FenceFailure::Error);
         }
     }
 
@@ -133,7 +123,7 @@ impl Redis {
                 answer: format!("the value is {set} afterwards, not {FENCED}"),
             });
         }
-        self.fence_due = false;
+        self.supervisor.fence_due = false;
         replication(answers, INFO)
     }
 
@@ -146,49 +136,5 @@ impl Redis {
         // The answer to the next attempt shows whether this has worked.
         let _ = self.acting.ask(&self.dial, &pipe, within).await;
         sleep(SCRIPT_ENDS).await;
-    }
-
-    /// Stops or kills an instance that obeys no command, if the operator's settings allow it.
-    async fn last_resort(&mut self, failed: DriverError) -> Result<(), DriverError> {
-        let settings = self.settings.clone();
-        if let Some(stop) = &settings.stop {
-            let stopped = run(Errand {
-                argv: stop,
-                verb: None,
-                environment: &[],
-                within: settings.start_within,
-                output_max: STOP_OUTPUT_MAX,
-            });
-            if stopped.await.is_ok_and(|ran| ran.status.success()) && self.is_gone_soon().await {
-                return Ok(());
-            }
-        }
-        if !settings.kill_when_stuck {
-            return Err(failed);
-        }
-        let Some(process) = self.beside().exit.process() else {
-            return Err(DriverError::Local {
-                what: format!("cannot kill the instance at {}", self.dial.endpoint),
-                why: format!("its process is not known to be on this machine ({failed})"),
-            });
-        };
-        let killed = process.kill(GONE_WITHIN).await;
-        killed.map_err(|why| DriverError::Local {
-            what: format!("cannot kill the instance at {}", self.dial.endpoint),
-            why,
-        })
-    }
-
-    /// Waits until the instance's port refuses connections. False if it still accepts them after
-    /// [`GONE_WITHIN`].
-    async fn is_gone_soon(&self) -> bool {
-        let until = Instant::now() + GONE_WITHIN;
-        while Instant::now() < until {
-            if matches!(self.dial.tcp().await, Err(Trouble::Refused)) {
-                return true;
-            }
-            sleep(LOOK_EVERY).await;
-        }
-        false
     }
 }

@@ -8,6 +8,7 @@ use tenure_core::agent::Feat;
 use tenure_core::{Endpoint, Epoch, Note, Rejoin};
 
 use super::super::note;
+use super::super::store::OnDiverged;
 use super::attach::Theirs;
 use super::history::{compare, has_lost};
 use super::info::{Replication, Upstream, keys};
@@ -15,7 +16,6 @@ use super::line::host_and_port;
 use super::memory::Given;
 use super::probe::KEY_PREFIX;
 use super::roles::replication;
-use super::settings::OnDiverged;
 use super::tail::{Tail, Wanted};
 use super::{DriverError, FENCED, Redis};
 
@@ -41,7 +41,7 @@ impl Redis {
         epoch: Epoch,
         primary: Endpoint,
     ) -> Result<Feat, DriverError> {
-        self.beside().probe.turn(None);
+        self.supervisor.probe().turn(None);
         (self.permits, self.acks) = (None, None);
         let own = self.stand_still().await?;
         let upstream = own.replication.upstream.as_ref();
@@ -68,7 +68,7 @@ impl Redis {
         self.keep_from_older(&own, epoch, &primary, &theirs)?;
         let (rejoin, tail) = self.compared(own, epoch, &primary, &theirs, given).await?;
         self.attach(epoch, &primary, &theirs).await?;
-        self.fence_due = false;
+        self.supervisor.fence_due = false;
         let lost = matches!(rejoin, Rejoin::Ahead | Rejoin::Diverged);
         let told: Option<(Rejoin, Note)> = (was_primary || lost).then(|| (rejoin, note(&tail)));
         Ok(Feat::Follows(told))
@@ -203,7 +203,9 @@ impl Redis {
             stem: saves.then(|| self.settings.save_dir.join(stem)),
             history: own.track.history,
         };
-        let tail = self.saving.tail(&self.dial, wanted, SAVE_PATIENCE).await?;
+        let spawn =
+            |wanted, bytes| tokio::spawn(super::tail::read(self.dial.clone(), wanted, bytes));
+        let tail = self.saving.tail(wanted, SAVE_PATIENCE, spawn).await?;
         let matters = tail.counted.is_none_or(|counted| counted.changes > 0);
         if !saves && matters {
             return Err(self.held(primary, &tail));

@@ -85,7 +85,7 @@ impl Redis {
 
     /// Restores settings that an operator, a script or a reloaded file has changed.
     pub(super) async fn keep_settings(&mut self, own: &Replication, kept: &Kept) {
-        if !self.managed {
+        if !self.supervisor.managed {
             return;
         }
         let follows = own.upstream.as_ref().is_some_and(|it| !it.is_nowhere());

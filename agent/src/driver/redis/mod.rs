@@ -47,7 +47,6 @@ mod permit;
 mod probe;
 mod restart;
 mod roles;
-mod saving;
 mod settings;
 mod sight;
 mod stream;
@@ -59,12 +58,10 @@ use std::sync::Arc;
 
 use redis::Pipeline;
 use tenure_core::agent::{Action, Feat, Observation};
-use tenure_core::{Endpoint, Epoch, Position, ServiceName};
+use tenure_core::{Endpoint, Epoch, ServiceName};
 use tokio::time::Instant;
 
-use super::presence::PresenceTeller;
-use super::start::Starter;
-use super::store::{ExitWatch, Keeper, Probe, Room, Sight, Upkeep};
+use super::store::{Keeper, Room, Saving, Sight, Supervisor, Upkeep};
 use super::{ConfigError, Doing, Driver, DriverError, InstanceAt, PresenceWatch};
 use acting::Acting;
 use answer::Answers;
@@ -75,7 +72,6 @@ use memory::{Given, Memory};
 use permit::Permits;
 use probe::KeyWriter;
 use restart::Rewritten;
-use saving::Saving;
 use settings::{OnRestart, Settings};
 use waiting::Waiting;
 
@@ -98,18 +94,14 @@ pub(super) struct Redis {
     acting: Acting,
     /// The connection to the primary that this agent asked last.
     beyond: Option<(Endpoint, Line)>,
-    presence: PresenceTeller,
-    /// Background tasks. The first call within a tokio runtime starts them.
-    beside: Option<Beside>,
-    starter: Starter,
+    supervisor: Supervisor,
     memory: Keeper<Memory>,
-    sight: Sight,
     room: Room,
     /// The id of the process that was seen last, if it runs on this machine.
     local: Option<i32>,
     /// Why the instance recently did not answer, and when it answered again.
     slow: Option<(String, Instant)>,
-    saving: Saving,
+    saving: Saving<tail::Wanted, tail::Tail>,
     disk: Disk,
     /// The run id of the process that was seen last.
     run: Option<String>,
@@ -117,10 +109,6 @@ pub(super) struct Redis {
     given: Option<Given>,
     /// Whether the driver has looked for that process on this machine.
     sought: bool,
-    /// Whether the agent has ever sent this instance a command. The driver changes no instance before that.
-    managed: bool,
-    /// The instance was restarted and is not fenced yet.
-    fence_due: bool,
     epoch: Epoch,
     /// As primary: the replicas that may be attached. None until [`Action::Permit`] names them.
     permits: Option<Permits>,
@@ -133,21 +121,6 @@ pub(super) struct Redis {
     upkeep: Upkeep,
     /// The result of the latest `CONFIG REWRITE`.
     rewritten: Option<Rewritten>,
-    quiesced_until: Option<Instant>,
-    last: Last,
-}
-
-/// The result of the latest look that the instance answered.
-#[derive(Debug, Default)]
-struct Last {
-    writable: bool,
-    position: Option<Position>,
-}
-
-/// The tasks that run in the background of observations and actions.
-struct Beside {
-    exit: ExitWatch,
-    probe: Probe,
 }
 
 impl Redis {
@@ -157,28 +130,33 @@ impl Redis {
         let memory = Keeper::<Memory>::new(&instance.folder, &instance.service);
         let run = memory.latest().map(|memory| memory.run.clone());
         let acks = memory.latest().and_then(|memory| memory.acks);
+        let dial = Dial::new(&settings);
+        let mut supervisor = Supervisor::new(
+            settings.endpoint.clone(),
+            settings.connect_within,
+            settings.process.clone(),
+            Sight::new(&instance.folder, &instance.service, sight::PATIENCE),
+            dial.clone(),
+            KeyWriter::new(dial.clone(), &instance.service),
+        );
+        supervisor.managed = run.is_some();
         Ok(Self {
-            dial: Dial::new(&settings),
-            starter: Starter::new(settings.start.clone(), settings.start_within),
+            dial,
+            supervisor,
             service: instance.service.clone(),
             announced: instance.endpoint,
             watching: None,
             acting: Acting::default(),
             beyond: None,
-            presence: PresenceTeller::new(),
-            beside: None,
-            managed: run.is_some(),
             run,
             given: memory.latest().map(|memory| memory.given),
             sought: false,
             memory,
-            sight: Sight::new(&instance.folder, &instance.service, sight::PATIENCE),
             room: Room::default(),
             local: None,
             slow: None,
-            saving: Saving::default(),
+            saving: Saving::new("writes"),
             disk: Disk::new(settings.on_restart == OnRestart::Fence),
-            fence_due: false,
             epoch: Epoch(0),
             permits: None,
             connections_at: None,
@@ -187,20 +165,13 @@ impl Redis {
             waiting: Waiting::default(),
             upkeep: Upkeep::default(),
             rewritten: None,
-            quiesced_until: None,
-            last: Last::default(),
             settings: Arc::new(settings),
         })
     }
 
-    fn beside(&mut self) -> &Beside {
-        self.beside.get_or_insert_with(|| {
-            let writer = KeyWriter::new(self.dial.clone(), &self.service);
-            Beside {
-                exit: ExitWatch::start(self.dial.clone(), self.presence.clone()),
-                probe: Probe::start(writer, self.settings.probe_every),
-            }
-        })
+    /// The core's number for the process that was seen last; 0 if there was none.
+    fn run_number(&self) -> u64 {
+        self.run.as_deref().map_or(0, info::Process::number)
     }
 
     /// Sends commands on the connection for actions. `words` names each command, for error messages.
@@ -246,8 +217,7 @@ impl Redis {
     }
 
     async fn carry_out(&mut self, action: Action) -> Result<Feat, DriverError> {
-        self.beside();
-        self.managed |= !matches!(action, Action::Measure | Action::Probe { .. });
+        self.supervisor.action_begins(&action);
         match action {
             Action::Promote {
                 epoch,
@@ -279,7 +249,6 @@ impl Driver for Redis {
     }
 
     fn presence(&mut self) -> PresenceWatch {
-        self.beside();
-        self.presence.watch()
+        self.supervisor.presence()
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use redis::Pipeline;
 use tenure_core::agent::{Observation, Observed};
-use tenure_core::{Attributes, Health, Millis, Presence};
+use tenure_core::{Attributes, Health, Presence};
 use tokio::time::Instant;
 
 use super::super::note;
@@ -72,7 +72,7 @@ impl Seen {
 
 impl Redis {
     pub(super) async fn look(&mut self) -> Observation {
-        self.beside();
+        self.supervisor.tasks();
         let mut pipe = Pipeline::new();
         for section in ["server", "replication", "persistence", "memory"] {
             pipe.cmd("INFO").arg(section);
@@ -91,46 +91,17 @@ impl Redis {
 
     /// Reports that the instance's process is gone, because nothing listens on its port.
     pub(super) async fn gone(&mut self) -> Observation {
-        self.presence.say(Presence::Exited);
-        self.beside().probe.turn(None);
-        self.last = super::Last::default();
-        if self.starter.is_down().await {
-            // The agent has just started the instance itself. It must take no writes before a promotion.
-            self.fence_due = true;
-        }
-        let why = match self.starter.failed() {
-            Some(why) => format!("not running; its start failed: {why}"),
-            None => format!("nothing listens at {}", self.dial.endpoint),
-        };
-        self.unanswered(Presence::Exited, &why)
-    }
-
-    /// Reports an instance that does not answer. The run, the position and the stall are the last known ones.
-    pub(super) fn unanswered(&mut self, presence: Presence, why: &str) -> Observation {
-        let stalled = match self.last.writable {
-            true => self.beside().probe.verdict().stalled,
-            false => Millis(0),
-        };
-        let known = self.run.as_deref().filter(|_| presence != Presence::Exited);
-        Observation {
-            presence,
-            run: known.map_or(0, Process::number),
-            health: Health::Failing,
-            role: Observed::Nothing,
-            position: self.last.position.clone(),
-            stalled,
-            note: note(why),
-            attributes: Attributes::default(),
-        }
+        self.supervisor.note_exit();
+        self.supervisor.start_if_due().await;
+        self.supervisor.exited()
     }
 
     async fn answered(&mut self, mut seen: Seen) -> Observation {
-        self.presence.say(Presence::Running);
-        self.starter.is_up();
+        self.supervisor.note_running();
         let before = self.run.replace(seen.process.run.clone());
         let another = before.as_ref() != Some(&seen.process.run);
-        if another && before.is_some() && self.managed {
-            self.fence_due = true;
+        if another && before.is_some() && self.supervisor.managed {
+            self.supervisor.fence_due = true;
         }
         if another {
             // Replicas must not attach to a new process before its agent has checked it. So the agent makes
@@ -142,8 +113,8 @@ impl Redis {
             self.forget_process();
             self.look_for_commands().await;
         }
-        let kept = (!self.fence_due).then(|| seen.kept.clone());
-        if self.fence_due {
+        let kept = (!self.supervisor.fence_due).then(|| seen.kept.clone());
+        if self.supervisor.fence_due {
             seen = self.fenced_first(seen).await;
         }
         self.acting.warm_up(&self.dial).await;
@@ -154,22 +125,21 @@ impl Redis {
         if let Some(kept) = kept {
             self.keep_settings(&seen.replication, &kept).await;
         }
-        self.keep_probing(&seen);
+        let writes = seen.role(self.given) == Observed::Writable && !seen.persistence.loading;
+        self.supervisor.keep_probing(writes.then_some(self.epoch));
         let linked = seen.role(self.given) == Observed::Following { linked: true };
         let given = if linked {
             Some(Given::Replica)
         } else {
             self.given
         };
-        if let Some(given) = given.filter(|_| self.managed) {
+        if let Some(given) = given.filter(|_| self.supervisor.managed) {
             self.remember(given);
         }
-        self.last = super::Last {
-            writable: seen.role(self.given) == Observed::Writable,
-            position: seen.replication.position(self.was_primary()),
-        };
-        let restart = if self.managed {
-            let process = self.beside().exit.process();
+        self.supervisor.writable = seen.role(self.given) == Observed::Writable;
+        self.supervisor.position = seen.replication.position(self.was_primary());
+        let restart = if self.supervisor.managed {
+            let process = self.supervisor.tasks().exit.process();
             let file = &seen.process.file;
             let known = self.disk.look(process.as_ref(), file).await;
             Some(self.fence_restart(known, file).await)
@@ -194,7 +164,7 @@ impl Redis {
         let found = process.id.and_then(|id| LocalProcess::find(id, port));
         let old = |id: &i32| found.is_some() || has_run_for(*id, process.uptime_s);
         self.local = process.id.filter(old);
-        self.beside().exit.is(found);
+        self.supervisor.tasks().exit.is(found);
         self.sought = true;
     }
 
@@ -208,24 +178,6 @@ impl Redis {
             seen.replication = now;
         }
         seen
-    }
-
-    /// Turns the probe's writes on or off. The probe writes only to a primary that the agent manages.
-    fn keep_probing(&mut self, seen: &Seen) {
-        let writable = seen.role(self.given) == Observed::Writable && !seen.persistence.loading;
-        let epoch = self.epoch;
-        let epoch = (writable && self.managed).then_some(epoch);
-        let held = self
-            .quiesced_until
-            .is_some_and(|until| Instant::now() < until);
-        if !held {
-            self.quiesced_until = None;
-        }
-        let probe = &self.beside().probe;
-        probe.turn(epoch);
-        if held {
-            probe.forgive();
-        }
     }
 
     /// The reasons why the instance is not healthy.
@@ -252,7 +204,7 @@ impl Redis {
     }
 
     fn as_seen(&mut self, seen: &Seen, restart: Option<Restart>) -> Observation {
-        let verdict = self.beside().probe.verdict();
+        let verdict = self.supervisor.probe().verdict();
         let troubles = self.troubles(seen, verdict.why);
         let upstream = seen.replication.upstream.as_ref();
         // The leader leaves out a replica that does not link in time. A full resync takes longer, so the

@@ -13,6 +13,7 @@ use super::line::{Dial, Line, TOO_MANY, Trouble};
 pub(super) const KEY_PREFIX: &str = "tenure:probe:";
 
 /// Writes the probe's key.
+#[derive(Clone)]
 pub(super) struct KeyWriter {
     dial: Dial,
     key: String,

@@ -54,9 +54,9 @@ impl Redis {
         self.epoch = epoch;
         self.acks = Some(acks);
         self.followed = None;
-        self.fence_due = false;
-        self.quiesced_until = None;
-        self.beside().probe.turn(Some(epoch));
+        self.supervisor.fence_due = false;
+        self.supervisor.quiesced_until = None;
+        self.supervisor.probe().turn(Some(epoch));
         Ok(Feat::Done)
     }
 
@@ -96,7 +96,7 @@ impl Redis {
         pipe.cmd("INFO").arg("replication");
         // Set before the command is sent. From then on Redis may hold the probe's write, which must not count
         // as a stall.
-        self.quiesced_until = Some(Instant::now() + Duration::from_millis(lasting.0));
+        self.supervisor.quiesced_until = Some(Instant::now() + Duration::from_millis(lasting.0));
         let answers = self.told(WORDS, &pipe).await?;
         answers.all_done()?;
         let own = replication(&answers, 1)?;
@@ -114,8 +114,8 @@ impl Redis {
         let mut pipe = Pipeline::new();
         pipe.cmd("CLIENT").arg("UNPAUSE");
         self.told(&["CLIENT UNPAUSE"], &pipe).await?.all_done()?;
-        self.quiesced_until = None;
-        self.beside().probe.forgive();
+        self.supervisor.quiesced_until = None;
+        self.supervisor.probe().forgive();
         Ok(Feat::Done)
     }
 

@@ -7,19 +7,9 @@ use serde::Deserialize;
 use tenure_core::{Endpoint, Millis};
 
 use super::super::settings::{program, secret, typed, within};
-use super::super::store::Secret;
+use super::super::store::{OnDiverged, ProcessSettings, Secret};
 use super::super::{ConfigError, InstanceAt, store};
 use super::tls::{Tls, TlsSettings};
-
-/// What the agent does with writes that exist only on a former primary, before it makes that instance follow.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum OnDiverged {
-    /// The agent saves them to a file, then discards them.
-    SaveAndResync,
-    /// The instance stays fenced until an operator has decided.
-    Hold,
-}
 
 /// What the agent does about an instance that would take writes as soon as it is started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -102,9 +92,7 @@ pub(super) struct Settings {
     /// How the instance logs in at its primary.
     pub(super) replication: Login,
     pub(super) tls: Option<Tls>,
-    pub(super) start: Option<Vec<String>>,
-    pub(super) stop: Option<Vec<String>>,
-    pub(super) kill_when_stuck: bool,
+    pub(super) process: ProcessSettings,
     pub(super) connect_within: Duration,
     /// How long one round trip may take.
     pub(super) answer_within: Duration,
@@ -113,8 +101,6 @@ pub(super) struct Settings {
     pub(super) fence_within: Duration,
     /// How long the agent waits for the link after it has attached the instance.
     pub(super) link_within: Duration,
-    pub(super) start_within: Duration,
-    pub(super) probe_every: Duration,
     /// In seconds, because Redis has no smaller unit.
     pub(super) min_replicas_max_lag: u32,
     pub(super) on_restart: OnRestart,
@@ -155,15 +141,17 @@ impl Settings {
                 password: replication_password,
             },
             tls: written.tls.map(Tls::load).transpose()?,
-            start: argv("start", written.start)?,
-            stop: argv("stop", written.stop)?,
-            kill_when_stuck: written.kill_when_stuck,
+            process: ProcessSettings {
+                start: argv("start", written.start)?,
+                stop: argv("stop", written.stop)?,
+                kill_when_stuck: written.kill_when_stuck,
+                start_within: within("start_within", written.start_within, 100, 600_000)?,
+                probe_every: within("probe_every", written.probe_every, 20, 60_000)?,
+            },
             connect_within: within("connect_within", written.connect_within, 10, 10_000)?,
             answer_within: within("answer_within", written.answer_within, 10, 10_000)?,
             fence_within: within("fence_within", written.fence_within, 10, 60_000)?,
             link_within: within("link_within", written.link_within, 1, 10_000)?,
-            start_within: within("start_within", written.start_within, 100, 600_000)?,
-            probe_every: within("probe_every", written.probe_every, 20, 60_000)?,
             min_replicas_max_lag: lag,
             on_restart: written.on_restart,
             on_diverged: written.on_diverged,
@@ -204,7 +192,7 @@ mod tests {
         let settings = parse("").unwrap();
         assert_eq!(settings.endpoint.as_str(), "10.0.0.1:6379");
         assert_eq!(settings.save_dir, PathBuf::from("/nowhere/tails"));
-        assert!(!settings.kill_when_stuck && settings.start.is_none());
+        assert!(!settings.process.kill_when_stuck && settings.process.start.is_none());
     }
 
     #[test]

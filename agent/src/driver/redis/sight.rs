@@ -23,14 +23,13 @@ impl Redis {
     /// Looks at the instance, and remembers the result for later looks that fail.
     pub(super) async fn looks(&mut self) -> Observation {
         let mut seen = self.look().await;
-        let (process, exits) = (self.local, self.presence.exits());
-        let was_busy = self.sight.saw(&seen, process, exits);
+        let was_busy = self.supervisor.saw(&seen, self.local);
         if seen.presence != Presence::Running {
             return seen;
         }
         if let Some(busy) = was_busy {
             // The probe's write has waited for the same command.
-            self.beside().probe.forgive();
+            self.supervisor.probe().forgive();
             seen.stalled = Millis(0);
             let named = self.slowest().await.unwrap_or("one command".to_owned());
             let said = format!(
@@ -41,7 +40,7 @@ impl Redis {
         }
         self.slow.take_if(|(_, at)| at.elapsed() > NAMED_FOR);
         warn(&mut seen, self.slow.as_ref().map(|(said, _)| said.clone()));
-        if self.managed {
+        if self.supervisor.managed {
             self.keep_room().await;
             warn(&mut seen, self.room.said());
         }
@@ -57,7 +56,7 @@ impl Redis {
         };
         let done = self.carry_out(action.clone()).await;
         if done.is_ok() {
-            self.sight.did(&action);
+            self.supervisor.action_succeeded(&action);
         }
         done
     }
@@ -68,17 +67,7 @@ impl Redis {
         if trouble == Trouble::Refused {
             return self.gone().await;
         }
-        let exits = self.presence.exits();
-        if let Some(unseen) = self.sight.instead(&trouble, exits) {
-            // The agent cannot tell whether writes work, so this time must not count as a stall.
-            self.beside().probe.forgive();
-            return unseen;
-        }
-        let presence = match trouble.is_answer() {
-            true => Presence::Running,
-            false => self.presence.now(),
-        };
-        self.unanswered(presence, &trouble.to_string())
+        self.supervisor.unseen(self.run_number(), &trouble)
     }
 
     /// Reports the instance after an answer that lacks something, for example because the agent has no right
@@ -93,7 +82,9 @@ impl Redis {
         } else if has(&["NOPERM", "unknown command"]) {
             Denial::Rights(said)
         } else {
-            return self.unanswered(Presence::Running, &said);
+            return self
+                .supervisor
+                .unanswered(self.run_number(), Presence::Running, &said);
         };
         // The next look logs in again.
         self.watching = None;
