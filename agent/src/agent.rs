@@ -3,28 +3,28 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use tenure_client::pledge::{self, Questions};
+use tenure_client::pledge::{self, PledgeListener};
 use tenure_client::{Client, Options, OrderBook, Sessions};
 use tenure_core::agent::{Agent, Input, Kept, Start};
 use tenure_core::{Automation, Endpoint, Incarnation, Member, Millis, ServiceName};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::board::Board;
-use crate::checks::{self, Joined, Sight};
+use crate::checks::{self, CheckContext, Joined};
 use crate::clock;
 use crate::config::Config;
-use crate::copies::{Books, Custody};
+use crate::copies::{CopyWorker, OrderBooks};
 use crate::driver::Driver;
 use crate::error::Error;
-use crate::instance::{Instance, Slot, Told};
+use crate::instance::{Instance, InstanceMessage, Slot};
 use crate::join::{self, Membership};
 use crate::launch::Addresses;
-use crate::runner::{Carrier, Hands, Parts, Runner, Wish, pace};
-use crate::state::{Folder, Keeper, KeptFile, boot_id};
+use crate::runner::{Control, EffectRunner, Effects, Runner, RunnerParts, pace};
+use crate::shared_state::SharedState;
+use crate::state::{Folder, StateFile, StateWriter, boot_id};
 
 /// The most messages of instances that may wait for the runner.
-const TOLD_MAX: usize = 256;
+const MESSAGES_MAX: usize = 256;
 /// The most answers of other agents that may wait for the runner.
 const ANSWERS_MAX: usize = 256;
 
@@ -32,11 +32,11 @@ const ANSWERS_MAX: usize = 256;
 const LEASE_LONGEST: Millis = Millis(60_000);
 
 /// What an agent is started with.
-pub(crate) struct Equipment {
+pub(crate) struct Startup {
     pub(crate) config: Config,
     pub(crate) folder: Folder,
     pub(crate) drivers: BTreeMap<ServiceName, Box<dyn Driver>>,
-    pub(crate) wishes: mpsc::Receiver<Wish>,
+    pub(crate) controls: mpsc::Receiver<Control>,
     pub(crate) left: watch::Sender<bool>,
     pub(crate) member: watch::Sender<Option<Member>>,
     pub(crate) ready: oneshot::Sender<Addresses>,
@@ -45,12 +45,12 @@ pub(crate) struct Equipment {
 /// Runs an agent on this thread until it ends.
 ///
 /// All tasks share this thread, so that no step has to wake another thread.
-pub(crate) fn live(equipment: Equipment) -> Result<(), Error> {
+pub(crate) fn live(startup: Startup) -> Result<(), Error> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(Error::system)?;
-    let end = runtime.block_on(equipment.live());
+    let end = runtime.block_on(startup.live());
     // A driver may still wait for a disk that hangs. The agent ends without it.
     runtime.shutdown_background();
     end
@@ -60,14 +60,14 @@ pub(crate) fn live(equipment: Equipment) -> Result<(), Error> {
 ///
 /// Not part of the `async fn` that starts agents: that is compiled in each program that awaits it, and the whole
 /// agent with it.
-pub(crate) fn live_here(equipment: Equipment, ended: watch::Sender<Option<Result<(), Error>>>) {
-    tokio::spawn(async move { ended.send_replace(Some(equipment.live().await)) });
+pub(crate) fn live_here(startup: Startup, ended: watch::Sender<Option<Result<(), Error>>>) {
+    tokio::spawn(async move { ended.send_replace(Some(startup.live().await)) });
 }
 
-impl Equipment {
+impl Startup {
     async fn live(mut self) -> Result<(), Error> {
         let mut tasks = JoinSet::new();
-        let sight = Arc::new(Sight {
+        let context = Arc::new(CheckContext {
             cluster: self.config.cluster.clone(),
             node: self.config.node.as_str().to_owned(),
             joined: OnceLock::new(),
@@ -81,17 +81,17 @@ impl Equipment {
                 why: why.to_string(),
             })?;
             addresses.checks = Some(bound);
-            tasks.spawn(checks::serve(listener, sight.clone()));
+            tasks.spawn(checks::serve(listener, context.clone()));
         }
         let questions = questions(&self.config).await?;
-        addresses.pledges = questions.as_ref().map(Questions::address);
+        addresses.pledges = questions.as_ref().map(PledgeListener::address);
         let client = self.client()?;
         let (ready, _) = oneshot::channel();
         let ready = std::mem::replace(&mut self.ready, ready);
         // The caller may have dropped the handle already. Then the closed channel of wishes stops the agent.
         let _gone = ready.send(addresses);
         match self.join(&client).await? {
-            Some(joined) => self.run(joined, client, questions, &sight, tasks).await,
+            Some(joined) => self.run(joined, client, questions, &context, tasks).await,
             None => Ok(()),
         }
     }
@@ -113,9 +113,9 @@ impl Equipment {
         loop {
             tokio::select! {
                 joined = &mut joining => return joined.map(Some),
-                wish = self.wishes.recv() => match wish {
-                    Some(Wish::Leave) => drop(self.left.send_replace(true)),
-                    Some(Wish::Stop) | None => return Ok(None),
+                control = self.controls.recv() => match control {
+                    Some(Control::Leave) => drop(self.left.send_replace(true)),
+                    Some(Control::Stop) | None => return Ok(None),
                 },
             }
         }
@@ -125,14 +125,14 @@ impl Equipment {
         self,
         membership: Membership,
         client: Client,
-        questions: Option<Questions>,
-        sight: &Sight,
+        questions: Option<PledgeListener>,
+        context: &CheckContext,
         mut tasks: JoinSet<()>,
     ) -> Result<(), Error> {
         let identity = &membership.identity;
         let member = identity.member();
         let services: Vec<ServiceName> = self.drivers.keys().cloned().collect();
-        let opened = KeptFile::open(&self.folder, &identity.boot, member.node, services.len())?;
+        let opened = StateFile::open(&self.folder, &identity.boot, member.node, services.len())?;
         let (mut file, kept) = opened;
         let advertised = advertised(&self.config, questions.as_ref());
         // Servers ignore heartbeats of an older session. So the number grows with time, and random bits make
@@ -144,45 +144,52 @@ impl Equipment {
         let initial = start.kept.clone().unwrap_or_default();
         let heartbeat = start.heartbeat;
         let machine = Agent::new(start, clock::now());
-        let board = Arc::new(Board::new(machine, services.iter().cloned()));
-        let (tell, told) = mpsc::channel(TOLD_MAX);
+        let shared = Arc::new(SharedState::new(machine, services.iter().cloned()));
+        let (tell, told) = mpsc::channel(MESSAGES_MAX);
         let (set_pace, paced) = watch::channel(pace(heartbeat));
         let (answer, answers) = mpsc::channel(ANSWERS_MAX);
-        let ways = Ways {
+        let channels = Channels {
             tell,
             paced: paced.clone(),
             answer: answer.clone(),
         };
-        let (slots, books) = ways.take_up(self.drivers, &mut tasks);
+        let (slots, books) = channels.spawn_instances(self.drivers, &mut tasks);
         let link = Sessions::start(&client, member, session, &self.config.cluster);
-        let problems = join::register(&self.config, client, member, link.attendance(), &mut tasks);
+        let problems = join::register(
+            &self.config,
+            client,
+            member,
+            link.session_states(),
+            &mut tasks,
+        );
         let joined = Joined {
             member,
-            board: board.clone(),
-            attendance: link.attendance(),
+            shared: shared.clone(),
+            session_states: link.session_states(),
             problems,
             pace: paced,
         };
-        if sight.joined.set(joined).is_err() {
+        if context.joined.set(joined).is_err() {
             return Err(Error::System("the agent joined twice".to_owned()));
         }
         self.member.send_replace(Some(member));
-        let hands = Hands {
+        let effects = Effects {
             slots,
-            keeper: Keeper::start(move |kept: &Kept| file.write(kept)).map_err(Error::system)?,
+            writer: StateWriter::start(move |kept: &Kept| file.write(kept))
+                .map_err(Error::system)?,
             kept: initial,
             answer,
             books,
             left: self.left,
         };
-        let runner = Runner::new(Parts {
-            board,
+        let runner = Runner::new(RunnerParts {
+            shared,
             link,
-            carrier: Carrier::new(hands),
+            effect_runner: EffectRunner::new(effects),
             told,
             questions,
             answers,
-            wishes: self.wishes,
+            controls: self.controls,
             pace: set_pace,
         });
         let runner = runner.map_err(Error::system)?;
@@ -192,7 +199,7 @@ impl Equipment {
     }
 }
 
-async fn questions(config: &Config) -> Result<Option<Questions>, Error> {
+async fn questions(config: &Config) -> Result<Option<PledgeListener>, Error> {
     let Some(pledge) = &config.pledge else {
         return Ok(None);
     };
@@ -207,31 +214,31 @@ async fn questions(config: &Config) -> Result<Option<Questions>, Error> {
 }
 
 /// The channels between the tasks of the instances and the runner.
-struct Ways {
-    tell: mpsc::Sender<Told>,
+struct Channels {
+    tell: mpsc::Sender<InstanceMessage>,
     paced: watch::Receiver<Millis>,
     answer: mpsc::Sender<Input>,
 }
 
-impl Ways {
+impl Channels {
     /// Starts the tasks of each driver.
-    fn take_up(
+    fn spawn_instances(
         self,
         drivers: BTreeMap<ServiceName, Box<dyn Driver>>,
         tasks: &mut JoinSet<()>,
-    ) -> (BTreeMap<ServiceName, Arc<Slot>>, Books) {
-        let (mut slots, mut books) = (BTreeMap::new(), Books::new());
+    ) -> (BTreeMap<ServiceName, Arc<Slot>>, OrderBooks) {
+        let (mut slots, mut books) = (BTreeMap::new(), OrderBooks::new());
         for (name, mut driver) in drivers {
-            if let Some(custodian) = driver.custodian() {
+            if let Some(copy_store) = driver.copy_store() {
                 let book = Arc::new(OrderBook::new(0));
                 books.insert(name.clone(), book.clone());
-                let custody = Custody {
+                let worker = CopyWorker {
                     service: name.clone(),
-                    custodian,
+                    copy_store,
                     book,
                     tell: self.answer.clone(),
                 };
-                tasks.spawn(custody.run());
+                tasks.spawn(worker.run());
             }
             let slot = Arc::new(Slot::default());
             slots.insert(name.clone(), slot.clone());
@@ -244,7 +251,7 @@ impl Ways {
 }
 
 /// Where other agents reach this one.
-fn advertised(config: &Config, questions: Option<&Questions>) -> Option<Endpoint> {
+fn advertised(config: &Config, questions: Option<&PledgeListener>) -> Option<Endpoint> {
     let given = config.pledge.as_ref()?.advertise.clone();
     let bound = || Endpoint::new(&questions?.address().to_string()).ok();
     given.or_else(bound)

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::driver::Custodian;
+use crate::driver::CopyStore;
 
 /// How many orders of one instance run at the same time. The others wait.
 const AT_A_TIME: usize = 4;
@@ -20,18 +20,18 @@ const AT_A_TIME: usize = 4;
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// The order books of the instances that hold copies.
-pub(crate) type Books = BTreeMap<ServiceName, Arc<OrderBook>>;
+pub(crate) type OrderBooks = BTreeMap<ServiceName, Arc<OrderBook>>;
 
 /// One instance that holds copies.
-pub(crate) struct Custody {
+pub(crate) struct CopyWorker {
     pub(crate) service: ServiceName,
-    pub(crate) custodian: Arc<dyn Custodian>,
+    pub(crate) copy_store: Arc<dyn CopyStore>,
     pub(crate) book: Arc<OrderBook>,
     /// Takes its reports.
     pub(crate) tell: mpsc::Sender<Input>,
 }
 
-impl Custody {
+impl CopyWorker {
     /// Runs until its future is dropped.
     pub(crate) async fn run(self) {
         let mut looks = interval(LOOK_EVERY);
@@ -41,13 +41,13 @@ impl Custody {
         loop {
             tokio::select! {
                 order = OrderBook::next(&self.book), if orders.len() < AT_A_TIME => {
-                    orders.spawn(carry_out(self.custodian.clone(), order));
+                    orders.spawn(carry_out(self.copy_store.clone(), order));
                 }
                 Some(_) = orders.join_next() => {}
                 Some(_) = looking.join_next() => {}
                 _ = looks.tick(), if looking.is_empty() => {
-                    let (service, custodian) = (self.service.clone(), self.custodian.clone());
-                    looking.spawn(look(service, custodian, self.book.clone()));
+                    let (service, copy_store) = (self.service.clone(), self.copy_store.clone());
+                    looking.spawn(look(service, copy_store, self.book.clone()));
                 }
                 () = self.book.told() => {}
             }
@@ -60,10 +60,10 @@ impl Custody {
     }
 }
 
-async fn carry_out(custodian: Arc<dyn Custodian>, order: Order) {
+async fn carry_out(copy_store: Arc<dyn CopyStore>, order: Order) {
     let what = order.what().clone();
     let done = tokio::select! {
-        done = custodian.carry_out(what) => done,
+        done = copy_store.carry_out(what) => done,
         // The leader has withdrawn the order. Cancel it.
         () = order.given_up() => return,
     };
@@ -74,12 +74,12 @@ async fn carry_out(custodian: Arc<dyn Custodian>, order: Order) {
     }
 }
 
-async fn look(service: ServiceName, custodian: Arc<dyn Custodian>, book: Arc<OrderBook>) {
-    match custodian.room().await {
-        Ok(room) => {
-            book.set_folder(room.folder);
-            book.set_load(room.load);
-            if let Some((free, total)) = room.bytes {
+async fn look(service: ServiceName, copy_store: Arc<dyn CopyStore>, book: Arc<OrderBook>) {
+    match copy_store.capacity().await {
+        Ok(capacity) => {
+            book.set_folder(capacity.folder);
+            book.set_load(capacity.load);
+            if let Some((free, total)) = capacity.bytes {
                 book.set_space(free, total);
             }
         }

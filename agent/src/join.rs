@@ -4,7 +4,7 @@
 use std::ops::ControlFlow;
 
 use tenure_client::member::{self, InstanceSpec, JoinError, NodeSpec, Problem, Registrar};
-use tenure_client::{Attendance, Client};
+use tenure_client::{Client, SessionStates};
 use tenure_core::{Member, Millis};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -98,7 +98,7 @@ pub(crate) fn register(
     config: &Config,
     client: Client,
     member: Member,
-    attendance: Attendance,
+    session_states: SessionStates,
     tasks: &mut JoinSet<()>,
 ) -> watch::Receiver<Vec<Problem>> {
     let instances = config.services.iter().map(|service| InstanceSpec {
@@ -110,7 +110,7 @@ pub(crate) fn register(
         client,
         member,
         instances: instances.collect(),
-        attendance: Some(attendance),
+        session_states: Some(session_states),
         waits_for_placement: false,
     };
     let (publish, problems) = watch::channel(Vec::new());

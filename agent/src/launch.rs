@@ -8,11 +8,11 @@ use tenure_core::{Member, ServiceName};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-use crate::agent::{self, Equipment};
+use crate::agent::{self, Startup};
 use crate::config::{Config, EMBEDDED, OnStop, instance_at};
 use crate::driver::{self, Driver};
 use crate::error::Error;
-use crate::runner::Wish;
+use crate::runner::Control;
 use crate::state::Folder;
 
 /// How long [`run`] waits for other nodes to take over the roles before the agent ends.
@@ -60,33 +60,33 @@ impl Launch {
     pub async fn start(mut self) -> Result<Handle, Error> {
         let drivers = self.drivers()?;
         let folder = Folder::open(self.config.state_dir())?;
-        let (wish, wishes) = mpsc::channel(4);
+        let (control, controls) = mpsc::channel(4);
         let (tell_left, left) = watch::channel(false);
         let (tell_member, member) = watch::channel(None);
         let (tell_end, ended) = watch::channel(None);
         let (tell_ready, ready) = oneshot::channel();
         let hand_over = self.config.services().any(|(_, it)| it == OnStop::HandOver);
-        let equipment = Equipment {
+        let startup = Startup {
             config: self.config,
             folder,
             drivers,
-            wishes,
+            controls,
             left: tell_left,
             member: tell_member,
             ready: tell_ready,
         };
         if tenure_client::is_simulated() {
-            agent::live_here(equipment, tell_end);
+            agent::live_here(startup, tell_end);
         } else {
             let thread = std::thread::Builder::new().name("tenure-agent".to_owned());
             let body = move || {
-                let end = agent::live(equipment);
+                let end = agent::live(startup);
                 tell_end.send_replace(Some(end));
             };
             drop(thread.spawn(body).map_err(Error::system)?);
         }
         let mut handle = Handle {
-            wish,
+            control,
             left,
             member,
             ended,
@@ -163,7 +163,7 @@ pub(crate) struct Addresses {
 /// Controls a running agent. Dropping this ends the agent, which leaves every instance as it is.
 #[derive(Debug)]
 pub struct Handle {
-    wish: mpsc::Sender<Wish>,
+    control: mpsc::Sender<Control>,
     left: watch::Receiver<bool>,
     member: watch::Receiver<Option<Member>>,
     ended: watch::Receiver<Option<Result<(), Error>>>,
@@ -195,7 +195,7 @@ impl Handle {
     /// Returns whether the node holds none any more. The agent keeps running and gets no new role, so stop it
     /// afterwards.
     pub async fn leave(&mut self, within: Duration) -> bool {
-        if self.wish.send(Wish::Leave).await.is_err() {
+        if self.control.send(Control::Leave).await.is_err() {
             return *self.left.borrow();
         }
         let left = timeout(within, self.left.wait_for(|left| *left)).await;
@@ -209,7 +209,7 @@ impl Handle {
     /// [`Error`] if the agent had ended by itself before.
     pub async fn stop(mut self) -> Result<(), Error> {
         // An error means that the agent has ended already.
-        let _ended = self.wish.send(Wish::Stop).await;
+        let _ended = self.control.send(Control::Stop).await;
         self.ended().await
     }
 

@@ -9,7 +9,6 @@
 //! driver. That program handles signals itself, with [`Handle::leave`] and [`Handle::stop`].
 
 mod agent;
-mod board;
 mod checks;
 mod clock;
 mod config;
@@ -20,6 +19,7 @@ mod instance;
 mod join;
 mod launch;
 mod runner;
+mod shared_state;
 mod state;
 
 pub use config::{Config, ConfigError, EMBEDDED, OnStop};

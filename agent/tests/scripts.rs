@@ -91,11 +91,11 @@ fn endpoint() -> Endpoint {
 #[tokio::test]
 async fn the_program_fetches_and_drops_copies_and_reports_free_space() {
     assert!(
-        store(STORE, "").driver.custodian().is_none(),
+        store(STORE, "").driver.copy_store().is_none(),
         "only when it is set"
     );
     let mut store = store(STORE, COPIES);
-    let custodian = store.driver.custodian().unwrap();
+    let copy_store = store.driver.copy_store().unwrap();
     let checksum = Checksum::new(&[0xab, 0x01]).unwrap();
     let order = |kind| CopyOrder {
         kind,
@@ -113,18 +113,18 @@ async fn the_program_fetches_and_drops_copies_and_reports_free_space() {
         checksum: Some(checksum),
         size: 5,
     };
-    let fetched = custodian.carry_out(order(OrderKind::Fetch)).await;
+    let fetched = copy_store.carry_out(order(OrderKind::Fetch)).await;
     assert_eq!(fetched, Ok(Some(held)));
     let facts = "fetch\nTENURE_CHECKSUM=ab01\nTENURE_ENDPOINT=10.0.0.1:7000\nTENURE_FROM=10.0.0.2:7000\n\
                  TENURE_ITEM=a b/c\nTENURE_SERVICE=store\nTENURE_SIZE=9\nTENURE_VERSION=7\n";
     assert_eq!(store.told("fetch"), facts);
-    assert_eq!(custodian.carry_out(order(OrderKind::Drop)).await, Ok(None));
-    let late = custodian.carry_out(order(OrderKind::Verify)).await;
+    assert_eq!(copy_store.carry_out(order(OrderKind::Drop)).await, Ok(None));
+    let late = copy_store.carry_out(order(OrderKind::Verify)).await;
     assert!(
         late.unwrap_err().to_string().contains("100"),
         "it takes too long"
     );
-    let room = custodian.room().await.unwrap();
+    let room = copy_store.capacity().await.unwrap();
     let (free, total) = room.bytes.unwrap();
     assert!(0 < free && free <= total && room.folder != 0 && room.load == 250);
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     Error, Refusal, ServerAddress,
-    judge::{Judged, judge},
+    classify::{Classified, classify},
     rpc::Request,
     servers::Server,
     shared::Shared,
@@ -100,16 +100,16 @@ where
     loop {
         let server = run.pick();
         let until = plan.deadline.min(shared.until(plan.attempt));
-        let judged = match tokio::time::timeout_at(until, send(server.clone())).await {
+        let classified = match tokio::time::timeout_at(until, send(server.clone())).await {
             Ok(Ok(answer)) => {
                 shared.answered(&server, matches!(plan.route, Route::Leader));
                 return Ok(answer);
             }
-            Ok(Err(status)) => judge(&status),
+            Ok(Err(status)) => classify(&status),
             Err(_) => run.no_answer(&server, until),
         };
         let sent_before = run.may_have_arrived;
-        let mut next = run.after(&server, judged);
+        let mut next = run.after(&server, classified);
         if matches!(next, Next::Pause) {
             next = run.pause().await;
         }
@@ -153,7 +153,7 @@ impl<'a> Run<'a> {
 
     /// Judges a timeout. If the deadline of the call cut the attempt short, the server may be healthy. It is
     /// not avoided then, and the earlier problem explains more.
-    fn no_answer(&self, server: &Arc<Server>, until: Instant) -> Judged {
+    fn no_answer(&self, server: &Arc<Server>, until: Instant) -> Classified {
         let is_cut_short = until == self.plan.deadline;
         if !is_cut_short {
             server.avoid(true);
@@ -163,15 +163,15 @@ impl<'a> Run<'a> {
         } else {
             format!("server {} does not answer", server.api())
         };
-        Judged::Broken { sent: true, why }
+        Classified::Broken { sent: true, why }
     }
 
-    fn after(&mut self, server: &Arc<Server>, judged: Judged) -> Next {
+    fn after(&mut self, server: &Arc<Server>, classified: Classified) -> Next {
         self.attempts += 1;
         self.failures += 1;
-        match judged {
-            Judged::Final(error) => Next::Stop(error),
-            Judged::Elsewhere(leader, why) => {
+        match classified {
+            Classified::Final(error) => Next::Stop(error),
+            Classified::Elsewhere(leader, why) => {
                 self.answered = true;
                 self.shared.servers.not_leader(server);
                 self.last = why;
@@ -179,8 +179,8 @@ impl<'a> Run<'a> {
                 self.leader = Some(leader);
                 next
             }
-            Judged::NotNow(error) => self.after_refusal(server, error),
-            Judged::Broken { sent, why } => self.after_silence(server, sent, why),
+            Classified::NotNow(error) => self.after_refusal(server, error),
+            Classified::Broken { sent, why } => self.after_silence(server, sent, why),
         }
     }
 

@@ -165,14 +165,14 @@ async fn reach(shared: &Arc<Shared>) -> Result<(), Error> {
         let Err(status) = answer else {
             return Ok(());
         };
-        match crate::judge::judge(&status) {
-            crate::judge::Judged::Broken { why, .. } => {
+        match crate::classify::classify(&status) {
+            crate::classify::Classified::Broken { why, .. } => {
                 server.avoid(false);
                 last = why;
             }
-            crate::judge::Judged::Final(_)
-            | crate::judge::Judged::Elsewhere(..)
-            | crate::judge::Judged::NotNow(_) => return Ok(()),
+            crate::classify::Classified::Final(_)
+            | crate::classify::Classified::Elsewhere(..)
+            | crate::classify::Classified::NotNow(_) => return Ok(()),
         }
     }
     let tried = all.iter().map(|server| server.api().to_owned()).collect();

@@ -35,21 +35,21 @@ const CONNECTIONS_MAX: usize = 1_024;
 
 /// The questions of other agents to this one. Dropping it closes their connections.
 #[derive(Debug)]
-pub struct Questions {
+pub struct PledgeListener {
     address: SocketAddr,
-    questions: mpsc::Receiver<Question>,
+    questions: mpsc::Receiver<IncomingPledge>,
     _task: JoinSet<()>,
 }
 
 /// One question. If you drop it, the answer is no.
 #[derive(Debug)]
-pub struct Question {
+pub struct IncomingPledge {
     /// The requested pledge.
     pub request: PledgeRequest,
     answer: oneshot::Sender<bool>,
 }
 
-impl Question {
+impl IncomingPledge {
     /// Answers the question. The other agent may have stopped waiting.
     pub fn answer(self, pledged: bool) {
         let _gone = self.answer.send(pledged);
@@ -61,7 +61,7 @@ impl Question {
 /// # Errors
 /// The error of the system when it cannot listen at the address. If another process uses the address, a retry
 /// can succeed after that process ends.
-pub async fn serve(listen: SocketAddr) -> io::Result<Questions> {
+pub async fn serve(listen: SocketAddr) -> io::Result<PledgeListener> {
     let listener = Listener::bind(listen).await?;
     let address = listener.local_addr()?;
     let (ask, questions) = mpsc::channel(QUESTIONS_MAX);
@@ -71,21 +71,21 @@ pub async fn serve(listen: SocketAddr) -> io::Result<Questions> {
             .http2_keepalive_interval(Some(KEEPALIVE))
             .http2_keepalive_timeout(Some(KEEPALIVE_ANSWER))
             .max_concurrent_streams(16)
-            .add_service(PledgeServer::new(Asked { ask }))
+            .add_service(PledgeServer::new(PledgeHandler { ask }))
             .serve_with_incoming(listener.incoming())
             .await;
         if let Err(error) = served {
             tracing::error!(%error, "other agents can no longer ask for pledges");
         }
     });
-    Ok(Questions {
+    Ok(PledgeListener {
         address,
         questions,
         _task: tasks,
     })
 }
 
-impl Questions {
+impl PledgeListener {
     /// The address that it listens at.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
@@ -94,17 +94,17 @@ impl Questions {
 
     /// Waits for the next question. None when the runtime is shutting down. You may drop the future and call
     /// again; no question is lost.
-    pub async fn next(&mut self) -> Option<Question> {
+    pub async fn next(&mut self) -> Option<IncomingPledge> {
         self.questions.recv().await
     }
 }
 
-struct Asked {
-    ask: mpsc::Sender<Question>,
+struct PledgeHandler {
+    ask: mpsc::Sender<IncomingPledge>,
 }
 
 #[tonic::async_trait]
-impl Pledge for Asked {
+impl Pledge for PledgeHandler {
     async fn ask(
         &self,
         request: Request<v1::PledgeRequest>,
@@ -112,7 +112,7 @@ impl Pledge for Asked {
         let request = PledgeRequest::try_from(request.into_inner());
         let request = request.map_err(|why| Status::invalid_argument(why.to_string()))?;
         let (answer, answered) = oneshot::channel();
-        let asked = self.ask.try_send(Question { request, answer });
+        let asked = self.ask.try_send(IncomingPledge { request, answer });
         asked.map_err(|_| Status::resource_exhausted("too many agents ask at once"))?;
         match tokio::time::timeout(ANSWER_WITHIN, answered).await {
             Ok(pledged) => {
@@ -126,11 +126,11 @@ impl Pledge for Asked {
 
 /// Asks other agents for pledges, and keeps the connections open.
 #[derive(Debug, Default)]
-pub struct Asker {
+pub struct PledgeSender {
     connections: Mutex<BTreeMap<Endpoint, Channel>>,
 }
 
-impl Asker {
+impl PledgeSender {
     /// An asker without connections.
     #[must_use]
     pub fn new() -> Self {

@@ -121,7 +121,7 @@ async fn every_server_hears_every_heartbeat_and_may_grant() {
         says(&cluster, at, Ok(granting(&granted)));
         assert_eq!(next(&mut sessions).await, granted);
     }
-    let attended: Vec<_> = sessions.attendance().now();
+    let attended: Vec<_> = sessions.session_states().now();
     assert_eq!(attended.len(), 3);
     assert!(attended.iter().all(|one| one.trouble.is_none()));
     drop(sessions);
@@ -162,7 +162,7 @@ async fn a_refused_session_is_reported_and_retried() {
     cluster.lock().refused.insert(0, why.to_owned());
     let mut sessions = sessions(&cluster).await;
     until(&cluster, "three hellos", |inner| inner.hellos.len() >= 3).await;
-    let attended = sessions.attendance().now();
+    let attended = sessions.session_states().now();
     let trouble = attended[0].trouble.as_deref().unwrap();
     assert!(trouble.contains(why), "{trouble}");
     assert_eq!(attended[0].server, None);
@@ -170,7 +170,7 @@ async fn a_refused_session_is_reported_and_retried() {
     until(&cluster, "a session", |inner| !inner.sayings.is_empty()).await;
     says(&cluster, 0, Ok(granting(&grant(id(0), 1))));
     assert_eq!(next(&mut sessions).await.number, 1);
-    assert_eq!(sessions.attendance().now()[0].server, Some(id(0)));
+    assert_eq!(sessions.session_states().now()[0].server, Some(id(0)));
 }
 
 #[tokio::test]
@@ -255,7 +255,7 @@ async fn sessions_follow_changes_of_the_server_list() {
     })
     .await;
     let attended: BTreeSet<String> = sessions
-        .attendance()
+        .session_states()
         .now()
         .into_iter()
         .map(|one| one.api.to_string())
@@ -274,7 +274,7 @@ async fn a_client_may_begin_without_any_server() {
     let client = Client::new([api], options()).unwrap();
     let sessions = Sessions::start(&client, member(), SESSION, "c");
     let told = async {
-        while !sessions.attendance().now().iter().any(|one| {
+        while !sessions.session_states().now().iter().any(|one| {
             one.trouble
                 .as_ref()
                 .is_some_and(|why| why.contains("refused"))
@@ -312,7 +312,7 @@ async fn agents_ask_one_another_for_pledges() {
         drop(questions.next().await);
         questions
     });
-    let asker = pledge::Asker::new();
+    let asker = pledge::PledgeSender::new();
     assert!(asker.ask(&there, &pledge_request(4), BOUND).await);
     assert!(!asker.ask(&there, &pledge_request(5), BOUND).await);
     assert!(!asker.ask(&there, &pledge_request(4), BOUND).await);
@@ -339,7 +339,7 @@ async fn an_answer_that_takes_long_counts() {
         slow.answer(true);
         questions
     });
-    let asker = pledge::Asker::new();
+    let asker = pledge::PledgeSender::new();
     let within = Duration::from_secs(2);
     let early = pledge_request(4);
     let late = async {

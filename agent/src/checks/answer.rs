@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure_core::agent::{Observation, Observed};
 use tenure_core::{Epoch, Millis, Moment, Presence, ServiceName};
 
-use crate::board::{Inner, Seen};
+use crate::shared_state::{Inner, TimedObservation};
 
 /// The role that a check asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -125,7 +125,7 @@ fn primary(name: &ServiceName, held: Option<Epoch>, role: Observed) -> Answer {
 }
 
 /// Whether the instance can serve requests. The error says why not.
-fn usable(seen: &Seen, now: Moment, pace: Millis) -> Result<(), String> {
+fn usable(seen: &TimedObservation, now: Moment, pace: Millis) -> Result<(), String> {
     let Observation {
         presence,
         health,

@@ -18,14 +18,14 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tenure_client::{Attendance, member::Problem};
+use tenure_client::{SessionStates, member::Problem};
 use tenure_core::{Member, Millis};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
-use crate::board::Board;
 use crate::clock;
+use crate::shared_state::SharedState;
 use answer::{Answer, Check};
 use status::{Server, Status};
 
@@ -39,7 +39,7 @@ const REQUEST_WITHIN: Duration = Duration::from_secs(2);
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// The data for the answers.
-pub(crate) struct Sight {
+pub(crate) struct CheckContext {
     pub(crate) cluster: String,
     pub(crate) node: String,
     /// Set when the node has joined.
@@ -49,8 +49,8 @@ pub(crate) struct Sight {
 /// The data that exist once the node has joined.
 pub(crate) struct Joined {
     pub(crate) member: Member,
-    pub(crate) board: Arc<Board>,
-    pub(crate) attendance: Attendance,
+    pub(crate) shared: Arc<SharedState>,
+    pub(crate) session_states: SessionStates,
     pub(crate) problems: watch::Receiver<Vec<Problem>>,
     pub(crate) pace: watch::Receiver<Millis>,
 }
@@ -66,7 +66,7 @@ pub(crate) async fn listen(address: SocketAddr) -> io::Result<(TcpListener, Sock
 }
 
 /// Answers checks until its future is dropped.
-pub(crate) async fn serve(listener: TcpListener, sight: Arc<Sight>) {
+pub(crate) async fn serve(listener: TcpListener, context: Arc<CheckContext>) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let place = places.clone().acquire_owned().await;
@@ -78,23 +78,23 @@ pub(crate) async fn serve(listener: TcpListener, sight: Arc<Sight>) {
                 continue;
             }
         };
-        let sight = sight.clone();
+        let context = context.clone();
         tokio::spawn(async move {
             let _place = place;
             // A client that is too slow can ask again.
-            let _late = timeout(CONNECTION_LASTS, connection(stream, &sight)).await;
+            let _late = timeout(CONNECTION_LASTS, connection(stream, &context)).await;
         });
     }
 }
 
-async fn connection(stream: TcpStream, sight: &Sight) {
+async fn connection(stream: TcpStream, context: &CheckContext) {
     let answered = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(REQUEST_WITHIN)
         .keep_alive(false)
         .serve_connection(
             TokioIo::new(stream),
-            service_fn(|request| async move { Ok::<_, Infallible>(respond(sight, &request)) }),
+            service_fn(|request| async move { Ok::<_, Infallible>(respond(context, &request)) }),
         )
         .await;
     if let Err(why) = answered {
@@ -102,7 +102,7 @@ async fn connection(stream: TcpStream, sight: &Sight) {
     }
 }
 
-fn respond(sight: &Sight, request: &Request<Incoming>) -> Response<Full<Bytes>> {
+fn respond(context: &CheckContext, request: &Request<Incoming>) -> Response<Full<Bytes>> {
     let path = request.uri().path();
     if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method()) {
         return plain(&Answer {
@@ -111,12 +111,12 @@ fn respond(sight: &Sight, request: &Request<Incoming>) -> Response<Full<Bytes>> 
         });
     }
     if path == "/status" {
-        return match serde_json::to_vec_pretty(&sight.status()) {
+        return match serde_json::to_vec_pretty(&context.status()) {
             Ok(body) => response(200, "application/json", body.into()),
             Err(why) => plain(&Answer::no(why.to_string())),
         };
     }
-    plain(&sight.check(path))
+    plain(&context.check(path))
 }
 
 fn plain(answer: &Answer) -> Response<Full<Bytes>> {
@@ -134,7 +134,7 @@ fn response(status: u16, kind: &'static str, body: Bytes) -> Response<Full<Bytes
     response
 }
 
-impl Sight {
+impl CheckContext {
     fn check(&self, path: &str) -> Answer {
         let Some((check, service)) = Check::of(path) else {
             return Answer::unknown(
@@ -145,7 +145,7 @@ impl Sight {
             return Answer::no("the node has not joined the cluster yet");
         };
         let pace = *joined.pace.borrow();
-        answer::answer(&joined.board.lock(), clock::now(), pace, check, service)
+        answer::answer(&joined.shared.lock(), clock::now(), pace, check, service)
     }
 
     fn status(&self) -> Status<'_> {
@@ -170,9 +170,9 @@ impl Sight {
             .iter()
             .map(Problem::to_string)
             .collect();
-        let servers = joined.attendance.now().into_iter();
+        let servers = joined.session_states.now().into_iter();
         status.servers = servers.map(Server::from).collect();
-        let inner = joined.board.lock();
+        let inner = joined.shared.lock();
         if let Some(why) = &inner.unkept {
             status.troubles.push(format!(
                 "the agent cannot save its state, so it takes no new role and pledges nothing: {why}"

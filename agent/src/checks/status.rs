@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use tenure_client::Attended;
+use tenure_client::SessionState;
 use tenure_core::agent::Observed;
 use tenure_core::{Attributes, Health, Member, Moment, Position, Presence, ServiceName};
 
-use crate::board::Inner;
+use crate::shared_state::Inner;
 
 /// The agent's own view. Fields may be added, but never changed.
 #[derive(Debug, Serialize)]
@@ -32,8 +32,8 @@ pub(super) struct Server {
     trouble: Option<String>,
 }
 
-impl From<Attended> for Server {
-    fn from(attended: Attended) -> Self {
+impl From<SessionState> for Server {
+    fn from(attended: SessionState) -> Self {
         Self {
             api: attended.api.to_string(),
             server: attended.server.map(|id| id.0),
@@ -64,7 +64,7 @@ pub(super) struct Service {
 
 /// All instances.
 pub(super) fn services(inner: &Inner, now: Moment) -> BTreeMap<ServiceName, Service> {
-    let service = |(name, seen): (&ServiceName, &crate::board::Seen)| {
+    let service = |(name, seen): (&ServiceName, &crate::shared_state::TimedObservation)| {
         let observation = &seen.observation;
         let (role, linked) = role(observation.role);
         let service = Service {

@@ -35,7 +35,7 @@ fn follows(linked: bool) -> Observation {
 
 /// An agent's state machine that is primary of `a` and `b` in epoch 4, and the observations of these
 /// services.
-fn board(observations: &[(&str, Observation)], at: Moment) -> Arc<Board> {
+fn shared(observations: &[(&str, Observation)], at: Moment) -> Arc<SharedState> {
     let held = KeptService {
         epoch: Epoch(4),
         holds: Some(Epoch(4)),
@@ -59,15 +59,15 @@ fn board(observations: &[(&str, Observation)], at: Moment) -> Arc<Board> {
         heartbeat: Millis(100),
         lease: Millis(1_000),
     };
-    let board = Board::new(Agent::new(start, at), services.into_iter());
+    let shared = SharedState::new(Agent::new(start, at), services.into_iter());
     for (service, seen) in observations {
         let input = Input::Observed {
             service: name(service),
             seen: seen.clone(),
         };
-        board.lock().handle(at, vec![input], &mut Vec::new());
+        shared.lock().handle(at, vec![input], &mut Vec::new());
     }
-    Arc::new(board)
+    Arc::new(shared)
 }
 
 fn member() -> Member {
@@ -77,20 +77,20 @@ fn member() -> Member {
     }
 }
 
-fn sight(board: Option<Arc<Board>>) -> Arc<Sight> {
+fn context(shared: Option<Arc<SharedState>>) -> Arc<CheckContext> {
     let joined = OnceLock::new();
-    if let Some(board) = board {
+    if let Some(shared) = shared {
         let (_, pace) = watch::channel(Millis(50));
         let known = Joined {
             member: member(),
-            board,
-            attendance: Attendance::default(),
+            shared,
+            session_states: SessionStates::default(),
             problems: watch::channel(Vec::new()).1,
             pace,
         };
         assert!(joined.set(known).is_ok());
     }
-    Arc::new(Sight {
+    Arc::new(CheckContext {
         cluster: "site-1".to_owned(),
         node: "db-1".to_owned(),
         joined,
@@ -116,9 +116,9 @@ async fn get(at: SocketAddr, path: &str) -> (u16, String) {
     ask(at, &format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n")).await
 }
 
-async fn serving(sight: Arc<Sight>) -> (SocketAddr, tokio::task::JoinHandle<()>) {
+async fn serving(context: Arc<CheckContext>) -> (SocketAddr, tokio::task::JoinHandle<()>) {
     let (listener, at) = listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
-    (at, tokio::spawn(serve(listener, sight)))
+    (at, tokio::spawn(serve(listener, context)))
 }
 
 #[tokio::test]
@@ -130,7 +130,7 @@ async fn a_check_says_yes_or_why_not() {
         ("d", seen(Observed::Peer, Health::Degraded, "slow")),
         ("e", seen(Observed::Peer, Health::Failing, "status 500")),
     ];
-    let (at, serving) = serving(sight(Some(board(&observations, clock::now())))).await;
+    let (at, serving) = serving(context(Some(shared(&observations, clock::now())))).await;
     let table = [
         ("/primary/a", 200, "a: primary by epoch 4"),
         ("/replica/a", 503, "a: is no replica"),
@@ -170,7 +170,7 @@ async fn a_primary_that_refuses_its_agents_login_is_sent_traffic() {
         ("c", unseen(Observed::Nothing)),
         ("d", unseen(Observed::Following { linked: true })),
     ];
-    let (at, serving) = serving(sight(Some(board(&observations, clock::now())))).await;
+    let (at, serving) = serving(context(Some(shared(&observations, clock::now())))).await;
     for (path, status) in [
         ("/primary/a", 200),
         ("/primary/b", 200),
@@ -187,7 +187,7 @@ async fn a_primary_that_refuses_its_agents_login_is_sent_traffic() {
 async fn what_was_seen_long_ago_counts_for_nothing() {
     let long_ago = Moment(clock::now().0 - 651_000);
     let writable = seen(Observed::Writable, Health::Healthy, "");
-    let (at, serving) = serving(sight(Some(board(&[("a", writable)], long_ago)))).await;
+    let (at, serving) = serving(context(Some(shared(&[("a", writable)], long_ago)))).await;
     let (status, line) = get(at, "/primary/a").await;
     assert_eq!(status, 503);
     assert!(line.starts_with("a: was last looked at 65"), "{line}");
@@ -197,7 +197,7 @@ async fn what_was_seen_long_ago_counts_for_nothing() {
 #[tokio::test]
 async fn the_status_tells_what_is_known() {
     let writable = seen(Observed::Writable, Health::Healthy, "");
-    let (at, serving) = serving(sight(Some(board(&[("a", writable)], clock::now())))).await;
+    let (at, serving) = serving(context(Some(shared(&[("a", writable)], clock::now())))).await;
     let (status, body) = get(at, "/status").await;
     assert_eq!(status, 200);
     let told: serde_json::Value = serde_json::from_str(&body).unwrap();
@@ -215,7 +215,7 @@ async fn the_status_tells_what_is_known() {
 
 #[tokio::test]
 async fn before_it_has_joined_nothing_is_up() {
-    let (at, serving) = serving(sight(None)).await;
+    let (at, serving) = serving(context(None)).await;
     let (status, line) = get(at, "/primary/a").await;
     assert_eq!((status, line.contains("not joined")), (503, true));
     let (status, body) = get(at, "/status").await;
@@ -226,7 +226,7 @@ async fn before_it_has_joined_nothing_is_up() {
 #[tokio::test]
 async fn those_who_say_nothing_hold_nobody_up() {
     let writable = seen(Observed::Writable, Health::Healthy, "");
-    let (at, serving) = serving(sight(Some(board(&[("a", writable)], clock::now())))).await;
+    let (at, serving) = serving(context(Some(shared(&[("a", writable)], clock::now())))).await;
     let mut silent = Vec::new();
     for _ in 0..CONNECTIONS_MAX {
         silent.push(TcpStream::connect(at).await.unwrap());

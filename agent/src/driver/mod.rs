@@ -47,7 +47,7 @@ pub trait Driver: Send {
     fn act(&mut self, action: Action) -> Doing<'_, Result<Feat, DriverError>>;
 
     /// The interface for copies of items. None if the instance holds no copies. The agent calls this once.
-    fn custodian(&mut self) -> Option<Arc<dyn Custodian>> {
+    fn copy_store(&mut self) -> Option<Arc<dyn CopyStore>> {
         None
     }
 
@@ -60,7 +60,7 @@ pub trait Driver: Send {
 ///
 /// A future may be dropped at any time, when its order is no longer wanted. The caller needs no timeout,
 /// because the driver's settings limit how long each call takes.
-pub trait Custodian: Send + Sync {
+pub trait CopyStore: Send + Sync {
     /// Carries out an order. Returns what the instance durably has of the item afterwards. None if it has
     /// nothing.
     ///
@@ -72,12 +72,12 @@ pub trait Custodian: Send + Sync {
     ///
     /// # Errors
     /// [`DriverError`]. A retry is safe.
-    fn room(&self) -> Doing<'_, Result<Room, DriverError>>;
+    fn capacity(&self) -> Doing<'_, Result<Capacity, DriverError>>;
 }
 
 /// The space that an instance has for copies, and its load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Room {
+pub struct Capacity {
     /// Identifies the stored data. Another number than before means that all earlier data are gone. 0 if
     /// unknown.
     pub folder: u64,

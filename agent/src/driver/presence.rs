@@ -5,7 +5,7 @@ use tokio::sync::watch;
 
 /// The state of a process, and the number of its exits so far.
 #[derive(Debug, Clone, Copy)]
-struct Seen {
+struct ProcessState {
     presence: Presence,
     exits: u64,
 }
@@ -15,7 +15,7 @@ struct Seen {
 /// The watch is independent: dropping the future of an action or an observation does not disturb it.
 #[derive(Debug, Clone)]
 pub struct PresenceWatch {
-    seen: watch::Receiver<Seen>,
+    seen: watch::Receiver<ProcessState>,
     told: Presence,
     exits: u64,
 }
@@ -23,7 +23,7 @@ pub struct PresenceWatch {
 /// The driver's end of the watch.
 #[derive(Debug, Clone)]
 pub struct PresenceTeller {
-    said: watch::Sender<Seen>,
+    said: watch::Sender<ProcessState>,
 }
 
 impl Default for PresenceTeller {
@@ -36,7 +36,7 @@ impl PresenceTeller {
     /// Makes a teller that has reported nothing yet.
     #[must_use]
     pub fn new() -> Self {
-        let (said, _) = watch::channel(Seen {
+        let (said, _) = watch::channel(ProcessState {
             presence: Presence::Unknown,
             exits: 0,
         });
@@ -90,7 +90,7 @@ impl PresenceWatch {
     /// already back. May be cancelled and called again. Waits forever once the driver is gone.
     pub async fn changed(&mut self) -> Presence {
         let (told, exits) = (self.told, self.exits);
-        let news = |seen: &Seen| seen.exits != exits || seen.presence != told;
+        let news = |seen: &ProcessState| seen.exits != exits || seen.presence != told;
         let seen = self.seen.wait_for(news).await.map(|seen| *seen);
         let Ok(seen) = seen else {
             return std::future::pending().await;

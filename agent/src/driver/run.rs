@@ -19,7 +19,7 @@ const COMPLAINT_BYTES_MAX: usize = 300;
 
 /// How to run a program.
 #[derive(Debug, Clone)]
-pub(super) struct Errand<'a> {
+pub(super) struct CommandSpec<'a> {
     /// The program and its arguments; not empty.
     pub(super) argv: &'a [String],
     /// One more argument, after those.
@@ -34,7 +34,7 @@ pub(super) struct Errand<'a> {
 
 /// The result of a program that has exited.
 #[derive(Debug)]
-pub(super) struct Ran {
+pub(super) struct CommandOutput {
     pub(super) status: ExitStatus,
     pub(super) output: String,
     /// The beginning of its standard error, on one line.
@@ -57,7 +57,7 @@ impl Drop for Group {
 ///
 /// # Errors
 /// [`DriverError`] if the program cannot be started, takes too long or writes too much.
-pub(super) async fn run(errand: Errand<'_>) -> Result<Ran, DriverError> {
+pub(super) async fn run(errand: CommandSpec<'_>) -> Result<CommandOutput, DriverError> {
     let name = name(&errand);
     let ends = Instant::now() + errand.within;
     let mut child = start(&errand).map_err(|error| DriverError::Local {
@@ -100,7 +100,7 @@ pub(super) async fn run(errand: Errand<'_>) -> Result<Ran, DriverError> {
             why: format!("it says more than {} bytes", errand.output_max),
         });
     }
-    Ok(Ran {
+    Ok(CommandOutput {
         status,
         output: String::from_utf8_lossy(&output).into_owned(),
         complaint: one_line(&complaint),
@@ -108,7 +108,7 @@ pub(super) async fn run(errand: Errand<'_>) -> Result<Ran, DriverError> {
 }
 
 /// The program with its verb, for messages.
-fn name(errand: &Errand<'_>) -> String {
+fn name(errand: &CommandSpec<'_>) -> String {
     let program = errand.argv.first().map_or("", String::as_str);
     match errand.verb {
         Some(verb) => format!("{program} {verb}"),
@@ -116,7 +116,7 @@ fn name(errand: &Errand<'_>) -> String {
     }
 }
 
-fn start(errand: &Errand<'_>) -> std::io::Result<Child> {
+fn start(errand: &CommandSpec<'_>) -> std::io::Result<Child> {
     let (program, arguments) = errand.argv.split_first().ok_or_else(|| {
         std::io::Error::new(std::io::ErrorKind::InvalidInput, "no program is named")
     })?;

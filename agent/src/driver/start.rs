@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::run::{Errand, run};
+use super::run::{CommandSpec, run};
 
 const PAUSE_LEAST: Duration = Duration::from_secs(1);
 const PAUSE_MOST: Duration = Duration::from_secs(30);
@@ -76,7 +76,7 @@ impl Starter {
 }
 
 async fn start(argv: Vec<String>, within: Duration) -> Result<(), String> {
-    let ran = run(Errand {
+    let ran = run(CommandSpec {
         argv: &argv,
         verb: None,
         environment: &[],

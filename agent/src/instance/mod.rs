@@ -18,15 +18,15 @@ use crate::driver::{Driver, PresenceWatch};
 
 /// A message from the task about its instance.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct InstanceMessage {
     pub(crate) service: ServiceName,
-    pub(crate) what: News,
+    pub(crate) what: InstanceEvent,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum News {
+pub(crate) enum InstanceEvent {
     /// The driver's latest observation.
-    Seen(Observation),
+    TimedObservation(Observation),
     /// The result of an order.
     Done {
         action: u64,
@@ -37,30 +37,31 @@ pub(crate) enum News {
 /// One instance with its driver.
 pub(crate) struct Instance {
     driver: Box<dyn Driver>,
-    around: Around,
+    context: TaskContext,
 }
 
 /// What the task needs while a call of the driver is running.
-struct Around {
+struct TaskContext {
     service: ServiceName,
     slot: Arc<Slot>,
-    tell: mpsc::Sender<Told>,
+    tell: mpsc::Sender<InstanceMessage>,
     /// How often to look.
     pace: watch::Receiver<Millis>,
     presence: PresenceWatch,
     seen: Observation,
 }
 
-impl Around {
-    async fn tell(&self, what: News) {
+impl TaskContext {
+    async fn tell(&self, what: InstanceEvent) {
         let service = self.service.clone();
         // The receiver is gone when the agent ends.
-        let _ended = self.tell.send(Told { service, what }).await;
+        let _ended = self.tell.send(InstanceMessage { service, what }).await;
     }
 
     async fn tell_seen(&mut self, seen: Observation) {
         self.seen = seen;
-        self.tell(News::Seen(self.seen.clone())).await;
+        self.tell(InstanceEvent::TimedObservation(self.seen.clone()))
+            .await;
     }
 
     /// Reports an exit at once, without a look at the instance. Returns whether it was an exit. Any other
@@ -101,13 +102,13 @@ impl Instance {
         service: ServiceName,
         mut driver: Box<dyn Driver>,
         slot: Arc<Slot>,
-        tell: mpsc::Sender<Told>,
+        tell: mpsc::Sender<InstanceMessage>,
         pace: watch::Receiver<Millis>,
     ) -> Self {
         let presence = driver.presence();
         Self {
             driver,
-            around: Around {
+            context: TaskContext {
                 service,
                 slot,
                 tell,
@@ -122,12 +123,12 @@ impl Instance {
     pub(crate) async fn run(mut self) {
         let mut look_at = Instant::now();
         loop {
-            let around = &mut self.around;
-            let slot = around.slot.clone();
+            let context = &mut self.context;
+            let slot = context.slot.clone();
             let order = tokio::select! {
                 biased;
-                presence = around.presence.changed() => {
-                    around.notice(presence).await;
+                presence = context.presence.changed() => {
+                    context.notice(presence).await;
                     look_at = Instant::now();
                     continue;
                 }
@@ -139,7 +140,7 @@ impl Instance {
                     self.carry_out(order).await;
                     look_at = Instant::now();
                 }
-                None => look_at = Instant::now() + self.around.pace(),
+                None => look_at = Instant::now() + self.context.pace(),
             }
         }
     }
@@ -147,9 +148,9 @@ impl Instance {
     /// Looks at the instance, and reports the observation. Returns the fence if one interrupted the look.
     async fn look(&mut self) -> Option<Order> {
         loop {
-            match beside(&mut self.around, self.driver.observe(), true).await {
+            match beside(&mut self.context, self.driver.observe(), true).await {
                 Ended::Returned(seen) => {
-                    self.around.tell_seen(seen).await;
+                    self.context.tell_seen(seen).await;
                     return None;
                 }
                 Ended::Preempted(fence) => return Some(fence),
@@ -165,26 +166,32 @@ impl Instance {
             if order.until.is_some_and(|until| clock::now() >= until) {
                 let why = "the lease expired before the action started".to_owned();
                 let result = Err(why);
-                return self.around.tell(News::Done { action, result }).await;
+                return self
+                    .context
+                    .tell(InstanceEvent::Done { action, result })
+                    .await;
             }
-            if order.run != 0 && order.run != self.around.seen.run {
+            if order.run != 0 && order.run != self.context.seen.run {
                 let why = "the instance was restarted since this action was issued".to_owned();
                 let result = Err(why);
-                return self.around.tell(News::Done { action, result }).await;
+                return self
+                    .context
+                    .tell(InstanceEvent::Done { action, result })
+                    .await;
             }
             let preemptible = !order.is_fence();
             let began = Instant::now();
-            let around = &mut self.around;
+            let context = &mut self.context;
             let doing = self.driver.act(order.what);
             tokio::pin!(doing);
             let ended = loop {
-                match beside(around, doing.as_mut(), preemptible).await {
+                match beside(context, doing.as_mut(), preemptible).await {
                     // The action continues. It ends by itself within a bounded time.
                     Ended::Exited => {}
                     ended @ (Ended::Returned(_) | Ended::Preempted(_)) => break ended,
                 }
             };
-            let service = &self.around.service;
+            let service = &self.context.service;
             let took_us = began.elapsed().as_micros();
             let result = match ended {
                 Ended::Returned(result) => result,
@@ -203,23 +210,26 @@ impl Instance {
                 Err(why) => tracing::warn!(%service, what = name, took_us, %why, "not done"),
             }
             let result = result.map_err(|why| why.to_string());
-            return self.around.tell(News::Done { action, result }).await;
+            return self
+                .context
+                .tell(InstanceEvent::Done { action, result })
+                .await;
         }
     }
 }
 
 /// Awaits a call of the driver. Reports an exit of the process at once, and lets a fence interrupt the call.
 async fn beside<T>(
-    around: &mut Around,
+    context: &mut TaskContext,
     mut doing: impl Future<Output = T> + Unpin,
     preemptible: bool,
 ) -> Ended<T> {
-    let slot = around.slot.clone();
+    let slot = context.slot.clone();
     loop {
         tokio::select! {
             biased;
-            presence = around.presence.changed() => {
-                if around.notice(presence).await {
+            presence = context.presence.changed() => {
+                if context.notice(presence).await {
                     return Ended::Exited;
                 }
             }

@@ -11,7 +11,7 @@ use crate::lock;
 /// An order for a driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Order {
-    /// Identifies the order in [`News::Done`](super::News::Done).
+    /// Identifies the order in [`InstanceEvent::Done`](super::InstanceEvent::Done).
     pub(crate) action: u64,
     pub(crate) what: Action,
     /// The order must not begin at or after this time, because the lease that allows it has expired by then.

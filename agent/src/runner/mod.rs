@@ -1,30 +1,30 @@
 //! The runner passes events to the agent's state machine, and carries out its outputs in order.
 
-mod carry;
+mod effects;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use carry::{Carrier, Hands};
+pub(crate) use effects::{EffectRunner, Effects};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
 use tenure_client::Sessions;
-use tenure_client::pledge::{Question, Questions};
+use tenure_client::pledge::{IncomingPledge, PledgeListener};
 use tenure_core::agent::{Input, Output};
 use tenure_core::{Grant, Heartbeat, Millis, Moment};
 use tokio::sync::{mpsc, watch};
 
-use crate::board::Board;
 use crate::clock::{self, Alarm};
-use crate::instance::{News, Told};
+use crate::instance::{InstanceEvent, InstanceMessage};
+use crate::shared_state::SharedState;
 
 /// The shortest time between two calls of the state machine when its timer is overdue.
 const SHORTEST: Millis = Millis(1);
 
 /// How many messages of instances the runner takes in at once. More would delay a grant or the alarm.
-const TOLD_MAX: usize = 256;
+const MESSAGES_MAX: usize = 256;
 
 /// The bounds of the interval between two looks at an instance. The interval is half of that between
 /// heartbeats.
@@ -51,7 +51,7 @@ impl Link for Sessions {
 
 /// A request to the runner.
 #[derive(Debug)]
-pub(crate) enum Wish {
+pub(crate) enum Control {
     /// Hand over all roles, because the node is about to stop.
     Leave,
     /// End, and leave every instance as it is.
@@ -60,12 +60,12 @@ pub(crate) enum Wish {
 
 /// An event that wakes the runner.
 enum Event {
-    Told(Told),
+    InstanceMessage(InstanceMessage),
     Granted(Grant),
-    Asked(Question),
+    PledgeHandler(IncomingPledge),
     Answered(Input),
     Kept,
-    Wished(Wish),
+    Wished(Control),
     Rang,
 }
 
@@ -75,29 +75,29 @@ pub(crate) fn pace(heartbeat: Millis) -> Millis {
 }
 
 /// The parts of a [`Runner`].
-pub(crate) struct Parts<L> {
-    pub(crate) board: Arc<Board>,
+pub(crate) struct RunnerParts<L> {
+    pub(crate) shared: Arc<SharedState>,
     pub(crate) link: L,
-    pub(crate) carrier: Carrier,
-    pub(crate) told: mpsc::Receiver<Told>,
-    pub(crate) questions: Option<Questions>,
+    pub(crate) effect_runner: EffectRunner,
+    pub(crate) told: mpsc::Receiver<InstanceMessage>,
+    pub(crate) questions: Option<PledgeListener>,
     pub(crate) answers: mpsc::Receiver<Input>,
-    pub(crate) wishes: mpsc::Receiver<Wish>,
+    pub(crate) controls: mpsc::Receiver<Control>,
     pub(crate) pace: watch::Sender<Millis>,
 }
 
 /// The only task that passes events to the state machine.
 pub(crate) struct Runner<L> {
-    parts: Parts<L>,
+    parts: RunnerParts<L>,
     alarm: Alarm,
-    asked: BTreeMap<u64, Question>,
+    asked: BTreeMap<u64, IncomingPledge>,
     next_ask: u64,
 }
 
-fn told(Told { service, what }: Told) -> Input {
+fn told(InstanceMessage { service, what }: InstanceMessage) -> Input {
     match what {
-        News::Seen(seen) => Input::Observed { service, seen },
-        News::Done { action, result } => Input::Acted {
+        InstanceEvent::TimedObservation(seen) => Input::Observed { service, seen },
+        InstanceEvent::Done { action, result } => Input::Acted {
             service,
             action,
             result,
@@ -110,7 +110,7 @@ impl<L: Link> Runner<L> {
     ///
     /// # Errors
     /// The system's error if it provides no timer.
-    pub(crate) fn new(parts: Parts<L>) -> io::Result<Self> {
+    pub(crate) fn new(parts: RunnerParts<L>) -> io::Result<Self> {
         Ok(Self {
             parts,
             alarm: Alarm::new()?,
@@ -119,12 +119,12 @@ impl<L: Link> Runner<L> {
         })
     }
 
-    /// Runs until [`Wish::Stop`].
+    /// Runs until [`Control::Stop`].
     ///
     /// # Errors
     /// The system's error if the timer fails. Without it the agent cannot stop a primary in time.
     pub(crate) async fn run(mut self) -> io::Result<()> {
-        let mut due = self.parts.board.lock().machine.next_tick();
+        let mut due = self.parts.shared.lock().machine.next_tick();
         loop {
             self.alarm.set(due)?;
             let event = self.wait().await?;
@@ -133,12 +133,12 @@ impl<L: Link> Runner<L> {
             if woke >= due {
                 self.feed(woke, Input::Tick);
             }
-            if let Event::Wished(Wish::Stop) = event {
+            if let Event::Wished(Control::Stop) = event {
                 return Ok(());
             }
             self.take(event);
             let now = clock::now();
-            due = self.parts.board.lock().machine.next_tick();
+            due = self.parts.shared.lock().machine.next_tick();
             if due <= now {
                 due = now.after(SHORTEST);
             }
@@ -156,41 +156,41 @@ impl<L: Link> Runner<L> {
         Ok(tokio::select! {
             biased;
             rang = self.alarm.rings() => rang.map(|()| Event::Rang)?,
-            Some(told) = parts.told.recv() => Event::Told(told),
+            Some(told) = parts.told.recv() => Event::InstanceMessage(told),
             Some(grant) = parts.link.grant() => Event::Granted(grant),
-            Some(question) = asked => Event::Asked(question),
+            Some(question) = asked => Event::PledgeHandler(question),
             Some(answer) = parts.answers.recv() => Event::Answered(answer),
-            () = parts.carrier.kept() => Event::Kept,
-            wish = parts.wishes.recv() => Event::Wished(wish.unwrap_or(Wish::Stop)),
+            () = parts.effect_runner.kept() => Event::Kept,
+            control = parts.controls.recv() => Event::Wished(control.unwrap_or(Control::Stop)),
         })
     }
 
     fn take(&mut self, event: Event) {
         let input = match event {
-            Event::Told(told) => return self.take_told(told),
+            Event::InstanceMessage(told) => return self.take_told(told),
             Event::Granted(grant) => {
                 self.keep_pace(grant.heartbeat);
                 Input::Granted(grant)
             }
-            Event::Asked(question) => {
+            Event::PledgeHandler(question) => {
                 self.next_ask += 1;
                 let (ask, request) = (self.next_ask, question.request.clone());
                 self.asked.insert(ask, question);
                 Input::PledgeAsked { ask, request }
             }
             Event::Answered(input) => input,
-            Event::Wished(Wish::Leave) => Input::Leave,
+            Event::Wished(Control::Leave) => Input::Leave,
             Event::Kept => return self.flush(),
-            Event::Wished(Wish::Stop) | Event::Rang => return,
+            Event::Wished(Control::Stop) | Event::Rang => return,
         };
         self.feed(clock::now(), input);
     }
 
     /// Takes in an instance's message, together with those of other instances that are waiting.
-    fn take_told(&mut self, first: Told) {
+    fn take_told(&mut self, first: InstanceMessage) {
         let mut services = BTreeSet::from([first.service.clone()]);
         let mut inputs = vec![told(first)];
-        for _ in 1..TOLD_MAX {
+        for _ in 1..MESSAGES_MAX {
             let Ok(next) = self.parts.told.try_recv() else {
                 break;
             };
@@ -210,13 +210,13 @@ impl<L: Link> Runner<L> {
 
     fn feed_all(&mut self, now: Moment, inputs: Vec<Input>) {
         let mut out = Vec::new();
-        self.parts.board.lock().handle(now, inputs, &mut out);
-        let ready = self.parts.carrier.sort(out);
+        self.parts.shared.lock().handle(now, inputs, &mut out);
+        let ready = self.parts.effect_runner.sort(out);
         self.carry_out(ready);
     }
 
     fn flush(&mut self) {
-        let ready = self.parts.carrier.released();
+        let ready = self.parts.effect_runner.released();
         self.carry_out(ready);
     }
 
@@ -234,11 +234,11 @@ impl<L: Link> Runner<L> {
                 | Output::Left
                 | Output::Keep(_)
                 | Output::Orders { .. } => {
-                    self.parts.carrier.carry_out(output);
+                    self.parts.effect_runner.carry_out(output);
                 }
             }
         }
-        self.parts.board.lock().unkept = self.parts.carrier.trouble();
+        self.parts.shared.lock().unkept = self.parts.effect_runner.trouble();
     }
 
     fn keep_pace(&self, heartbeat: Millis) {

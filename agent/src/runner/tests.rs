@@ -6,7 +6,7 @@ mod store;
 use std::time::Duration;
 
 use rig::{Rig, Setup, member, primary, replica, service};
-use tenure_client::pledge::{self, Asker};
+use tenure_client::pledge::{self, PledgeSender};
 use tenure_core::agent::{Action, Kept, KeptService, Observed};
 use tenure_core::{
     ControlLoss, Endpoint, Epoch, Millis, Moment, NodeId, PledgeRequest, Presence, Role, Standing,
@@ -127,7 +127,7 @@ async fn another_agent_is_answered() {
         ..Setup::default()
     });
     rig.beat(|sign| sign.presence == Presence::Running).await;
-    let asker = Asker::new();
+    let asker = PledgeSender::new();
     let request = |epoch| PledgeRequest {
         service: service(),
         of: NodeId(1),
@@ -214,7 +214,7 @@ async fn a_full_disk_keeps_it_from_promising_but_not_from_fencing() {
         epoch: Epoch(2),
         lasting: Millis(500),
     };
-    let asker = Asker::new();
+    let asker = PledgeSender::new();
     assert!(!asker.ask(&there, &request, BOUND).await);
     let follows = |action: &Action| matches!(action, Action::Follow { .. });
     assert!(!rig.actions().iter().any(follows), "{:?}", rig.actions());

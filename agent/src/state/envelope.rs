@@ -19,7 +19,7 @@ pub(super) struct Kind {
 /// A complete record, or an empty place.
 #[derive(Debug)]
 pub(super) enum Unsealed<T> {
-    Whole(T),
+    Complete(T),
     /// Nothing was ever written there.
     Blank,
 }
@@ -91,5 +91,5 @@ pub(super) fn unseal<T: DeserializeOwned>(
     }
     let read = serde_json::from_slice(body);
     let read = read.map_err(|why| damaged(format!("its body cannot be read: {why}")))?;
-    Ok(Unsealed::Whole(read))
+    Ok(Unsealed::Complete(read))
 }

@@ -10,8 +10,8 @@ use tenure_core::{
 use tenure_garble::{frugally, garbled};
 
 use super::envelope::{self, Kind, Unsealed};
-use super::stored::Stored;
-use super::{Folder, Identity, KeptFile, StateError};
+use super::record::Record;
+use super::{Folder, Identity, StateError, StateFile};
 
 fn identity() -> Identity {
     Identity {
@@ -83,7 +83,7 @@ fn kept() -> impl Strategy<Value = Kept> {
 fn file_of(records: [&Kept; 2]) -> (tempfile::TempDir, Folder, Vec<u8>) {
     let place = tempfile::tempdir().expect("it is well-formed");
     let folder = Folder::open(place.path()).expect("it is well-formed");
-    let (mut file, _) = KeptFile::open(&folder, "boot", NodeId(3), 4).expect("it is well-formed");
+    let (mut file, _) = StateFile::open(&folder, "boot", NodeId(3), 4).expect("it is well-formed");
     for kept in records {
         file.write(kept).expect("it is well-formed");
     }
@@ -115,17 +115,17 @@ proptest! {
         let (_place, folder, mut bytes) = file_of([&one, &other]);
         edits.iter().for_each(|edit| edit.apply(&mut bytes));
         fs::write(folder.file("kept"), &bytes).expect("it is well-formed");
-        match KeptFile::open(&folder, "boot", NodeId(3), 4) {
+        match StateFile::open(&folder, "boot", NodeId(3), 4) {
             Ok((mut file, found)) => {
                 let known = found.is_none_or(|found| found == one || found == other);
                 prop_assert!(known);
                 if edits.is_empty() {
-                    let again = KeptFile::open(&folder, "boot", NodeId(3), 4).expect("it is well-formed");
+                    let again = StateFile::open(&folder, "boot", NodeId(3), 4).expect("it is well-formed");
                     prop_assert_eq!(again.1, Some(other.clone()));
                 }
                 // The agent can still save its state.
                 file.write(&other).expect("it is well-formed");
-                let again = KeptFile::open(&folder, "boot", NodeId(3), 4).expect("it is well-formed");
+                let again = StateFile::open(&folder, "boot", NodeId(3), 4).expect("it is well-formed");
                 prop_assert_eq!(again.1, Some(other));
             }
             Err(refused) => prop_assert!(refused.to_string().contains("kept"), "{}", refused),
@@ -154,7 +154,7 @@ proptest! {
     /// A damaged body with a correct length and checksum.
     #[test]
     fn a_record_that_fits_its_checksum_is_read_or_refused(body in garbled(kept().prop_map(|kept| {
-        let stored = Stored::of(&kept, 7, "boot", NodeId(3));
+        let stored = Record::of(&kept, 7, "boot", NodeId(3));
         envelope::seal(KIND, &stored).expect("it is well-formed")[18..].to_vec()
     }).boxed())) {
         let mut bytes = KIND.magic.to_vec();
@@ -163,14 +163,14 @@ proptest! {
         bytes.extend(crc32c::crc32c(&body).to_le_bytes());
         bytes.extend(&body);
         let read = frugally(bytes.len(), || {
-            envelope::unseal::<Stored>("kept".as_ref(), KIND, &bytes)
+            envelope::unseal::<Record>("kept".as_ref(), KIND, &bytes)
         });
         match read {
-            Ok(Unsealed::Whole(stored)) => {
+            Ok(Unsealed::Complete(stored)) => {
                 let kept = stored.into_kept();
-                let again = envelope::seal(KIND, &Stored::of(&kept, 7, "boot", NodeId(3))).expect("it is well-formed");
-                let read = envelope::unseal::<Stored>("kept".as_ref(), KIND, &again);
-                let Ok(Unsealed::Whole(stored)) = read else {
+                let again = envelope::seal(KIND, &Record::of(&kept, 7, "boot", NodeId(3))).expect("it is well-formed");
+                let read = envelope::unseal::<Record>("kept".as_ref(), KIND, &again);
+                let Ok(Unsealed::Complete(stored)) = read else {
                     panic!("{read:?}");
                 };
                 prop_assert_eq!(stored.into_kept(), kept);

@@ -53,7 +53,7 @@ impl Identity {
             return Ok(None);
         };
         let identity: Self = match envelope::unseal(&path, KIND, &bytes)? {
-            Unsealed::Whole(identity) => identity,
+            Unsealed::Complete(identity) => identity,
             Unsealed::Blank => {
                 let why = "it is empty".to_owned();
                 return Err(StateError::Damaged { path, why });

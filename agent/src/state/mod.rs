@@ -1,18 +1,18 @@
 //! The agent's files: its identity, and the state that must outlive its process.
 
 mod envelope;
+mod file;
 mod folder;
 #[cfg(test)]
 mod garbage;
 mod identity;
-mod keeper;
-mod kept;
-mod stored;
+mod record;
+mod writer;
 
+pub(crate) use file::StateFile;
 pub(crate) use folder::Folder;
 pub(crate) use identity::{Identity, boot_id};
-pub(crate) use keeper::Keeper;
-pub(crate) use kept::KeptFile;
+pub(crate) use writer::StateWriter;
 
 use std::path::{Path, PathBuf};
 

@@ -2,9 +2,9 @@
 
 mod commands;
 mod execute;
-mod look;
 mod membership;
 mod operate;
+mod queries;
 mod types;
 
 pub use operate::{FailoverOptions, MovedPrimary};

@@ -4,7 +4,7 @@
 //! avoid that and spread the load nearly as evenly (Mitzenmacher, "The Power of Two Choices in Randomized
 //! Load Balancing", 1996).
 
-use super::{picture::Peer, track::Track};
+use super::{cache::Peer, peer_stats::PeerStats};
 use std::{sync::Arc, time::Instant};
 use tenure_core::Zone;
 
@@ -13,19 +13,19 @@ use tenure_core::Zone;
 /// Peers in the caller's zone come first, unless all of them are ejected. If all peers are ejected, this
 /// returns the one whose ejection ends first, because without a peer the request would certainly fail.
 pub(super) fn choose<'a>(
-    peers: &'a [(Peer, Arc<Track>)],
+    peers: &'a [(Peer, Arc<PeerStats>)],
     zone: Option<&Zone>,
     now: Instant,
     draw: &mut impl FnMut() -> u64,
-) -> Option<&'a (Peer, Arc<Track>)> {
-    let standing = |(_, track): &&(Peer, Arc<Track>)| track.ejected_until(now).is_none();
-    let usable: Vec<&(Peer, Arc<Track>)> = peers.iter().filter(standing).collect();
+) -> Option<&'a (Peer, Arc<PeerStats>)> {
+    let standing = |(_, stats): &&(Peer, Arc<PeerStats>)| stats.ejected_until(now).is_none();
+    let usable: Vec<&(Peer, Arc<PeerStats>)> = peers.iter().filter(standing).collect();
     if usable.is_empty() {
         return peers
             .iter()
-            .min_by_key(|(_, track)| track.ejected_until(now));
+            .min_by_key(|(_, stats)| stats.ejected_until(now));
     }
-    let near: Vec<&(Peer, Arc<Track>)> = usable
+    let near: Vec<&(Peer, Arc<PeerStats>)> = usable
         .iter()
         .copied()
         .filter(|(peer, _)| zone.is_some() && peer.zone.as_ref() == zone)
@@ -34,9 +34,9 @@ pub(super) fn choose<'a>(
 }
 
 fn two_choices<'a>(
-    among: &[&'a (Peer, Arc<Track>)],
+    among: &[&'a (Peer, Arc<PeerStats>)],
     draw: &mut impl FnMut() -> u64,
-) -> Option<&'a (Peer, Arc<Track>)> {
+) -> Option<&'a (Peer, Arc<PeerStats>)> {
     let first = by_weight(among, None, draw)?;
     let Some(second) = by_weight(among, Some(first), draw) else {
         return among.get(first).copied();
@@ -47,7 +47,7 @@ fn two_choices<'a>(
 
 /// Draws a peer at random, in proportion to the weights. Never draws the peer `taken`.
 fn by_weight(
-    among: &[&(Peer, Arc<Track>)],
+    among: &[&(Peer, Arc<PeerStats>)],
     taken: Option<usize>,
     draw: &mut impl FnMut() -> u64,
 ) -> Option<usize> {
@@ -69,9 +69,9 @@ fn by_weight(
 
 /// Whether the first peer is busier than the second, relative to their weights. The load of a peer is the sum
 /// of this caller's open requests and the load that the peer reports.
-fn is_busier(one: &(Peer, Arc<Track>), other: &(Peer, Arc<Track>)) -> bool {
-    let burden = |(peer, track): &(Peer, Arc<Track>)| {
-        u64::from(track.in_flight()).saturating_add(u64::from(peer.load))
+fn is_busier(one: &(Peer, Arc<PeerStats>), other: &(Peer, Arc<PeerStats>)) -> bool {
+    let burden = |(peer, stats): &(Peer, Arc<PeerStats>)| {
+        u64::from(stats.in_flight()).saturating_add(u64::from(peer.load))
     };
     let scaled = |of: u64, by: &Peer| u128::from(of) * u128::from(by.weight.max(1));
     scaled(burden(one), &other.0) > scaled(burden(other), &one.0)
@@ -80,11 +80,11 @@ fn is_busier(one: &(Peer, Arc<Track>), other: &(Peer, Arc<Track>)) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{backoff::Backoff, balance::track::Ejection};
+    use crate::{backoff::Backoff, balance::peer_stats::Ejection};
     use std::{collections::BTreeMap, time::Duration};
     use tenure_core::{Endpoint, NodeId};
 
-    fn peer(node: u64, zone: &str, load: u32, weight: u32) -> (Peer, Arc<Track>) {
+    fn peer(node: u64, zone: &str, load: u32, weight: u32) -> (Peer, Arc<PeerStats>) {
         let peer = Peer {
             node: NodeId(node),
             endpoint: Endpoint::new(&format!("10.0.0.{node}:80")).unwrap(),
@@ -97,7 +97,7 @@ mod tests {
 
     /// Counts how often each peer was chosen, with a fixed seed. `hold` keeps the requests open.
     fn chosen(
-        peers: &[(Peer, Arc<Track>)],
+        peers: &[(Peer, Arc<PeerStats>)],
         zone: &str,
         times: u32,
         hold: bool,
@@ -107,10 +107,10 @@ mod tests {
         let (zone, now) = (Zone::new(zone).ok(), Instant::now());
         for _ in 0..times {
             let choice = choose(peers, zone.as_ref(), now, &mut || dice.number());
-            let (peer, track) = choice.unwrap();
+            let (peer, stats) = choice.unwrap();
             *counts.entry(peer.node.0).or_default() += 1;
             if hold {
-                track.begin();
+                stats.begin();
             }
         }
         counts

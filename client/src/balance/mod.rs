@@ -1,18 +1,18 @@
 //! Spreads requests over the peers of a service.
 
+mod cache;
 mod choice;
-mod picture;
-mod track;
+mod peer_stats;
 
 use crate::{Error, lock, shared::Shared, watch::Pair};
-use picture::{Peer, Picture};
+use cache::{Cache, Peer};
+use peer_stats::{Ejection, PeerStats};
 use std::{
     sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 use tenure_core::{Endpoint, Filter, NodeId, RecordKind, ServiceName, Zone};
 use tokio::task::JoinHandle;
-use track::{Ejection, Track};
 
 /// How to choose peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl Default for BalanceOptions {
 }
 
 /// The usable peers, each with its record of requests and failures.
-type Peers = Arc<[(Peer, Arc<Track>)]>;
+type Peers = Arc<[(Peer, Arc<PeerStats>)]>;
 
 /// Spreads requests over the peers of a service. [`Client::balance`](crate::Client::balance) returns it.
 ///
@@ -77,7 +77,7 @@ impl Drop for Balance {
 pub struct Picked {
     endpoint: Endpoint,
     node: NodeId,
-    track: Arc<Track>,
+    stats: Arc<PeerStats>,
     ejection: Ejection,
 }
 
@@ -99,16 +99,16 @@ impl Picked {
     /// value instead, nothing is reported.
     pub fn report(self, succeeded: bool) {
         if succeeded {
-            self.track.succeeded();
+            self.stats.succeeded();
         } else {
-            self.track.failed(Instant::now(), &self.ejection);
+            self.stats.failed(Instant::now(), &self.ejection);
         }
     }
 }
 
 impl Drop for Picked {
     fn drop(&mut self) {
-        self.track.end();
+        self.stats.end();
     }
 }
 
@@ -126,7 +126,7 @@ impl Balance {
             kinds: [RecordKind::Instance, RecordKind::Node, RecordKind::Pin].into(),
             services: [service].into(),
         };
-        let mut pair = Pair::<Picture>::new(shared.clone(), &filter);
+        let mut pair = Pair::<Cache>::new(shared.clone(), &filter);
         let peers = Arc::new(Mutex::new(Peers::default()));
         show(&peers, pair.first().await?);
         let shown = peers.clone();
@@ -155,12 +155,12 @@ impl Balance {
         let peers = self.present();
         let mut draw = || self.shared.backoff.number();
         let chosen = choice::choose(&peers, self.zone.as_ref(), Instant::now(), &mut draw);
-        let (peer, track) = chosen?;
-        track.begin();
+        let (peer, stats) = chosen?;
+        stats.begin();
         Some(Picked {
             endpoint: peer.endpoint.clone(),
             node: peer.node,
-            track: track.clone(),
+            stats: stats.clone(),
             ejection: self.ejection,
         })
     }
@@ -182,28 +182,29 @@ impl Balance {
 
 /// Replaces the list of peers. A peer keeps its record of requests and failures as long as its address stays
 /// the same.
-fn show(shown: &Mutex<Peers>, picture: &Picture) {
+fn show(shown: &Mutex<Peers>, cache: &Cache) {
     let mut shown = lock(shown);
-    let track = |peer: &Peer| {
-        let is_it =
-            |(old, _): &&(Peer, Arc<Track>)| old.node == peer.node && old.endpoint == peer.endpoint;
+    let stats = |peer: &Peer| {
+        let is_it = |(old, _): &&(Peer, Arc<PeerStats>)| {
+            old.node == peer.node && old.endpoint == peer.endpoint
+        };
         let known = shown.iter().find(is_it);
-        known.map_or_else(Arc::default, |(_, track)| track.clone())
+        known.map_or_else(Arc::default, |(_, stats)| stats.clone())
     };
-    let peers = picture.peers().into_iter();
-    let peers: Vec<(Peer, Arc<Track>)> = peers
+    let peers = cache.peers().into_iter();
+    let peers: Vec<(Peer, Arc<PeerStats>)> = peers
         .map(|peer| {
-            let track = track(&peer);
-            (peer, track)
+            let stats = stats(&peer);
+            (peer, stats)
         })
         .collect();
     *shown = peers.into();
 }
 
-async fn follow(mut pair: Pair<Picture>, shown: &Mutex<Peers>) -> Error {
+async fn follow(mut pair: Pair<Cache>, shown: &Mutex<Peers>) -> Error {
     loop {
         match pair.next().await {
-            Ok(picture) => show(shown, picture),
+            Ok(cache) => show(shown, cache),
             Err(error) => return error,
         }
     }

@@ -1,9 +1,9 @@
 //! Follows the primary of one service.
 
-mod picture;
+mod cache;
 
 use crate::{Error, shared::Shared, watch::Pair};
-use picture::Picture;
+use cache::Cache;
 use std::sync::Arc;
 use tenure_core::{Endpoint, Epoch, Filter, Member, RecordKind, ServiceName};
 use tokio::{sync::watch, task::JoinHandle};
@@ -77,7 +77,7 @@ impl Follow {
             kinds: [RecordKind::Assignment, RecordKind::Instance].into(),
             services: [service].into(),
         };
-        let mut pair = Pair::<Picture>::new(shared, &filter);
+        let mut pair = Pair::<Cache>::new(shared, &filter);
         let (tell, primacy) = watch::channel(pair.first().await?.primacy());
         let (tell_end, ended) = watch::channel(None);
         let task = tokio::spawn(async move {
@@ -146,10 +146,10 @@ impl Follow {
 }
 
 /// Reports every change until the watch ends.
-async fn follow(mut pair: Pair<Picture>, tell: &watch::Sender<Primacy>) -> Error {
+async fn follow(mut pair: Pair<Cache>, tell: &watch::Sender<Primacy>) -> Error {
     loop {
         let primacy = match pair.next().await {
-            Ok(picture) => picture.primacy(),
+            Ok(cache) => cache.primacy(),
             Err(error) => return error,
         };
         tell.send_if_modified(|told| {

@@ -19,7 +19,7 @@ pub(super) type OrderName = (OrderKind, ItemName, u64);
 /// book. An agent that keeps the sessions for another process must create one.
 #[derive(Debug)]
 pub struct OrderBook {
-    pages: Mutex<Pages>,
+    state: Mutex<BookState>,
     /// Notified when there is a new order.
     ordered: Notify,
     /// Notified when there is an urgent report for the servers.
@@ -27,7 +27,7 @@ pub struct OrderBook {
 }
 
 #[derive(Debug)]
-struct Pages {
+struct BookState {
     orders: BTreeMap<OrderName, Entry>,
     /// The orders that the process has not taken yet, oldest first.
     waiting: VecDeque<(OrderName, u64)>,
@@ -78,7 +78,7 @@ impl OrderBook {
             ..StoreSign::default()
         };
         Self {
-            pages: Mutex::new(Pages {
+            state: Mutex::new(BookState {
                 orders: BTreeMap::new(),
                 waiting: VecDeque::new(),
                 next_serial: 1,
@@ -92,8 +92,8 @@ impl OrderBook {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Pages> {
-        lock(&self.pages)
+    fn lock(&self) -> MutexGuard<'_, BookState> {
+        lock(&self.state)
     }
 
     /// Waits for the next order, and takes it. Only one task may call this at a time. You may drop the future
@@ -109,9 +109,9 @@ impl OrderBook {
     }
 
     fn take_waiting(this: &Arc<Self>) -> Option<Order> {
-        let mut pages = this.lock();
-        while let Some((name, serial)) = pages.waiting.pop_front() {
-            let Some(entry) = pages.orders.get_mut(&name) else {
+        let mut state = this.lock();
+        while let Some((name, serial)) = state.waiting.pop_front() {
+            let Some(entry) = state.orders.get_mut(&name) else {
                 continue;
             };
             if entry.serial != serial || entry.is_taken {
@@ -126,7 +126,7 @@ impl OrderBook {
                 wanted: entry.wanted.subscribe(),
                 is_told: false,
             };
-            pages.news = true;
+            state.news = true;
             return Some(order);
         }
         None
@@ -134,10 +134,10 @@ impl OrderBook {
 
     /// Replaces all orders by those of a grant. A grant always contains the complete list.
     pub fn take(&self, orders: Vec<CopyOrder>) {
-        let mut pages = self.lock();
+        let mut state = self.lock();
         let wanted: BTreeMap<OrderName, CopyOrder> =
             orders.into_iter().map(|it| (name(&it), it)).collect();
-        pages.orders.retain(|name, entry| {
+        state.orders.retain(|name, entry| {
             let stays = wanted.contains_key(name);
             entry
                 .wanted
@@ -145,12 +145,12 @@ impl OrderBook {
             stays
         });
         for (name, order) in wanted {
-            let known = pages.orders.get(&name);
+            let known = state.orders.get(&name);
             if known.is_some_and(|known| !known.is_another(&order)) {
                 continue;
             }
-            let serial = pages.next_serial;
-            pages.next_serial = serial.saturating_add(1);
+            let serial = state.next_serial;
+            state.next_serial = serial.saturating_add(1);
             let entry = Entry {
                 order,
                 serial,
@@ -158,26 +158,26 @@ impl OrderBook {
                 is_taken: false,
                 wanted: watch::Sender::new(true),
             };
-            pages.orders.insert(name.clone(), entry);
-            pages.waiting.push_back((name, serial));
+            state.orders.insert(name.clone(), entry);
+            state.waiting.push_back((name, serial));
         }
-        let Pages {
+        let BookState {
             orders, waiting, ..
-        } = &mut *pages;
+        } = &mut *state;
         waiting.retain(|(name, serial)| {
             orders
                 .get(name)
                 .is_some_and(|entry| entry.serial == *serial)
         });
-        pages.news = true;
-        drop(pages);
+        state.news = true;
+        drop(state);
         self.ordered.notify_one();
     }
 
     /// Records the progress of an attempt. Ignores it if the order was withdrawn or replaced.
     pub(super) fn tell(&self, name: &OrderName, serial: u64, progress: OrderProgress) {
-        let mut pages = self.lock();
-        let Some(entry) = pages.orders.get_mut(name) else {
+        let mut state = self.lock();
+        let Some(entry) = state.orders.get_mut(name) else {
             return;
         };
         if entry.serial != serial || entry.is_over() {
@@ -185,8 +185,8 @@ impl OrderBook {
         }
         entry.progress = progress;
         let is_over = entry.is_over();
-        pages.news = true;
-        drop(pages);
+        state.news = true;
+        drop(state);
         if is_over {
             self.told.notify_one();
         }
@@ -194,35 +194,35 @@ impl OrderBook {
 
     /// Sets the number that identifies the data: see [`OrderBook::new`].
     pub fn set_folder(&self, folder: u64) {
-        let mut pages = self.lock();
-        pages.sign.folder = folder;
-        pages.news = true;
+        let mut state = self.lock();
+        state.sign.folder = folder;
+        state.news = true;
     }
 
     /// Reports the free and the total space for copies, in bytes.
     pub fn set_space(&self, free: u64, total: u64) {
-        let mut pages = self.lock();
-        (pages.sign.free, pages.sign.total) = (Some(free), Some(total));
-        pages.news = true;
+        let mut state = self.lock();
+        (state.sign.free, state.sign.total) = (Some(free), Some(total));
+        state.news = true;
     }
 
     /// Reports the load of the holder, in thousandths of its capacity.
     pub fn set_load(&self, permille: u32) {
-        let mut pages = self.lock();
-        pages.sign.load = permille;
-        pages.news = true;
+        let mut state = self.lock();
+        state.sign.load = permille;
+        state.news = true;
     }
 
     pub(super) fn health(&self) -> (Health, Note) {
-        let pages = self.lock();
-        (pages.health, pages.note.clone())
+        let state = self.lock();
+        (state.health, state.note.clone())
     }
 
     pub(super) fn set_health(&self, health: Health, note: Note) {
-        let mut pages = self.lock();
-        (pages.health, pages.note) = (health, note);
-        pages.news = true;
-        drop(pages);
+        let mut state = self.lock();
+        (state.health, state.note) = (health, note);
+        state.news = true;
+        drop(state);
         self.told.notify_one();
     }
 
@@ -233,8 +233,8 @@ impl OrderBook {
 
     /// The report about the holder and its orders. None if nothing has changed since the last call.
     pub fn news(&self) -> Option<StoreSign> {
-        let mut pages = self.lock();
-        if !std::mem::take(&mut pages.news) {
+        let mut state = self.lock();
+        if !std::mem::take(&mut state.news) {
             return None;
         }
         let report = |(name, entry): (&OrderName, &Entry)| OrderReport {
@@ -244,8 +244,8 @@ impl OrderBook {
             progress: entry.progress.clone(),
         };
         let sign = StoreSign {
-            orders: pages.orders.iter().map(report).collect(),
-            ..pages.sign.clone()
+            orders: state.orders.iter().map(report).collect(),
+            ..state.sign.clone()
         };
         Some(sign)
     }

@@ -9,8 +9,8 @@ pub use book::OrderBook;
 pub use order::Order;
 
 use crate::member::{self, InstanceSpec, JoinError, NodeSpec, Problem, Registrar};
-use crate::{Attendance, Client, Error, Sessions};
-use run::Run;
+use crate::{Client, Error, SessionStates, Sessions};
+use run::Runner;
 use std::{
     ops::ControlFlow,
     sync::Arc,
@@ -84,7 +84,7 @@ pub enum HolderError {
 pub struct Holder {
     member: Member,
     book: Arc<OrderBook>,
-    attendance: Attendance,
+    session_states: SessionStates,
     ended: watch::Receiver<Option<HolderError>>,
     _tasks: JoinSet<()>,
 }
@@ -103,11 +103,11 @@ impl Holder {
             u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
         });
         let sessions = Sessions::start(client, member, session, &options.cluster);
-        let attendance = sessions.attendance();
+        let session_states = sessions.session_states();
         let (end, ended) = watch::channel(None);
         let end = Arc::new(end);
         let mut tasks = JoinSet::new();
-        let run = Run::new(
+        let run = Runner::new(
             sessions,
             member,
             session,
@@ -128,7 +128,7 @@ impl Holder {
                 preference: None,
             }],
             // Each process joins with its own incarnation, so no two speak for one member.
-            attendance: None,
+            session_states: None,
             waits_for_placement: true,
         };
         tasks.spawn(async move {
@@ -138,7 +138,7 @@ impl Holder {
         Ok(Self {
             member,
             book,
-            attendance,
+            session_states,
             ended,
             _tasks: tasks,
         })
@@ -152,8 +152,8 @@ impl Holder {
 
     /// The state of its sessions with the servers.
     #[must_use]
-    pub fn attendance(&self) -> Attendance {
-        self.attendance.clone()
+    pub fn session_states(&self) -> SessionStates {
+        self.session_states.clone()
     }
 
     /// Waits for the next order. You may drop the future and call again; no order is lost.

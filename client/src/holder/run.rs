@@ -15,7 +15,7 @@ use tenure_core::{
 /// Minimum time between two ticks. An overdue tick could otherwise cause a busy loop.
 const SHORTEST: Duration = Duration::from_millis(1);
 
-pub(super) struct Run {
+pub(super) struct Runner {
     sessions: Sessions,
     machine: Agent,
     service: ServiceName,
@@ -25,7 +25,7 @@ pub(super) struct Run {
     run: u64,
 }
 
-impl Run {
+impl Runner {
     pub(super) fn new(
         sessions: Sessions,
         member: Member,

@@ -1,6 +1,6 @@
 //! Registers the node's instances in the cluster as they are configured, as soon as their services exist.
 
-use crate::{Attendance, Client, Error, Watch, WatchEvent};
+use crate::{Client, Error, SessionStates, Watch, WatchEvent};
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
 use tenure_core::{
     Command, Done, Endpoint, Event, Filter, Incarnation, Instance, Key, Lifecycle, Member, Node,
@@ -94,7 +94,7 @@ pub struct Registrar {
     pub instances: Vec<InstanceSpec>,
     /// Two processes that speak for one member would overwrite each other's registration forever. If this is
     /// set, the registrar writes only while the leader accepts these sessions.
-    pub attendance: Option<Attendance>,
+    pub session_states: Option<SessionStates>,
     /// A node that drains or is under maintenance takes no new instance. If this is set, the registrar waits
     /// silently. Otherwise it reports the rejection.
     pub waits_for_placement: bool,
@@ -230,8 +230,8 @@ impl Registrar {
         if let Some(problem) = self.displaced(cache) {
             return vec![problem];
         }
-        if let Some(attendance) = &self.attendance {
-            attendance.accepted().await;
+        if let Some(session_states) = &self.session_states {
+            session_states.accepted().await;
         }
         let node = cache.node.as_ref();
         let is_closed = node.is_some_and(|node| !node.lifecycle.accepts_placement());

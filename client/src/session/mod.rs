@@ -1,7 +1,7 @@
 //! The sessions of a member with the servers. They carry heartbeats to every server, and grants from the
 //! leader.
 
-mod attend;
+mod connection;
 mod sessions;
 
-pub use sessions::{Attendance, Attended, Sessions};
+pub use sessions::{SessionState, SessionStates, Sessions};

@@ -1,6 +1,6 @@
 //! The sessions of a member: one with each current server.
 
-use super::attend::Attending;
+use super::connection::SessionTask;
 use crate::{Client, Watch, WatchEvent, lock, servers::Server, shared::Shared};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,29 +31,29 @@ const WATCH_AGAIN: Duration = Duration::from_secs(1);
 pub struct Sessions {
     beats: watch::Sender<Option<Arc<Heartbeat>>>,
     grants: mpsc::Receiver<Grant>,
-    attendance: Attendance,
+    session_states: SessionStates,
     /// Dropping the tasks ends all sessions.
     _tasks: JoinSet<()>,
 }
 
 /// The state of a member's sessions. Other tasks can read it while the member uses the sessions.
 #[derive(Debug, Clone, Default)]
-pub struct Attendance {
-    servers: Arc<Mutex<BTreeMap<Endpoint, Attended>>>,
+pub struct SessionStates {
+    servers: Arc<Mutex<BTreeMap<Endpoint, SessionState>>>,
     granted_at: Arc<watch::Sender<Option<Instant>>>,
 }
 
 /// How long after its latest grant a process counts as the accepted one for its member.
 const GRANT_FRESH: Duration = Duration::from_secs(5);
 
-impl Attendance {
+impl SessionStates {
     /// The current state of each session, in the order of the endpoints.
     #[must_use]
-    pub fn now(&self) -> Vec<Attended> {
+    pub fn now(&self) -> Vec<SessionState> {
         self.lock().values().cloned().collect()
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<Endpoint, Attended>> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<Endpoint, SessionState>> {
         lock(&self.servers)
     }
 
@@ -75,7 +75,7 @@ impl Attendance {
 
 /// The state of the session with one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Attended {
+pub struct SessionState {
     /// The address of the server.
     pub api: Endpoint,
     /// The id of the server while the session is open.
@@ -95,22 +95,22 @@ impl Sessions {
     pub fn start(client: &Client, member: Member, session: u64, cluster: &str) -> Self {
         let (beats, to_send) = watch::channel(None);
         let (grant, grants) = mpsc::channel(GRANTS_MAX);
-        let attendance = Attendance::default();
-        let attending = Attending {
+        let session_states = SessionStates::default();
+        let attending = SessionTask {
             shared: client.shared().clone(),
             member,
             session,
             cluster: cluster.to_owned(),
             beats: to_send,
             grants: grant,
-            attendance: attendance.clone(),
+            session_states: session_states.clone(),
         };
         let mut tasks = JoinSet::new();
         tasks.spawn(async move { Group::new(attending).run().await });
         Self {
             beats,
             grants,
-            attendance,
+            session_states,
             _tasks: tasks,
         }
     }
@@ -129,21 +129,21 @@ impl Sessions {
 
     /// The state of the sessions, which other tasks can read too.
     #[must_use]
-    pub fn attendance(&self) -> Attendance {
-        self.attendance.clone()
+    pub fn session_states(&self) -> SessionStates {
+        self.session_states.clone()
     }
 }
 
 /// The open sessions, and the servers that the cluster names.
 struct Group {
-    attending: Attending,
+    attending: SessionTask,
     sessions: JoinSet<()>,
     held: BTreeMap<Endpoint, AbortHandle>,
     named: BTreeMap<ServerId, Endpoint>,
 }
 
 impl Group {
-    fn new(attending: Attending) -> Self {
+    fn new(attending: SessionTask) -> Self {
         Self {
             attending,
             sessions: JoinSet::new(),
@@ -223,8 +223,8 @@ impl Group {
 
     /// Opens sessions with these servers, and ends all others.
     fn hold(&mut self, servers: &[Arc<Server>]) {
-        let attendance = self.attending.attendance.clone();
-        let mut attended = attendance.lock();
+        let session_states = self.attending.session_states.clone();
+        let mut attended = session_states.lock();
         let is_wanted = |api: &Endpoint| servers.iter().any(|server| server.endpoint() == api);
         attended.retain(|api, _| is_wanted(api));
         self.held.retain(|api, session| {
@@ -239,7 +239,7 @@ impl Group {
             if self.held.contains_key(&api) {
                 continue;
             }
-            let now = Attended {
+            let now = SessionState {
                 api: api.clone(),
                 server: None,
                 trouble: Some("not connected yet".to_owned()),

@@ -1,9 +1,9 @@
 //! Opens a watch at a server.
 
-use super::stream::Seat;
+use super::stream::PairSlot;
 use crate::{
     Error,
-    judge::{Judged, judge},
+    classify::{Classified, classify},
     servers::Server,
     shared::Shared,
 };
@@ -27,10 +27,10 @@ pub(super) enum Lost {
 
 impl Lost {
     pub(super) fn from_status(status: &tonic::Status) -> Self {
-        match judge(status) {
-            Judged::Final(error) => Self::End(error),
-            Judged::Elsewhere(_, why) | Judged::Broken { why, .. } => Self::Elsewhere(why),
-            Judged::NotNow(error) => Self::Elsewhere(error.to_string()),
+        match classify(status) {
+            Classified::Final(error) => Self::End(error),
+            Classified::Elsewhere(_, why) | Classified::Broken { why, .. } => Self::Elsewhere(why),
+            Classified::NotNow(error) => Self::Elsewhere(error.to_string()),
         }
     }
 }
@@ -39,14 +39,14 @@ impl Lost {
 pub(super) struct Choice {
     /// The previous server.
     pub(super) last: Option<Arc<Server>>,
-    pub(super) seat: Option<Seat>,
+    pub(super) slot: Option<PairSlot>,
 }
 
 impl Choice {
     fn server(&self, shared: &Shared) -> Arc<Server> {
         let last = self.last.as_ref();
-        match &self.seat {
-            Some(seat) => seat.choose(shared, last),
+        match &self.slot {
+            Some(slot) => slot.choose(shared, last),
             None => shared.servers.next(last),
         }
     }

@@ -47,12 +47,12 @@ pub enum WatchEvent {
 
 /// A problem with a message. The watch continues at another server, or ends.
 #[derive(Debug)]
-pub(super) enum Trouble {
+pub(super) enum StreamError {
     Elsewhere(String),
     End(Error),
 }
 
-impl From<ParseError> for Trouble {
+impl From<ParseError> for StreamError {
     fn from(why: ParseError) -> Self {
         Self::End(Error::unreadable(why))
     }
@@ -89,10 +89,10 @@ impl Cursor {
     pub(super) fn take(
         &mut self,
         message: v1::WatchResponse,
-    ) -> Result<Option<WatchEvent>, Trouble> {
+    ) -> Result<Option<WatchEvent>, StreamError> {
         let header = message.header;
         let header =
-            header.ok_or_else(|| Trouble::Elsewhere("a message has no header".to_owned()))?;
+            header.ok_or_else(|| StreamError::Elsewhere("a message has no header".to_owned()))?;
         let revision = Revision(header.revision);
         match message.kind {
             Some(Kind::Snapshot(part)) => self.snapshot(revision, part),
@@ -114,12 +114,12 @@ impl Cursor {
         &mut self,
         revision: Revision,
         part: v1::watch_response::Snapshot,
-    ) -> Result<Option<WatchEvent>, Trouble> {
+    ) -> Result<Option<WatchEvent>, StreamError> {
         if part.first {
             self.parts = Some(BTreeMap::new());
         }
         let Some(parts) = &mut self.parts else {
-            return Err(Trouble::Elsewhere(
+            return Err(StreamError::Elsewhere(
                 "the first part of a snapshot is missing".to_owned(),
             ));
         };
@@ -139,7 +139,7 @@ impl Cursor {
         }
         if let Some(seen) = self.seen.filter(|seen| revision < *seen) {
             let why = format!("the server is at revision {revision}, behind the watch at {seen}");
-            return Err(Trouble::Elsewhere(why));
+            return Err(StreamError::Elsewhere(why));
         }
         let records = self
             .parts
@@ -156,10 +156,10 @@ impl Cursor {
         &mut self,
         revision: Revision,
         changes: v1::watch_response::Changes,
-    ) -> Result<Option<WatchEvent>, Trouble> {
+    ) -> Result<Option<WatchEvent>, StreamError> {
         let seen = self.seen.filter(|_| !self.needs_snapshot);
         let Some(seen) = seen else {
-            return Err(Trouble::Elsewhere(
+            return Err(StreamError::Elsewhere(
                 "changes came before the snapshot".to_owned(),
             ));
         };
@@ -262,7 +262,7 @@ mod tests {
         let mut cursor = Cursor::default();
         assert!(matches!(
             cursor.take(changes(5)),
-            Err(Trouble::Elsewhere(_))
+            Err(StreamError::Elsewhere(_))
         ));
         assert_eq!(cursor.take(progress(5)).unwrap(), None);
         assert_eq!(cursor.take(snapshot(7, true, false)).unwrap(), None);
@@ -292,7 +292,7 @@ mod tests {
         assert_eq!(cursor.take(progress(8)).unwrap(), Some(lagging));
         assert!(matches!(
             cursor.take(snapshot(8, true, true)),
-            Err(Trouble::Elsewhere(_))
+            Err(StreamError::Elsewhere(_))
         ));
         assert_eq!(cursor.resume_after(), Some(9));
     }
@@ -314,13 +314,13 @@ mod tests {
         assert_eq!(cursor.resume_after(), None);
         assert!(matches!(
             cursor.take(changes(30)),
-            Err(Trouble::Elsewhere(_))
+            Err(StreamError::Elsewhere(_))
         ));
         assert_eq!(cursor.take(snapshot(31, true, false)).unwrap(), None);
         cursor.reconnected();
         assert!(matches!(
             cursor.take(snapshot(31, false, true)),
-            Err(Trouble::Elsewhere(_))
+            Err(StreamError::Elsewhere(_))
         ));
         assert!(cursor.take(snapshot(31, true, true)).unwrap().is_some());
         assert_eq!(cursor.resume_after(), Some(31));

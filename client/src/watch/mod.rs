@@ -6,5 +6,5 @@ mod pair;
 mod stream;
 
 pub use event::WatchEvent;
-pub(crate) use pair::{Pair, Picture};
+pub(crate) use pair::{Cache, Pair};
 pub use stream::Watch;

@@ -3,14 +3,14 @@
 
 use super::{
     event::WatchEvent,
-    stream::{Seat, Watch},
+    stream::{PairSlot, Watch},
 };
 use crate::{Error, shared::Shared};
 use std::sync::Arc;
 use tenure_core::{Event, Filter, Record, Revision};
 
 /// A view that is built from the records of a watch.
-pub(crate) trait Picture: Default {
+pub(crate) trait Cache: Default {
     /// Replaces the whole view by these records.
     fn replace(&mut self, records: Vec<Record>);
     /// Applies these changes.
@@ -18,23 +18,23 @@ pub(crate) trait Picture: Default {
 }
 
 /// One of the two watches, with its view.
-struct Eye<P> {
+struct CachedWatch<P> {
     watch: Watch,
-    picture: P,
+    cache: P,
     revision: Option<Revision>,
 }
 
-impl<P: Picture> Eye<P> {
+impl<P: Cache> CachedWatch<P> {
     /// Applies an event. Returns whether the view has changed.
     fn take(&mut self, event: WatchEvent) -> bool {
         match event {
             WatchEvent::Snapshot { revision, records } => {
-                self.picture.replace(records);
+                self.cache.replace(records);
                 self.revision = Some(revision);
                 true
             }
             WatchEvent::Changes { revision, events } => {
-                self.picture.change(events);
+                self.cache.change(events);
                 self.revision = Some(revision);
                 true
             }
@@ -48,30 +48,30 @@ impl<P: Picture> Eye<P> {
 /// Two watches of the same records. Together they never return an older state than before.
 pub(crate) struct Pair<P> {
     shared: Arc<Shared>,
-    eyes: [Option<Eye<P>>; 2],
+    sides: [Option<CachedWatch<P>>; 2],
     shown: Option<Revision>,
     /// The last problem, for the error after a timeout.
     last: String,
 }
 
-impl<P: Picture> Pair<P> {
+impl<P: Cache> Pair<P> {
     pub(crate) fn new(shared: Arc<Shared>, filter: &Filter) -> Self {
-        let eye = |watch| {
-            Some(Eye {
+        let side = |watch| {
+            Some(CachedWatch {
                 watch,
-                picture: P::default(),
+                cache: P::default(),
                 revision: None,
             })
         };
-        let eyes = if shared.options.watch_twice {
-            let (one, other) = Seat::two();
-            [one, other].map(|seat| eye(Watch::seated(shared.clone(), filter, Some(seat))))
+        let sides = if shared.options.watch_twice {
+            let (one, other) = PairSlot::two();
+            [one, other].map(|slot| side(Watch::seated(shared.clone(), filter, Some(slot))))
         } else {
-            [eye(Watch::new(shared.clone(), filter)), None]
+            [side(Watch::new(shared.clone(), filter)), None]
         };
         Self {
             shared,
-            eyes,
+            sides,
             shown: None,
             last: "no server has sent its state".to_owned(),
         }
@@ -81,7 +81,7 @@ impl<P: Picture> Pair<P> {
     pub(crate) async fn first(&mut self) -> Result<&P, Error> {
         let deadline = self.shared.until(self.shared.options.deadline);
         match tokio::time::timeout_at(deadline, self.step()).await {
-            Ok(at) => self.picture(at?),
+            Ok(at) => self.cache(at?),
             Err(_) => Err(Error::Deadline {
                 after: self.shared.options.deadline,
                 last: self.last.clone(),
@@ -93,20 +93,20 @@ impl<P: Picture> Pair<P> {
     /// Waits for the next view.
     pub(crate) async fn next(&mut self) -> Result<&P, Error> {
         let at = self.step().await?;
-        self.picture(at)
+        self.cache(at)
     }
 
-    fn picture(&self, at: usize) -> Result<&P, Error> {
-        let eye = self.eyes.get(at).and_then(Option::as_ref);
-        let eye = eye.ok_or_else(|| Error::Invalid("there is no such watch".to_owned()))?;
-        Ok(&eye.picture)
+    fn cache(&self, at: usize) -> Result<&P, Error> {
+        let side = self.sides.get(at).and_then(Option::as_ref);
+        let side = side.ok_or_else(|| Error::Invalid("there is no such watch".to_owned()))?;
+        Ok(&side.cache)
     }
 
     /// Waits until one of the watches has a view that is not older than the last returned one. Returns the
     /// index of that watch. The future may be dropped and called again.
     async fn step(&mut self) -> Result<usize, Error> {
         loop {
-            let [one, other] = &mut self.eyes;
+            let [one, other] = &mut self.sides;
             // With a single known server, a second watch would deliver nothing new.
             let both = self.shared.servers.count() > 1;
             let (at, event) = tokio::select! {
@@ -117,20 +117,20 @@ impl<P: Picture> Pair<P> {
             if let WatchEvent::Interrupted { why } = &event {
                 self.last.clone_from(why);
             }
-            let Some(eye) = self.eyes.get_mut(at).and_then(Option::as_mut) else {
+            let Some(side) = self.sides.get_mut(at).and_then(Option::as_mut) else {
                 continue;
             };
-            if eye.take(event) && eye.revision >= self.shown {
-                self.shown = eye.revision;
+            if side.take(event) && side.revision >= self.shown {
+                self.shown = side.revision;
                 return Ok(at);
             }
         }
     }
 }
 
-async fn next<P>(eye: Option<&mut Eye<P>>) -> Result<WatchEvent, Error> {
-    match eye {
-        Some(eye) => eye.watch.next().await,
+async fn next<P>(side: Option<&mut CachedWatch<P>>) -> Result<WatchEvent, Error> {
+    match side {
+        Some(side) => side.watch.next().await,
         None => std::future::pending().await,
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{
     connect::{Choice, Lost, Opened, open},
-    event::{Cursor, Trouble, WatchEvent},
+    event::{Cursor, StreamError, WatchEvent},
 };
 use crate::{
     Error, lock,
@@ -36,7 +36,7 @@ pub struct Watch {
     /// The last watched server.
     last: Option<Arc<Server>>,
     /// Its place in a pair of watches.
-    seat: Option<Seat>,
+    slot: Option<PairSlot>,
     heard: Instant,
     silence: Pin<Box<Sleep>>,
     /// Attempts since the last message.
@@ -47,19 +47,19 @@ pub struct Watch {
 
 /// The place of a watch in a pair. The two watches use different servers if possible.
 #[derive(Clone)]
-pub(super) struct Seat {
+pub(super) struct PairSlot {
     servers: Arc<Mutex<[Option<Arc<Server>>; 2]>>,
     own: usize,
 }
 
-impl Seat {
+impl PairSlot {
     pub(super) fn two() -> (Self, Self) {
         let servers = Arc::new(Mutex::new([None, None]));
-        let seat = |own| Self {
+        let slot = |own| Self {
             servers: servers.clone(),
             own,
         };
-        (seat(0), seat(1))
+        (slot(0), slot(1))
     }
 
     /// Chooses the next server for this watch.
@@ -93,7 +93,7 @@ impl Watch {
         Self::seated(shared, filter, None)
     }
 
-    pub(super) fn seated(shared: Arc<Shared>, filter: &Filter, seat: Option<Seat>) -> Self {
+    pub(super) fn seated(shared: Arc<Shared>, filter: &Filter, slot: Option<PairSlot>) -> Self {
         let (kinds, services) = filter_to_wire(filter);
         let now = Instant::now();
         Self {
@@ -103,7 +103,7 @@ impl Watch {
             cursor: Cursor::default(),
             stage: Stage::Closed,
             last: None,
-            seat,
+            slot,
             heard: now,
             silence: Box::pin(tokio::time::sleep_until(now)),
             attempts: 0,
@@ -183,7 +183,7 @@ impl Watch {
         self.attempts = self.attempts.saturating_add(1);
         let choice = Choice {
             last: self.last.clone(),
-            seat: self.seat.clone(),
+            slot: self.slot.clone(),
         };
         open(self.shared.clone(), request, choice, pause)
     }
@@ -191,8 +191,8 @@ impl Watch {
     fn take(&mut self, message: v1::WatchResponse) -> Result<Option<WatchEvent>, Lost> {
         self.heard = Instant::now();
         let event = self.cursor.take(message).map_err(|trouble| match trouble {
-            Trouble::Elsewhere(why) => Lost::Elsewhere(why),
-            Trouble::End(error) => Lost::End(error),
+            StreamError::Elsewhere(why) => Lost::Elsewhere(why),
+            StreamError::End(error) => Lost::End(error),
         })?;
         if let Some(WatchEvent::Progress { age, .. }) = &event {
             self.refuse_outdated(*age)?;
@@ -205,10 +205,10 @@ impl Watch {
 
     /// If both watches of a pair use the same server, moves this one to another server when there is one.
     fn spread(&mut self) {
-        let Some(seat) = &self.seat else {
+        let Some(slot) = &self.slot else {
             return;
         };
-        if seat.is_crowded() && self.shared.servers.has_another(self.last.as_ref()) {
+        if slot.is_crowded() && self.shared.servers.has_another(self.last.as_ref()) {
             self.stage = Stage::Closed;
         }
     }

@@ -6,7 +6,7 @@ use tenure_core::agent::{Observation, Observed};
 use tenure_core::copies::Checksum;
 use tenure_core::{Attributes, Health, Held, Millis, Note, Position, Presence, Rejoin};
 
-use super::super::{DriverError, Room, note};
+use super::super::{Capacity, DriverError, note};
 
 /// The words that a value may be, and what each stands for.
 type Words<T, const N: usize> = [(&'static str, T); N];
@@ -185,7 +185,7 @@ impl Answer {
     }
 
     /// The space for copies, as far as the answer names it.
-    pub(super) fn room(&self) -> Result<Room, DriverError> {
+    pub(super) fn capacity(&self) -> Result<Capacity, DriverError> {
         let bytes = match (self.number("free")?, self.number("total")?) {
             (Some(free), Some(total)) => Some((free, total)),
             (None, None) => None,
@@ -196,7 +196,7 @@ impl Answer {
                 return Err(self.unreadable("total is there without free".to_owned()));
             }
         };
-        Ok(Room {
+        Ok(Capacity {
             folder: self.get("data").map_or(0, run_number),
             bytes,
             load: self.number("load")?.unwrap_or(0),

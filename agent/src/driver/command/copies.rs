@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tenure_core::{CopyOrder, Held, OrderKind};
 
-use super::super::{Custodian, Doing, DriverError, Room};
+use super::super::{Capacity, CopyStore, Doing, DriverError};
 use super::Program;
 use super::answer::Answer;
 
@@ -40,35 +40,35 @@ impl Copies {
         answer.held(order.version, order.size)
     }
 
-    async fn look(&self) -> Result<Room, DriverError> {
+    async fn look(&self) -> Result<Capacity, DriverError> {
         let answer = self.0.ask("room", Vec::new()).await?;
-        room(&answer)
+        capacity(&answer)
     }
 }
 
 /// The space for copies. If the program names only a folder, the agent measures the disk of that folder.
-fn room(answer: &Answer) -> Result<Room, DriverError> {
-    let room = answer.room()?;
-    let (Some(folder), None) = (answer.folder(), room.bytes) else {
-        return Ok(room);
+fn capacity(answer: &Answer) -> Result<Capacity, DriverError> {
+    let capacity = answer.capacity()?;
+    let (Some(folder), None) = (answer.folder(), capacity.bytes) else {
+        return Ok(capacity);
     };
     let disk = rustix::fs::statvfs(Path::new(folder)).map_err(|why| DriverError::Local {
         what: format!("cannot measure the space on the disk of {folder}"),
         why: why.to_string(),
     })?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-    Ok(Room {
+    Ok(Capacity {
         bytes: Some((bytes(disk.f_bavail), bytes(disk.f_blocks))),
-        ..room
+        ..capacity
     })
 }
 
-impl Custodian for Copies {
+impl CopyStore for Copies {
     fn carry_out(&self, order: CopyOrder) -> Doing<'_, Result<Option<Held>, DriverError>> {
         Box::pin(self.done(order))
     }
 
-    fn room(&self) -> Doing<'_, Result<Room, DriverError>> {
+    fn capacity(&self) -> Doing<'_, Result<Capacity, DriverError>> {
         Box::pin(self.look())
     }
 }

@@ -81,8 +81,8 @@ use tokio::time::Instant;
 
 use super::pid::LocalProcess;
 use super::presence::PresenceTeller;
-use super::run::{Errand, run};
-use super::{ConfigError, Custodian, Doing, Driver, DriverError, InstanceAt, PresenceWatch, note};
+use super::run::{CommandSpec, run};
+use super::{ConfigError, CopyStore, Doing, Driver, DriverError, InstanceAt, PresenceWatch, note};
 use answer::Answer;
 use settings::Settings;
 
@@ -169,7 +169,7 @@ impl Program {
             ("TENURE_ENDPOINT", self.instance.endpoint.to_string()),
         ];
         environment.extend(facts);
-        let ran = run(Errand {
+        let ran = run(CommandSpec {
             argv: &self.settings.program,
             verb: Some(verb),
             environment: &environment,
@@ -274,10 +274,10 @@ impl Driver for Command {
         Box::pin(self.carry_out(action))
     }
 
-    fn custodian(&mut self) -> Option<Arc<dyn Custodian>> {
+    fn copy_store(&mut self) -> Option<Arc<dyn CopyStore>> {
         let program = self.program.clone();
         let copies = program.settings.copies;
-        copies.then(|| -> Arc<dyn Custodian> { Arc::new(copies::Copies(program)) })
+        copies.then(|| -> Arc<dyn CopyStore> { Arc::new(copies::Copies(program)) })
     }
 
     fn presence(&mut self) -> PresenceWatch {

@@ -30,7 +30,7 @@ const DEFAULTS: [(&str, u64); 14] = [
 /// The table as the operator writes it. Times are in milliseconds.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct RawSettings {
     /// The program and the arguments that come before the verb.
     program: Vec<String>,
     /// How long each verb may take.
@@ -60,8 +60,8 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) fn parse(table: toml::Table) -> Result<Self, ConfigError> {
-        let written: Written = typed(table)?;
-        for verb in written.within.keys() {
+        let raw: RawSettings = typed(table)?;
+        for verb in raw.within.keys() {
             if !DEFAULTS.iter().any(|(known, _)| known == verb) {
                 let known: Vec<&str> = DEFAULTS.iter().map(|(known, _)| *known).collect();
                 return Err(ConfigError(format!(
@@ -71,19 +71,19 @@ impl Settings {
             }
         }
         let limit = |(verb, usual): (&'static str, u64)| {
-            let set = written.within.get(verb).copied();
+            let set = raw.within.get(verb).copied();
             let key = format!("within.{verb}");
             let limit = within(&key, set.unwrap_or(Millis(usual)), 10, 3_600_000)?;
             Ok((verb, limit))
         };
         Ok(Self {
-            program: program("program", written.program)?,
+            program: program("program", raw.program)?,
             within: DEFAULTS
                 .into_iter()
                 .map(limit)
                 .collect::<Result<_, ConfigError>>()?,
-            observe_every: within("observe_every", written.observe_every, 10, 60_000)?,
-            copies: written.copies,
+            observe_every: within("observe_every", raw.observe_every, 10, 60_000)?,
+            copies: raw.copies,
         })
     }
 

@@ -9,10 +9,10 @@
 
 use std::collections::BTreeSet;
 
+use super::connection::{Answers, Denial, Row};
 use super::dialect::Dialect;
-use super::line::{Answers, Denial, Row};
 use super::setup::{PROBE, REPLICA_PREFIX, quoted_secret};
-use super::{DriverError, Mysql, Trouble};
+use super::{DriverError, Mysql, StoreError};
 
 /// The right of a replica's account.
 const MAY_REPLICATE: &str = "REPLICATION SLAVE ON *.*";
@@ -37,7 +37,7 @@ struct Account {
 
 /// An account as it must be.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Wanted {
+struct AccountSpec {
     user: String,
     grant: &'static str,
     /// Whether it may log in. None leaves that as it is.
@@ -99,7 +99,7 @@ fn read(answers: &Answers) -> Vec<Account> {
 }
 
 /// The steps that repair the accounts, in their order.
-fn steps(found: &[Account], wanted: &[Wanted], secret: &str) -> Vec<Step> {
+fn steps(found: &[Account], wanted: &[AccountSpec], secret: &str) -> Vec<Step> {
     let mut steps = Vec::new();
     for it in wanted {
         let name = format!("'{}'@'%'", it.user);
@@ -187,7 +187,7 @@ impl Mysql {
         let secret = quoted_secret(&self.replication_secret());
         let agent = self.settings.login.username.clone();
         let text = reading(dialect, &agent, &secret);
-        let mut found = read(&self.told("reading the agent's accounts", &text).await?);
+        let mut found = read(&self.send("reading the agent's accounts", &text).await?);
         if dialect == Dialect::MySql && self.has_old_password().await {
             found.iter_mut().for_each(|it| it.is_foreign = true);
         }
@@ -212,7 +212,7 @@ impl Mysql {
             }
         }
         if closed {
-            self.told("the switch to read-only", dialect.close())
+            self.send("the switch to read-only", dialect.close())
                 .await?;
         }
         done
@@ -225,22 +225,22 @@ impl Mysql {
         if self.upkeep.tried_secret.as_ref() == Some(&secret) {
             return false;
         }
-        let probing = self.dial.by(Self::probe_login(&self.settings));
-        let answered = probing.line().await;
+        let probing = self.connector.by(Self::probe_login(&self.settings));
+        let answered = probing.open().await;
         if answered.is_ok() {
             self.upkeep.tried_secret = Some(secret);
         }
-        matches!(answered, Err(Trouble::Denied(Denial::Login(_))))
+        matches!(answered, Err(StoreError::Denied(Denial::Login(_))))
     }
 
     /// Runs a statement without writing it to the binary log.
     pub(super) async fn unlogged(&mut self, what: &str, text: &str) -> Result<(), DriverError> {
         let text = format!("SET SESSION sql_log_bin = 0; {text}; SET SESSION sql_log_bin = 1");
-        self.told(what, &text).await.map(drop)
+        self.send(what, &text).await.map(drop)
     }
 }
 
-fn wanted(found: &[Account], admitted: Admitted<'_>) -> Vec<Wanted> {
+fn wanted(found: &[Account], admitted: Admitted<'_>) -> Vec<AccountSpec> {
     let replicas = found.iter().map(|it| it.user.clone());
     let mut replicas: BTreeSet<String> = replicas
         .filter(|user| user.starts_with(REPLICA_PREFIX))
@@ -253,12 +253,12 @@ fn wanted(found: &[Account], admitted: Admitted<'_>) -> Vec<Wanted> {
         Admitted::All => Some(true),
         Admitted::Only(only) => Some(only.contains(user)),
     };
-    let probe = Wanted {
+    let probe = AccountSpec {
         user: PROBE.to_owned(),
         grant: MAY_PROBE,
         is_open: Some(true),
     };
-    let replica = |user: String| Wanted {
+    let replica = |user: String| AccountSpec {
         is_open: is_open(&user),
         user,
         grant: MAY_REPLICATE,
@@ -286,7 +286,7 @@ mod tests {
         }
     }
 
-    fn told(found: &[Account], admitted: Admitted<'_>) -> Vec<String> {
+    fn statements_for(found: &[Account], admitted: Admitted<'_>) -> Vec<String> {
         let steps = steps(found, &wanted(found, admitted), "'x'");
         steps.into_iter().map(|step| step.text).collect()
     }
@@ -294,14 +294,14 @@ mod tests {
     #[test]
     fn what_is_right_is_left_alone() {
         let found = [account(PROBE), account(ONE)];
-        assert!(told(&found, Admitted::All).is_empty());
-        assert!(told(&found, Admitted::AsBefore).is_empty());
+        assert!(statements_for(&found, Admitted::All).is_empty());
+        assert!(statements_for(&found, Admitted::AsBefore).is_empty());
     }
 
     #[test]
     fn a_missing_account_is_made_with_one_password_statement() {
         let only = BTreeSet::from([ONE.to_owned()]);
-        let all = told(&[], Admitted::Only(&only)).join("\n");
+        let all = statements_for(&[], Admitted::Only(&only)).join("\n");
         assert_eq!(all.matches("IDENTIFIED BY").count(), 2, "{all}");
         assert_eq!(all.matches("PASSWORD EXPIRE NEVER").count(), 2, "{all}");
         assert!(all.contains("GRANT REPLICATION SLAVE ON *.* TO 'tenure-replica-1'@'%'"));
@@ -325,14 +325,14 @@ mod tests {
             let mut one = account(ONE);
             change(&mut one);
             let found = [account(PROBE), one];
-            let all = told(&found, Admitted::All);
+            let all = statements_for(&found, Admitted::All);
             assert!(
                 all.first().is_some_and(|text| text.contains(step)),
                 "{all:?}"
             );
         }
         let nobody = BTreeSet::new();
-        let all = told(&[account(PROBE), account(ONE)], Admitted::Only(&nobody));
+        let all = statements_for(&[account(PROBE), account(ONE)], Admitted::Only(&nobody));
         assert_eq!(all, ["ALTER USER 'tenure-replica-1'@'%' ACCOUNT LOCK"]);
     }
 }

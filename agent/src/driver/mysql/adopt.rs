@@ -33,7 +33,7 @@ pub(super) struct Adoption {
 impl Mysql {
     /// Whether a primary that takes writes was not managed by an agent until now.
     pub(super) fn is_adopted(&self, acks: u32) -> bool {
-        acks > 0 && self.given.is_none()
+        acks > 0 && self.assigned.is_none()
     }
 
     pub(super) fn adopt(&mut self, acks: u32) {
@@ -56,7 +56,7 @@ impl Mysql {
             // Without the pause a commit may get stuck. That is better than commits that never wait.
             Ok(()) | Err(_) => {}
         }
-        self.told_the_same("making commits wait for replicas", &semi)
+        self.send_to_same_process("making commits wait for replicas", &semi)
             .await?;
         if let Some(adoption) = &mut self.adoption {
             adoption.waits = true;

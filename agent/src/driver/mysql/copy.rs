@@ -21,10 +21,10 @@ use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::super::run::{Errand, run};
+use super::super::run::{CommandSpec, run};
 use super::DriverError;
+use super::connection::{Connector, StoreError, host_and_port};
 use super::dialect::Dialect;
-use super::line::{Dial, Trouble, host_and_port};
 use super::reclone::Progress;
 use super::settings::Settings;
 use super::swap::{Options, beside, remove, replace};
@@ -42,7 +42,7 @@ const PLUGIN_WITHIN: Duration = Duration::from_secs(5);
 pub(super) struct Job {
     pub(super) settings: Arc<Settings>,
     pub(super) dialect: Dialect,
-    pub(super) dial: Dial,
+    pub(super) connector: Connector,
     pub(super) primary: Endpoint,
     /// Whether the primary runs on this machine.
     pub(super) beside: bool,
@@ -104,7 +104,7 @@ impl Job {
             ("TENURE_PRIMARY", self.primary.to_string()),
             ("TENURE_DATADIR", datadir.display().to_string()),
         ];
-        let ran = run(Errand {
+        let ran = run(CommandSpec {
             argv,
             verb: None,
             environment: &environment,
@@ -129,30 +129,33 @@ impl Job {
              CLONE INSTANCE FROM '{}'@'{host}':{port} IDENTIFIED BY '{secret}'",
             login.username
         );
-        let about = |trouble: Trouble| trouble.about(&self.dial.endpoint, "CLONE INSTANCE");
-        self.has_clone_plugin(&self.dial.to(&self.primary)).await?;
-        let mut line = self.dial.line().await.map_err(about)?;
+        let about = |trouble: StoreError| trouble.about(&self.connector.endpoint, "CLONE INSTANCE");
+        self.has_clone_plugin(&self.connector.to(&self.primary))
+            .await?;
+        let mut conn = self.connector.open().await.map_err(about)?;
         // MySQL neither installs plug-ins nor clones while it is super-read-only.
-        let opened = line.ask("SET GLOBAL super_read_only = 0", self.dial.within);
+        let opened = conn.ask("SET GLOBAL super_read_only = 0", self.connector.within);
         opened.await.map_err(about)?;
-        self.has_clone_plugin(&self.dial).await?;
-        match line.ask(&text, self.settings.reclone_within).await {
+        self.has_clone_plugin(&self.connector).await?;
+        match conn.ask(&text, self.settings.reclone_within).await {
             // After cloning, MySQL ends its connections. Error 3707 says that no service manager will restart
             // it.
-            Ok(_) | Err(Trouble::Unreachable(_) | Trouble::Said { code: 3707, .. }) => Ok(()),
+            Ok(_) | Err(StoreError::Unreachable(_) | StoreError::Server { code: 3707, .. }) => {
+                Ok(())
+            }
             Err(trouble) => Err(about(trouble)),
         }
     }
 
     /// Installs the clone plug-in, which both ends of a copy need.
-    async fn has_clone_plugin(&self, at: &Dial) -> Result<(), DriverError> {
+    async fn has_clone_plugin(&self, at: &Connector) -> Result<(), DriverError> {
         const THERE_ALREADY: u16 = 1125;
         let text = "INSTALL PLUGIN clone SONAME 'mysql_clone.so'";
-        let about = |trouble: Trouble| trouble.about(&at.endpoint, text);
-        let mut line = at.line().await.map_err(about)?;
-        match line.ask(text, PLUGIN_WITHIN).await {
+        let about = |trouble: StoreError| trouble.about(&at.endpoint, text);
+        let mut conn = at.open().await.map_err(about)?;
+        match conn.ask(text, PLUGIN_WITHIN).await {
             Ok(_)
-            | Err(Trouble::Said {
+            | Err(StoreError::Server {
                 code: THERE_ALREADY,
                 ..
             }) => Ok(()),
@@ -173,7 +176,7 @@ impl Job {
             .map_err(|_| DriverError::timed_out("the backup", self.settings.reclone_within))??;
         let target = format!("--target-dir={}", copy.display());
         let argv = ["mariadb-backup", "--prepare", &target].map(str::to_owned);
-        let prepared = run(Errand {
+        let prepared = run(CommandSpec {
             argv: &argv,
             verb: None,
             environment: &[],
@@ -191,12 +194,12 @@ impl Job {
     /// Estimates how many bytes there are to copy. It adds up the sizes of files: the agent may lack the
     /// right to see those of tables.
     async fn estimate(&self) {
-        let Ok(mut line) = self.dial.to(&self.primary).line().await else {
+        let Ok(mut conn) = self.connector.to(&self.primary).open().await else {
             return;
         };
         let text = "SELECT CAST(SUM(FILE_SIZE) AS UNSIGNED) AS bytes \
                     FROM information_schema.INNODB_SYS_TABLESPACES WHERE NAME <> 'innodb_temporary'";
-        let answers = line.ask(text, Duration::from_secs(10)).await;
+        let answers = conn.ask(text, Duration::from_secs(10)).await;
         let bytes = answers.iter().flatten().flatten().next();
         let bytes = bytes.and_then(|row| row.number("bytes")).unwrap_or(0);
         self.progress.about.store(bytes, Ordering::Relaxed);
@@ -272,7 +275,7 @@ impl Job {
     async fn stop(&self) -> Result<(), DriverError> {
         let within = self.settings.process.start_within;
         if let Some(argv) = &self.settings.process.stop {
-            let stopped = run(Errand {
+            let stopped = run(CommandSpec {
                 argv,
                 verb: None,
                 environment: &[],
@@ -284,18 +287,18 @@ impl Job {
                 return Err(failed(argv, &stopped.complaint));
             }
         } else {
-            let about = |trouble: Trouble| trouble.about(&self.dial.endpoint, "SHUTDOWN");
-            let mut line = self.dial.line().await.map_err(about)?;
-            let process = line.process.clone();
+            let about = |trouble: StoreError| trouble.about(&self.connector.endpoint, "SHUTDOWN");
+            let mut conn = self.connector.open().await.map_err(about)?;
+            let process = conn.process.clone();
             // The server may be gone before it answers.
-            let _ = line.ask("SHUTDOWN", within).await;
+            let _ = conn.ask("SHUTDOWN", within).await;
             if let Some(process) = process {
                 let gone = timeout(within, process.local.gone()).await;
                 gone.map_err(|_| DriverError::timed_out("SHUTDOWN", within))?;
             }
         }
         let until = Instant::now() + within;
-        while !matches!(self.dial.tcp().await, Err(Trouble::Refused)) {
+        while !matches!(self.connector.tcp().await, Err(StoreError::Refused)) {
             if Instant::now() >= until {
                 return Err(DriverError::timed_out("the stop of the instance", within));
             }

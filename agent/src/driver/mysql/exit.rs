@@ -3,36 +3,36 @@
 use std::time::Duration;
 
 use super::super::store::Canary;
-use super::line::{Dial, Line, Trouble};
+use super::connection::{Connection, Connector, StoreError};
 
 /// How long one statement waits, in seconds.
 const WAITS_S: u64 = 3_600;
 
-impl Canary for Dial {
-    type Line = Line;
+impl Canary for Connector {
+    type Connection = Connection;
 
-    async fn connect(&self) -> Result<Line, Trouble> {
-        match self.line().await {
-            Err(trouble @ (Trouble::Unreachable(_) | Trouble::Silent(_))) => {
+    async fn connect(&self) -> Result<Connection, StoreError> {
+        match self.open().await {
+            Err(trouble @ (StoreError::Unreachable(_) | StoreError::Timeout(_))) => {
                 // A server that stops closes its connections first. Only its port shows that the process is
                 // gone.
                 match self.tcp().await {
-                    Err(Trouble::Refused) => Err(Trouble::Refused),
+                    Err(StoreError::Refused) => Err(StoreError::Refused),
                     Ok(_) | Err(_) => Err(trouble),
                 }
             }
-            Ok(mut line) => {
+            Ok(mut conn) => {
                 // This must not take the last connection, so raise the limit if few are left.
-                let _raised = self.make_room(&mut line, self.within).await;
-                Ok(line)
+                let _raised = self.make_room(&mut conn, self.within).await;
+                Ok(conn)
             }
             answered @ Err(_) => answered,
         }
     }
 
-    async fn ended(line: &mut Line) {
+    async fn ended(conn: &mut Connection) {
         let waits = Duration::from_secs(WAITS_S * 2);
         let text = format!("DO SLEEP({WAITS_S})");
-        while line.ask(&text, waits).await.is_ok() {}
+        while conn.ask(&text, waits).await.is_ok() {}
     }
 }

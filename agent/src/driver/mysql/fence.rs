@@ -15,8 +15,8 @@ use tenure_core::agent::Feat;
 use tokio::time::{Instant, sleep};
 
 use super::super::store::FenceFailure;
+use super::connection::{Answers, Connection, StoreError};
 use super::dialect::Dialect;
-use super::line::{Answers, Line, Trouble};
 use super::status::Replication;
 use super::{DriverError, Mysql};
 
@@ -62,7 +62,7 @@ fn ids(answers: &Answers) -> Vec<u64> {
 /// Ends connections repeatedly until the caller drops the future: writers first, and all clients after
 /// `patience`. After `ends_waits_after` it also ends the commits' wait for replicas.
 async fn end_again_and_again(
-    mut line: Line,
+    mut conn: Connection,
     agent: String,
     patience: Duration,
     ends_waits_after: Duration,
@@ -74,49 +74,49 @@ async fn end_again_and_again(
         } else {
             Whose::Clients
         };
-        let Ok(answers) = line.ask(&listing(whose, &agent), ENDED_WITHIN).await else {
+        let Ok(answers) = conn.ask(&listing(whose, &agent), ENDED_WITHIN).await else {
             return std::future::pending().await;
         };
         for id in ids(&answers) {
             // An error mostly means that the connection is already gone.
-            let _ = line
+            let _ = conn
                 .ask(&format!("KILL CONNECTION {id}"), ENDED_WITHIN)
                 .await;
         }
         if began.elapsed() >= ends_waits_after {
-            end_waits(&mut line, &agent).await;
+            end_waits(&mut conn, &agent).await;
         }
         sleep(LOOK_EVERY).await;
     }
 }
 
 /// Ends the commits' wait for replicas in MySQL, where `KILL` does not end it.
-async fn end_waits(line: &mut Line, agent: &str) {
-    let (Some(cut_off), Some(end)) = (line.dialect.cut_off(), line.dialect.end_waits()) else {
+async fn end_waits(conn: &mut Connection, agent: &str) {
+    let (Some(cut_off), Some(end)) = (conn.dialect.cut_off(), conn.dialect.end_waits()) else {
         return;
     };
     // A client that is still connected would be told that its commit succeeded. So the waits must go on.
-    if let Err(trouble) = line.ask(cut_off, ENDED_WITHIN).await {
+    if let Err(trouble) = conn.ask(cut_off, ENDED_WITHIN).await {
         tracing::warn!(%trouble, "cannot disconnect clients, so commits go on waiting: {cut_off}");
         return;
     }
     // Administrators are still connected, so end their writes as well.
-    let Ok(answers) = line
+    let Ok(answers) = conn
         .ask(&listing(Whose::Writers, agent), ENDED_WITHIN)
         .await
     else {
         return;
     };
     for id in ids(&answers) {
-        let ended = line
+        let ended = conn
             .ask(&format!("KILL CONNECTION {id}"), ENDED_WITHIN)
             .await;
-        if !matches!(ended, Ok(_) | Err(Trouble::Said { .. })) {
+        if !matches!(ended, Ok(_) | Err(StoreError::Server { .. })) {
             return;
         }
     }
     // If this fails, the fence does not complete, and the caller sees that.
-    let _ = line.ask(end, ENDED_WITHIN).await;
+    let _ = conn.ask(end, ENDED_WITHIN).await;
 }
 
 impl Mysql {
@@ -146,20 +146,20 @@ impl Mysql {
     }
 
     async fn fence_by_statement(&mut self, orderly: bool) -> Result<Replication, FenceFailure> {
-        let error = |this: &Self, trouble: Trouble| match trouble {
-            Trouble::Refused => FenceFailure::Gone,
-            trouble @ (Trouble::Unreachable(_)
-            | Trouble::Silent(_)
-            | Trouble::Denied(_)
-            | Trouble::Said { .. }) => {
-                FenceFailure::Error(trouble.about(&this.dial.endpoint, "the fence"))
+        let error = |this: &Self, trouble: StoreError| match trouble {
+            StoreError::Refused => FenceFailure::Gone,
+            trouble @ (StoreError::Unreachable(_)
+            | StoreError::Timeout(_)
+            | StoreError::Denied(_)
+            | StoreError::Server { .. }) => {
+                FenceFailure::Error(trouble.about(&this.connector.endpoint, "the fence"))
             }
         };
         let until = Instant::now() + self.settings.fence_within * 2;
         let dialect = loop {
-            match self.acting.line(&self.dial).await {
-                Ok(line) => break line.dialect,
-                Err(Trouble::Refused) => return Err(FenceFailure::Gone),
+            match self.acting.open(&self.connector).await {
+                Ok(conn) => break conn.dialect,
+                Err(StoreError::Refused) => return Err(FenceFailure::Gone),
                 Err(trouble) if Instant::now() >= until => return Err(error(self, trouble)),
                 Err(_) => sleep(LOOK_EVERY).await,
             }
@@ -180,20 +180,24 @@ impl Mysql {
 
     /// Makes the instance read-only, and ends connections that delay this. An orderly fence first gives
     /// running commits some time to be acknowledged.
-    pub(super) async fn close(&mut self, dialect: Dialect, orderly: bool) -> Result<(), Trouble> {
+    pub(super) async fn close(
+        &mut self,
+        dialect: Dialect,
+        orderly: bool,
+    ) -> Result<(), StoreError> {
         let settings = self.settings.clone();
         let patience = settings.fence_within;
         // Ending the waits disconnects replicas too, but an orderly fence must keep them attached.
         let ends_waits_after = if orderly { patience } else { HELD_UP_AFTER };
         self.waits.cuts_off();
         let agent = settings.login.username.clone();
-        let dial = self.dial.clone();
+        let connector = self.connector.clone();
         let ending = async {
             if orderly {
                 sleep(patience / 2).await;
             }
-            match dial.line().await {
-                Ok(line) => end_again_and_again(line, agent, patience, ends_waits_after).await,
+            match connector.open().await {
+                Ok(conn) => end_again_and_again(conn, agent, patience, ends_waits_after).await,
                 // The connection for actions may still work.
                 Err(_) => std::future::pending().await,
             }
@@ -201,46 +205,48 @@ impl Mysql {
         let closing = async {
             let done = self
                 .acting
-                .ask(&self.dial, dialect.close(), patience * 2)
+                .ask(&self.connector, dialect.close(), patience * 2)
                 .await;
-            if !matches!(done, Err(Trouble::Unreachable(_))) {
+            if !matches!(done, Err(StoreError::Unreachable(_))) {
                 return done;
             }
             // The connection broke during the statement, or was dead before. Try once more.
-            self.acting.ask(&self.dial, dialect.close(), patience).await
+            self.acting
+                .ask(&self.connector, dialect.close(), patience)
+                .await
         };
         let closed = tokio::select! {
             () = ending => Ok(()),
             done = closing => done.map(drop),
         };
         if let (Ok(()), Some(let_in)) = (&closed, dialect.let_in()) {
-            self.acting.ask(&self.dial, let_in, patience).await?;
+            self.acting.ask(&self.connector, let_in, patience).await?;
         }
         closed
     }
 
     /// Sends statements to the process that answered last. If they take too long, some client probably holds
     /// a lock. Then this ends all clients.
-    pub(super) async fn told_in_spite(
+    pub(super) async fn send_despite_locks(
         &mut self,
         what: &str,
         text: &str,
     ) -> Result<Answers, DriverError> {
         let settings = self.settings.clone();
         let agent = settings.login.username.clone();
-        let dial = self.dial.clone();
+        let connector = self.connector.clone();
         let ending = async {
             sleep(HELD_UP_AFTER).await;
-            match dial.line().await {
-                Ok(line) => {
-                    end_again_and_again(line, agent, Duration::ZERO, Duration::MAX).await;
+            match connector.open().await {
+                Ok(conn) => {
+                    end_again_and_again(conn, agent, Duration::ZERO, Duration::MAX).await;
                 }
                 Err(_) => std::future::pending().await,
             }
         };
         tokio::select! {
             () = ending => Err(DriverError::timed_out(what, settings.answer_within)),
-            done = self.told_the_same(what, text) => done,
+            done = self.send_to_same_process(what, text) => done,
         }
     }
 
@@ -249,13 +255,14 @@ impl Mysql {
     pub(super) async fn end_clients(&mut self) -> Result<(), DriverError> {
         let within = self.settings.answer_within;
         let text = listing(Whose::Clients, &self.settings.login.username);
-        let about = |trouble: Trouble| trouble.about(&self.dial.endpoint, "ending connections");
-        let mut line = self.dial.line().await.map_err(about)?;
-        let answers = line.ask(&text, within).await.map_err(about)?;
+        let about =
+            |trouble: StoreError| trouble.about(&self.connector.endpoint, "ending connections");
+        let mut conn = self.connector.open().await.map_err(about)?;
+        let answers = conn.ask(&text, within).await.map_err(about)?;
         for id in ids(&answers) {
-            match line.ask(&format!("KILL CONNECTION {id}"), within).await {
+            match conn.ask(&format!("KILL CONNECTION {id}"), within).await {
                 // The connection is already gone.
-                Ok(_) | Err(Trouble::Said { .. }) => {}
+                Ok(_) | Err(StoreError::Server { .. }) => {}
                 Err(trouble) => return Err(about(trouble)),
             }
         }
@@ -280,7 +287,7 @@ impl Mysql {
         let replicas = "SELECT ID AS id FROM information_schema.PROCESSLIST \
                         WHERE COMMAND LIKE 'Binlog Dump%'";
         let answers = self
-            .told("listing connections", &format!("{writers}; {replicas}"))
+            .send("listing connections", &format!("{writers}; {replicas}"))
             .await?;
         for id in ids(&answers) {
             self.end_connection(id).await?;

@@ -10,7 +10,7 @@ use tenure_core::Endpoint;
 
 use super::dialect::Dialect;
 use super::rejoin::written_down;
-use super::status::{Replica, Seen};
+use super::status::{Replica, Status};
 use super::{DriverError, Mysql, Settings};
 
 fn mark(settings: &Settings, service: &tenure_core::ServiceName) -> PathBuf {
@@ -33,7 +33,7 @@ fn read(path: &Path) -> Option<String> {
 
 impl Mysql {
     /// Notes the filter of a replica durably, because the next run of the server may have no filter.
-    pub(super) fn note_filter(&mut self, seen: &Seen) {
+    pub(super) fn note_filter(&mut self, seen: &Status) {
         let replica = seen.replication.replica.as_ref();
         let replica = replica.filter(|_| self.supervisor.managed && !self.was_primary());
         let Some(filter) = replica.and_then(|replica| replica.filter.clone()) else {

@@ -9,15 +9,15 @@ use tenure_core::{Endpoint, Epoch, Note, Rejoin};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::super::note;
+use super::connection::{Answers, host_and_port};
 use super::dialect::Dialect;
+use super::errant::ErrantTransactions;
 use super::gtid::Gtids;
-use super::line::{Answers, host_and_port};
-use super::lineage::{self, Holding, Lineage};
+use super::lineage::{self, DataSet, Lineage};
 use super::setup::replica_user;
-use super::status::{Replication, Seen, unreadable};
-use super::strays::Strays;
+use super::status::{Replication, Status, unreadable};
 use super::stuck::Stuck;
-use super::{DriverError, Given, Mysql, Trouble};
+use super::{AssignedRole, DriverError, Mysql, StoreError};
 
 /// How often the agent checks whether the link is up.
 const LOOK_EVERY: std::time::Duration = std::time::Duration::from_millis(2);
@@ -39,17 +39,17 @@ pub(super) struct Source {
     /// The primary's transactions when the agent last compared them with the replica's.
     pub(super) compared: Gtids,
     /// How to recognise what the replica logs by itself meanwhile.
-    pub(super) strays: Strays,
+    pub(super) strays: ErrantTransactions,
     primary: Endpoint,
 }
 
 /// What a primary reports about itself.
-pub(super) struct Theirs {
-    pub(super) holding: Holding,
+pub(super) struct PrimaryStatus {
+    pub(super) holding: DataSet,
 }
 
 /// How the histories compare, and a sentence about the transactions that only this instance had.
-pub(super) type Verdict = (Rejoin, String);
+pub(super) type RejoinResult = (Rejoin, String);
 
 impl Mysql {
     /// Follows a primary. If that fails, the instance's remark says why until it succeeds.
@@ -84,8 +84,8 @@ impl Mysql {
             self.go_on(dialect, &own, &primary).await?;
             return Ok(Feat::Follows(self.verdict_to_tell()));
         }
-        let given = self.given;
-        let was_primary = given.is_some_and(Given::is_primary);
+        let assigned = self.assigned;
+        let was_primary = assigned.is_some_and(AssignedRole::is_primary);
         let theirs = self.ask_primary(dialect, &primary).await?;
         if was_primary {
             self.events_of_former_primary(dialect).await?;
@@ -99,7 +99,7 @@ impl Mysql {
         self.attach(dialect, &primary).await?;
         self.is_fed_by(&primary, &theirs);
         self.supervisor.fence_due = false;
-        self.given = Some(Given::Replica);
+        self.assigned = Some(AssignedRole::Replica);
         self.verdict = None;
         self.upkeep.is_misattached = false;
         let lost = matches!(rejoin, Rejoin::Ahead | Rejoin::Diverged);
@@ -142,24 +142,24 @@ impl Mysql {
         if !replica.applies && self.stuck.as_mut().is_none_or(|it| it.tries(now)) {
             // Start the applier before the receiver is stopped. With both stopped, the server would discard
             // its relay log.
-            self.told("restarting the applier", dialect.start_applying())
+            self.send("restarting the applier", dialect.start_applying())
                 .await?;
         }
         if !replica.receives() {
             self.receives_no_more(dialect).await?;
             let text = dialect.start_replication();
-            self.told("restarting the receiver", text).await?;
+            self.send("restarting the receiver", text).await?;
             let _ = timeout(self.settings.link_within, self.link(dialect)).await;
         }
         Ok(())
     }
 
     /// Records the epoch of the transactions that the instance receives from now on.
-    pub(super) fn is_fed_by(&mut self, primary: &Endpoint, theirs: &Theirs) {
+    pub(super) fn is_fed_by(&mut self, primary: &Endpoint, theirs: &PrimaryStatus) {
         let epoch = theirs.holding.lineage.epoch();
         let gtids = theirs.holding.gtids.clone();
         let server = u32::try_from(self.last.server_id).unwrap_or(0);
-        let strays = Strays::beyond(&theirs.holding, server);
+        let strays = ErrantTransactions::beyond(&theirs.holding, server);
         if let Some(known) = &mut self.source
             && Some(known.epoch) == epoch
             && known.primary == *primary
@@ -186,7 +186,7 @@ impl Mysql {
         &mut self,
         dialect: Dialect,
         own: Replication,
-        theirs: &Theirs,
+        theirs: &PrimaryStatus,
     ) -> Result<Replication, DriverError> {
         if own.unapplied().is_none() {
             return Ok(own);
@@ -214,7 +214,7 @@ impl Mysql {
         &mut self,
         dialect: Dialect,
         primary: &Endpoint,
-    ) -> Result<Theirs, DriverError> {
+    ) -> Result<PrimaryStatus, DriverError> {
         let user = replica_user(&self.announced);
         let text = format!(
             "{}; {}; SELECT COUNT(*) AS count FROM mysql.user WHERE User = '{user}'",
@@ -222,12 +222,12 @@ impl Mysql {
             lineage::READ
         );
         let answers = self.told_beyond(primary, &text).await?;
-        let seen = Seen::read(dialect, &answers)?;
+        let seen = Status::read(dialect, &answers)?;
         if seen.server_id == self.last.server_id && seen.server_id != 0 {
             return Err(DriverError::Held(format!(
                 "{} and its primary {primary} both have server-id {}: set another server-id in the \
                  replica's configuration, and restart the replica",
-                self.dial.endpoint, seen.server_id
+                self.connector.endpoint, seen.server_id
             )));
         }
         if seen.read_only {
@@ -252,8 +252,8 @@ impl Mysql {
             let text = self.making_replica(&user);
             self.told_beyond(primary, &text).await?;
         }
-        Ok(Theirs {
-            holding: Holding {
+        Ok(PrimaryStatus {
+            holding: DataSet {
                 server,
                 lineage,
                 gtids: seen.replication.done,
@@ -267,18 +267,18 @@ impl Mysql {
         primary: &Endpoint,
         text: &str,
     ) -> Result<Answers, DriverError> {
-        let dial = self.dial.to(primary);
+        let connector = self.connector.to(primary);
         let cached = self
-            .beyond
+            .to_primary
             .take()
             .filter(|(endpoint, _)| endpoint == primary);
-        let mut warm = cached.map(|(_, line)| line);
+        let mut warm = cached.map(|(_, conn)| conn);
         let within = self.settings.answer_within;
         let began = Instant::now();
-        let answered = super::ask(&mut warm, &dial, text, within).await;
+        let answered = super::ask(&mut warm, &connector, text, within).await;
         tracing::debug!(%primary, took_us = began.elapsed().as_micros(), "asked");
-        self.beyond = warm.map(|line| (primary.clone(), line));
-        answered.map_err(|trouble: Trouble| trouble.about(primary, "the agent's request"))
+        self.to_primary = warm.map(|conn| (primary.clone(), conn));
+        answered.map_err(|trouble: StoreError| trouble.about(primary, "the agent's request"))
     }
 
     async fn attach(&mut self, dialect: Dialect, primary: &Endpoint) -> Result<(), DriverError> {
@@ -288,7 +288,7 @@ impl Mysql {
             dialect.acknowledge(),
             dialect.start_replication()
         );
-        self.told("setting up replication", &text).await?;
+        self.send("setting up replication", &text).await?;
         self.pause = None;
         self.supervisor.quiesced_until = None;
         // The next look notices a link that is still down.
@@ -313,7 +313,7 @@ impl Mysql {
                     dialect.stop_receiving(),
                     dialect.start_replication()
                 );
-                self.told("restarting the receiver", &text).await?;
+                self.send("restarting the receiver", &text).await?;
                 tried = Instant::now();
             }
             sleep(LOOK_EVERY).await;

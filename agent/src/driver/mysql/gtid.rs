@@ -168,9 +168,9 @@ impl fmt::Display for Gtids {
 
 /// Everything that MariaDB's log has ever contained: the latest sequence number of each domain and server.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Written(BTreeMap<(u32, u32), u64>);
+pub(super) struct BinlogState(BTreeMap<(u32, u32), u64>);
 
-impl Written {
+impl BinlogState {
     /// Reads `gtid_binlog_state`.
     pub(super) fn read(text: &str) -> Option<Self> {
         let mut written = BTreeMap::new();
@@ -364,7 +364,7 @@ mod tests {
 
     #[test]
     fn a_log_that_is_cut_ends_with_what_is_kept() {
-        let written = Written::read("0-1-104,0-2-120,0-3-90").unwrap();
+        let written = BinlogState::read("0-1-104,0-2-120,0-3-90").unwrap();
         assert_eq!(written.up_to(&maria("0-2-118")), "0-3-90,0-1-104,0-2-118");
         // Server 2 wrote beyond the end. Whether it also wrote before the end is not known, so it is left
         // out.
@@ -386,7 +386,10 @@ mod tests {
             ("0-2-1", "0-1-5", ""),
         ];
         for (own, theirs, shared) in table {
-            let (own, theirs) = (Written::read(own).unwrap(), Written::read(theirs).unwrap());
+            let (own, theirs) = (
+                BinlogState::read(own).unwrap(),
+                BinlogState::read(theirs).unwrap(),
+            );
             assert_eq!(own.shared_with(&theirs).to_string(), shared);
         }
     }

@@ -7,10 +7,10 @@
 
 use tenure_core::{Epoch, Note, Position, Rejoin};
 
+use super::connection::Row;
 use super::dialect::Dialect;
-use super::gtid::{Gtids, Written};
-use super::line::Row;
-use super::strays::Strays;
+use super::errant::ErrantTransactions;
+use super::gtid::{BinlogState, Gtids};
 
 /// The schema of the agent's own tables.
 pub(super) const SCHEMA: &str = "tenure";
@@ -95,7 +95,7 @@ pub(super) fn written_by(epoch: Epoch, gtids: &Gtids) -> String {
 
 /// The data of an instance, as far as a comparison needs it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Holding {
+pub(super) struct DataSet {
     /// The instance's `server_id`.
     pub(super) server: u32,
     pub(super) lineage: Lineage,
@@ -106,30 +106,30 @@ pub(super) struct Holding {
 
 /// How an instance's data compares with a primary's.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Compared {
+pub(super) struct Comparison {
     pub(super) rejoin: Rejoin,
     /// The point up to which both histories are the same.
     pub(super) fork: Gtids,
     /// The transactions that only this instance has; empty if there are none.
     pub(super) own: Gtids,
     /// How to recognise transactions that a MariaDB replica logged by itself, if it has any.
-    pub(super) strays: Option<Strays>,
+    pub(super) strays: Option<ErrantTransactions>,
 }
 
 /// Compares an instance with a primary. None if they have nothing in common.
-pub(super) fn compare(dialect: Dialect, own: &Holding, theirs: &Holding) -> Option<Compared> {
+pub(super) fn compare(dialect: Dialect, own: &DataSet, theirs: &DataSet) -> Option<Comparison> {
     match dialect {
         Dialect::MySql => Some(by_sets(own, theirs)),
         Dialect::MariaDb => {
-            let strays = Strays::beyond(theirs, own.server);
-            let logged = strays.among(&Written::read(&own.written).unwrap_or_default());
+            let strays = ErrantTransactions::beyond(theirs, own.server);
+            let logged = strays.among(&BinlogState::read(&own.written).unwrap_or_default());
             let is_clean = logged.is_empty() && !has_strays(own, theirs);
             let fork = match by_epochs(own, theirs) {
                 Some(fork) if is_clean => fork,
                 by_epochs => {
                     let (own, theirs) = (
-                        Written::read(&own.written)?,
-                        Written::read(&theirs.written)?,
+                        BinlogState::read(&own.written)?,
+                        BinlogState::read(&theirs.written)?,
                     );
                     let by_logs = own.shared_with(&theirs);
                     let earlier = by_epochs.filter(|fork| fork.count() < by_logs.count());
@@ -140,7 +140,7 @@ pub(super) fn compare(dialect: Dialect, own: &Holding, theirs: &Holding) -> Opti
             let found = (!apart).then(|| verdict(own, theirs, fork))?;
             Some(match logged.is_empty() {
                 true => found,
-                false => Compared {
+                false => Comparison {
                     rejoin: match found.own.is_empty() {
                         true => Rejoin::Diverged,
                         false => found.rejoin,
@@ -155,10 +155,10 @@ pub(super) fn compare(dialect: Dialect, own: &Holding, theirs: &Holding) -> Opti
 }
 
 /// MySQL's sets name each transaction, so they are enough for a comparison.
-fn by_sets(own: &Holding, theirs: &Holding) -> Compared {
+fn by_sets(own: &DataSet, theirs: &DataSet) -> Comparison {
     let alone = own.gtids.without(&theirs.gtids);
     let fork = own.gtids.without(&alone);
-    Compared {
+    Comparison {
         own: alone,
         ..verdict(own, theirs, fork)
     }
@@ -167,10 +167,10 @@ fn by_sets(own: &Holding, theirs: &Holding) -> Compared {
 /// The point up to which two histories are the same, by the latest epoch that both record. In each history
 /// this epoch ends where the next one began, or at the latest transaction. The earlier of the two ends
 /// counts.
-fn by_epochs(own: &Holding, theirs: &Holding) -> Option<Gtids> {
+fn by_epochs(own: &DataSet, theirs: &DataSet) -> Option<Gtids> {
     let shared = own.lineage.0.iter().map(|change| change.epoch);
     let epoch = shared.filter(|epoch| theirs.lineage.has(*epoch)).max()?;
-    let end = |it: &Holding| match it.lineage.end_of(epoch) {
+    let end = |it: &DataSet| match it.lineage.end_of(epoch) {
         Some(change) => Gtids::read(Dialect::MariaDb, &change.gtids),
         None => Some(it.gtids.clone()),
     };
@@ -188,12 +188,12 @@ fn by_epochs(own: &Holding, theirs: &Holding) -> Option<Gtids> {
 /// transaction. So by numbers and epochs alone, the replica only seems to be behind. The primary knows a
 /// transaction if its log names it, or if an epoch ended with it. The epochs are needed because the log of a
 /// copied server is empty at first.
-fn has_strays(own: &Holding, theirs: &Holding) -> bool {
-    let (Gtids::Latest(latest), Some(written)) = (&own.gtids, Written::read(&theirs.written))
+fn has_strays(own: &DataSet, theirs: &DataSet) -> bool {
+    let (Gtids::Latest(latest), Some(written)) = (&own.gtids, BinlogState::read(&theirs.written))
     else {
         return false;
     };
-    if written == Written::default() {
+    if written == BinlogState::default() {
         return false;
     }
     let ends = theirs.lineage.0.iter();
@@ -211,8 +211,8 @@ fn has_strays(own: &Holding, theirs: &Holding) -> bool {
     })
 }
 
-fn verdict(own: &Holding, theirs: &Holding, fork: Gtids) -> Compared {
-    let more = |it: &Holding| it.gtids.count() > fork.count();
+fn verdict(own: &DataSet, theirs: &DataSet, fork: Gtids) -> Comparison {
+    let more = |it: &DataSet| it.gtids.count() > fork.count();
     let rejoin = match (more(own), more(theirs)) {
         (false, false) => Rejoin::Identical,
         (false, true) => Rejoin::Behind,
@@ -220,7 +220,7 @@ fn verdict(own: &Holding, theirs: &Holding, fork: Gtids) -> Compared {
         (true, true) => Rejoin::Diverged,
     };
     let alone = own.gtids.without(&fork);
-    Compared {
+    Comparison {
         rejoin,
         fork,
         own: alone,
@@ -239,14 +239,14 @@ pub(super) mod tests {
         epochs: &[(u64, &str)],
         gtids: &str,
         written: &str,
-    ) -> Holding {
+    ) -> DataSet {
         let read = |text: &str| Gtids::read(dialect, text).unwrap();
         let change = |(epoch, gtids): &(u64, &str)| Change {
             epoch: *epoch,
             began: read(gtids).count(),
             gtids: (*gtids).to_owned(),
         };
-        Holding {
+        DataSet {
             server: 2,
             lineage: Lineage(epochs.iter().rev().map(change).collect()),
             gtids: read(gtids),
@@ -254,7 +254,7 @@ pub(super) mod tests {
         }
     }
 
-    fn compared(own: &Holding, theirs: &Holding) -> Option<(Rejoin, String)> {
+    fn compared(own: &DataSet, theirs: &DataSet) -> Option<(Rejoin, String)> {
         let found = compare(Dialect::MariaDb, own, theirs)?;
         Some((found.rejoin, found.fork.to_string()))
     }

@@ -25,21 +25,24 @@
 //!   lost what it had received.
 
 mod accounts;
-mod acting;
+mod ack_waits;
+mod action_connection;
 mod adopt;
+mod binlog;
+mod connection;
+mod connection_limit;
 mod copy;
 mod dialect;
-mod events;
+mod divergence;
+mod errant;
 mod exit;
 mod fence;
 mod filtered;
-mod fit;
 mod follow;
 mod gtid;
 mod harmless;
-mod line;
+mod last_seen;
 mod lineage;
-mod memory;
 mod observe;
 mod pause;
 mod permit;
@@ -47,21 +50,18 @@ mod probe;
 mod process;
 mod reclone;
 mod rejoin;
+mod report;
 mod roles;
-mod room;
-mod scheduled;
+mod saved_role;
+mod scheduled_events;
 mod semisync;
 mod settings;
 mod setup;
-mod shown;
-mod sight;
 mod status;
-mod strays;
 mod stuck;
 mod swap;
 mod tail;
 mod upkeep;
-mod waits;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -70,22 +70,22 @@ use tenure_core::agent::{Action, Feat, Observation};
 use tenure_core::{Endpoint, Epoch, ServiceName};
 use tokio::time::Instant;
 
-use super::store::{Keeper, Saving, Sight, Supervisor};
+use super::store::{LastSeen, StateFile, Supervisor, TailSaver};
 use super::{ConfigError, Doing, Driver, DriverError, InstanceAt, PresenceWatch};
-use acting::Acting;
+use ack_waits::AckWaits;
+use action_connection::ActionConnection;
 use adopt::Adoption;
+use connection::{Answers, Connection, Connector, StoreError, ask};
 use dialect::Dialect;
-use follow::{Source, Verdict};
-use line::{Answers, Dial, Line, Trouble, ask};
-use memory::{Given, Memory};
+use follow::{RejoinResult, Source};
 use pause::Pause;
 use probe::RowWriter;
 use process::is_same;
 use reclone::Copying;
+use saved_role::{AssignedRole, SavedRole};
 use settings::Settings;
 use stuck::Stuck;
 use upkeep::Upkeep;
-use waits::Waits;
 
 /// The driver of one instance of MariaDB or MySQL.
 pub(super) struct Mysql {
@@ -93,16 +93,16 @@ pub(super) struct Mysql {
     /// The address that clients and the other instances use.
     announced: Endpoint,
     settings: Arc<Settings>,
-    dial: Dial,
+    connector: Connector,
     /// Observations and actions have separate connections. So a fence never waits for a query of an
     /// observation.
-    watching: Option<Line>,
-    acting: Acting,
+    watching: Option<Connection>,
+    acting: ActionConnection,
     /// The connection to the primary that the agent asked last.
-    beyond: Option<(Endpoint, Line)>,
+    to_primary: Option<(Endpoint, Connection)>,
     supervisor: Supervisor,
-    memory: Keeper<Memory>,
-    saving: Saving<tail::Wanted, tail::Tail>,
+    memory: StateFile<SavedRole>,
+    saving: TailSaver<tail::TailSpec, tail::Tail>,
     /// Of the server that answered last.
     dialect: Option<Dialect>,
     version: String,
@@ -112,7 +112,7 @@ pub(super) struct Mysql {
     /// Whether the agent has looked for the process of that run.
     sought: bool,
     /// The role that the agent gave the instance last.
-    given: Option<Given>,
+    assigned: Option<AssignedRole>,
     /// Whether accounts and plug-ins are in place in this run of the server.
     prepared: bool,
     has_tables: bool,
@@ -129,7 +129,7 @@ pub(super) struct Mysql {
     /// Why commits did not wait for replicas, and when the agent saw that.
     gap: Option<(String, Instant)>,
     /// How the data compared with the primary's, before a copy replaced it.
-    verdict: Option<Verdict>,
+    verdict: Option<RejoinResult>,
     /// The running copy of all data, why the latest copy failed, and when the next one may start.
     copying: Option<Copying>,
     copy_failed: String,
@@ -147,10 +147,10 @@ pub(super) struct Mysql {
     /// The replicas that were detached because they are not members, and when.
     detached: Option<(String, Instant)>,
     /// The replicas that were registered when the agent last listed the connections, and when that was.
-    listed: Option<((u64, line::Answers), Instant)>,
+    listed: Option<((u64, connection::Answers), Instant)>,
     /// The error at which replication keeps stopping.
     stuck: Option<Stuck>,
-    waits: Waits,
+    waits: AckWaits,
     last: Last,
 }
 
@@ -165,30 +165,30 @@ impl Mysql {
     /// Reads the settings. The driver connects at its first call.
     pub(super) fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
         let settings = Settings::parse(&instance, table)?;
-        let memory = Keeper::<Memory>::new(&instance.folder, &instance.service);
+        let memory = StateFile::<SavedRole>::new(&instance.folder, &instance.service);
         let known = memory.latest().cloned();
-        let dial = Dial::new(&settings);
+        let connector = Connector::new(&settings);
         let mut supervisor = Supervisor::new(
             settings.endpoint.clone(),
             settings.connect_within,
             settings.process.clone(),
-            Sight::new(&instance.folder, &instance.service, sight::PATIENCE),
-            dial.clone(),
-            RowWriter(dial.by(Self::probe_login(&settings))),
+            LastSeen::new(&instance.folder, &instance.service, last_seen::PATIENCE),
+            connector.clone(),
+            RowWriter(connector.by(Self::probe_login(&settings))),
         );
-        supervisor.managed = known.as_ref().is_some_and(|known| known.given.is_some());
+        supervisor.managed = known.as_ref().is_some_and(|known| known.assigned.is_some());
         Ok(Self {
-            dial,
+            connector,
             supervisor,
             announced: instance.endpoint,
             watching: None,
-            acting: Acting::default(),
-            beyond: None,
+            acting: ActionConnection::default(),
+            to_primary: None,
             memory,
-            saving: Saving::new("transactions"),
+            saving: TailSaver::new("transactions"),
             dialect: None,
             version: String::new(),
-            given: known.as_ref().and_then(|known| known.given),
+            assigned: known.as_ref().and_then(|known| known.assigned),
             number: known.as_ref().map_or(0, |known| known.number),
             process: known.as_ref().map(|known| known.run.clone()),
             sought: false,
@@ -213,7 +213,7 @@ impl Mysql {
             detached: None,
             listed: None,
             stuck: None,
-            waits: Waits::default(),
+            waits: AckWaits::default(),
             last: Last::default(),
             service: instance.service,
             settings: Arc::new(settings),
@@ -230,10 +230,11 @@ impl Mysql {
         if let Some(dialect) = self.dialect {
             return Ok(dialect);
         }
-        let line = self.acting.line(&self.dial).await;
-        let line = line
-            .map_err(|trouble| trouble.about(&self.dial.endpoint, "the query for its version"))?;
-        let (dialect, version) = (line.dialect, line.version.clone());
+        let conn = self.acting.open(&self.connector).await;
+        let conn = conn.map_err(|trouble| {
+            trouble.about(&self.connector.endpoint, "the query for its version")
+        })?;
+        let (dialect, version) = (conn.dialect, conn.version.clone());
         self.version = version;
         self.dialect = Some(dialect);
         Ok(dialect)
@@ -246,12 +247,12 @@ impl Mysql {
 
     /// Sends statements on the connection for actions. `what` names their purpose in errors. Fails if the
     /// server has restarted since the latest look.
-    async fn told(&mut self, what: &str, text: &str) -> Result<Answers, DriverError> {
+    async fn send(&mut self, what: &str, text: &str) -> Result<Answers, DriverError> {
         let within = self.settings.answer_within;
         let began = Instant::now();
-        let answered = self.acting.ask(&self.dial, text, within).await;
+        let answered = self.acting.ask(&self.connector, text, within).await;
         tracing::debug!(what, took_us = began.elapsed().as_micros(), "asked");
-        let answers = answered.map_err(|trouble| trouble.about(&self.dial.endpoint, what))?;
+        let answers = answered.map_err(|trouble| trouble.about(&self.connector.endpoint, what))?;
         match (&self.process, self.acting.run()) {
             (Some(seen), Some(there)) if !is_same(seen, &there) => Err(DriverError::Refused {
                 what: what.to_owned(),
@@ -262,24 +263,28 @@ impl Mysql {
     }
 
     /// Sends statements to the process that answered last, and never to a restarted one.
-    async fn told_the_same(&mut self, what: &str, text: &str) -> Result<Answers, DriverError> {
+    async fn send_to_same_process(
+        &mut self,
+        what: &str,
+        text: &str,
+    ) -> Result<Answers, DriverError> {
         let within = self.settings.answer_within;
         let began = Instant::now();
-        let answered = self.acting.ask_the_same(text, within).await;
+        let answered = self.acting.ask_same_process(text, within).await;
         tracing::debug!(what, took_us = began.elapsed().as_micros(), "asked");
-        answered.map_err(|trouble| trouble.about(&self.dial.endpoint, what))
+        answered.map_err(|trouble| trouble.about(&self.connector.endpoint, what))
     }
 
     /// Saves the role of the present run, for an agent that restarts.
-    fn remember(&mut self, given: Given) {
-        self.given = Some(given);
-        self.keep_in_mind();
+    fn remember(&mut self, assigned: AssignedRole) {
+        self.assigned = Some(assigned);
+        self.save_role();
     }
 
-    fn keep_in_mind(&mut self) {
+    fn save_role(&mut self) {
         if let Some(run) = self.process.clone() {
-            self.memory.keep(Memory {
-                given: self.given,
+            self.memory.keep(SavedRole {
+                assigned: self.assigned,
                 run,
                 number: self.number.max(1),
                 verdict: self.verdict.clone(),
@@ -288,7 +293,7 @@ impl Mysql {
     }
 
     fn was_primary(&self) -> bool {
-        self.given.is_some_and(Given::is_primary)
+        self.assigned.is_some_and(AssignedRole::is_primary)
     }
 
     async fn carry_out(&mut self, action: Action) -> Result<Feat, DriverError> {
@@ -318,11 +323,11 @@ impl Mysql {
 
 impl Driver for Mysql {
     fn observe(&mut self) -> Doing<'_, Observation> {
-        Box::pin(self.looks())
+        Box::pin(self.observe_instance())
     }
 
     fn act(&mut self, action: Action) -> Doing<'_, Result<Feat, DriverError>> {
-        Box::pin(self.does(action))
+        Box::pin(self.perform(action))
     }
 
     fn presence(&mut self) -> PresenceWatch {

@@ -12,8 +12,8 @@ use super::lineage::{self, Lineage};
 use super::probe;
 use super::process::is_same;
 use super::reclone::Copying;
-use super::status::Seen;
-use super::{DriverError, Given, Last, Mysql, Trouble, ask};
+use super::status::Status;
+use super::{AssignedRole, DriverError, Last, Mysql, StoreError, ask};
 
 /// The errors of an unknown schema, and of an unknown table.
 const NO_TABLE: [u16; 2] = [1049, 1146];
@@ -22,13 +22,13 @@ const NO_TABLE: [u16; 2] = [1049, 1146];
 pub(super) struct Look {
     dialect: Dialect,
     run: String,
-    pub(super) seen: Seen,
+    pub(super) seen: Status,
     lineage: Lineage,
 }
 
 impl Look {
-    pub(super) fn role(&self, given: Option<Given>) -> Observed {
-        let was_primary = given.is_some_and(Given::is_primary);
+    pub(super) fn role(&self, assigned: Option<AssignedRole>) -> Observed {
+        let was_primary = assigned.is_some_and(AssignedRole::is_primary);
         match &self.seen.replication.replica {
             _ if !self.seen.read_only => Observed::Writable,
             _ if was_primary => Observed::Fenced,
@@ -49,7 +49,7 @@ impl Mysql {
                 self.supervisor
                     .unanswered(self.run_number(), Presence::Running, &error.to_string())
             }
-            Err(Trouble::Refused) => self.gone().await,
+            Err(StoreError::Refused) => self.gone().await,
             Err(trouble) => self
                 .supervisor
                 .unseen(self.run_number(), &trouble.at_login()),
@@ -57,13 +57,13 @@ impl Mysql {
     }
 
     /// Takes one round trip, or two if the agent's tables are missing.
-    async fn looked(&mut self) -> Result<Result<Look, DriverError>, Trouble> {
+    async fn looked(&mut self) -> Result<Result<Look, DriverError>, StoreError> {
         let within = self.settings.answer_within;
         if self.watching.is_none() {
-            self.watching = Some(self.dial.line().await?);
+            self.watching = Some(self.connector.open().await?);
         }
         let dialect = match &self.watching {
-            Some(line) => line.dialect,
+            Some(conn) => conn.dialect,
             None => Dialect::MariaDb,
         };
         let looks = dialect.look();
@@ -71,22 +71,24 @@ impl Mysql {
             true => format!("{looks}; {}", lineage::READ),
             false => looks.to_owned(),
         };
-        let answers = match ask(&mut self.watching, &self.dial, &text, within).await {
-            Err(Trouble::Said { code, .. }) if NO_TABLE.contains(&code) => {
+        let answers = match ask(&mut self.watching, &self.connector, &text, within).await {
+            Err(StoreError::Server { code, .. }) if NO_TABLE.contains(&code) => {
                 self.has_tables = false;
-                ask(&mut self.watching, &self.dial, looks, within).await?
+                ask(&mut self.watching, &self.connector, looks, within).await?
             }
             answered => answered?,
         };
         let rows = answers.get(3).map(Vec::as_slice).unwrap_or_default();
         let lineage = Lineage::read(rows);
-        let Some(line) = &self.watching else {
-            return Err(Trouble::Unreachable("the connection was closed".to_owned()));
+        let Some(conn) = &self.watching else {
+            return Err(StoreError::Unreachable(
+                "the connection was closed".to_owned(),
+            ));
         };
-        let (run, version) = (line.run.clone(), line.version.clone());
+        let (run, version) = (conn.run.clone(), conn.version.clone());
         self.version = version;
         self.dialect = Some(dialect);
-        Ok(Seen::read(dialect, &answers).map(|seen| Look {
+        Ok(Status::read(dialect, &answers).map(|seen| Look {
             dialect,
             run,
             seen,
@@ -119,12 +121,12 @@ impl Mysql {
             // The next look uses the result.
             let _ = self.looks_for_tables().await;
         }
-        self.acting.warm_up(&self.dial).await;
+        self.acting.warm_up(&self.connector).await;
         self.apply_again(look.dialect, &look.seen.replication).await;
         self.copy_ends().await;
         self.note_filter(&look.seen);
         self.upkeep.is_durable = Some(look.seen.is_durable());
-        let stranger = match look.role(self.given) {
+        let stranger = match look.role(self.assigned) {
             Observed::Writable => {
                 self.hold_to_policy(&mut look).await;
                 self.forget_primary(&look).await;
@@ -141,17 +143,17 @@ impl Mysql {
         self.keep_up(look.dialect, &look.seen).await;
         self.keep_as_set(look.dialect, &look.seen).await;
         self.keep_probing(&look).await;
-        let linked = look.role(self.given) == Observed::Following { linked: true };
+        let linked = look.role(self.assigned) == Observed::Following { linked: true };
         if linked && self.supervisor.managed {
-            self.remember(Given::Replica);
+            self.remember(AssignedRole::Replica);
         }
-        self.supervisor.writable = look.role(self.given) == Observed::Writable;
+        self.supervisor.writable = look.role(self.assigned) == Observed::Writable;
         self.supervisor.position = self.position(&look.seen.replication, &look.lineage);
         self.last = Last {
             datadir: look.seen.datadir.clone(),
             server_id: look.seen.server_id,
         };
-        self.as_seen(&look, stranger)
+        self.observation(&look, stranger)
     }
 
     /// Records which run of the server answers. A restarted primary that keeps its commits is the same store.
@@ -165,7 +167,7 @@ impl Mysql {
         let first = known.is_none();
         self.process = Some(look.run.clone());
         self.sought = true;
-        let process = self.watching.as_ref().and_then(|line| line.process.clone());
+        let process = self.watching.as_ref().and_then(|conn| conn.process.clone());
         self.supervisor
             .tasks()
             .exit
@@ -188,15 +190,15 @@ impl Mysql {
         }
         self.careless = look.seen.acknowledges && !first;
         self.supervisor.fence_due = self.supervisor.managed && !first;
-        self.keep_in_mind();
+        self.save_role();
     }
 
     /// Makes the primary read-only if commits do not wait for replicas, because they could be lost with this
     /// instance. It takes writes again only after a new promotion.
     async fn hold_to_policy(&mut self, look: &mut Look) {
-        let acks = match self.given {
-            Some(Given::Primary { acks }) => acks,
-            Some(Given::Replica) | None => return,
+        let acks = match self.assigned {
+            Some(AssignedRole::Primary { acks }) => acks,
+            Some(AssignedRole::Replica) | None => return,
         };
         if self.adopted(look.dialect, &look.seen.semi).await {
             return;
@@ -206,7 +208,12 @@ impl Mysql {
         };
         let within = self.settings.fence_within;
         let close = look.dialect.close();
-        if self.acting.ask(&self.dial, close, within).await.is_ok() {
+        if self
+            .acting
+            .ask(&self.connector, close, within)
+            .await
+            .is_ok()
+        {
             look.seen.read_only = true;
         }
         self.gap = Some((gap, Instant::now()));
@@ -219,13 +226,13 @@ impl Mysql {
         if stale {
             let text = look.dialect.forget_primary();
             // The next look shows whether this helped.
-            let _ = self.told("removing old replication settings", text).await;
+            let _ = self.send("removing old replication settings", text).await;
         }
     }
 
     /// Turns the probe's writes on or off, and finds out what an overdue one waits for.
     async fn keep_probing(&mut self, look: &Look) {
-        let writable = look.role(self.given) == Observed::Writable;
+        let writable = look.role(self.assigned) == Observed::Writable;
         let writes = writable && self.has_tables && self.prepared;
         self.supervisor.keep_probing(writes.then_some(self.epoch));
         let Some(connection) = self.supervisor.probe().overdue() else {
@@ -238,7 +245,7 @@ impl Mysql {
              WHERE ID = {connection} OR STATE LIKE '%semi-sync ACK%' ORDER BY waits DESC LIMIT 1"
         );
         let within = self.settings.answer_within;
-        let answers = ask(&mut self.watching, &self.dial, &text, within).await;
+        let answers = ask(&mut self.watching, &self.connector, &text, within).await;
         let Some(found) = answers.iter().flatten().flatten().next() else {
             return;
         };

@@ -11,25 +11,25 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
+use super::connection::{Connection, StoreError};
 use super::dialect::Dialect;
-use super::line::{Line, Trouble};
 use super::{DriverError, Mysql};
 
 /// A pause. It holds the read lock until somebody takes the connection, or until the time is over.
 #[derive(Debug)]
 pub(super) struct Pause {
     give_back: oneshot::Sender<()>,
-    holding: JoinHandle<Option<Line>>,
+    holding: JoinHandle<Option<Connection>>,
 }
 
 impl Pause {
-    fn new(line: Line, until: Instant) -> Self {
+    fn new(conn: Connection, until: Instant) -> Self {
         let (give_back, asked) = oneshot::channel();
         let holding = tokio::spawn(async move {
             tokio::select! {
                 biased;
                 // Dropping the pause also ends it.
-                asked = asked => asked.ok().map(|()| line),
+                asked = asked => asked.ok().map(|()| conn),
                 () = sleep_until(until) => None,
             }
         });
@@ -37,7 +37,7 @@ impl Pause {
     }
 
     /// The connection, which still holds the lock. None if the time is over.
-    pub(super) async fn take(self) -> Option<Line> {
+    pub(super) async fn take(self) -> Option<Connection> {
         // This fails if the time is over.
         let _over = self.give_back.send(());
         self.holding.await.ok().flatten()
@@ -65,29 +65,30 @@ impl Mysql {
         self.pause = None;
         // Set this before the lock is requested, because the lock may hold the probe's write at once.
         self.supervisor.quiesced_until = Some(until);
-        let about = |trouble: Trouble| trouble.about(&self.dial.endpoint, "a pause of writes");
-        let mut line = self.dial.line().await.map_err(about)?;
+        let about =
+            |trouble: StoreError| trouble.about(&self.connector.endpoint, "a pause of writes");
+        let mut conn = self.connector.open().await.map_err(about)?;
         // A lock that waits behind a long statement already blocks everybody else. So give up before the
         // pause is over.
         let within = (lasting / 2).max(self.settings.answer_within.min(lasting));
-        let locked = line.ask("FLUSH TABLES WITH READ LOCK", within).await;
+        let locked = conn.ask("FLUSH TABLES WITH READ LOCK", within).await;
         if let Err(trouble) = locked {
-            let error = trouble.about(&self.dial.endpoint, "FLUSH TABLES WITH READ LOCK");
-            self.end_connection(u64::from(line.id())).await?;
+            let error = trouble.about(&self.connector.endpoint, "FLUSH TABLES WITH READ LOCK");
+            self.end_connection(u64::from(conn.id())).await?;
             self.supervisor.quiesced_until = None;
             return Err(error);
         }
-        self.pause = Some(Pause::new(line, until));
+        self.pause = Some(Pause::new(conn, until));
         Ok(())
     }
 
     pub(super) async fn resume(&mut self) -> Result<Feat, DriverError> {
         if let Some(pause) = self.pause.take()
-            && let Some(mut line) = pause.take().await
+            && let Some(mut conn) = pause.take().await
         {
             let within = self.settings.answer_within;
             // If this fails, the lock still ends with the connection.
-            let _ = line.ask("UNLOCK TABLES", within).await;
+            let _ = conn.ask("UNLOCK TABLES", within).await;
         }
         self.supervisor.quiesced_until = None;
         self.supervisor.probe().forgive();
@@ -100,11 +101,11 @@ impl Mysql {
         let Some(pause) = self.pause.take() else {
             return false;
         };
-        let Some(mut line) = pause.take().await else {
+        let Some(mut conn) = pause.take().await else {
             return false;
         };
         let within = self.settings.fence_within;
         let text = format!("{}; UNLOCK TABLES", dialect.close());
-        line.ask(&text, within).await.is_ok()
+        conn.ask(&text, within).await.is_ok()
     }
 }

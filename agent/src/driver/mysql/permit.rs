@@ -12,10 +12,10 @@ use tenure_core::agent::Feat;
 use tokio::time::{Instant, sleep};
 
 use super::accounts::Admitted;
+use super::connection::{Answers, StoreError};
 use super::dialect::Dialect;
-use super::line::{Answers, Trouble};
 use super::setup::replica_user;
-use super::status::Seen;
+use super::status::Status;
 use super::{DriverError, Mysql};
 
 /// Lists the connections that read the binary log.
@@ -95,7 +95,7 @@ impl Mysql {
         permitted: &BTreeSet<String>,
         acknowledging: u64,
     ) -> Result<Vec<String>, DriverError> {
-        let answers = self.told("listing the attached replicas", ATTACHED).await?;
+        let answers = self.send("listing the attached replicas", ATTACHED).await?;
         let attached = attached(&answers);
         let members = attached.iter().filter(|it| permitted.contains(&it.user));
         let members = u64::try_from(members.count()).unwrap_or(u64::MAX);
@@ -128,7 +128,7 @@ impl Mysql {
     ) -> Result<(), DriverError> {
         if dialect == Dialect::MariaDb {
             let text = "SHOW SLAVE HOSTS";
-            let hosts = self.told("the registered replicas", text).await?;
+            let hosts = self.send("the registered replicas", text).await?;
             let registered = (acknowledging, hosts);
             let listed = self.listed.as_ref();
             if listed.is_some_and(|(of, at)| *of == registered && at.elapsed() < LISTED_FOR) {
@@ -149,18 +149,18 @@ impl Mysql {
             return Ok(0);
         }
         let answers = self
-            .told("the query for replicas that acknowledge", dialect.look())
+            .send("the query for replicas that acknowledge", dialect.look())
             .await?;
-        Ok(Seen::read(dialect, &answers)?.semi.clients)
+        Ok(Status::read(dialect, &answers)?.semi.clients)
     }
 
     /// Ends a connection. Succeeds if it is already gone.
     pub(super) async fn end_connection(&mut self, id: u64) -> Result<(), DriverError> {
         let within = self.settings.answer_within;
         let text = format!("KILL CONNECTION {id}");
-        match self.acting.ask(&self.dial, &text, within).await {
-            Ok(_) | Err(Trouble::Said { .. }) => Ok(()),
-            Err(trouble) => Err(trouble.about(&self.dial.endpoint, &text)),
+        match self.acting.ask(&self.connector, &text, within).await {
+            Ok(_) | Err(StoreError::Server { .. }) => Ok(()),
+            Err(trouble) => Err(trouble.about(&self.connector.endpoint, &text)),
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tenure_core::Epoch;
 
 use super::super::store::{Outcome, Wait, Writer};
-use super::line::{Dial, Line, Trouble};
+use super::connection::{Connection, Connector, StoreError};
 
 /// How long a commit may wait for attached replicas that do not acknowledge, because they may only be slow.
 /// After that another primary might do better, because there are replicas that could take over.
@@ -39,28 +39,28 @@ fn is_for_replicas(state: &str) -> bool {
 
 /// Writes the probe's row. Its connections use the probe's account.
 #[derive(Clone)]
-pub(super) struct RowWriter(pub(super) Dial);
+pub(super) struct RowWriter(pub(super) Connector);
 
 impl Writer for RowWriter {
     const WRITE: &'static str = "a commit";
 
-    type Line = Line;
+    type Connection = Connection;
 
-    async fn connect(&self) -> Result<Line, Trouble> {
-        self.0.line().await
+    async fn connect(&self) -> Result<Connection, StoreError> {
+        self.0.open().await
     }
 
-    async fn write(&mut self, mut line: Line, epoch: Epoch) -> (Outcome, Option<Line>) {
+    async fn write(&mut self, mut conn: Connection, epoch: Epoch) -> (Outcome, Option<Connection>) {
         let text = format!(
             "INSERT INTO tenure.progress (id, epoch, written) VALUES (1, {epoch}, 1) \
              ON DUPLICATE KEY UPDATE epoch = {epoch}, written = written + 1"
         );
-        match line.ask(&text, Duration::MAX).await {
-            Ok(_) => (Outcome::Written, Some(line)),
-            Err(Trouble::Said { code, message }) => (judge(code, &message), Some(line)),
+        match conn.ask(&text, Duration::MAX).await {
+            Ok(_) => (Outcome::Written, Some(conn)),
+            Err(StoreError::Server { code, message }) => (classify(code, &message), Some(conn)),
             // A fence ends the probe's connection. That is not a fault of the instance.
-            Err(Trouble::Unreachable(why))
-                if matches!(self.0.line().await, Ok(_) | Err(Trouble::Denied(_))) =>
+            Err(StoreError::Unreachable(why))
+                if matches!(self.0.open().await, Ok(_) | Err(StoreError::Denied(_))) =>
             {
                 let why = format!("the probe's connection was ended: {why}");
                 (Outcome::HeldBack(why), None)
@@ -72,18 +72,18 @@ impl Writer for RowWriter {
         }
     }
 
-    fn is_open(_line: &Line) -> bool {
+    fn is_open(_conn: &Connection) -> bool {
         true
     }
 
-    fn number(line: &Line) -> Option<u32> {
-        Some(line.id())
+    fn number(conn: &Connection) -> Option<u32> {
+        Some(conn.id())
     }
 }
 
 /// What a refusal means. The instance is stuck only if another instance could do better. That is not so for a
 /// missing right, or for a limit that is the same everywhere.
-fn judge(code: u16, message: &str) -> Outcome {
+fn classify(code: u16, message: &str) -> Outcome {
     match code {
         // Either `read_only` or MySQL's `super_read_only` is on.
         1290 | 1836 => Outcome::HeldBack("it is read-only".to_owned()),
@@ -105,10 +105,13 @@ mod tests {
     #[test]
     fn only_what_another_could_do_better_is_stuck() {
         for code in [3, 1021, 1114, 1205] {
-            assert!(matches!(judge(code, "x"), Outcome::Stuck(_)), "{code}");
+            assert!(matches!(classify(code, "x"), Outcome::Stuck(_)), "{code}");
         }
         for code in [1045, 1142, 1290, 1836] {
-            assert!(matches!(judge(code, "x"), Outcome::HeldBack(_)), "{code}");
+            assert!(
+                matches!(classify(code, "x"), Outcome::HeldBack(_)),
+                "{code}"
+            );
         }
     }
 

@@ -92,15 +92,15 @@ impl Mysql {
                 });
             }
             let beyond = self
-                .beyond
+                .to_primary
                 .as_ref()
                 .filter(|(endpoint, _)| endpoint == primary);
             let job = Job {
                 settings: Arc::clone(&self.settings),
                 dialect,
-                dial: self.dial.clone(),
+                connector: self.connector.clone(),
                 primary: primary.clone(),
-                beside: beyond.is_some_and(|(_, line)| line.process.is_some()),
+                beside: beyond.is_some_and(|(_, conn)| conn.process.is_some()),
                 datadir: PathBuf::from(&self.last.datadir),
                 service: self.service.to_string(),
                 progress: Arc::default(),

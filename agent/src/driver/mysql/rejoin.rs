@@ -10,12 +10,12 @@ use tenure_core::{Endpoint, Epoch, Note, Rejoin};
 use super::super::note;
 use super::super::store::OnDiverged;
 use super::dialect::Dialect;
-use super::follow::{Theirs, Verdict};
-use super::gtid::{Gtids, Written};
-use super::lineage::{Compared, Holding};
-use super::strays::Strays;
-use super::tail::{Tail, Wanted};
-use super::{DriverError, Given, Mysql};
+use super::errant::ErrantTransactions;
+use super::follow::{PrimaryStatus, RejoinResult};
+use super::gtid::{BinlogState, Gtids};
+use super::lineage::{Comparison, DataSet};
+use super::tail::{Tail, TailSpec};
+use super::{AssignedRole, DriverError, Mysql};
 
 /// The files in which copy tools record the position of a copy.
 const COPY_SAYS: [&str; 2] = ["mariadb_backup_binlog_info", "xtrabackup_binlog_info"];
@@ -29,10 +29,10 @@ impl Mysql {
         dialect: Dialect,
         epoch: Epoch,
         primary: &Endpoint,
-        theirs: &Theirs,
-        holding: Holding,
-        found: Option<Compared>,
-    ) -> Result<Verdict, DriverError> {
+        theirs: &PrimaryStatus,
+        holding: DataSet,
+        found: Option<Comparison>,
+    ) -> Result<RejoinResult, DriverError> {
         let errant = errant(found.as_ref(), &holding);
         let saves = self.settings.on_diverged == OnDiverged::SaveAndResync;
         let (fork, rejoin) = match &found {
@@ -56,7 +56,7 @@ impl Mysql {
             return Err(DriverError::Held(format!(
                 "{} lacks transactions of {primary}, because it has logged transactions by itself ({errant}), \
                  and on_diverged is \"hold\": copy all data from the primary",
-                self.dial.endpoint
+                self.connector.endpoint
             )));
         }
         if !saves {
@@ -64,13 +64,13 @@ impl Mysql {
                 "{} has {} transactions that {primary} lacks ({errant}), and on_diverged is \"hold\": save \
                  what you need and copy all data from the primary, or set on_diverged = \
                  \"save-and-resync\"",
-                self.dial.endpoint, tail.transactions
+                self.connector.endpoint, tail.transactions
             )));
         }
         let said = saved(&tail, &errant);
         // The agent reports this when the instance follows again, with its new data.
         self.verdict = Some((rejoin, said.clone()));
-        self.keep_in_mind();
+        self.save_role();
         self.copied_anew(dialect, primary, &said).await?;
         Ok((rejoin, said))
     }
@@ -97,7 +97,7 @@ impl Mysql {
         dialect: Dialect,
         epoch: Epoch,
         fork: &Gtids,
-        strays: Option<Strays>,
+        strays: Option<ErrantTransactions>,
         saves: bool,
     ) -> Result<Tail, DriverError> {
         let logs = self.logs().await?;
@@ -108,7 +108,7 @@ impl Mysql {
             _ => beyond.chars().take(100).collect(),
         };
         let name = format!("{}.epoch-{epoch}.beyond-{beyond}.binlog", self.service);
-        let wanted = Wanted {
+        let wanted = TailSpec {
             dialect,
             logs,
             fork: fork.clone(),
@@ -124,7 +124,7 @@ impl Mysql {
     /// The paths of the binary logs. Only an agent on the same machine can read them.
     async fn logs(&mut self) -> Result<Vec<PathBuf>, DriverError> {
         let text = "SHOW BINARY LOGS; SELECT @@log_bin_basename AS base";
-        let answers = self.told("listing its binary logs", text).await?;
+        let answers = self.send("listing its binary logs", text).await?;
         let base = answers.get(1).and_then(|rows| rows.first());
         let base = PathBuf::from(base.map_or("", |row| row.text("base")));
         let folder = base.parent().unwrap_or(Path::new("/"));
@@ -138,7 +138,7 @@ impl Mysql {
     async fn rewound(
         &mut self,
         dialect: Dialect,
-        holding: &Holding,
+        holding: &DataSet,
         fork: &Gtids,
     ) -> Result<(), DriverError> {
         let forget = dialect.forget_log(&self.version);
@@ -146,7 +146,7 @@ impl Mysql {
         let kept = fork.count();
         let text = match dialect {
             Dialect::MariaDb => {
-                let state = Written::read(&holding.written)
+                let state = BinlogState::read(&holding.written)
                     .unwrap_or_default()
                     .up_to(fork);
                 format!(
@@ -169,8 +169,8 @@ impl Mysql {
             .map_err(|error| DriverError::file("cannot write", &mark, error))?;
         let what = "removing the agent's own transactions";
         let within = self.settings.apply_within.max(self.settings.answer_within);
-        let asked = self.acting.ask(&self.dial, &text, within).await;
-        asked.map_err(|trouble| trouble.about(&self.dial.endpoint, what))?;
+        let asked = self.acting.ask(&self.connector, &text, within).await;
+        asked.map_err(|trouble| trouble.about(&self.connector.endpoint, what))?;
         self.rewound_for_good();
         Ok(())
     }
@@ -192,8 +192,8 @@ impl Mysql {
     pub(super) async fn begun_after_copy(
         &mut self,
         dialect: Dialect,
-        holding: Holding,
-    ) -> Result<Holding, DriverError> {
+        holding: DataSet,
+    ) -> Result<DataSet, DriverError> {
         let is_copy = holding.gtids.is_empty() && holding.lineage.epoch().is_some();
         if !is_copy || dialect == Dialect::MySql {
             self.rewound_for_good();
@@ -205,7 +205,7 @@ impl Mysql {
             return Err(DriverError::Held(format!(
                 "{} has data but an empty binary log, so its position is not known: set gtid_binlog_state \
                  to the position of the copy (`RESET MASTER; SET GLOBAL gtid_binlog_state = '...'`)",
-                self.dial.endpoint
+                self.connector.endpoint
             )));
         };
         let stop = dialect.forget_primary();
@@ -213,13 +213,13 @@ impl Mysql {
             "{stop}; RESET MASTER; SET GLOBAL gtid_binlog_state = '{gtids}'; \
              SET GLOBAL gtid_slave_pos = '{gtids}'"
         );
-        self.told("setting the position of the copy", &text).await?;
+        self.send("setting the position of the copy", &text).await?;
         self.rewound_for_good();
         // The files are right only once. After a later deletion of the log they would give an old position.
         for name in COPY_SAYS {
             let _ = std::fs::remove_file(folder.join(name));
         }
-        Ok(Holding {
+        Ok(DataSet {
             written: gtids.to_string(),
             gtids,
             ..holding
@@ -227,7 +227,7 @@ impl Mysql {
     }
 
     /// How the data compared with the primary's, before a copy replaced it.
-    pub(super) fn said_before(&self) -> Option<Verdict> {
+    pub(super) fn said_before(&self) -> Option<RejoinResult> {
         self.verdict.clone()
     }
 
@@ -243,7 +243,7 @@ impl Mysql {
     pub(super) fn is_another_store(&mut self) {
         self.rewound_for_good();
         self.number = self.number.wrapping_add(1).max(1);
-        self.remember(Given::Replica);
+        self.remember(AssignedRole::Replica);
     }
 }
 
@@ -292,7 +292,7 @@ fn saved(tail: &Tail, errant: &str) -> String {
 }
 
 /// Describes the transactions that only this instance has.
-fn errant(found: Option<&Compared>, holding: &Holding) -> String {
+fn errant(found: Option<&Comparison>, holding: &DataSet) -> String {
     match found {
         Some(found) if found.fork.is_empty() => format!("up to {}", found.own),
         Some(found) => format!("up to {}, beyond {}", found.own, found.fork),

@@ -12,7 +12,7 @@ use super::gtid::Gtids;
 use super::lineage::{self, Lineage};
 use super::process::is_same;
 use super::status::Replication;
-use super::{DriverError, Given, Mysql};
+use super::{AssignedRole, DriverError, Mysql};
 
 /// How long the primary may take to show that it answers.
 const SEES_WITHIN: Duration = Duration::from_millis(150);
@@ -40,7 +40,7 @@ impl Mysql {
         if dialect == Dialect::MariaDb && acks > 1 {
             // The leader would count on more acknowledgements than commits wait for. So take no writes.
             if self.was_primary() {
-                self.told_the_same("the switch to read-only", dialect.close())
+                self.send_to_same_process("the switch to read-only", dialect.close())
                     .await?;
             }
             return Err(DriverError::Held(format!(
@@ -55,7 +55,7 @@ impl Mysql {
         let adopted = self.is_adopted(acks);
         self.adoption = None;
         self.verdict = None;
-        self.remember(Given::Primary { acks });
+        self.remember(AssignedRole::Primary { acks });
         self.source = None;
         self.saving.forget();
         self.pause = None;
@@ -75,7 +75,7 @@ impl Mysql {
                 true => self.adopt(acks),
                 false => {
                     let what = "making commits wait for replicas";
-                    self.told_the_same(what, &semi).await?;
+                    self.send_to_same_process(what, &semi).await?;
                 }
             }
         } else {
@@ -88,15 +88,17 @@ impl Mysql {
             if dialect == Dialect::MySql && !self.prepared {
                 // `none` sets variables that exist only after the plug-ins are installed.
                 let text = format!("{stop}; {half_open}");
-                self.told_in_spite("stopping replication", &text).await?;
+                self.send_despite_locks("stopping replication", &text)
+                    .await?;
                 self.install_plugins(dialect).await?;
             }
             let text = format!("{stop}; {half_open}; {none}");
-            self.told_in_spite("stopping replication", &text).await?;
+            self.send_despite_locks("stopping replication", &text)
+                .await?;
             self.prepare(dialect).await?;
             self.write_epoch(dialect, epoch, &own.done, true).await?;
             let text = format!("{semi}; {}", dialect.open());
-            self.told_in_spite("letting writes in", &text).await?;
+            self.send_despite_locks("letting writes in", &text).await?;
         }
         if self.is_closed(dialect).await? {
             return Err(DriverError::Refused {
@@ -152,8 +154,8 @@ impl Mysql {
         let text = lineage::written_by(epoch, &done);
         let what = "writing the new epoch";
         match in_spite {
-            true => self.told_in_spite(what, &text).await?,
-            false => self.told_the_same(what, &text).await?,
+            true => self.send_despite_locks(what, &text).await?,
+            false => self.send_to_same_process(what, &text).await?,
         };
         Ok(())
     }
@@ -164,7 +166,7 @@ impl Mysql {
              WHERE TABLE_SCHEMA = '{}' AND TABLE_NAME IN ('epochs', 'progress')",
             lineage::SCHEMA
         );
-        let answers = self.told("looking for the agent's tables", &text).await?;
+        let answers = self.send("looking for the agent's tables", &text).await?;
         let count = answers
             .first()
             .and_then(|rows| rows.first()?.number("count"));
@@ -178,7 +180,7 @@ impl Mysql {
             return Ok(Lineage::default());
         }
         let answers = self
-            .told("reading the changes of primary", lineage::READ)
+            .send("reading the changes of primary", lineage::READ)
             .await?;
         let rows = answers.first().map(Vec::as_slice).unwrap_or_default();
         Ok(Lineage::read(rows))
@@ -186,7 +188,9 @@ impl Mysql {
 
     pub(super) async fn is_closed(&mut self, dialect: Dialect) -> Result<bool, DriverError> {
         let text = dialect.is_closed();
-        let answers = self.told_the_same("the query for read_only", text).await?;
+        let answers = self
+            .send_to_same_process("the query for read_only", text)
+            .await?;
         let row = answers.first().and_then(|rows| rows.first());
         Ok(row.is_some_and(|row| row.is_on("read_only")))
     }
@@ -197,7 +201,7 @@ impl Mysql {
     ) -> Result<Replication, DriverError> {
         let text = dialect.replication();
         let answers = self
-            .told("the query for its replication state", text)
+            .send("the query for its replication state", text)
             .await?;
         Replication::read(dialect, &answers)
     }
@@ -240,7 +244,7 @@ impl Mysql {
                     format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{missing}', {slice:.3})")
                 }
             };
-            self.told("applying what it has received", &wait).await?;
+            self.send("applying what it has received", &wait).await?;
             own = self.replication(dialect).await?;
         }
         Ok(own)
@@ -276,11 +280,11 @@ impl Mysql {
         let within = self.settings.answer_within.max(STOPS_RECEIVING_WITHIN);
         let asked = self
             .acting
-            .ask(&self.dial, dialect.stop_receiving(), within);
+            .ask(&self.connector, dialect.stop_receiving(), within);
         let what = "stopping the receiver";
         match asked.await {
             Ok(_) => Ok(()),
-            Err(trouble) => Err(trouble.about(&self.dial.endpoint, what)),
+            Err(trouble) => Err(trouble.about(&self.connector.endpoint, what)),
         }
     }
 
@@ -290,7 +294,7 @@ impl Mysql {
         let until = Instant::now() + RECEIVER_GONE_WITHIN;
         let mut ended = BTreeSet::new();
         loop {
-            let answers = self.told("the query for receiver threads", THREADS).await?;
+            let answers = self.send("the query for receiver threads", THREADS).await?;
             let receivers = answers.iter().flatten().filter_map(|row| row.number("id"));
             let receivers: Vec<u64> = receivers.collect();
             if receivers.is_empty() || Instant::now() >= until {
@@ -373,18 +377,18 @@ impl Mysql {
     /// error is an answer too.
     pub(super) async fn sees(&mut self, primary: &Endpoint) -> bool {
         let cached = self
-            .beyond
+            .to_primary
             .take()
             .filter(|(endpoint, _)| endpoint == primary);
-        let dial = self.dial.to(primary);
-        let mut warm = cached.map(|(_, line)| line);
-        let asking = super::ask(&mut warm, &dial, "SELECT 1", SEES_WITHIN);
+        let connector = self.connector.to(primary);
+        let mut warm = cached.map(|(_, conn)| conn);
+        let asking = super::ask(&mut warm, &connector, "SELECT 1", SEES_WITHIN);
         let answered = match timeout(SEES_WITHIN, asking).await {
             Ok(Ok(_)) => true,
             Ok(Err(trouble)) => trouble.is_answer(),
             Err(_) => false,
         };
-        self.beyond = warm.map(|line| (primary.clone(), line));
+        self.to_primary = warm.map(|conn| (primary.clone(), conn));
         answered
     }
 }

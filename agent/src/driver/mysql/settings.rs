@@ -13,7 +13,7 @@ use super::super::{ConfigError, InstanceAt, store};
 /// The table as an operator writes it. Times are in milliseconds.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct Written {
+struct RawSettings {
     /// Where the agent reaches the instance. By default this is the address that everybody uses.
     endpoint: Option<Endpoint>,
     username: String,
@@ -41,7 +41,7 @@ struct Written {
     reclone_within: Millis,
 }
 
-impl Default for Written {
+impl Default for RawSettings {
     fn default() -> Self {
         Self {
             endpoint: None,
@@ -107,12 +107,12 @@ pub(super) struct Settings {
 impl Settings {
     /// Reads and checks the table.
     pub(super) fn parse(instance: &InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
-        let written: Written = typed(table)?;
-        let password = secret("password", written.password, written.password_file.as_ref())?;
+        let raw: RawSettings = typed(table)?;
+        let password = secret("password", raw.password, raw.password_file.as_ref())?;
         let replication_password = secret(
             "replication_password",
-            written.replication_password,
-            written.replication_password_file.as_ref(),
+            raw.replication_password,
+            raw.replication_password_file.as_ref(),
         )?;
         let Some(replication_password) = replication_password.or(password.clone()) else {
             return Err(ConfigError(
@@ -123,30 +123,30 @@ impl Settings {
         };
         let argv = |key, argv: Option<Vec<String>>| argv.map(|argv| program(key, argv)).transpose();
         Ok(Self {
-            endpoint: written.endpoint.unwrap_or(instance.endpoint.clone()),
+            endpoint: raw.endpoint.unwrap_or(instance.endpoint.clone()),
             login: Login {
-                username: written.username,
+                username: raw.username,
                 password,
             },
             replication_password,
             process: ProcessSettings {
-                start: argv("start", written.start)?,
-                stop: argv("stop", written.stop)?,
-                kill_when_stuck: written.kill_when_stuck,
-                start_within: within("start_within", written.start_within, 100, 600_000)?,
-                probe_every: within("probe_every", written.probe_every, 20, 60_000)?,
+                start: argv("start", raw.start)?,
+                stop: argv("stop", raw.stop)?,
+                kill_when_stuck: raw.kill_when_stuck,
+                start_within: within("start_within", raw.start_within, 100, 600_000)?,
+                probe_every: within("probe_every", raw.probe_every, 20, 60_000)?,
             },
-            connect_within: within("connect_within", written.connect_within, 10, 10_000)?,
-            answer_within: within("answer_within", written.answer_within, 10, 10_000)?,
-            fence_within: within("fence_within", written.fence_within, 10, 60_000)?,
-            link_within: within("link_within", written.link_within, 1, 10_000)?,
-            apply_within: within("apply_within", written.apply_within, 10, 60_000)?,
-            on_diverged: written.on_diverged,
-            readers: written.readers,
-            save_dir: written.save_dir.unwrap_or(instance.folder.join("tails")),
-            backup: argv("backup", written.backup)?,
-            reclone: argv("reclone", written.reclone)?,
-            reclone_within: within("reclone_within", written.reclone_within, 1_000, 604_800_000)?,
+            connect_within: within("connect_within", raw.connect_within, 10, 10_000)?,
+            answer_within: within("answer_within", raw.answer_within, 10, 10_000)?,
+            fence_within: within("fence_within", raw.fence_within, 10, 60_000)?,
+            link_within: within("link_within", raw.link_within, 1, 10_000)?,
+            apply_within: within("apply_within", raw.apply_within, 10, 60_000)?,
+            on_diverged: raw.on_diverged,
+            readers: raw.readers,
+            save_dir: raw.save_dir.unwrap_or(instance.folder.join("tails")),
+            backup: argv("backup", raw.backup)?,
+            reclone: argv("reclone", raw.reclone)?,
+            reclone_within: within("reclone_within", raw.reclone_within, 1_000, 604_800_000)?,
         })
     }
 }

@@ -7,9 +7,9 @@
 use tenure_core::{Endpoint, Epoch};
 
 use super::accounts::Admitted;
+use super::connection::{host_and_port, quoted};
 use super::dialect::Dialect;
 use super::gtid::Gtids;
-use super::line::{host_and_port, quoted};
 use super::settings::Login;
 use super::{DriverError, Mysql};
 
@@ -81,7 +81,7 @@ impl Mysql {
     /// that are not logged. MariaDB has no such state.
     pub(super) async fn half_opened(&mut self, dialect: Dialect) -> Result<(), DriverError> {
         if dialect == Dialect::MySql {
-            self.told("letting the agent write", "SET GLOBAL super_read_only = 0")
+            self.send("letting the agent write", "SET GLOBAL super_read_only = 0")
                 .await?;
         }
         Ok(())
@@ -93,13 +93,13 @@ impl Mysql {
                 "SELECT COUNT(*) AS count FROM information_schema.PLUGINS \
                  WHERE PLUGIN_NAME = '{name}' AND PLUGIN_STATUS = 'ACTIVE'"
             );
-            let answers = self.told("looking for a plug-in", &there).await?;
+            let answers = self.send("looking for a plug-in", &there).await?;
             let count = answers
                 .first()
                 .and_then(|rows| rows.first()?.number("count"));
             if count == Some(0) {
                 let text = format!("INSTALL PLUGIN {name} SONAME '{library}'");
-                self.told("INSTALL PLUGIN", &text).await?;
+                self.send("INSTALL PLUGIN", &text).await?;
             }
         }
         Ok(())
@@ -111,7 +111,7 @@ impl Mysql {
             "SELECT COUNT(*) AS count FROM information_schema.SCHEMATA \
              WHERE SCHEMA_NAME NOT IN ({OWN_SCHEMAS})"
         );
-        let answers = self.told("looking for data", &text).await?;
+        let answers = self.send("looking for data", &text).await?;
         let count = answers
             .first()
             .and_then(|rows| rows.first()?.number("count"));
@@ -128,17 +128,17 @@ impl Mysql {
     ) -> Result<(), DriverError> {
         if epoch == Epoch(1) && !done.is_empty() && self.is_empty().await? {
             let version = self.version.clone();
-            self.told(
+            self.send(
                 "deleting an empty server's log",
                 dialect.forget_log(&version),
             )
             .await?;
             if dialect == Dialect::MariaDb {
-                self.told("resetting gtid_slave_pos", "SET GLOBAL gtid_slave_pos = ''")
+                self.send("resetting gtid_slave_pos", "SET GLOBAL gtid_slave_pos = ''")
                     .await?;
             }
         }
-        self.told("creating the agent's tables", TABLES).await?;
+        self.send("creating the agent's tables", TABLES).await?;
         self.has_tables = true;
         Ok(())
     }

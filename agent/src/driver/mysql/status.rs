@@ -1,9 +1,9 @@
 //! What an instance reports in one look.
 
 use super::super::error::DriverError;
+use super::connection::{Answers, Row};
 use super::dialect::Dialect;
 use super::gtid::Gtids;
-use super::line::{Answers, Row};
 use super::semisync::SemiSync;
 
 /// How an instance follows a primary.
@@ -151,7 +151,7 @@ pub(super) fn unreadable(what: &str, found: &str) -> DriverError {
 
 /// What one look shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct Status {
     pub(super) read_only: bool,
     /// Whether administrators cannot write either. Always true for MariaDB, which has no such setting.
     pub(super) sealed: bool,
@@ -174,7 +174,7 @@ pub(super) struct Seen {
     pub(super) datadir: String,
 }
 
-impl Seen {
+impl Status {
     /// The `server_id` as GTIDs name it.
     pub(super) fn server(&self) -> u32 {
         u32::try_from(self.server_id).unwrap_or(0)
@@ -308,7 +308,7 @@ mod tests {
 
     #[test]
     fn a_replica_is_read_with_what_it_lacks() {
-        let seen = Seen::read(Dialect::MariaDb, &answers(REPLICA, VARIABLES)).unwrap();
+        let seen = Status::read(Dialect::MariaDb, &answers(REPLICA, VARIABLES)).unwrap();
         let replica = seen.replication.replica.clone().unwrap();
         assert!(replica.receives() && !replica.is_linked() && replica.by_gtid);
         assert_eq!(replica.apply_error, "Duplicate entry");

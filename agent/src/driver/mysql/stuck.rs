@@ -55,7 +55,7 @@ impl Stuck {
     }
 
     /// Why the replica will not catch up by itself.
-    pub(super) fn told(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         format!("replication has stopped: {}", self.error)
     }
 }
@@ -102,19 +102,19 @@ impl Mysql {
             let _ = self.half_opened(dialect).await;
             let text = self.making_replica(&user);
             let _ = self
-                .told("creating the account that a statement names", &text)
+                .send("creating the account that a statement names", &text)
                 .await;
         }
         let text = dialect.start_applying();
         // The next look shows whether this helped.
-        let _ = self.told("restarting the applier", text).await;
+        let _ = self.send("restarting the applier", text).await;
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::connection::Row;
     use super::super::dialect::Dialect;
-    use super::super::line::Row;
     use super::*;
 
     #[test]
@@ -146,7 +146,7 @@ mod tests {
         let stopped = seen("No", "no such table", "0-1-7");
         let stuck = Stuck::after(None, &stopped);
         assert_eq!(
-            stuck.as_ref().unwrap().told(),
+            stuck.as_ref().unwrap().describe(),
             "replication has stopped: no such table"
         );
         let runs_again = Stuck::after(stuck.clone(), &seen("Yes", "", "0-1-7"));
@@ -157,7 +157,7 @@ mod tests {
         assert!(
             Stuck::after(stuck, &elsewhere)
                 .unwrap()
-                .told()
+                .describe()
                 .ends_with("another")
         );
     }

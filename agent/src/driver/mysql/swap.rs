@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use tenure_core::Endpoint;
 
 use super::DriverError;
-use super::line::host_and_port;
+use super::connection::host_and_port;
 use super::settings::Settings;
 
 /// A file of options with a password. Dropping this removes the file.

@@ -8,21 +8,21 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::super::error::DriverError;
+use super::binlog::{Event, Kind, MAGIC};
 use super::dialect::Dialect;
-use super::events::{Event, Kind, MAGIC};
-use super::gtid::{Gtids, Written};
-use super::strays::{Search, Strays};
+use super::errant::{ErrantTransactions, Search};
+use super::gtid::{BinlogState, Gtids};
 
 /// What to read, and where to write it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct TailSpec {
     pub(super) dialect: Dialect,
     /// The logs, the oldest first.
     pub(super) logs: Vec<PathBuf>,
     /// Transactions up to here are not wanted.
     pub(super) fork: Gtids,
     /// How to recognise transactions that a replica logged by itself. They are wanted wherever they are.
-    pub(super) strays: Option<Strays>,
+    pub(super) strays: Option<ErrantTransactions>,
     /// The file to write. None if the transactions are only to be counted.
     pub(super) to: Option<PathBuf>,
 }
@@ -44,7 +44,7 @@ pub(super) struct Tail {
 ///
 /// # Errors
 /// [`DriverError`]. A retry starts from the beginning, and overwrites what was written.
-pub(super) fn read(wanted: &Wanted, done: &AtomicU64) -> Result<Tail, DriverError> {
+pub(super) fn read(wanted: &TailSpec, done: &AtomicU64) -> Result<Tail, DriverError> {
     let mut sink = Sink::new(wanted)?;
     for path in first_needed(wanted)? {
         copy(path, &mut sink, done)
@@ -55,7 +55,7 @@ pub(super) fn read(wanted: &Wanted, done: &AtomicU64) -> Result<Tail, DriverErro
 
 /// The logs to read: the latest one that begins with nothing beyond the fork and after no stray, and all after
 /// it.
-fn first_needed(wanted: &Wanted) -> Result<&[PathBuf], DriverError> {
+fn first_needed(wanted: &TailSpec) -> Result<&[PathBuf], DriverError> {
     for at in (0..wanted.logs.len()).rev() {
         let path = &wanted.logs[at];
         let (before, first) = first_transaction(path, wanted.dialect)
@@ -81,9 +81,9 @@ fn open(path: &Path) -> io::Result<BufReader<File>> {
 }
 
 /// What MariaDB had logged before this log began, and the log's first transaction.
-fn first_transaction(path: &Path, dialect: Dialect) -> io::Result<(Written, Option<Gtids>)> {
+fn first_transaction(path: &Path, dialect: Dialect) -> io::Result<(BinlogState, Option<Gtids>)> {
     let mut log = open(path)?;
-    let mut before = Written::default();
+    let mut before = BinlogState::default();
     while let Some(event) = Event::read(&mut log)? {
         match event.kind(dialect) {
             Kind::Begins(gtids) => return Ok((before, Some(gtids))),
@@ -114,7 +114,7 @@ fn copy(path: &Path, sink: &mut Sink<'_>, done: &AtomicU64) -> io::Result<()> {
 
 /// Where the transactions go. It always counts them, and writes them if there is a file.
 struct Sink<'a> {
-    wanted: &'a Wanted,
+    wanted: &'a TailSpec,
     file: Option<BufWriter<File>>,
     part: PathBuf,
     tail: Tail,
@@ -126,7 +126,7 @@ struct Sink<'a> {
 }
 
 impl<'a> Sink<'a> {
-    fn new(wanted: &'a Wanted) -> Result<Self, DriverError> {
+    fn new(wanted: &'a TailSpec) -> Result<Self, DriverError> {
         let mut part = PathBuf::new();
         let mut file = None;
         if let Some(to) = &wanted.to {
@@ -238,7 +238,7 @@ impl<'a> Sink<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::events::tests::{event, format, gtid, query, table};
+    use super::super::binlog::tests::{event, format, gtid, query, table};
     use super::*;
 
     fn log(folder: &Path, name: &str, events: &[Vec<u8>]) -> PathBuf {
@@ -250,8 +250,8 @@ mod tests {
         path
     }
 
-    fn wanted(logs: Vec<PathBuf>, fork: &str, to: Option<PathBuf>) -> Wanted {
-        Wanted {
+    fn wanted(logs: Vec<PathBuf>, fork: &str, to: Option<PathBuf>) -> TailSpec {
+        TailSpec {
             dialect: Dialect::MariaDb,
             logs,
             fork: Gtids::read(Dialect::MariaDb, fork).unwrap(),

@@ -10,14 +10,14 @@ use tenure_core::Epoch;
 use tokio::time::Instant;
 
 use super::accounts::Admitted;
+use super::connection::Answers;
 use super::dialect::{Dialect, at_least};
 use super::filtered::filtered;
 use super::gtid::Gtids;
-use super::line::Answers;
 use super::lineage;
-use super::scheduled::{self, Events};
+use super::scheduled_events::{self, Events};
 use super::setup::TABLES;
-use super::status::{Replica, Seen};
+use super::status::{Replica, Status};
 use super::stuck::Stuck;
 use super::{DriverError, Mysql};
 
@@ -60,7 +60,7 @@ impl Upkeep {
 
 /// The queries for what a look does not read.
 fn reading(dialect: Dialect) -> String {
-    let events = scheduled::reading(dialect);
+    let events = scheduled_events::reading(dialect);
     match dialect {
         Dialect::MariaDb => {
             format!(
@@ -100,7 +100,7 @@ impl Mysql {
         let held = self.held_since.filter(|at| at.elapsed() < HELD_FOR);
         let waits = self.copy_told().or_else(|| held.and(self.undone.clone()));
         let of_replica = replica.and_then(|replica| {
-            let stuck = self.stuck.as_ref().map(Stuck::told);
+            let stuck = self.stuck.as_ref().map(Stuck::describe);
             stuck
                 .or_else(|| replica.filter.as_deref().map(filtered))
                 .or_else(|| self.upkeep.log_filter.clone())
@@ -119,7 +119,7 @@ impl Mysql {
             false => "SHOW MASTER STATUS",
         };
         let answers = self
-            .told("reading the filters of its binary log", text)
+            .send("reading the filters of its binary log", text)
             .await?;
         self.upkeep.log_filter = log_filter(&answers).map(|filter| {
             format!(
@@ -136,7 +136,7 @@ impl Mysql {
         if self.epoch == Epoch(0) || self.supervisor.probe().overdue().is_some() {
             return Ok(());
         }
-        let answers = self.told("checking the agent's tables", COLUMNS).await?;
+        let answers = self.send("checking the agent's tables", COLUMNS).await?;
         let row = answers.first().and_then(|rows| rows.first());
         let is_whole =
             |table: &str, columns| row.and_then(|row| row.number(table)) == Some(columns);
@@ -147,14 +147,14 @@ impl Mysql {
         for (table, is_whole) in [("progress", progress), ("epochs", epochs)] {
             if !is_whole {
                 let text = format!("DROP TABLE IF EXISTS tenure.{table}");
-                self.told("dropping a table that somebody has changed", &text)
+                self.send("dropping a table that somebody has changed", &text)
                     .await?;
             }
         }
-        self.told("creating the agent's tables again", TABLES)
+        self.send("creating the agent's tables again", TABLES)
             .await?;
         let text = lineage::written_by(self.epoch, done);
-        self.told("writing the epoch again", &text).await?;
+        self.send("writing the epoch again", &text).await?;
         self.has_tables = true;
         Ok(())
     }
@@ -174,7 +174,7 @@ impl Mysql {
     }
 
     /// Repairs what differs from what the agent needs. The next look retries what fails now.
-    pub(super) async fn keep_up(&mut self, dialect: Dialect, seen: &Seen) {
+    pub(super) async fn keep_up(&mut self, dialect: Dialect, seen: &Status) {
         let held = self.pause.is_some()
             || self.supervisor.quiesced_until.is_some()
             || self.copying.is_some();
@@ -182,7 +182,7 @@ impl Mysql {
             return;
         }
         for (what, text) in seen.repairs(dialect) {
-            if let Err(error) = self.told(what, text).await {
+            if let Err(error) = self.send(what, text).await {
                 tracing::warn!(%error, "cannot repair a setting");
             }
         }
@@ -202,7 +202,7 @@ impl Mysql {
     async fn compared(
         &mut self,
         dialect: Dialect,
-        seen: &Seen,
+        seen: &Status,
     ) -> Result<Vec<String>, DriverError> {
         if let Err(why) = self.settings.replication_password.read_again() {
             tracing::warn!(%why, "cannot read the password of the replicas' accounts again");
@@ -214,7 +214,7 @@ impl Mysql {
         };
         self.keep_accounts(dialect, admitted).await?;
         let text = reading(dialect);
-        let answers = self.told("reading its settings", &text).await?;
+        let answers = self.send("reading its settings", &text).await?;
         let timeout = answers
             .get(2)
             .and_then(|rows| rows.first()?.number("net_timeout"));
@@ -223,7 +223,7 @@ impl Mysql {
                 Dialect::MariaDb => "SET GLOBAL slave_net_timeout = 5",
                 Dialect::MySql => "SET GLOBAL replica_net_timeout = 5",
             };
-            self.told("setting the timeout of replication", text)
+            self.send("setting the timeout of replication", text)
                 .await?;
         }
         let mut remarks = Vec::new();
@@ -250,7 +250,7 @@ impl Mysql {
 
 #[cfg(test)]
 mod tests {
-    use super::super::line::Row;
+    use super::super::connection::Row;
     use super::*;
 
     #[test]

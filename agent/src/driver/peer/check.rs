@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::super::DriverError;
-use super::super::run::{Errand, run};
+use super::super::run::{CommandSpec, run};
 use super::settings::{Check, Settings};
 
 const OUTPUT_MAX: usize = 64 * 1024;
@@ -71,9 +71,9 @@ async fn connect(endpoint: &Endpoint) -> Result<TcpStream, Failed> {
 }
 
 /// The task that runs one HTTP connection. It ends with the check.
-struct Moving(JoinHandle<()>);
+struct ConnectionTask(JoinHandle<()>);
 
-impl Drop for Moving {
+impl Drop for ConnectionTask {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -89,7 +89,7 @@ async fn get(
         |error: hyper::Error| Failed::new(Presence::Running, format!("{endpoint}: {error}"));
     let stream = TokioIo::new(connect(endpoint).await?);
     let (mut sender, connection) = http1::handshake(stream).await.map_err(failed)?;
-    let _moving = Moving(tokio::spawn(async move {
+    let _moving = ConnectionTask(tokio::spawn(async move {
         // The request below fails with the same error.
         let _ = connection.await;
     }));
@@ -122,7 +122,7 @@ fn whole_part(text: &str) -> Option<u64> {
 }
 
 async fn command(program: &[String], settings: &Settings) -> Result<Checked, Failed> {
-    let ran = run(Errand {
+    let ran = run(CommandSpec {
         argv: program,
         verb: None,
         environment: &[],

@@ -20,14 +20,14 @@ const LOAD_MAX: u64 = 1_000;
 pub(super) struct Peer {
     settings: Settings,
     presence: PresenceTeller,
-    standing: Standing,
+    hysteresis: Hysteresis,
     due: Instant,
-    latest: Latest,
+    latest: LatestCheck,
 }
 
 /// The result of the latest check.
 #[derive(Debug, Default)]
-struct Latest {
+struct LatestCheck {
     presence: Option<Presence>,
     load: Option<u64>,
     failure: Option<String>,
@@ -35,13 +35,13 @@ struct Latest {
 
 /// Whether the peer serves. That changes after enough equal results in a row.
 #[derive(Debug, Default)]
-struct Standing {
+struct Hysteresis {
     serves: Option<bool>,
     in_a_row: u32,
     went_well: bool,
 }
 
-impl Standing {
+impl Hysteresis {
     fn count(&mut self, well: bool, rise: u32, fall: u32) {
         if well == self.went_well {
             self.in_a_row = self.in_a_row.saturating_add(1);
@@ -74,9 +74,9 @@ impl Peer {
         Ok(Self {
             settings: Settings::parse(&instance, table)?,
             presence: PresenceTeller::new(),
-            standing: Standing::default(),
+            hysteresis: Hysteresis::default(),
             due: Instant::now(),
-            latest: Latest::default(),
+            latest: LatestCheck::default(),
         })
     }
 
@@ -91,14 +91,14 @@ impl Peer {
 
     fn take_in(&mut self, checked: Result<Checked, Failed>) {
         let (rise, fall) = (self.settings.rise, self.settings.fall);
-        self.standing.count(checked.is_ok(), rise, fall);
+        self.hysteresis.count(checked.is_ok(), rise, fall);
         self.latest = match checked {
-            Ok(checked) => Latest {
+            Ok(checked) => LatestCheck {
                 presence: Some(Presence::Running),
                 load: checked.load,
                 failure: None,
             },
-            Err(failed) => Latest {
+            Err(failed) => LatestCheck {
                 presence: Some(failed.presence),
                 // A failed check reports no load. Keep the latest one.
                 load: self.latest.load,
@@ -118,7 +118,7 @@ impl Peer {
         Observation {
             presence: self.latest.presence.unwrap_or(Presence::Unknown),
             run: 0,
-            health: self.standing.health(),
+            health: self.hysteresis.health(),
             role: Observed::Peer,
             position: None,
             stalled: Millis(0),
@@ -151,11 +151,11 @@ mod tests {
 
     #[test]
     fn it_rises_and_falls_by_checks_in_a_row() {
-        let mut standing = Standing::default();
+        let mut hysteresis = Hysteresis::default();
         let mut feed = |checks: &str| -> Vec<Health> {
             let count = |check| {
-                standing.count(check == '+', 2, 3);
-                standing.health()
+                hysteresis.count(check == '+', 2, 3);
+                hysteresis.health()
             };
             checks.chars().map(count).collect()
         };

@@ -11,7 +11,7 @@ use super::super::{ConfigError, InstanceAt};
 /// The table as the operator writes it. Times are in milliseconds.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct RawSettings {
     check: Kind,
     /// The address to check. By default the address that clients use.
     endpoint: Option<Endpoint>,
@@ -85,8 +85,8 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) fn parse(instance: &InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
-        let written: Written = typed(table)?;
-        for (key, value) in [("rise", written.rise), ("fall", written.fall)] {
+        let raw: RawSettings = typed(table)?;
+        for (key, value) in [("rise", raw.rise), ("fall", raw.fall)] {
             if !(1..=100).contains(&value) {
                 return Err(ConfigError(format!(
                     "{key} = {value} is out of range: 1 to 100"
@@ -94,20 +94,20 @@ impl Settings {
             }
         }
         Ok(Self {
-            within: within("within", written.within, 10, 60_000)?,
-            every: within("every", written.every, 10, 600_000)?,
-            rise: written.rise,
-            fall: written.fall,
-            check: check(instance, written)?,
+            within: within("within", raw.within, 10, 60_000)?,
+            every: within("every", raw.every, 10, 600_000)?,
+            rise: raw.rise,
+            fall: raw.fall,
+            check: check(instance, raw)?,
         })
     }
 }
 
-fn check(instance: &InstanceAt, written: Written) -> Result<Check, ConfigError> {
+fn check(instance: &InstanceAt, raw: RawSettings) -> Result<Check, ConfigError> {
     let http = [
-        ("path", written.path.is_some()),
-        ("host", written.host.is_some()),
-        ("load_header", written.load_header.is_some()),
+        ("path", raw.path.is_some()),
+        ("host", raw.host.is_some()),
+        ("load_header", raw.load_header.is_some()),
     ];
     let only = |kind: &str, keys: &[(&str, bool)]| match keys.iter().find(|(_, set)| *set) {
         Some((key, _)) => Err(ConfigError(format!(
@@ -115,25 +115,25 @@ fn check(instance: &InstanceAt, written: Written) -> Result<Check, ConfigError> 
         ))),
         None => Ok(()),
     };
-    let endpoint = written.endpoint.unwrap_or(instance.endpoint.clone());
-    match written.check {
+    let endpoint = raw.endpoint.unwrap_or(instance.endpoint.clone());
+    match raw.check {
         Kind::Http => {
-            only("command", &[("program", written.program.is_some())])?;
-            let path = written.path.unwrap_or("/".to_owned());
+            only("command", &[("program", raw.program.is_some())])?;
+            let path = raw.path.unwrap_or("/".to_owned());
             if !path.starts_with('/') || path.contains(char::is_whitespace) {
                 return Err(ConfigError(format!(
                     "path = {path:?} does not begin with '/', or has a space in it"
                 )));
             }
             Ok(Check::Http {
-                host: written.host.unwrap_or(endpoint.to_string()),
+                host: raw.host.unwrap_or(endpoint.to_string()),
                 endpoint,
                 path,
-                load_header: written.load_header,
+                load_header: raw.load_header,
             })
         }
         Kind::Tcp => {
-            only("command", &[("program", written.program.is_some())])?;
+            only("command", &[("program", raw.program.is_some())])?;
             only("http", &http)?;
             Ok(Check::Tcp(endpoint))
         }
@@ -141,7 +141,7 @@ fn check(instance: &InstanceAt, written: Written) -> Result<Check, ConfigError> 
             only("http", &http)?;
             Ok(Check::Command(program(
                 "program",
-                written.program.unwrap_or_default(),
+                raw.program.unwrap_or_default(),
             )?))
         }
     }

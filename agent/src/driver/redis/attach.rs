@@ -13,10 +13,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::account::{PREFIX, account_of, fresh_secret};
 use super::answer::{Answers, text};
+use super::connection::{Connection, host_and_port};
 use super::info::{Process, Replication, Upstream};
-use super::line::{Line, host_and_port};
 use super::roles::replication;
-use super::{Dial, DriverError, NOWHERE, Redis};
+use super::{Connector, DriverError, NOWHERE, Redis};
 
 /// The login of a replica whose link is up. No primary has such an account.
 pub(super) const CLOSED: &str = "tenure-closed";
@@ -40,7 +40,7 @@ pub(super) struct Followed {
 }
 
 /// What a primary reports about itself.
-pub(super) struct Theirs {
+pub(super) struct PrimaryStatus {
     pub(super) run: String,
     pub(super) replication: Replication,
     /// User and shared password for this instance at the primary. None until the primary's agent has made an
@@ -50,7 +50,10 @@ pub(super) struct Theirs {
 
 impl Redis {
     /// Asks the primary about itself. Waits until the primary has an account for this instance.
-    pub(super) async fn ask_primary(&mut self, primary: &Endpoint) -> Result<Theirs, DriverError> {
+    pub(super) async fn ask_primary(
+        &mut self,
+        primary: &Endpoint,
+    ) -> Result<PrimaryStatus, DriverError> {
         let until = Instant::now() + self.settings.link_within;
         let mut pause = ASK_AGAIN;
         loop {
@@ -71,7 +74,10 @@ impl Redis {
         }
     }
 
-    pub(super) async fn ask_once(&mut self, primary: &Endpoint) -> Result<Theirs, DriverError> {
+    pub(super) async fn ask_once(
+        &mut self,
+        primary: &Endpoint,
+    ) -> Result<PrimaryStatus, DriverError> {
         const WORDS: &[&str] = &["INFO server", "INFO replication", "ACL USERS"];
         let mut pipe = Pipeline::new();
         pipe.cmd("INFO").arg("server");
@@ -79,7 +85,7 @@ impl Redis {
         if self.each_has_an_account() {
             pipe.cmd("ACL").arg("USERS");
         }
-        let answers = Answers::new(WORDS, self.beyond(primary, &pipe).await?);
+        let answers = Answers::new(WORDS, self.send_to_primary(primary, &pipe).await?);
         let run = Process::read(&answers.text(0)?).run;
         let replication = replication(&answers, 1)?;
         if replication.upstream.is_some() {
@@ -98,7 +104,7 @@ impl Redis {
                 accounts.contains(&account).then_some((account, None))
             }
         };
-        Ok(Theirs {
+        Ok(PrimaryStatus {
             run,
             replication,
             login,
@@ -106,34 +112,34 @@ impl Redis {
     }
 
     /// Sends commands to the primary. The connection stays open for the next call.
-    async fn beyond(
+    async fn send_to_primary(
         &mut self,
         primary: &Endpoint,
         pipe: &Pipeline,
     ) -> Result<Vec<redis::Value>, DriverError> {
-        let dial: Dial = self.dial.to(primary);
+        let connector: Connector = self.connector.to(primary);
         let cached = self
-            .beyond
+            .to_primary
             .take()
             .filter(|(endpoint, _)| endpoint == primary);
-        let mut warm = cached.map(|(_, line)| line);
+        let mut warm = cached.map(|(_, conn)| conn);
         let within = self.settings.answer_within;
-        let values = super::ask(&mut warm, &dial, pipe, within).await;
-        self.beyond = warm.map(|line| (primary.clone(), line));
+        let values = super::ask(&mut warm, &connector, pipe, within).await;
+        self.to_primary = warm.map(|conn| (primary.clone(), conn));
         values.map_err(|trouble| trouble.about(primary, "the agent's request"))
     }
 
     /// Whether the primary's process is the one that answered last. An open connection to it proves that.
     fn beyond_stands(&self) -> bool {
-        let line = self.beyond.as_ref().map(|(_, line)| line);
-        line.is_some_and(|line: &Line| !line.is_closed())
+        let conn = self.to_primary.as_ref().map(|(_, conn)| conn);
+        conn.is_some_and(|conn: &Connection| !conn.is_closed())
     }
 
     /// The user name and password for the link. An account gets a new password each time.
     async fn login_at(
         &mut self,
         primary: &Endpoint,
-        theirs: &Theirs,
+        theirs: &PrimaryStatus,
     ) -> Result<(String, String), DriverError> {
         let Some((user, secret)) = theirs.login.clone() else {
             return Ok((CLOSED.to_owned(), CLOSED.to_owned()));
@@ -148,7 +154,7 @@ impl Redis {
         let mut pipe = Pipeline::new();
         pipe.cmd("ACL").arg("SETUSER").arg(&user);
         pipe.arg("resetpass").arg(format!(">{secret}"));
-        let values = self.beyond(primary, &pipe).await?;
+        let values = self.send_to_primary(primary, &pipe).await?;
         Answers::new(&["ACL SETUSER at the primary"], values).all_done()?;
         Ok((user, secret))
     }
@@ -180,7 +186,7 @@ impl Redis {
         &mut self,
         epoch: Epoch,
         primary: &Endpoint,
-        theirs: &Theirs,
+        theirs: &PrimaryStatus,
     ) -> Result<(), DriverError> {
         let (user, secret) = self.login_at(primary, theirs).await?;
         let mut pipe = Pipeline::new();
@@ -199,7 +205,7 @@ impl Redis {
         pipe.cmd("REPLICAOF").arg(&host).arg(port);
         // Ends a pause, so that Redis answers the waiting writers: this is a replica.
         pipe.cmd("CLIENT").arg("UNPAUSE");
-        let answers = self.told(&["REPLICAOF"], &pipe).await?;
+        let answers = self.send(&["REPLICAOF"], &pipe).await?;
         answers.all_done()?;
         self.supervisor.quiesced_until = None;
         self.followed = Some(Followed {
@@ -241,7 +247,7 @@ impl Redis {
                     let mut pipe = Pipeline::new();
                     pipe.cmd("REPLICAOF").arg(NOWHERE.0).arg(NOWHERE.1);
                     pipe.cmd("REPLICAOF").arg(host).arg(port);
-                    self.told(&["REPLICAOF nowhere", "REPLICAOF"], &pipe)
+                    self.send(&["REPLICAOF nowhere", "REPLICAOF"], &pipe)
                         .await?;
                     tried = Instant::now();
                 }
@@ -258,7 +264,7 @@ impl Redis {
         let mut pipe = Pipeline::new();
         pipe.cmd("ROLE");
         pipe.cmd("CONFIG").arg("GET").arg("masteruser");
-        let answers = self.told(WORDS, &pipe).await?;
+        let answers = self.send(WORDS, &pipe).await?;
         Link::read(&answers, 0, 1)
     }
 
@@ -276,7 +282,7 @@ impl Redis {
         for name in WORDS.iter().filter_map(|it| it.strip_prefix("CONFIG GET ")) {
             pipe.cmd("CONFIG").arg("GET").arg(name);
         }
-        let answers = self.told(WORDS, &pipe).await?;
+        let answers = self.send(WORDS, &pipe).await?;
         let link = Link::read(&answers, 0, 1)?;
         // Some versions send a full resync over a second connection, which has to log in too.
         let second = (2..4).any(|it| answers.parameter(it).is_ok_and(|value| value == "yes"));
@@ -287,7 +293,7 @@ impl Redis {
         for name in ["masteruser", "masterauth"] {
             pipe.cmd("CONFIG").arg("SET").arg(name).arg(CLOSED);
         }
-        self.told(&["CONFIG SET masteruser", "CONFIG SET masterauth"], &pipe)
+        self.send(&["CONFIG SET masteruser", "CONFIG SET masterauth"], &pipe)
             .await?
             .all_done()
     }

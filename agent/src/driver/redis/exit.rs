@@ -4,18 +4,18 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
 use super::super::store::Canary;
-use super::line::{Dial, Trouble};
+use super::connection::{Connector, StoreError};
 
-impl Canary for Dial {
-    type Line = TcpStream;
+impl Canary for Connector {
+    type Connection = TcpStream;
 
-    async fn connect(&self) -> Result<TcpStream, Trouble> {
+    async fn connect(&self) -> Result<TcpStream, StoreError> {
         self.tcp().await
     }
 
-    async fn ended(line: &mut TcpStream) {
+    async fn ended(conn: &mut TcpStream) {
         let mut said = [0; 512];
         // Redis may send an error here, for example that it has too many clients. That is no sign of an exit.
-        while matches!(line.read(&mut said).await, Ok(1..)) {}
+        while matches!(conn.read(&mut said).await, Ok(1..)) {}
     }
 }

@@ -10,7 +10,7 @@ use super::super::store::FenceFailure;
 use super::answer::Answers;
 use super::info::Replication;
 use super::roles::replication;
-use super::{DriverError, FENCED, NOWHERE, Redis, Trouble};
+use super::{DriverError, FENCED, NOWHERE, Redis, StoreError};
 
 /// The pause before the next attempt.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
@@ -87,15 +87,15 @@ impl Redis {
         // The open connection may be dead without an error. So one attempt gets only half of the time.
         let half = self.settings.fence_within / 2;
         loop {
-            let answers = match self.acting.ask(&self.dial, &pipe, half).await {
+            let answers = match self.acting.ask(&self.connector, &pipe, half).await {
                 Ok(values) => Answers::new(FENCE_WORDS, values),
-                Err(Trouble::Refused) => return Err(FenceFailure::Gone),
+                Err(StoreError::Refused) => return Err(FenceFailure::Gone),
                 Err(trouble) if Instant::now() >= until => {
-                    let error = trouble.about(&self.dial.endpoint, "the fence");
+                    let error = trouble.about(&self.connector.endpoint, "the fence");
                     return Err(FenceFailure::Error(error));
                 }
                 Err(trouble) => {
-                    if !matches!(trouble, Trouble::Silent(_)) {
+                    if !matches!(trouble, StoreError::Timeout(_)) {
                         sleep(LOOK_EVERY).await;
                     }
                     continue;
@@ -134,7 +134,7 @@ impl Redis {
         pipe.cmd("SCRIPT").arg("KILL");
         pipe.cmd("FUNCTION").arg("KILL");
         // The answer to the next attempt shows whether this has worked.
-        let _ = self.acting.ask(&self.dial, &pipe, within).await;
+        let _ = self.acting.ask(&self.connector, &pipe, within).await;
         sleep(SCRIPT_ENDS).await;
     }
 }

@@ -9,21 +9,21 @@ use tenure_core::{Endpoint, Epoch, Note, Rejoin};
 
 use super::super::note;
 use super::super::store::OnDiverged;
-use super::attach::Theirs;
+use super::attach::PrimaryStatus;
+use super::connection::host_and_port;
 use super::history::{compare, has_lost};
 use super::info::{Replication, Upstream, keys};
-use super::line::host_and_port;
-use super::memory::Given;
 use super::probe::KEY_PREFIX;
 use super::roles::replication;
-use super::tail::{Tail, Wanted};
+use super::saved_role::AssignedRole;
+use super::tail::{Tail, TailSpec};
 use super::{DriverError, FENCED, Redis};
 
 /// How long one call waits until the tail is saved.
 const SAVE_PATIENCE: Duration = Duration::from_millis(500);
 
 /// The state of the instance before it follows. It refuses every write by then.
-struct Own {
+struct OwnState {
     replication: Replication,
     /// It holds no key except the one of the agent's probe.
     empty: bool,
@@ -33,7 +33,7 @@ struct Own {
 }
 
 /// How the histories compare, and a remark about the tail.
-type Verdict = (Rejoin, String);
+type RejoinResult = (Rejoin, String);
 
 impl Redis {
     pub(super) async fn follow(
@@ -56,17 +56,19 @@ impl Redis {
             }
             return Ok(Feat::Follows(None));
         }
-        let given = self.given;
-        let was_primary = match given {
-            Some(Given::Primary) => true,
+        let assigned = self.assigned;
+        let was_primary = match assigned {
+            Some(AssignedRole::Primary) => true,
             // After a restart, a replica looks like a primary, because it follows nothing. Its last role
             // tells the difference.
-            Some(Given::Replica) => false,
+            Some(AssignedRole::Replica) => false,
             None => own.replication.upstream.is_none(),
         };
         let theirs = self.ask_primary(&primary).await?;
         self.keep_from_older(&own, epoch, &primary, &theirs)?;
-        let (rejoin, tail) = self.compared(own, epoch, &primary, &theirs, given).await?;
+        let (rejoin, tail) = self
+            .compared(own, epoch, &primary, &theirs, assigned)
+            .await?;
         self.attach(epoch, &primary, &theirs).await?;
         self.supervisor.fence_due = false;
         let lost = matches!(rejoin, Rejoin::Ahead | Rejoin::Diverged);
@@ -75,7 +77,7 @@ impl Redis {
     }
 
     /// Makes the instance refuse every write, then reads its replication state and counts its keys.
-    async fn stand_still(&mut self) -> Result<Own, DriverError> {
+    async fn stand_still(&mut self) -> Result<OwnState, DriverError> {
         const WORDS: &[&str] = &[
             "CONFIG SET replica-read-only",
             "CONFIG SET min-replicas-max-lag",
@@ -92,12 +94,12 @@ impl Redis {
         pipe.cmd("INFO").arg("keyspace");
         let probed = format!("{KEY_PREFIX}{}", self.service);
         pipe.cmd("EXISTS").arg(probed);
-        let answers = self.told(WORDS, &pipe).await?;
+        let answers = self.send(WORDS, &pipe).await?;
         (0..5).try_for_each(|index| answers.get(index).map(|_| ()))?;
         // A replica without a link may refuse reads. Then the probe's key counts as data.
         let probed = answers.get(5).is_ok_and(|value| *value == Value::Int(1));
         let replication = replication(&answers, 3)?;
-        Ok(Own {
+        Ok(OwnState {
             belongs: replication.position(self.was_primary()).is_some(),
             replication,
             empty: keys(&answers.text(4)?) <= u64::from(probed),
@@ -106,12 +108,12 @@ impl Redis {
 
     async fn compared(
         &mut self,
-        own: Own,
+        own: OwnState,
         epoch: Epoch,
         primary: &Endpoint,
-        theirs: &Theirs,
-        given: Option<Given>,
-    ) -> Result<Verdict, DriverError> {
+        theirs: &PrimaryStatus,
+        assigned: Option<AssignedRole>,
+    ) -> Result<RejoinResult, DriverError> {
         let track = &theirs.replication.track;
         let compared = own.belongs.then(|| compare(&own.replication.track, track));
         match compared.flatten() {
@@ -131,7 +133,7 @@ impl Redis {
             None if own.empty => Ok((Rejoin::Behind, "it has no data".to_owned())),
             // A replica has its data from a primary, even if the agent no longer knows which. So there is
             // nothing to save.
-            None if given == Some(Given::Replica) => {
+            None if assigned == Some(AssignedRole::Replica) => {
                 Ok((Rejoin::Behind, "it was a replica before".to_owned()))
             }
             None => {
@@ -146,10 +148,10 @@ impl Redis {
     /// decision says what is given up.
     fn keep_from_older(
         &self,
-        own: &Own,
+        own: &OwnState,
         epoch: Epoch,
         primary: &Endpoint,
-        theirs: &Theirs,
+        theirs: &PrimaryStatus,
     ) -> Result<(), DriverError> {
         let followed = self.followed.as_ref();
         let Some(followed) = followed.filter(|it| it.epoch == epoch && it.primary == *primary)
@@ -172,7 +174,7 @@ impl Redis {
         Err(DriverError::Held(format!(
             "{primary} {why} and has less than its replica {}, which keeps its data: fail over to it, or \
              discard its data with REPLICAOF {host} {port}",
-            self.dial.endpoint
+            self.connector.endpoint
         )))
     }
 
@@ -180,7 +182,7 @@ impl Redis {
     /// if there are any.
     async fn tail(
         &mut self,
-        own: Own,
+        own: OwnState,
         epoch: Epoch,
         primary: &Endpoint,
         fork: Option<u64>,
@@ -196,7 +198,7 @@ impl Redis {
         }
         let stem = format!("{}.epoch-{epoch}.{}", self.service, own.track.history);
         let saves = self.settings.on_diverged == OnDiverged::SaveAndResync;
-        let wanted = Wanted {
+        let wanted = TailSpec {
             fork,
             to: own.track.offset,
             backlog_from: own.backlog_from,
@@ -204,7 +206,7 @@ impl Redis {
             history: own.track.history,
         };
         let spawn =
-            |wanted, bytes| tokio::spawn(super::tail::read(self.dial.clone(), wanted, bytes));
+            |wanted, bytes| tokio::spawn(super::tail::read(self.connector.clone(), wanted, bytes));
         let tail = self.saving.tail(wanted, SAVE_PATIENCE, spawn).await?;
         let matters = tail.counted.is_none_or(|counted| counted.changes > 0);
         if !saves && matters {
@@ -223,7 +225,7 @@ impl Redis {
         let mut pipe = Pipeline::new();
         pipe.cmd("REPLICAOF").arg("NO").arg("ONE");
         pipe.cmd("INFO").arg("replication");
-        let answers = self.told(WORDS, &pipe).await?;
+        let answers = self.send(WORDS, &pipe).await?;
         answers.all_done()?;
         replication(&answers, 1)
     }
@@ -237,7 +239,7 @@ impl Redis {
         DriverError::Held(format!(
             "{} has {what} that {primary} lacks, and on_diverged is \"hold\": copy what is wanted, \
              then discard it with REPLICAOF {host} {port}, or set on_diverged = \"save-and-resync\"",
-            self.dial.endpoint
+            self.connector.endpoint
         ))
     }
 }

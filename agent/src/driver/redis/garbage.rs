@@ -9,12 +9,12 @@ use tenure_garble::{frugally, garbled, garbled_text};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
+use super::connection::Connector;
 use super::history::compare;
 use super::info::{Persistence, Process, Replication, is_memory_full, keys};
-use super::line::Dial;
 use super::settings::Settings;
 use super::stream::{Counter, database_at_end};
-use super::tail::{Wanted, read};
+use super::tail::{TailSpec, read};
 use crate::driver::InstanceAt;
 
 const PRIMARY: &str = "# Replication\r\nrole:master\r\nconnected_slaves:2\r\n\
@@ -55,13 +55,13 @@ fn stream() -> BoxedStrategy<Vec<u8>> {
     commands.prop_map(|all| all.concat().into_bytes()).boxed()
 }
 
-fn dial(port: u16) -> Dial {
+fn connector(port: u16) -> Connector {
     let at = InstanceAt {
         service: ServiceName::new("redis-server").expect("it is well-formed"),
         endpoint: Endpoint::new(&format!("127.0.0.1:{port}")).expect("it is well-formed"),
         folder: "nowhere".into(),
     };
-    Dial::new(&Settings::parse(&at, toml::Table::new()).expect("it is well-formed"))
+    Connector::new(&Settings::parse(&at, toml::Table::new()).expect("it is well-formed"))
 }
 
 proptest! {
@@ -131,14 +131,14 @@ proptest! {
                 let _ = stream.write_all(&sent).await;
             });
             let folder = tempfile::tempdir().expect("it is well-formed");
-            let wanted = Wanted {
+            let wanted = TailSpec {
                 history: "a".to_owned(),
                 fork: Some(fork),
                 to: fork + to,
                 backlog_from: Some(1),
                 stem: Some(folder.path().join("tail")),
             };
-            let read = read(dial(port), wanted, Arc::new(AtomicU64::new(0))).await;
+            let read = read(connector(port), wanted, Arc::new(AtomicU64::new(0))).await;
             answering.await.expect("it is well-formed");
             let left: Vec<_> = std::fs::read_dir(folder.path()).expect("it is well-formed").flatten().collect();
             let whole = |path: &std::path::Path| path.extension().is_none_or(|end| end != "part");

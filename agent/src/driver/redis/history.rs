@@ -2,18 +2,18 @@
 
 use tenure_core::Rejoin;
 
-use super::info::Track;
+use super::info::HistoryPosition;
 
 /// How an instance's data compare with those of a primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Compared {
+pub(super) struct Comparison {
     pub(super) rejoin: Rejoin,
     /// The last offset up to which both are the same.
     pub(super) fork: u64,
 }
 
 /// The last offset up to which the data follow this history. None if they do not belong to it.
-fn reach(track: &Track, history: &str) -> Option<u64> {
+fn reach(track: &HistoryPosition, history: &str) -> Option<u64> {
     if track.history == history {
         return Some(track.offset);
     }
@@ -22,7 +22,7 @@ fn reach(track: &Track, history: &str) -> Option<u64> {
 }
 
 /// Compares `own` with `theirs`; None when they have no history in common.
-pub(super) fn compare(own: &Track, theirs: &Track) -> Option<Compared> {
+pub(super) fn compare(own: &HistoryPosition, theirs: &HistoryPosition) -> Option<Comparison> {
     let before = own.before.as_ref().map(|(history, _)| history.as_str());
     let histories = [Some(own.history.as_str()), before];
     let shared = histories.into_iter().flatten().filter_map(|history| {
@@ -38,12 +38,12 @@ pub(super) fn compare(own: &Track, theirs: &Track) -> Option<Compared> {
         (true, false) => Rejoin::Ahead,
         (true, true) => Rejoin::Diverged,
     };
-    Some(Compared { rejoin, fork })
+    Some(Comparison { rejoin, fork })
 }
 
 /// Whether a primary has lost data that its replica still has. A restarted primary may have lost anything.
 /// Without a restart, this happens only if the whole machine was set back to an earlier state.
-pub(super) fn has_lost(own: &Track, theirs: &Track, restarted: bool) -> bool {
+pub(super) fn has_lost(own: &HistoryPosition, theirs: &HistoryPosition, restarted: bool) -> bool {
     match compare(own, theirs) {
         Some(found) if restarted => own.offset > found.fork,
         Some(_) => own.history == theirs.history && own.offset > theirs.offset,
@@ -55,8 +55,8 @@ pub(super) fn has_lost(own: &Track, theirs: &Track, restarted: bool) -> bool {
 mod tests {
     use super::*;
 
-    fn track(history: &str, offset: u64, before: Option<(&str, u64)>) -> Track {
-        Track {
+    fn track(history: &str, offset: u64, before: Option<(&str, u64)>) -> HistoryPosition {
+        HistoryPosition {
             history: history.to_owned(),
             offset,
             before: before.map(|(history, upto)| (history.to_owned(), upto)),

@@ -84,7 +84,7 @@ impl Persistence {
 
 /// The position of a data set, and the histories that it belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Track {
+pub(super) struct HistoryPosition {
     /// The present history: a replication id.
     pub(super) history: String,
     pub(super) offset: u64,
@@ -137,7 +137,7 @@ impl Upstream {
 pub(super) struct Replication {
     /// The primary that it follows; None if it is a primary itself.
     pub(super) upstream: Option<Upstream>,
-    pub(super) track: Track,
+    pub(super) track: HistoryPosition,
     /// In the order in which they were attached.
     pub(super) attached: Vec<Attached>,
     /// The oldest offset in the backlog. A replica that lacks older data needs a full resync.
@@ -169,7 +169,7 @@ impl Replication {
         });
         Some(Self {
             upstream,
-            track: Track {
+            track: HistoryPosition {
                 history: fields.text("master_replid")?.to_owned(),
                 offset,
                 before,

@@ -28,10 +28,12 @@
 //! the right there.
 
 mod account;
-mod acting;
+mod action_connection;
 mod answer;
 mod attach;
-mod disk;
+mod config_file;
+mod config_rewrite;
+mod connection;
 mod exit;
 mod fence;
 mod follow;
@@ -39,20 +41,18 @@ mod follow;
 mod garbage;
 mod history;
 mod info;
-mod keep;
-mod line;
-mod memory;
+mod last_seen;
 mod observe;
 mod permit;
 mod probe;
-mod restart;
+mod resync_wait;
 mod roles;
+mod saved_role;
 mod settings;
-mod sight;
 mod stream;
 mod tail;
 mod tls;
-mod waiting;
+mod upkeep;
 
 use std::sync::Arc;
 
@@ -61,19 +61,19 @@ use tenure_core::agent::{Action, Feat, Observation};
 use tenure_core::{Endpoint, Epoch, ServiceName};
 use tokio::time::Instant;
 
-use super::store::{Keeper, Room, Saving, Sight, Supervisor, Upkeep};
+use super::store::{ConnectionLimit, LastSeen, StateFile, Supervisor, TailSaver, Upkeep};
 use super::{ConfigError, Doing, Driver, DriverError, InstanceAt, PresenceWatch};
-use acting::Acting;
+use action_connection::ActionConnection;
 use answer::Answers;
 use attach::Followed;
-use disk::Disk;
-use line::{Dial, Line, Trouble, ask};
-use memory::{Given, Memory};
+use config_file::ConfigFile;
+use config_rewrite::Rewritten;
+use connection::{Connection, Connector, StoreError, ask};
 use permit::Permits;
 use probe::KeyWriter;
-use restart::Rewritten;
+use resync_wait::ResyncWait;
+use saved_role::{AssignedRole, SavedRole};
 use settings::{OnRestart, Settings};
-use waiting::Waiting;
 
 /// `min-replicas-to-write` of a fenced instance: the largest number that Redis takes.
 const FENCED: &str = "2147483647";
@@ -88,25 +88,25 @@ pub(super) struct Redis {
     /// Where clients and the other instances reach this one.
     announced: Endpoint,
     settings: Arc<Settings>,
-    dial: Dial,
+    connector: Connector,
     /// Observations and actions have separate connections, so that a slow observation never delays a fence.
-    watching: Option<Line>,
-    acting: Acting,
+    watching: Option<Connection>,
+    acting: ActionConnection,
     /// The connection to the primary that this agent asked last.
-    beyond: Option<(Endpoint, Line)>,
+    to_primary: Option<(Endpoint, Connection)>,
     supervisor: Supervisor,
-    memory: Keeper<Memory>,
-    room: Room,
+    memory: StateFile<SavedRole>,
+    room: ConnectionLimit,
     /// The id of the process that was seen last, if it runs on this machine.
     local: Option<i32>,
     /// Why the instance recently did not answer, and when it answered again.
     slow: Option<(String, Instant)>,
-    saving: Saving<tail::Wanted, tail::Tail>,
-    disk: Disk,
+    saving: TailSaver<tail::TailSpec, tail::Tail>,
+    disk: ConfigFile,
     /// The run id of the process that was seen last.
     run: Option<String>,
     /// The role that the agent gave the instance last.
-    given: Option<Given>,
+    assigned: Option<AssignedRole>,
     /// Whether the driver has looked for that process on this machine.
     sought: bool,
     epoch: Epoch,
@@ -117,7 +117,7 @@ pub(super) struct Redis {
     /// As primary: how many replicas a write needs.
     acks: Option<u32>,
     followed: Option<Followed>,
-    waiting: Waiting,
+    waiting: ResyncWait,
     upkeep: Upkeep,
     /// The result of the latest `CONFIG REWRITE`.
     rewritten: Option<Rewritten>,
@@ -127,42 +127,42 @@ impl Redis {
     /// Checks the settings and makes the driver. The driver connects at the first call that needs it.
     pub(super) fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
         let settings = Settings::parse(&instance, table)?;
-        let memory = Keeper::<Memory>::new(&instance.folder, &instance.service);
+        let memory = StateFile::<SavedRole>::new(&instance.folder, &instance.service);
         let run = memory.latest().map(|memory| memory.run.clone());
         let acks = memory.latest().and_then(|memory| memory.acks);
-        let dial = Dial::new(&settings);
+        let connector = Connector::new(&settings);
         let mut supervisor = Supervisor::new(
             settings.endpoint.clone(),
             settings.connect_within,
             settings.process.clone(),
-            Sight::new(&instance.folder, &instance.service, sight::PATIENCE),
-            dial.clone(),
-            KeyWriter::new(dial.clone(), &instance.service),
+            LastSeen::new(&instance.folder, &instance.service, last_seen::PATIENCE),
+            connector.clone(),
+            KeyWriter::new(connector.clone(), &instance.service),
         );
         supervisor.managed = run.is_some();
         Ok(Self {
-            dial,
+            connector,
             supervisor,
             service: instance.service.clone(),
             announced: instance.endpoint,
             watching: None,
-            acting: Acting::default(),
-            beyond: None,
+            acting: ActionConnection::default(),
+            to_primary: None,
             run,
-            given: memory.latest().map(|memory| memory.given),
+            assigned: memory.latest().map(|memory| memory.assigned),
             sought: false,
             memory,
-            room: Room::default(),
+            room: ConnectionLimit::default(),
             local: None,
             slow: None,
-            saving: Saving::new("writes"),
-            disk: Disk::new(settings.on_restart == OnRestart::Fence),
+            saving: TailSaver::new("writes"),
+            disk: ConfigFile::new(settings.on_restart == OnRestart::Fence),
             epoch: Epoch(0),
             permits: None,
             connections_at: None,
             acks,
             followed: None,
-            waiting: Waiting::default(),
+            waiting: ResyncWait::default(),
             upkeep: Upkeep::default(),
             rewritten: None,
             settings: Arc::new(settings),
@@ -175,45 +175,49 @@ impl Redis {
     }
 
     /// Sends commands on the connection for actions. `words` names each command, for error messages.
-    async fn told(
+    async fn send(
         &mut self,
         words: &'static [&'static str],
         pipe: &Pipeline,
     ) -> Result<Answers, DriverError> {
         let what = words.last().copied().unwrap_or("?");
         let within = self.settings.answer_within;
-        match self.acting.ask(&self.dial, pipe, within).await {
+        match self.acting.ask(&self.connector, pipe, within).await {
             Ok(values) => Ok(Answers::new(words, values)),
-            Err(trouble) => Err(trouble.about(&self.dial.endpoint, what)),
+            Err(trouble) => Err(trouble.about(&self.connector.endpoint, what)),
         }
     }
 
     /// Sends commands to the process that answered last. Fails if that connection is closed, because a new
     /// connection could reach a restarted process.
-    async fn told_the_same(
+    async fn send_to_same_process(
         &mut self,
         words: &'static [&'static str],
         pipe: &Pipeline,
     ) -> Result<Answers, DriverError> {
         let what = words.last().copied().unwrap_or("?");
         let within = self.settings.answer_within;
-        match self.acting.ask_the_same(pipe, within).await {
+        match self.acting.ask_same_process(pipe, within).await {
             Ok(values) => Ok(Answers::new(words, values)),
-            Err(trouble) => Err(trouble.about(&self.dial.endpoint, what)),
+            Err(trouble) => Err(trouble.about(&self.connector.endpoint, what)),
         }
     }
 
     /// Notes the role that the agent gave the present run. Saves it to disk once the run id is known.
-    fn remember(&mut self, given: Given) {
-        self.given = Some(given);
+    fn remember(&mut self, assigned: AssignedRole) {
+        self.assigned = Some(assigned);
         if let Some(run) = self.run.clone() {
             let acks = self.acks;
-            self.memory.keep(Memory { given, run, acks });
+            self.memory.keep(SavedRole {
+                assigned,
+                run,
+                acks,
+            });
         }
     }
 
     fn was_primary(&self) -> bool {
-        self.given == Some(Given::Primary)
+        self.assigned == Some(AssignedRole::Primary)
     }
 
     async fn carry_out(&mut self, action: Action) -> Result<Feat, DriverError> {
@@ -241,11 +245,11 @@ impl Redis {
 
 impl Driver for Redis {
     fn observe(&mut self) -> Doing<'_, Observation> {
-        Box::pin(self.looks())
+        Box::pin(self.observe_instance())
     }
 
     fn act(&mut self, action: Action) -> Doing<'_, Result<Feat, DriverError>> {
-        Box::pin(self.does(action))
+        Box::pin(self.perform(action))
     }
 
     fn presence(&mut self) -> PresenceWatch {

@@ -10,14 +10,14 @@ use tokio::time::Instant;
 use super::super::note;
 use super::super::pid::{LocalProcess, has_run_for};
 use super::answer::Answers;
-use super::disk::Restart;
+use super::config_file::Restart;
 use super::fence::FENCE_WORDS;
 use super::info::{Persistence, Process, Replication, is_memory_full};
-use super::keep::Kept;
-use super::memory::Given;
 use super::roles::replication;
+use super::saved_role::AssignedRole;
 use super::settings::OnRestart;
-use super::{DriverError, FENCED, Redis, Trouble, ask};
+use super::upkeep::LiveSettings;
+use super::{DriverError, FENCED, Redis, StoreError, ask};
 
 const WORDS: &[&str] = &[
     "INFO server",
@@ -33,18 +33,18 @@ const MEMORY_FULL: &str =
     "its memory is full, and a primary then refuses writes (OOM): raise maxmemory";
 
 /// The answers of one round trip.
-struct Seen {
+struct Status {
     process: Process,
     replication: Replication,
     persistence: Persistence,
     memory_full: bool,
-    kept: Kept,
+    kept: LiveSettings,
     fenced: bool,
 }
 
-impl Seen {
+impl Status {
     fn read(answers: &Answers) -> Result<Self, DriverError> {
-        let kept = Kept::read(answers, 4)?;
+        let kept = LiveSettings::read(answers, 4)?;
         Ok(Self {
             process: Process::read(&answers.text(0)?),
             replication: replication(answers, 1)?,
@@ -56,9 +56,9 @@ impl Seen {
     }
 
     /// The role that the instance shows. A former primary that is a replica of nowhere counts as fenced.
-    fn role(&self, given: Option<Given>) -> Observed {
+    fn role(&self, assigned: Option<AssignedRole>) -> Observed {
         match &self.replication.upstream {
-            Some(upstream) if upstream.is_nowhere() && given == Some(Given::Primary) => {
+            Some(upstream) if upstream.is_nowhere() && assigned == Some(AssignedRole::Primary) => {
                 Observed::Fenced
             }
             Some(upstream) => Observed::Following {
@@ -77,14 +77,14 @@ impl Redis {
         for section in ["server", "replication", "persistence", "memory"] {
             pipe.cmd("INFO").arg(section);
         }
-        Kept::add_asking(&mut pipe);
+        LiveSettings::add_asking(&mut pipe);
         let within = self.settings.answer_within;
-        match ask(&mut self.watching, &self.dial, &pipe, within).await {
-            Ok(values) => match Seen::read(&Answers::new(WORDS, values)) {
+        match ask(&mut self.watching, &self.connector, &pipe, within).await {
+            Ok(values) => match Status::read(&Answers::new(WORDS, values)) {
                 Ok(seen) => self.answered(seen).await,
                 Err(error) => self.unread(error).await,
             },
-            Err(Trouble::Refused) => self.gone().await,
+            Err(StoreError::Refused) => self.gone().await,
             Err(trouble) => self.unseen(trouble).await,
         }
     }
@@ -96,7 +96,7 @@ impl Redis {
         self.supervisor.exited()
     }
 
-    async fn answered(&mut self, mut seen: Seen) -> Observation {
+    async fn answered(&mut self, mut seen: Status) -> Observation {
         self.supervisor.note_running();
         let before = self.run.replace(seen.process.run.clone());
         let another = before.as_ref() != Some(&seen.process.run);
@@ -117,7 +117,7 @@ impl Redis {
         if self.supervisor.fence_due {
             seen = self.fenced_first(seen).await;
         }
-        self.acting.warm_up(&self.dial).await;
+        self.acting.warm_up(&self.connector).await;
         if seen.replication.upstream.is_none() {
             self.keep_permits(&seen.replication).await;
         }
@@ -125,18 +125,18 @@ impl Redis {
         if let Some(kept) = kept {
             self.keep_settings(&seen.replication, &kept).await;
         }
-        let writes = seen.role(self.given) == Observed::Writable && !seen.persistence.loading;
+        let writes = seen.role(self.assigned) == Observed::Writable && !seen.persistence.loading;
         self.supervisor.keep_probing(writes.then_some(self.epoch));
-        let linked = seen.role(self.given) == Observed::Following { linked: true };
-        let given = if linked {
-            Some(Given::Replica)
+        let linked = seen.role(self.assigned) == Observed::Following { linked: true };
+        let assigned = if linked {
+            Some(AssignedRole::Replica)
         } else {
-            self.given
+            self.assigned
         };
-        if let Some(given) = given.filter(|_| self.supervisor.managed) {
-            self.remember(given);
+        if let Some(assigned) = assigned.filter(|_| self.supervisor.managed) {
+            self.remember(assigned);
         }
-        self.supervisor.writable = seen.role(self.given) == Observed::Writable;
+        self.supervisor.writable = seen.role(self.assigned) == Observed::Writable;
         self.supervisor.position = seen.replication.position(self.was_primary());
         let restart = if self.supervisor.managed {
             let process = self.supervisor.tasks().exit.process();
@@ -146,7 +146,7 @@ impl Redis {
         } else {
             None
         };
-        self.as_seen(&seen, restart)
+        self.observation(&seen, restart)
     }
 
     /// Forgets what was known of the previous process. It does not hold for the new one.
@@ -160,7 +160,7 @@ impl Redis {
     /// Finds the instance's process by its id. The id counts only if it is proven to be this instance on this
     /// machine.
     fn find_process(&mut self, process: &Process) {
-        let port = self.dial.port();
+        let port = self.connector.port();
         let found = process.id.and_then(|id| LocalProcess::find(id, port));
         let old = |id: &i32| found.is_some() || has_run_for(*id, process.uptime_s);
         self.local = process.id.filter(old);
@@ -169,9 +169,9 @@ impl Redis {
     }
 
     /// Fences a restarted instance before the agent reports anything about it.
-    async fn fenced_first(&mut self, mut seen: Seen) -> Seen {
+    async fn fenced_first(&mut self, mut seen: Status) -> Status {
         let pipe = self.fencing(false);
-        if let Ok(answers) = self.told(FENCE_WORDS, &pipe).await
+        if let Ok(answers) = self.send(FENCE_WORDS, &pipe).await
             && let Ok(now) = self.proven(&answers)
         {
             seen.fenced = true;
@@ -181,7 +181,7 @@ impl Redis {
     }
 
     /// The reasons why the instance is not healthy.
-    fn troubles(&mut self, seen: &Seen, stuck: Option<String>) -> Vec<String> {
+    fn troubles(&mut self, seen: &Status, stuck: Option<String>) -> Vec<String> {
         let upstream = seen.replication.upstream.as_ref();
         let found = [
             stuck,
@@ -203,7 +203,7 @@ impl Redis {
         found.chain(self.upkeep.troubles()).collect()
     }
 
-    fn as_seen(&mut self, seen: &Seen, restart: Option<Restart>) -> Observation {
+    fn observation(&mut self, seen: &Status, restart: Option<Restart>) -> Observation {
         let verdict = self.supervisor.probe().verdict();
         let troubles = self.troubles(seen, verdict.why);
         let upstream = seen.replication.upstream.as_ref();
@@ -233,7 +233,7 @@ impl Redis {
             presence: Presence::Running,
             run: Process::number(&seen.process.run),
             health,
-            role: seen.role(self.given),
+            role: seen.role(self.assigned),
             position: seen.replication.position(self.was_primary()),
             stalled: verdict.stalled,
             note: note(&said.join("; ")),

@@ -19,8 +19,8 @@ use tokio::time::Instant;
 
 use super::account::{PREFIX, account_of, add_making, replica_of};
 use super::answer::Answers;
+use super::connection::host_and_port;
 use super::info::{Attached, Process, Replication};
-use super::line::host_and_port;
 use super::roles::replication;
 use super::{DriverError, Redis};
 
@@ -37,7 +37,7 @@ pub(super) type Permits = BTreeSet<(String, u16)>;
 
 /// One connection of a replica, as `CLIENT LIST` shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Connection {
+struct ClientEntry {
     id: u64,
     host: String,
     user: String,
@@ -46,7 +46,7 @@ struct Connection {
 /// The attached replicas, and the accounts for replicas.
 struct Round {
     own: Replication,
-    connections: Vec<Connection>,
+    connections: Vec<ClientEntry>,
     /// The members whose account was missing.
     missing: Vec<String>,
     /// The accounts of replicas that are no longer permitted.
@@ -95,7 +95,7 @@ impl Redis {
                 return Ok(Feat::Permits(round.own.position(self.was_primary())));
             }
             // The next round shows whether this has worked.
-            self.told(&["detaching replicas"], &pipe).await?;
+            self.send(&["detaching replicas"], &pipe).await?;
         }
         let strangers: Vec<String> = strangers.into_iter().collect();
         Err(DriverError::Refused {
@@ -134,7 +134,7 @@ impl Redis {
         };
         if !pipe.is_empty() {
             // The next look shows whether this has worked.
-            let _ = self.told(&["detaching replicas"], &pipe).await;
+            let _ = self.send(&["detaching replicas"], &pipe).await;
         }
         for replica in round.missing {
             let said = format!("the account of the replica {replica} was missing: made again");
@@ -178,7 +178,7 @@ impl Redis {
                 add_making(&mut pipe, account);
             }
         }
-        let answers = self.told(WORDS, &pipe).await?;
+        let answers = self.send(WORDS, &pipe).await?;
         let there = Process::read(&answers.text(0)?).run;
         if there != run {
             return Err(another_run(&run, &there));
@@ -254,17 +254,17 @@ fn is_permitted(attached: &Attached, permits: &Permits) -> bool {
     permits.contains(&attached.address())
 }
 
-fn connections(list: &str) -> Vec<Connection> {
+fn connections(list: &str) -> Vec<ClientEntry> {
     let field = |line: &str, key: &str| {
         let pairs = line.split(' ').filter_map(|pair| pair.split_once('='));
         let mut values = pairs.filter(|(name, _)| *name == key);
         values.next().map(|(_, value)| value.to_owned())
     };
-    let mut found: Vec<Connection> = list
+    let mut found: Vec<ClientEntry> = list
         .lines()
         .filter_map(|line| {
             let address = field(line, "addr")?;
-            Some(Connection {
+            Some(ClientEntry {
                 id: field(line, "id")?.parse().ok()?,
                 host: address
                     .rsplit_once(':')?
@@ -285,7 +285,7 @@ fn connections(list: &str) -> Vec<Connection> {
 /// host, the host tells. If instances share a host, the order tells: Redis numbers connections as they are
 /// made, and lists replicas as they attach. A wrong guess does no harm, because a member that was detached by
 /// mistake reconnects.
-fn whom_to_kill(attached: &[Attached], connections: &[Connection], permits: &Permits) -> Vec<u64> {
+fn whom_to_kill(attached: &[Attached], connections: &[ClientEntry], permits: &Permits) -> Vec<u64> {
     let mut ids = BTreeSet::new();
     for (index, stranger) in attached.iter().enumerate() {
         if is_permitted(stranger, permits) {

@@ -7,7 +7,7 @@ use tenure_core::{Epoch, ServiceName};
 
 use super::super::store::{Outcome, Writer};
 use super::answer::refusal;
-use super::line::{Dial, Line, TOO_MANY, Trouble};
+use super::connection::{Connection, Connector, StoreError, TOO_MANY};
 
 /// The prefix of every probe key.
 pub(super) const KEY_PREFIX: &str = "tenure:probe:";
@@ -15,15 +15,15 @@ pub(super) const KEY_PREFIX: &str = "tenure:probe:";
 /// Writes the probe's key.
 #[derive(Clone)]
 pub(super) struct KeyWriter {
-    dial: Dial,
+    connector: Connector,
     key: String,
     count: u64,
 }
 
 impl KeyWriter {
-    pub(super) fn new(dial: Dial, service: &ServiceName) -> Self {
+    pub(super) fn new(connector: Connector, service: &ServiceName) -> Self {
         Self {
-            dial,
+            connector,
             key: format!("{KEY_PREFIX}{service}"),
             count: 0,
         }
@@ -33,23 +33,23 @@ impl KeyWriter {
 impl Writer for KeyWriter {
     const WRITE: &'static str = "a write";
 
-    type Line = Line;
+    type Connection = Connection;
 
-    async fn connect(&self) -> Result<Line, Trouble> {
-        self.dial.line().await
+    async fn connect(&self) -> Result<Connection, StoreError> {
+        self.connector.open().await
     }
 
-    async fn write(&mut self, mut line: Line, epoch: Epoch) -> (Outcome, Option<Line>) {
+    async fn write(&mut self, mut conn: Connection, epoch: Epoch) -> (Outcome, Option<Connection>) {
         self.count = self.count.wrapping_add(1);
         let mut pipe = redis::Pipeline::new();
         let value = format!("{epoch}:{}", self.count);
         pipe.cmd("SET").arg(&self.key).arg(value);
-        match line.ask(&pipe, Duration::MAX).await {
-            Ok(answers) => (judge(answers.first()), Some(line)),
+        match conn.ask(&pipe, Duration::MAX).await {
+            Ok(answers) => (classify(answers.first()), Some(conn)),
             Err(trouble) => {
-                let trouble = self.dial.explained(trouble).await;
+                let trouble = self.connector.explained(trouble).await;
                 let said = format!("a write is not answered: {trouble}");
-                let outcome = match matches!(trouble, Trouble::Denied(_)) {
+                let outcome = match matches!(trouble, StoreError::Denied(_)) {
                     true => Outcome::HeldBack(said),
                     false => Outcome::Stuck(said),
                 };
@@ -58,18 +58,18 @@ impl Writer for KeyWriter {
         }
     }
 
-    fn is_open(line: &Line) -> bool {
-        !line.is_closed()
+    fn is_open(conn: &Connection) -> bool {
+        !conn.is_closed()
     }
 
-    fn number(_line: &Line) -> Option<u32> {
+    fn number(_conn: &Connection) -> Option<u32> {
         None
     }
 }
 
 /// Classifies the answer to a write. `Stuck` is only for faults that a failover would fix. A limit that all
 /// instances share, or a missing right, is `HeldBack`.
-fn judge(answer: Option<&Value>) -> Outcome {
+fn classify(answer: Option<&Value>) -> Outcome {
     let Some(Value::ServerError(error)) = answer else {
         return Outcome::Written;
     };

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 use super::answer::{Answers, text};
 use super::info::{Process, Replication};
 use super::permit::another_run;
-use super::{DriverError, Given, NOWHERE, Redis};
+use super::{AssignedRole, DriverError, NOWHERE, Redis};
 
 /// How long a primary may take to answer another instance's agent.
 const SEES_WITHIN: Duration = Duration::from_millis(150);
@@ -35,13 +35,13 @@ impl Redis {
         // After each promotion, the agent gets a new list of permitted replicas.
         (self.permits, self.acks) = (None, None);
         self.saving.forget();
-        self.remember(Given::Primary);
+        self.remember(AssignedRole::Primary);
         let mut pipe = Pipeline::new();
         self.add_acks(&mut pipe, &acks.to_string());
         pipe.cmd("REPLICAOF").arg("NO").arg("ONE");
         pipe.cmd("CLIENT").arg("UNPAUSE");
         pipe.cmd("ROLE");
-        let answers = self.told_the_same(WORDS, &pipe).await?;
+        let answers = self.send_to_same_process(WORDS, &pipe).await?;
         answers.all_done()?;
         let role = answers.get(4)?.as_sequence().and_then(<[Value]>::first);
         let role = role.and_then(text);
@@ -82,7 +82,7 @@ impl Redis {
         let mut pipe = Pipeline::new();
         pipe.cmd("REPLICAOF").arg(NOWHERE.0).arg(NOWHERE.1);
         pipe.cmd("INFO").arg("replication");
-        let answers = self.told_the_same(WORDS, &pipe).await?;
+        let answers = self.send_to_same_process(WORDS, &pipe).await?;
         answers.all_done()?;
         Ok(Feat::At(
             replication(&answers, 1)?.position(self.was_primary()),
@@ -97,7 +97,7 @@ impl Redis {
         // Set before the command is sent. From then on Redis may hold the probe's write, which must not count
         // as a stall.
         self.supervisor.quiesced_until = Some(Instant::now() + Duration::from_millis(lasting.0));
-        let answers = self.told(WORDS, &pipe).await?;
+        let answers = self.send(WORDS, &pipe).await?;
         answers.all_done()?;
         let own = replication(&answers, 1)?;
         if own.upstream.is_some() {
@@ -113,7 +113,7 @@ impl Redis {
     pub(super) async fn resume(&mut self) -> Result<Feat, DriverError> {
         let mut pipe = Pipeline::new();
         pipe.cmd("CLIENT").arg("UNPAUSE");
-        self.told(&["CLIENT UNPAUSE"], &pipe).await?.all_done()?;
+        self.send(&["CLIENT UNPAUSE"], &pipe).await?.all_done()?;
         self.supervisor.quiesced_until = None;
         self.supervisor.probe().forgive();
         Ok(Feat::Done)
@@ -130,7 +130,7 @@ impl Redis {
         let mut pipe = Pipeline::new();
         pipe.cmd("INFO").arg("server");
         pipe.cmd("INFO").arg("replication");
-        let answers = self.told(WORDS, &pipe).await?;
+        let answers = self.send(WORDS, &pipe).await?;
         let there = Process::read(&answers.text(0)?).run;
         let seen = self.run.get_or_insert_with(|| there.clone());
         if *seen != there {
@@ -145,19 +145,19 @@ impl Redis {
     /// too. The answer of a restarted primary does not count: it takes no writes without its agent.
     pub(super) async fn sees(&mut self, primary: &Endpoint) -> bool {
         let cached = self
-            .beyond
+            .to_primary
             .take()
-            .filter(|(endpoint, line)| endpoint == primary && !line.is_closed());
-        let dial = self.dial.to(primary);
+            .filter(|(endpoint, conn)| endpoint == primary && !conn.is_closed());
+        let connector = self.connector.to(primary);
         let mut pipe = Pipeline::new();
         pipe.cmd("INFO").arg("server");
-        let mut warm = cached.map(|(_, line)| line);
-        let asking = super::ask(&mut warm, &dial, &pipe, SEES_WITHIN);
+        let mut warm = cached.map(|(_, conn)| conn);
+        let asking = super::ask(&mut warm, &connector, &pipe, SEES_WITHIN);
         let answered = timeout(SEES_WITHIN, asking).await;
-        self.beyond = warm.map(|line| (primary.clone(), line));
+        self.to_primary = warm.map(|conn| (primary.clone(), conn));
         let values = match answered {
             Ok(Ok(values)) => values,
-            Ok(Err(trouble)) => return dial.explained(trouble).await.is_answer(),
+            Ok(Err(trouble)) => return connector.explained(trouble).await.is_answer(),
             Err(_) => return false,
         };
         let followed = self.followed.as_ref().filter(|it| it.primary == *primary);

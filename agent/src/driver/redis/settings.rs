@@ -24,7 +24,7 @@ pub(super) enum OnRestart {
 /// The table as the operator writes it. Times are in milliseconds, unless a field says otherwise.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct Written {
+struct RawSettings {
     /// Where the agent reaches the instance. By default the address that clients use.
     endpoint: Option<Endpoint>,
     username: Option<String>,
@@ -51,7 +51,7 @@ struct Written {
     save_dir: Option<PathBuf>,
 }
 
-impl Default for Written {
+impl Default for RawSettings {
     fn default() -> Self {
         Self {
             endpoint: None,
@@ -111,18 +111,18 @@ pub(super) struct Settings {
 impl Settings {
     /// Reads the table.
     pub(super) fn parse(instance: &InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
-        let written: Written = typed(table)?;
-        let password = secret("password", written.password, written.password_file.as_ref())?;
+        let raw: RawSettings = typed(table)?;
+        let password = secret("password", raw.password, raw.password_file.as_ref())?;
         let replication_password = secret(
             "replication_password",
-            written.replication_password,
-            written.replication_password_file.as_ref(),
+            raw.replication_password,
+            raw.replication_password_file.as_ref(),
         )?;
-        named("username", written.username.as_ref(), password.as_ref())?;
-        let replicator = written.replication_username;
+        named("username", raw.username.as_ref(), password.as_ref())?;
+        let replicator = raw.replication_username;
         let secret = replication_password.as_ref();
         named("replication_username", replicator.as_ref(), secret)?;
-        let lag = written.min_replicas_max_lag;
+        let lag = raw.min_replicas_max_lag;
         if !(1..=3_600).contains(&lag) {
             // With 0, Redis does not check replicas at all. Then no fence would work.
             return Err(ConfigError(format!(
@@ -131,31 +131,31 @@ impl Settings {
         }
         let argv = |key, argv: Option<Vec<String>>| argv.map(|argv| program(key, argv)).transpose();
         Ok(Self {
-            endpoint: written.endpoint.unwrap_or(instance.endpoint.clone()),
+            endpoint: raw.endpoint.unwrap_or(instance.endpoint.clone()),
             login: Login {
-                username: written.username,
+                username: raw.username,
                 password,
             },
             replication: Login {
                 username: replicator,
                 password: replication_password,
             },
-            tls: written.tls.map(Tls::load).transpose()?,
+            tls: raw.tls.map(Tls::load).transpose()?,
             process: ProcessSettings {
-                start: argv("start", written.start)?,
-                stop: argv("stop", written.stop)?,
-                kill_when_stuck: written.kill_when_stuck,
-                start_within: within("start_within", written.start_within, 100, 600_000)?,
-                probe_every: within("probe_every", written.probe_every, 20, 60_000)?,
+                start: argv("start", raw.start)?,
+                stop: argv("stop", raw.stop)?,
+                kill_when_stuck: raw.kill_when_stuck,
+                start_within: within("start_within", raw.start_within, 100, 600_000)?,
+                probe_every: within("probe_every", raw.probe_every, 20, 60_000)?,
             },
-            connect_within: within("connect_within", written.connect_within, 10, 10_000)?,
-            answer_within: within("answer_within", written.answer_within, 10, 10_000)?,
-            fence_within: within("fence_within", written.fence_within, 10, 60_000)?,
-            link_within: within("link_within", written.link_within, 1, 10_000)?,
+            connect_within: within("connect_within", raw.connect_within, 10, 10_000)?,
+            answer_within: within("answer_within", raw.answer_within, 10, 10_000)?,
+            fence_within: within("fence_within", raw.fence_within, 10, 60_000)?,
+            link_within: within("link_within", raw.link_within, 1, 10_000)?,
             min_replicas_max_lag: lag,
-            on_restart: written.on_restart,
-            on_diverged: written.on_diverged,
-            save_dir: written.save_dir.unwrap_or(instance.folder.join("tails")),
+            on_restart: raw.on_restart,
+            on_diverged: raw.on_diverged,
+            save_dir: raw.save_dir.unwrap_or(instance.folder.join("tails")),
         })
     }
 }

@@ -18,7 +18,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::time::timeout;
 
 use super::super::error::DriverError;
-use super::line::{Denial, Dial, Trouble, Wire};
+use super::connection::{Connector, Denial, StoreError, Wire};
 use super::probe::KEY_PREFIX;
 use super::stream::{Counted, Counter, database_at_end, database_of};
 
@@ -37,7 +37,7 @@ const CHUNK: usize = 64 * 1024;
 
 /// What to read, and where to save it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct TailSpec {
     /// The instance's present replication id.
     pub(super) history: String,
     /// The fork: the last offset before the tail. None to read all data.
@@ -76,11 +76,11 @@ impl Tail {
 /// # Errors
 /// [`DriverError`]. A retry is safe: it starts from the beginning and overwrites the incomplete file.
 pub(super) async fn read(
-    dial: Dial,
-    wanted: Wanted,
+    connector: Connector,
+    wanted: TailSpec,
     done: Arc<AtomicU64>,
 ) -> Result<Tail, DriverError> {
-    let mut source = Source::open(&dial).await?;
+    let mut source = Source::open(&connector).await?;
     let from = match (wanted.fork, wanted.backlog_from) {
         (Some(fork), Some(oldest)) if oldest <= fork.saturating_add(1) => {
             let begin = oldest.max(fork.saturating_add(1).saturating_sub(LOOK_BACK));
@@ -116,7 +116,7 @@ pub(super) async fn read(
                 .await
         }
         (_, other) => Err(DriverError::Refused {
-            what: format!("PSYNC at {}", dial.endpoint),
+            what: format!("PSYNC at {}", connector.endpoint),
             answer: other.to_owned(),
         }),
     }
@@ -129,18 +129,18 @@ struct Source {
 }
 
 impl Source {
-    async fn open(dial: &Dial) -> Result<Self, DriverError> {
-        let name = format!("the tail of {}", dial.endpoint);
-        let about = |trouble: Trouble| trouble.about(&dial.endpoint, "reading the tail");
+    async fn open(connector: &Connector) -> Result<Self, DriverError> {
+        let name = format!("the tail of {}", connector.endpoint);
+        let about = |trouble: StoreError| trouble.about(&connector.endpoint, "reading the tail");
         let mut source = Self {
-            wire: BufReader::new(dial.wire().await.map_err(about)?),
+            wire: BufReader::new(connector.wire().await.map_err(about)?),
             name,
         };
-        if let Some(words) = dial.login_words() {
+        if let Some(words) = connector.login_words() {
             source.say(&words).await?;
             let said = source.line().await?;
             if said != "+OK" {
-                return Err(about(Trouble::Denied(Denial::Login(said))));
+                return Err(about(StoreError::Denied(Denial::Login(said))));
             }
         }
         Ok(source)
@@ -208,7 +208,7 @@ impl Source {
     /// Saves the commands after the fork. `earlier` is what the instance sent before them.
     async fn commands(
         &mut self,
-        wanted: &Wanted,
+        wanted: &TailSpec,
         fork: u64,
         earlier: Vec<u8>,
         done: &AtomicU64,

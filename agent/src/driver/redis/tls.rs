@@ -139,9 +139,9 @@ impl Tls {
     }
 }
 
-fn lonely(given: &str, missing: &str) -> ConfigError {
+fn lonely(assigned: &str, missing: &str) -> ConfigError {
     ConfigError(format!(
-        "tls.{given} is set without tls.{missing}: set both or neither"
+        "tls.{assigned} is set without tls.{missing}: set both or neither"
     ))
 }
 

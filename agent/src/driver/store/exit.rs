@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::super::pid::LocalProcess;
 use super::super::presence::PresenceTeller;
-use super::Trouble;
+use super::StoreError;
 
 /// The pause between attempts to reach a process that has exited: at first, and later.
 const SOON: Duration = Duration::from_millis(20);
@@ -29,23 +29,23 @@ const AT_ONCE_MAX: u32 = 3;
 /// How to watch a kind of store through a connection that only waits.
 pub(in super::super) trait Canary: Clone + Send + Sync + 'static {
     /// The connection.
-    type Line: Send;
+    type Connection: Send;
 
-    /// Connects. [`Trouble::Refused`] says that no process listens.
-    fn connect(&self) -> impl Future<Output = Result<Self::Line, Trouble>> + Send;
+    /// Connects. [`StoreError::Refused`] says that no process listens.
+    fn connect(&self) -> impl Future<Output = Result<Self::Connection, StoreError>> + Send;
 
     /// Waits until the connection has ended. May be cancelled.
-    fn ended(line: &mut Self::Line) -> impl Future<Output = ()> + Send;
+    fn ended(conn: &mut Self::Connection) -> impl Future<Output = ()> + Send;
 }
 
 /// The watch. Dropping this stops it.
 #[derive(Debug)]
 pub(in super::super) struct ExitWatch {
     watching: JoinHandle<()>,
-    process: Known,
+    process: KnownProcess,
 }
 
-type Known = watch::Sender<Option<LocalProcess>>;
+type KnownProcess = watch::Sender<Option<LocalProcess>>;
 
 impl Drop for ExitWatch {
     fn drop(&mut self) {
@@ -55,7 +55,7 @@ impl Drop for ExitWatch {
 
 impl ExitWatch {
     pub(in super::super) fn start(canary: impl Canary, teller: PresenceTeller) -> Self {
-        let process = Known::new(None);
+        let process = KnownProcess::new(None);
         let watching = tokio::spawn(watch_over(canary, teller, process.clone()));
         Self { watching, process }
     }
@@ -70,19 +70,19 @@ impl ExitWatch {
     }
 }
 
-async fn watch_over<C: Canary>(canary: C, teller: PresenceTeller, process: Known) {
+async fn watch_over<C: Canary>(canary: C, teller: PresenceTeller, process: KnownProcess) {
     let mut last_seen = Instant::now();
     let mut followed_up = 0;
     loop {
         let began = Instant::now();
         let mut ended = false;
         match canary.connect().await {
-            Ok(line) => {
+            Ok(conn) => {
                 teller.say(Presence::Running);
-                ended = until_it_ends::<C>(line, &process).await;
+                ended = until_it_ends::<C>(conn, &process).await;
                 last_seen = Instant::now();
             }
-            Err(Trouble::Refused) => {
+            Err(StoreError::Refused) => {
                 // Forget the old process. Otherwise its exit would be reported again after the next process
                 // has started.
                 process.send_replace(None);
@@ -113,15 +113,15 @@ async fn watch_over<C: Canary>(canary: C, teller: PresenceTeller, process: Known
 }
 
 /// Waits for the first sign of an exit. True if the connection has ended, false if the process has exited.
-async fn until_it_ends<C: Canary>(mut line: C::Line, process: &Known) -> bool {
+async fn until_it_ends<C: Canary>(mut conn: C::Connection, process: &KnownProcess) -> bool {
     tokio::select! {
         () = gone(process) => false,
-        () = C::ended(&mut line) => true,
+        () = C::ended(&mut conn) => true,
     }
 }
 
 /// Pauses, and reports an exit of the process at once.
-async fn rest(process: &Known, teller: &PresenceTeller, pause: Duration) {
+async fn rest(process: &KnownProcess, teller: &PresenceTeller, pause: Duration) {
     tokio::select! {
         () = sleep(pause) => {}
         () = gone(process) => teller.say(Presence::Exited),
@@ -130,7 +130,7 @@ async fn rest(process: &Known, teller: &PresenceTeller, pause: Duration) {
 
 /// Waits until the known process has exited, and forgets it. Otherwise the next process could be taken for
 /// it.
-async fn gone(process: &Known) {
+async fn gone(process: &KnownProcess) {
     let mut known = process.subscribe();
     let dead = gone_of(&mut known).await;
     process.send_if_modified(|process| process.take_if(|process| process.id == dead).is_some());

@@ -1,29 +1,29 @@
 //! What the drivers of Redis and MySQL share. Each driver adds its own commands.
 
+mod address;
+mod connection_limit;
+mod dns;
+mod error;
 mod exit;
-mod memory;
-mod names;
-mod place;
+mod last_seen;
 mod probe;
-mod room;
-mod saving;
 mod secret;
 mod settings;
-mod sight;
+mod state_file;
 mod supervisor;
-mod trouble;
+mod tail_saver;
 mod upkeep;
 
+pub(super) use address::{Address, host_and_port, unconnected};
+pub(super) use connection_limit::{ConnectionLimit, LimitAction};
+pub(super) use dns::by_address;
+pub(super) use error::{Denial, StoreError};
 pub(super) use exit::Canary;
-pub(super) use memory::{Keeper, Remembered};
-pub(super) use names::by_address;
-pub(super) use place::{Place, host_and_port, unconnected};
+pub(super) use last_seen::{LastSeen, warn};
 pub(super) use probe::{Outcome, Wait, Writer};
-pub(super) use room::{Needed, Room};
-pub(super) use saving::Saving;
 pub(super) use secret::{Login, Secret};
 pub(super) use settings::{OnDiverged, ProcessSettings};
-pub(super) use sight::{Sight, warn};
+pub(super) use state_file::{Persisted, StateFile};
 pub(super) use supervisor::{FenceFailure, Supervisor};
-pub(super) use trouble::{Denial, Trouble};
-pub(super) use upkeep::{Fact, Upkeep};
+pub(super) use tail_saver::TailSaver;
+pub(super) use upkeep::{Setting, Upkeep};

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::super::error::millis;
-use super::Trouble;
+use super::StoreError;
 use crate::lock;
 
 /// The probe gives up a write that is not answered within this time, and opens another connection. The stall
@@ -51,25 +51,25 @@ pub(in super::super) trait Writer: Send + 'static {
     const WRITE: &'static str;
 
     /// A connection for writes.
-    type Line: Send;
+    type Connection: Send;
 
     /// Connects.
-    fn connect(&self) -> impl Future<Output = Result<Self::Line, Trouble>> + Send;
+    fn connect(&self) -> impl Future<Output = Result<Self::Connection, StoreError>> + Send;
 
     /// Writes once. Returns the connection if it can be used again.
     ///
     /// May take any time. May be cancelled; then the connection is dropped.
     fn write(
         &mut self,
-        line: Self::Line,
+        conn: Self::Connection,
         epoch: Epoch,
-    ) -> impl Future<Output = (Outcome, Option<Self::Line>)> + Send;
+    ) -> impl Future<Output = (Outcome, Option<Self::Connection>)> + Send;
 
     /// Whether the connection is still open, as far as is known without asking.
-    fn is_open(line: &Self::Line) -> bool;
+    fn is_open(conn: &Self::Connection) -> bool;
 
     /// The store's number of the connection, if it has one.
-    fn number(line: &Self::Line) -> Option<u32>;
+    fn number(conn: &Self::Connection) -> Option<u32>;
 }
 
 #[derive(Debug)]
@@ -97,11 +97,11 @@ impl Progress {
     }
 
     /// The verdict for writes that are sent at this interval. `write` is the store's word for a write.
-    fn verdict(&self, every: Duration, write: &str) -> Verdict {
+    fn verdict(&self, every: Duration, write: &str) -> ProbeStatus {
         let waited = self.sent.map_or(Duration::ZERO, |sent| sent.elapsed());
         let overdue = waited > every;
         let stalled = self.since.elapsed();
-        let told = |stalled, why: &str| Verdict {
+        let status = |stalled, why: &str| ProbeStatus {
             stalled: millis(stalled),
             why: Some(why.to_owned()),
         };
@@ -113,27 +113,27 @@ impl Progress {
                 } else {
                     unseen
                 };
-                told(stalled, &wait.why)
+                status(stalled, &wait.why)
             }
             (_, Some((wait, _))) if overdue && wait.is_excused() => {
-                told(stalled.saturating_sub(wait.excused), &wait.why)
+                status(stalled.saturating_sub(wait.excused), &wait.why)
             }
-            (Outcome::Stuck(why), _) => told(stalled, why),
+            (Outcome::Stuck(why), _) => status(stalled, why),
             (Outcome::Written | Outcome::HeldBack(_), Some((wait, _))) if overdue => {
-                told(stalled, &wait.why)
+                status(stalled, &wait.why)
             }
             (Outcome::Written | Outcome::HeldBack(_), None) if overdue => {
-                told(stalled, &format!("{write} is not answered"))
+                status(stalled, &format!("{write} is not answered"))
             }
-            (Outcome::HeldBack(why), _) => told(Duration::ZERO, why),
-            (Outcome::Written, _) => Verdict::default(),
+            (Outcome::HeldBack(why), _) => status(Duration::ZERO, why),
+            (Outcome::Written, _) => ProbeStatus::default(),
         }
     }
 }
 
 /// What the probe has found.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(in super::super) struct Verdict {
+pub(in super::super) struct ProbeStatus {
     /// How long no write has made progress.
     pub(in super::super) stalled: Millis,
     /// The reason for the stall, or why the store refuses the probe's writes.
@@ -166,7 +166,7 @@ impl Probe {
             every,
             wanted,
             progress: Arc::clone(&progress),
-            line: None,
+            conn: None,
         };
         Self {
             writing: tokio::spawn(task.run()),
@@ -217,9 +217,9 @@ impl Probe {
     }
 
     /// The present verdict.
-    pub(in super::super) fn verdict(&self) -> Verdict {
+    pub(in super::super) fn verdict(&self) -> ProbeStatus {
         if self.mode.borrow().is_none() {
-            return Verdict::default();
+            return ProbeStatus::default();
         }
         lock(&self.progress).verdict(self.every, self.write)
     }
@@ -230,7 +230,7 @@ struct Task<W: Writer> {
     every: Duration,
     wanted: watch::Receiver<Option<Epoch>>,
     progress: Arc<Mutex<Progress>>,
-    line: Option<W::Line>,
+    conn: Option<W::Connection>,
 }
 
 impl<W: Writer> Task<W> {
@@ -238,7 +238,7 @@ impl<W: Writer> Task<W> {
         loop {
             let wanted = *self.wanted.borrow_and_update();
             let Some(epoch) = wanted else {
-                self.line = None;
+                self.conn = None;
                 if self.wanted.changed().await.is_err() {
                     return;
                 }
@@ -265,24 +265,24 @@ impl<W: Writer> Task<W> {
     /// Writes once. Cancelling this drops the connection.
     async fn write(&mut self, epoch: Epoch) {
         lock(&self.progress).sent = Some(Instant::now());
-        let line = match self.line.take().filter(W::is_open) {
-            Some(line) => Ok(line),
+        let conn = match self.conn.take().filter(W::is_open) {
+            Some(conn) => Ok(conn),
             None => self.writer.connect().await,
         };
-        let outcome = match line {
-            Ok(line) => {
-                lock(&self.progress).connection = W::number(&line);
-                let writing = self.writer.write(line, epoch);
+        let outcome = match conn {
+            Ok(conn) => {
+                lock(&self.progress).connection = W::number(&conn);
+                let writing = self.writer.write(conn, epoch);
                 match patiently(writing, GIVEN_UP_AFTER, &self.progress).await {
-                    Some((outcome, line)) => {
-                        self.line = line;
+                    Some((outcome, conn)) => {
+                        self.conn = conn;
                         outcome
                     }
                     None => Outcome::Stuck(format!("{} is not answered", W::WRITE)),
                 }
             }
             // The store refused the probe, not the clients. Their writes may work.
-            Err(trouble @ Trouble::Denied(_)) => {
+            Err(trouble @ StoreError::Denied(_)) => {
                 Outcome::HeldBack(format!("{} cannot be sent: {trouble}", W::WRITE))
             }
             Err(trouble) => Outcome::Stuck(format!("{} cannot be sent: {trouble}", W::WRITE)),
@@ -345,7 +345,7 @@ mod tests {
 
     #[test]
     fn an_excused_wait_is_a_standstill_only_after_its_time() {
-        let told = |excused, waited| {
+        let status = |excused, waited| {
             let began = Instant::now().checked_sub(Duration::from_secs(waited));
             let mut progress = Progress::begin();
             progress.since = began.unwrap();
@@ -353,13 +353,13 @@ mod tests {
             progress.waits = Some(waiting(excused));
             progress.verdict(Duration::from_millis(250), "a write")
         };
-        assert_eq!(told(Duration::MAX, 30).stalled, Millis(0));
-        assert_eq!(told(Duration::from_secs(10), 9).stalled, Millis(0));
-        let long = told(Duration::from_secs(10), 13);
+        assert_eq!(status(Duration::MAX, 30).stalled, Millis(0));
+        assert_eq!(status(Duration::from_secs(10), 9).stalled, Millis(0));
+        let long = status(Duration::from_secs(10), 13);
         assert!(
             long.stalled >= Millis(3_000) && long.why.is_some(),
             "{long:?}"
         );
-        assert!(told(Duration::ZERO, 3).stalled >= Millis(3_000));
+        assert!(status(Duration::ZERO, 3).stalled >= Millis(3_000));
     }
 }

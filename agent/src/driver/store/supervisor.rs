@@ -8,12 +8,12 @@ use tenure_core::{Endpoint, Epoch, Health, Millis, Position, Presence};
 use tokio::time::{Instant, sleep};
 
 use super::super::presence::{PresenceTeller, PresenceWatch};
-use super::super::run::{Errand, run};
+use super::super::run::{CommandSpec, run};
 use super::super::start::Starter;
 use super::super::{DriverError, note};
 use super::exit::ExitWatch;
 use super::probe::Probe;
-use super::{Canary, Place, ProcessSettings, Sight, Trouble, Writer};
+use super::{Address, Canary, LastSeen, ProcessSettings, StoreError, Writer};
 
 /// How long a process may take to exit after the agent has stopped or killed it.
 const GONE_WITHIN: Duration = Duration::from_secs(5);
@@ -45,7 +45,7 @@ pub(in super::super) struct Supervisor {
     tasks: Option<BackgroundTasks>,
     start_tasks: Box<dyn Fn(PresenceTeller) -> BackgroundTasks + Send + Sync>,
     starter: Starter,
-    sight: Sight,
+    last_seen: LastSeen,
     /// Whether the agent has ever sent this instance a command. The driver changes no instance before that.
     pub(in super::super) managed: bool,
     /// The instance was restarted and is not fenced yet.
@@ -61,7 +61,7 @@ impl Supervisor {
         endpoint: Endpoint,
         connect_within: Duration,
         settings: ProcessSettings,
-        sight: Sight,
+        last_seen: LastSeen,
         canary: impl Canary,
         writer: impl Writer + Clone + Sync,
     ) -> Self {
@@ -77,7 +77,7 @@ impl Supervisor {
             }),
             starter: Starter::new(settings.start.clone(), settings.start_within),
             settings,
-            sight,
+            last_seen,
             managed: false,
             fence_due: false,
             quiesced_until: None,
@@ -107,16 +107,16 @@ impl Supervisor {
     }
 
     pub(in super::super) fn action_succeeded(&mut self, action: &Action) {
-        self.sight.did(action);
+        self.last_seen.did(action);
     }
 
-    /// Takes in the result of a look, as [`Sight::saw`] does.
+    /// Takes in the result of a look, as [`LastSeen::saw`] does.
     pub(in super::super) fn saw(
         &mut self,
         seen: &Observation,
         process: Option<i32>,
     ) -> Option<Duration> {
-        self.sight.saw(seen, process, self.presence.exits())
+        self.last_seen.saw(seen, process, self.presence.exits())
     }
 
     /// Notes that the instance answers.
@@ -159,8 +159,8 @@ impl Supervisor {
     }
 
     /// Reports an instance after a look that failed. `run` is the last known [`Observation::run`].
-    pub(in super::super) fn unseen(&mut self, run: u64, trouble: &Trouble) -> Observation {
-        if let Some(unseen) = self.sight.instead(trouble, self.presence.exits()) {
+    pub(in super::super) fn unseen(&mut self, run: u64, trouble: &StoreError) -> Observation {
+        if let Some(unseen) = self.last_seen.instead(trouble, self.presence.exits()) {
             // The agent cannot tell whether writes work, so this time must not count as a stall.
             self.probe().forgive();
             return unseen;
@@ -206,7 +206,7 @@ impl Supervisor {
                 Some(process) => process.kill(GONE_WITHIN).await.is_ok(),
                 None => false,
             };
-            let stopped = run(Errand {
+            let stopped = run(CommandSpec {
                 argv: &stop,
                 verb: None,
                 environment: &[],
@@ -235,10 +235,10 @@ impl Supervisor {
 
     /// Waits until the port refuses connections. False if it still accepts them after [`GONE_WITHIN`].
     async fn is_gone_soon(&self) -> bool {
-        let (place, until) = (Place::of(&self.endpoint), Instant::now() + GONE_WITHIN);
+        let (place, until) = (Address::of(&self.endpoint), Instant::now() + GONE_WITHIN);
         while Instant::now() < until {
             let connecting = place.connect(Instant::now() + self.connect_within);
-            if matches!(connecting.await, Err(Trouble::Refused)) {
+            if matches!(connecting.await, Err(StoreError::Refused)) {
                 return true;
             }
             sleep(POLL_EVERY).await;

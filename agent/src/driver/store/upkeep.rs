@@ -1,7 +1,7 @@
 //! Compares the settings of an instance with what they should be, at every look.
 //!
 //! Without this, the agent would miss an operator's change, a reloaded configuration file or a restart of the
-//! store. At every look the driver lists its [`Fact`]s. [`Upkeep`] picks those that differ, and the driver
+//! store. At every look the driver lists its [`Setting`]s. [`Upkeep`] picks those that differ, and the driver
 //! repairs them. [`Upkeep`] keeps one sentence on each repair.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ const TOLD_FOR: Duration = Duration::from_secs(60);
 
 /// One setting that the agent keeps at its value. Operators see the values, so never put a secret here.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in super::super) struct Fact {
+pub(in super::super) struct Setting {
     /// The store's own name of the setting, such as `min-replicas-to-write`.
     pub(in super::super) name: String,
     pub(in super::super) wanted: String,
@@ -22,7 +22,7 @@ pub(in super::super) struct Fact {
     pub(in super::super) found: Option<String>,
 }
 
-impl Fact {
+impl Setting {
     pub(in super::super) fn new(
         name: impl Into<String>,
         wanted: impl Into<String>,
@@ -49,8 +49,9 @@ pub(in super::super) struct Upkeep {
 
 impl Upkeep {
     /// The facts that the driver has to repair. A fact that is right again is no longer a trouble.
-    pub(in super::super) fn differing(&mut self, facts: Vec<Fact>) -> Vec<Fact> {
-        let (right, wrong): (Vec<Fact>, Vec<Fact>) = facts.into_iter().partition(Fact::holds);
+    pub(in super::super) fn differing(&mut self, facts: Vec<Setting>) -> Vec<Setting> {
+        let (right, wrong): (Vec<Setting>, Vec<Setting>) =
+            facts.into_iter().partition(Setting::holds);
         for fact in right {
             self.refused.remove(&fact.name);
         }
@@ -58,8 +59,8 @@ impl Upkeep {
     }
 
     /// Notes whether the repair of a fact has worked, or why not.
-    pub(in super::super) fn tried(&mut self, fact: &Fact, result: Result<(), String>) {
-        let Fact { name, wanted, .. } = fact;
+    pub(in super::super) fn tried(&mut self, fact: &Setting, result: Result<(), String>) {
+        let Setting { name, wanted, .. } = fact;
         let found = fact.found.as_deref();
         match result {
             Ok(()) => {
@@ -86,7 +87,7 @@ impl Upkeep {
         }
     }
 
-    /// Notes a repair that is not about a [`Fact`].
+    /// Notes a repair that is not about a [`Setting`].
     pub(in super::super) fn repaired(&mut self, said: String) {
         let known = self.repaired.insert(said.clone(), Instant::now());
         if known.is_none() {
@@ -116,8 +117,8 @@ impl Upkeep {
 mod tests {
     use super::*;
 
-    fn acks(found: Option<&str>) -> Fact {
-        Fact::new("min-replicas-to-write", "1", found)
+    fn acks(found: Option<&str>) -> Setting {
+        Setting::new("min-replicas-to-write", "1", found)
     }
 
     #[test]

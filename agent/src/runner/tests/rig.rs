@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tenure_client::pledge::Questions;
+use tenure_client::pledge::PledgeListener;
 use tenure_core::agent::{Action, Agent, Feat, Kept, KeptService, Observation, Observed, Start};
 use tenure_core::{
     ControlLoss, Directive, Endpoint, Epoch, Fellow, Grant, Heartbeat, Incarnation, Member, Millis,
@@ -15,12 +15,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::super::{Carrier, Hands, Link, Parts, Runner, Wish, pace};
+use super::super::{Control, EffectRunner, Effects, Link, Runner, RunnerParts, pace};
 use super::store::{Store, kept};
-use crate::board::Board;
 use crate::clock;
-use crate::instance::{Instance, News, Order, Slot, Told};
-use crate::state::{Folder, Keeper, KeptFile, StateError};
+use crate::instance::{Instance, InstanceEvent, InstanceMessage, Order, Slot};
+use crate::shared_state::SharedState;
+use crate::state::{Folder, StateError, StateFile, StateWriter};
 
 const BOUND: Duration = Duration::from_secs(30);
 const SESSION: u64 = 5;
@@ -110,12 +110,12 @@ fn start(kept: &Kept) -> Start {
 
 pub(super) struct Rig {
     store: Store,
-    board: Arc<Board>,
+    shared: Arc<SharedState>,
     slot: Arc<Slot>,
-    told: mpsc::Sender<Told>,
+    told: mpsc::Sender<InstanceMessage>,
     beats: mpsc::UnboundedReceiver<Heartbeat>,
     grants: mpsc::UnboundedSender<Grant>,
-    wishes: mpsc::Sender<Wish>,
+    controls: mpsc::Sender<Control>,
     left: watch::Receiver<bool>,
     latest: u64,
     number: u64,
@@ -129,7 +129,7 @@ pub(super) struct Rig {
 #[derive(Default)]
 pub(super) struct Setup {
     pub(super) kept: Kept,
-    pub(super) questions: Option<Questions>,
+    pub(super) questions: Option<PledgeListener>,
     pub(super) full_disk: bool,
 }
 
@@ -137,7 +137,7 @@ impl Rig {
     pub(super) fn start(setup: Setup) -> Self {
         let place = tempfile::tempdir().unwrap();
         let folder = Arc::new(Folder::open(place.path()).unwrap());
-        let (mut file, _) = KeptFile::open(&folder, BOOT, NodeId(1), 1).unwrap();
+        let (mut file, _) = StateFile::open(&folder, BOOT, NodeId(1), 1).unwrap();
         let disk_is_full = Arc::new(AtomicBool::new(setup.full_disk));
         let is_full = disk_is_full.clone();
         let write = move |kept: &Kept| match is_full.load(Ordering::SeqCst) {
@@ -149,48 +149,48 @@ impl Rig {
         };
         let store = Store::new(folder);
         let machine = Agent::new(start(&setup.kept), clock::now());
-        let board = Arc::new(Board::new(machine, [service()].into_iter()));
+        let shared = Arc::new(SharedState::new(machine, [service()].into_iter()));
         let (tell, told) = mpsc::channel(64);
         let (beat, beats) = mpsc::unbounded_channel();
         let (grants, granted) = mpsc::unbounded_channel();
-        let (wishes, wished) = mpsc::channel(4);
+        let (controls, wished) = mpsc::channel(4);
         let (answer, answers) = mpsc::channel(64);
         let (tell_left, left) = watch::channel(false);
         let (set_pace, paced) = watch::channel(pace(Millis(50)));
         let slot = Arc::new(Slot::default());
         let driver = Box::new(store.clone());
         let instance = Instance::new(service(), driver, slot.clone(), tell.clone(), paced);
-        let hands = Hands {
+        let effects = Effects {
             books: BTreeMap::new(),
             slots: [(service(), slot.clone())].into(),
-            keeper: Keeper::start(write).unwrap(),
+            writer: StateWriter::start(write).unwrap(),
             kept: setup.kept,
             answer,
             left: tell_left,
         };
-        let runner = Runner::new(Parts {
-            board: board.clone(),
+        let runner = Runner::new(RunnerParts {
+            shared: shared.clone(),
             link: FakeLink {
                 beats: beat,
                 grants: granted,
             },
-            carrier: Carrier::new(hands),
+            effect_runner: EffectRunner::new(effects),
             told,
             questions: setup.questions,
             answers,
-            wishes: wished,
+            controls: wished,
             pace: set_pace,
         })
         .unwrap();
         let running = tokio::spawn(async move { runner.run().await.unwrap() });
         Self {
             store,
-            board,
+            shared,
             slot,
             told: tell,
             beats,
             grants,
-            wishes,
+            controls,
             left,
             latest: 0,
             number: 0,
@@ -292,7 +292,7 @@ impl Rig {
 
     /// Why the agent cannot save its state.
     pub(super) fn trouble(&self) -> Option<String> {
-        self.board.lock().unkept.clone()
+        self.shared.lock().unkept.clone()
     }
 
     pub(super) fn kept(&self) -> Option<KeptService> {
@@ -316,12 +316,12 @@ impl Rig {
     }
 
     pub(super) fn primary_now(&self) -> bool {
-        let inner = self.board.lock();
+        let inner = self.shared.lock();
         inner.machine.primary_of(&service(), clock::now()).is_some()
     }
 
     pub(super) async fn leave(&self) {
-        self.wishes.send(Wish::Leave).await.unwrap();
+        self.controls.send(Control::Leave).await.unwrap();
     }
 
     pub(super) fn has_left(&self) -> bool {
@@ -341,8 +341,12 @@ impl Rig {
         let driver = Box::new(self.store.clone());
         let instance = Instance::new(service(), driver, slot.clone(), tell, paced);
         let task = tokio::spawn(instance.run());
-        let first_look =
-            async { while !matches!(told.recv().await.unwrap().what, News::Seen(_)) {} };
+        let first_look = async {
+            while !matches!(
+                told.recv().await.unwrap().what,
+                InstanceEvent::TimedObservation(_)
+            ) {}
+        };
         timeout(BOUND, first_look).await.expect("it looks first");
         slot.put(Order {
             action: 1,
@@ -356,7 +360,7 @@ impl Rig {
         });
         let result = async {
             loop {
-                if let News::Done { result, .. } = told.recv().await.unwrap().what {
+                if let InstanceEvent::Done { result, .. } = told.recv().await.unwrap().what {
                     return result;
                 }
             }
@@ -367,7 +371,7 @@ impl Rig {
     }
 
     pub(super) async fn stop(self) {
-        self.wishes.send(Wish::Stop).await.unwrap();
+        self.controls.send(Control::Stop).await.unwrap();
         let [running, instance] = self.tasks.try_into().unwrap();
         timeout(BOUND, running).await.expect("it stops").unwrap();
         instance.abort();

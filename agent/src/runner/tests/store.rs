@@ -7,7 +7,7 @@ use tenure_core::{Health, NodeId, Note, Position, Presence};
 
 use super::rig::{BOOT, service};
 use crate::driver::{Doing, Driver, DriverError, PresenceTeller, PresenceWatch};
-use crate::state::{Folder, KeptFile};
+use crate::state::{Folder, StateFile};
 
 type Matches = Box<dyn Fn(&Action) -> bool + Send>;
 
@@ -61,7 +61,7 @@ impl Store {
 
 /// The state that the agent has saved so far.
 pub(super) fn kept(folder: &Folder) -> Option<KeptService> {
-    let (_, kept) = KeptFile::open(folder, BOOT, NodeId(1), 1).unwrap();
+    let (_, kept) = StateFile::open(folder, BOOT, NodeId(1), 1).unwrap();
     kept?.services.get(&service()).copied()
 }
 

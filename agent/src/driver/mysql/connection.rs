@@ -1,0 +1,353 @@
+//! Connections to instances. The agent sends statements as text, and gets rows of text.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use mysql_async::prelude::Queryable as _;
+use mysql_async::{Conn, Error, IoError, OptsBuilder, Value};
+use tenure_core::Endpoint;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::super::store::{Address, ConnectionLimit, unconnected};
+pub(super) use super::super::store::{Denial, StoreError, host_and_port};
+use super::dialect::Dialect;
+use super::process::{self, Process};
+use super::settings::{Login, Settings};
+
+/// The first statements on each connection. They keep the server from closing it while it is idle. They also
+/// limit how long a statement waits for a lock.
+const GREETING: &str = "SET SESSION wait_timeout = 31536000, lock_wait_timeout = 5, autocommit = 1; \
+                        SHOW GLOBAL STATUS LIKE 'Uptime'; \
+                        SELECT @@version AS version, @@version_comment AS comment, @@pid_file AS pid_file";
+
+/// Begins a transaction.
+const BEGUN: &str = "BEGIN;";
+
+/// Between these two, statements stay out of the binary log.
+const UNLOGGED: &str = "SET SESSION sql_log_bin = 0";
+const LOGGED: &str = "SET SESSION sql_log_bin = 1";
+
+fn trouble(error: Error) -> StoreError {
+    match error {
+        Error::Server(said) => StoreError::Server {
+            code: said.code,
+            message: said.message,
+        },
+        Error::Io(IoError::Io(error)) => unconnected(&error),
+        error @ (Error::Driver(_) | Error::Other(_) | Error::Url(_)) => {
+            StoreError::Unreachable(error.to_string())
+        }
+    }
+}
+
+/// One row of an answer, by column names in lower case. It leaves out NULL.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct Row(BTreeMap<String, String>);
+
+impl Row {
+    #[cfg(test)]
+    pub(super) fn of(pairs: &[(&str, &str)]) -> Self {
+        let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
+        Self(pairs.iter().map(owned).collect())
+    }
+
+    pub(super) fn text(&self, column: &str) -> &str {
+        self.0.get(column).map_or("", String::as_str)
+    }
+
+    /// None if the value is NULL, missing, or not a number.
+    pub(super) fn number(&self, column: &str) -> Option<u64> {
+        self.0.get(column)?.parse().ok()
+    }
+
+    /// Whether a variable is on, in any of the ways in which servers write that.
+    pub(super) fn is_on(&self, column: &str) -> bool {
+        matches!(self.text(column), "1" | "ON" | "on" | "Yes" | "YES")
+    }
+}
+
+/// The answers to some statements: the rows of each.
+pub(super) type Answers = Vec<Vec<Row>>;
+
+fn row(row: mysql_async::Row) -> Row {
+    let columns = row.columns();
+    let names = columns
+        .iter()
+        .map(|column| column.name_str().to_lowercase());
+    let texts = mysql_async::Row::unwrap(row).into_iter().map(text);
+    let pairs = names.zip(texts);
+    Row(pairs
+        .filter_map(|(name, text)| Some((name, text?)))
+        .collect())
+}
+
+fn text(value: Value) -> Option<String> {
+    match value {
+        Value::NULL => None,
+        Value::Bytes(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
+        Value::Int(number) => Some(number.to_string()),
+        Value::UInt(number) => Some(number.to_string()),
+        other @ (Value::Float(_) | Value::Double(_) | Value::Date(..) | Value::Time(..)) => {
+            Some(other.as_sql(true))
+        }
+    }
+}
+
+/// How to reach an instance.
+#[derive(Debug, Clone)]
+pub(super) struct Connector {
+    pub(super) endpoint: Endpoint,
+    place: Address,
+    login: Arc<Login>,
+    pub(super) within: Duration,
+    /// What the agent knows of the instance's connection limit.
+    pub(super) limit: Arc<Mutex<ConnectionLimit>>,
+}
+
+impl Connector {
+    pub(super) fn new(settings: &Settings) -> Self {
+        Self {
+            endpoint: settings.endpoint.clone(),
+            place: Address::of(&settings.endpoint),
+            login: Arc::new(settings.login.clone()),
+            within: settings.connect_within,
+            limit: Arc::default(),
+        }
+    }
+
+    /// Reaches another instance of the service with the same settings.
+    pub(super) fn to(&self, endpoint: &Endpoint) -> Self {
+        Self {
+            endpoint: endpoint.clone(),
+            place: Address::of(endpoint),
+            limit: Arc::default(),
+            ..self.clone()
+        }
+    }
+
+    /// Reaches the same instance with another login.
+    pub(super) fn by(&self, login: Login) -> Self {
+        Self {
+            login: Arc::new(login),
+            ..self.clone()
+        }
+    }
+
+    /// A TCP connection without a login. It shows whether a process listens.
+    pub(super) async fn tcp(&self) -> Result<TcpStream, StoreError> {
+        self.place.connect(Instant::now() + self.within).await
+    }
+
+    /// A connection with a login. Unlike [`Self::open`] it does not tell which process answers. If the
+    /// instance refuses the login, this reads the password file again, and retries if the password has
+    /// changed.
+    pub(super) async fn conn(&self) -> Result<Conn, StoreError> {
+        match self.logged_in().await {
+            Err(StoreError::Denied(Denial::Login(_))) if self.login.has_changed() => {
+                self.logged_in().await
+            }
+            answered => answered,
+        }
+    }
+
+    async fn logged_in(&self) -> Result<Conn, StoreError> {
+        let until = Instant::now() + self.within;
+        let mut latest = StoreError::Refused;
+        for address in self.place.addresses(until).await? {
+            let opts = OptsBuilder::default()
+                .ip_or_hostname(address.to_string())
+                .tcp_port(self.place.port)
+                .user(Some(self.login.username.clone()))
+                .pass(self.login.secret())
+                .prefer_socket(false)
+                .tcp_nodelay(true)
+                .stmt_cache_size(0)
+                // Without these two values the client would ask the server for them.
+                .max_allowed_packet(Some(16 * 1024 * 1024))
+                .wait_timeout(Some(31_536_000));
+            latest = match timeout_at(until, Conn::new(opts)).await {
+                Ok(Ok(conn)) => {
+                    self.place.works(address);
+                    return Ok(conn);
+                }
+                Ok(Err(error)) => trouble(error).at_login(),
+                Err(_) => return Err(StoreError::Timeout(self.within)),
+            };
+            if latest.is_answer() {
+                break;
+            }
+        }
+        Err(latest)
+    }
+
+    /// A connection with a login. It also tells which process answers, and in which dialect.
+    pub(super) async fn open(&self) -> Result<Connection, StoreError> {
+        let until = Instant::now() + self.within;
+        let mut conn = self.conn().await?;
+        let asking = statements(&mut conn, GREETING);
+        let answers = match timeout_at(until, asking).await {
+            Ok(answers) => answers.map_err(|error| trouble(error).at_login())?,
+            Err(_) => return Err(StoreError::Timeout(self.within)),
+        };
+        let said = answers.last().and_then(|rows| rows.first());
+        let Some(said) = said else {
+            return Err(StoreError::Unreachable(
+                "it does not report its version".to_owned(),
+            ));
+        };
+        let uptime = answers.iter().flatten().find_map(|row| row.number("value"));
+        let pid_file = said.text("pid_file");
+        let process = Process::find(pid_file, self.place.port);
+        let id = process::id(pid_file, uptime.unwrap_or(0));
+        Ok(Connection {
+            dialect: Dialect::of(said.text("version"), said.text("comment")),
+            version: said.text("version").to_owned(),
+            run: match &process {
+                Some(process) => process.name.clone(),
+                None => process::began(uptime.unwrap_or(0)),
+            },
+            id: process.as_ref().map(|process| process.local.id).or(id),
+            process,
+            conn,
+        })
+    }
+}
+
+/// Sends several statements at once, and gives the rows of each.
+///
+/// The server stops at the first statement that fails. The error arrives after the answers to the statements
+/// before it. Unless every answer is read, the client library keeps the error for the next call.
+async fn statements(conn: &mut Conn, text: &str) -> Result<Answers, Error> {
+    let mut result = conn.query_iter(text).await?;
+    let mut answers = Vec::new();
+    while result.columns().is_some() {
+        let rows: Vec<mysql_async::Row> = result.collect().await?;
+        answers.push(rows.into_iter().map(row).collect());
+    }
+    // There is no next answer. Either all statements are done, or the next one failed.
+    result.drop_result().await?;
+    Ok(answers)
+}
+
+/// A connection for statements, for one caller at a time. A caller that does not wait for its answer must
+/// drop the connection. Otherwise the next caller would get the late answer.
+#[derive(Debug)]
+pub(super) struct Connection {
+    conn: Conn,
+    pub(super) dialect: Dialect,
+    pub(super) version: String,
+    /// The run of the server that answers here. [`process::is_same`] compares two of them.
+    pub(super) run: String,
+    /// The server's process, if it runs on this machine.
+    pub(super) process: Option<Process>,
+    /// The id of that process. It is known even if the agent has no rights over the process.
+    pub(super) id: Option<i32>,
+}
+
+impl Connection {
+    /// The server's id of this connection.
+    pub(super) fn id(&self) -> u32 {
+        self.conn.id()
+    }
+
+    /// Sends several statements at once, and gives the rows of each. The server stops at the first statement
+    /// that fails. The statements before it are done.
+    pub(super) async fn ask(
+        &mut self,
+        text: &str,
+        within: Duration,
+    ) -> Result<Answers, StoreError> {
+        ask_on(&mut self.conn, text, within).await
+    }
+}
+
+async fn ask_on(conn: &mut Conn, text: &str, within: Duration) -> Result<Answers, StoreError> {
+    let refused = match timeout(within, statements(conn, text)).await {
+        Ok(Ok(answers)) => return Ok(answers),
+        Ok(Err(error)) => trouble(error),
+        Err(_) => return Err(StoreError::Timeout(within)),
+    };
+    // The statements that end a transaction and turn the log on again did not run. Without this, later
+    // statements on this connection would be refused, or would reach no replica.
+    let undo: Vec<&str> = [(BEGUN, "ROLLBACK"), (UNLOGGED, LOGGED)]
+        .into_iter()
+        .filter_map(|(done, undo)| text.contains(done).then_some(undo))
+        .collect();
+    if matches!(refused, StoreError::Server { .. }) && !undo.is_empty() {
+        match timeout(within, statements(conn, &undo.join("; "))).await {
+            Ok(Ok(_)) => {}
+            // Callers do not use a connection again after these two errors.
+            Ok(Err(error)) => {
+                return Err(StoreError::Unreachable(format!(
+                    "{refused}; then ending the transaction or turning the binary log on again failed: {error}"
+                )));
+            }
+            Err(_) => return Err(StoreError::Timeout(within)),
+        }
+    }
+    Err(refused)
+}
+
+/// Sends statements on the warm connection. Connects again if there is none, or if it turns out to be closed.
+/// Keeps the connection if the instance answers. The statements may run twice, so they must be safe to
+/// repeat.
+pub(super) async fn ask(
+    warm: &mut Option<Connection>,
+    connector: &Connector,
+    text: &str,
+    within: Duration,
+) -> Result<Answers, StoreError> {
+    if let Some(mut conn) = warm.take() {
+        match conn.ask(text, within).await {
+            Err(StoreError::Refused | StoreError::Unreachable(_) | StoreError::Denied(_)) => {}
+            Err(StoreError::Timeout(within)) => return Err(StoreError::Timeout(within)),
+            answered @ (Ok(_) | Err(StoreError::Server { .. })) => {
+                *warm = Some(conn);
+                return answered;
+            }
+        }
+    }
+    let mut conn = connector.open().await?;
+    let answered = conn.ask(text, within).await;
+    if matches!(answered, Ok(_) | Err(StoreError::Server { .. })) {
+        *warm = Some(conn);
+    }
+    answered
+}
+
+/// A text as an SQL literal. It does not depend on what the SQL mode does with backslashes.
+pub(super) fn quoted(text: &str) -> String {
+    let hex: String = text.bytes().map(|byte| format!("{byte:02X}")).collect();
+    if text.contains(['\'', '\\', '\0']) {
+        return format!("CONVERT(X'{hex}' USING utf8mb4)");
+    }
+    format!("'{text}'")
+}
+
+#[cfg(test)]
+#[path = "connection_tests.rs"]
+mod answers;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_literal_cannot_be_left() {
+        assert_eq!(quoted("0-1-3"), "'0-1-3'");
+        assert_eq!(quoted("a'b"), "CONVERT(X'612762' USING utf8mb4)");
+        assert!(!quoted("x\\' OR 1").contains('\\'));
+    }
+
+    #[test]
+    fn what_is_null_or_no_number_is_none() {
+        let row = Row::of(&[("a", "7"), ("b", "x"), ("c", "ON")]);
+        assert_eq!(
+            (row.number("a"), row.number("b"), row.number("d")),
+            (Some(7), None, None)
+        );
+        assert!(row.is_on("c") && !row.is_on("a1") && row.text("d").is_empty());
+    }
+}

@@ -1,0 +1,50 @@
+//! What the agent reports of a server that it cannot look at, and what it remembers for that time.
+
+use std::time::Duration;
+
+use tenure_core::Presence;
+use tenure_core::agent::{Action, Feat, Observation};
+
+use super::super::store::{by_address, warn};
+use super::{DriverError, Mysql};
+
+/// How long a server may answer nothing while its process works. One long statement does not silence a
+/// server, because its statements run side by side. So a silent server that works is short of processors.
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+
+impl Mysql {
+    /// Looks at the instance, and remembers the result for a time in which no look succeeds.
+    pub(super) async fn observe_instance(&mut self) -> Observation {
+        let mut seen = self.look().await;
+        let conn = self.watching.as_ref();
+        let process = conn.and_then(|conn| conn.id);
+        let _busy = self.supervisor.saw(&seen, process);
+        if self.supervisor.managed && seen.presence == Presence::Running {
+            self.keep_room().await;
+            warn(&mut seen, self.connector.room().said());
+        }
+        seen
+    }
+
+    async fn keep_room(&mut self) {
+        if !self.connector.room().is_due() {
+            return;
+        }
+        // If this is cancelled, the connection is dropped. So no later question gets a late answer.
+        if let Some(mut conn) = self.watching.take() {
+            let within = self.settings.answer_within;
+            if self.connector.make_room(&mut conn, within).await.is_some() {
+                self.watching = Some(conn);
+            }
+        }
+    }
+
+    pub(super) async fn perform(&mut self, action: Action) -> Result<Feat, DriverError> {
+        let action = by_address(action, self.settings.connect_within).await;
+        let done = self.carry_out(action.clone()).await;
+        if done.is_ok() {
+            self.supervisor.action_succeeded(&action);
+        }
+        done
+    }
+}

@@ -1,0 +1,105 @@
+//! Connects to the host and port of an instance.
+
+use std::io::{Error, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+
+use rustix::io::Errno;
+use tenure_core::Endpoint;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout_at};
+
+use super::{Denial, StoreError, dns};
+
+/// The host and the port at which an instance listens.
+#[derive(Debug, Clone)]
+pub(in super::super) struct Address {
+    pub(in super::super) host: String,
+    pub(in super::super) port: u16,
+}
+
+/// The host (an IPv6 address without its brackets) and the port of an endpoint.
+pub(in super::super) fn host_and_port(endpoint: &Endpoint) -> (String, u16) {
+    let (host, port) = endpoint.as_str().rsplit_once(':').unwrap_or(("", ""));
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    (host.to_owned(), port.parse().unwrap_or(0))
+}
+
+impl Address {
+    pub(in super::super) fn of(endpoint: &Endpoint) -> Self {
+        let (host, port) = host_and_port(endpoint);
+        Self { host, port }
+    }
+
+    /// The addresses of the host. The one that worked last comes first.
+    pub(in super::super) async fn addresses(
+        &self,
+        until: Instant,
+    ) -> Result<Vec<IpAddr>, StoreError> {
+        let within = until.saturating_duration_since(Instant::now());
+        let found = dns::addresses(&self.host, within).await;
+        found.map_err(|why| StoreError::Denied(Denial::Own(why)))
+    }
+
+    /// Notes that a connection to this address has worked.
+    pub(in super::super) fn works(&self, address: IpAddr) {
+        dns::works(&self.host, address);
+    }
+
+    /// Opens a TCP connection, and sends nothing on it.
+    pub(in super::super) async fn connect(&self, until: Instant) -> Result<TcpStream, StoreError> {
+        let began = Instant::now();
+        let addresses = self.addresses(until).await?.into_iter();
+        let addresses: Vec<SocketAddr> = addresses
+            .map(|address| SocketAddr::new(address, self.port))
+            .collect();
+        match timeout_at(until, TcpStream::connect(&addresses[..])).await {
+            Ok(Ok(stream)) => {
+                // Only a hint: without it, answers come later.
+                let _ = stream.set_nodelay(true);
+                if let Ok(peer) = stream.peer_addr() {
+                    self.works(peer.ip());
+                }
+                Ok(stream)
+            }
+            Ok(Err(error)) => Err(unconnected(&error)),
+            Err(_) => Err(StoreError::Timeout(began.elapsed())),
+        }
+    }
+}
+
+/// Why the connection failed. If this machine lacks something, that is no fault of the store.
+pub(in super::super) fn unconnected(error: &Error) -> StoreError {
+    const OWN: [Errno; 5] = [
+        Errno::MFILE,
+        Errno::NFILE,
+        Errno::NOBUFS,
+        Errno::NOMEM,
+        Errno::ADDRNOTAVAIL,
+    ];
+    let own = Errno::from_io_error(error).is_some_and(|error| OWN.contains(&error));
+    if own {
+        return StoreError::Denied(Denial::Own(error.to_string()));
+    }
+    if error.kind() == ErrorKind::ConnectionRefused {
+        return StoreError::Refused;
+    }
+    StoreError::Unreachable(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_the_agent_lacks_is_not_the_stores_trouble() {
+        let full = Error::from_raw_os_error(Errno::MFILE.raw_os_error());
+        assert!(matches!(
+            unconnected(&full),
+            StoreError::Denied(Denial::Own(_))
+        ));
+        let refused = Error::from_raw_os_error(Errno::CONNREFUSED.raw_os_error());
+        assert_eq!(unconnected(&refused), StoreError::Refused);
+        let away = Error::from_raw_os_error(Errno::HOSTUNREACH.raw_os_error());
+        assert!(matches!(unconnected(&away), StoreError::Unreachable(_)));
+    }
+}

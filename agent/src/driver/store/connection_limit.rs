@@ -1,0 +1,121 @@
+//! Keeps connections free for replicas and the agent when clients take all others.
+//!
+//! A primary without free connections accepts no replica, so no write is acknowledged. After a restart, its
+//! agent cannot log in either. So the agent raises the store's limit a little whenever few connections are
+//! left.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// How often the agent checks the limit.
+const EVERY: Duration = Duration::from_secs(1);
+/// How many connections the agent keeps free.
+const RESERVE: u64 = 16;
+/// The most that the agent adds to the operator's limit. Each connection takes memory.
+const RAISED_MAX: u64 = 1_024;
+
+/// What the agent knows about a store's limit of connections.
+#[derive(Debug, Default)]
+pub(in super::super) struct ConnectionLimit {
+    /// The operator's limit, and the one that the agent has set.
+    limits: Option<(u64, u64)>,
+    next: Option<Instant>,
+    said: Option<String>,
+}
+
+/// What the agent has to do about a limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in super::super) enum LimitAction {
+    Nothing,
+    /// Raise the limit to this.
+    Raise(u64),
+    /// The agent may not raise it any further.
+    Full,
+}
+
+impl ConnectionLimit {
+    /// Whether it is time for another look at the limit.
+    pub(in super::super) fn is_due(&mut self) -> bool {
+        let now = Instant::now();
+        let due = self.next.is_none_or(|next| now >= next);
+        if due {
+            self.next = Some(now + EVERY);
+        }
+        due
+    }
+
+    /// What the agent has to do when `taken` connections of `limit` are open.
+    pub(in super::super) fn needs(&self, taken: u64, limit: u64) -> LimitAction {
+        if taken.saturating_add(RESERVE) <= limit {
+            return LimitAction::Nothing;
+        }
+        let most = self.set_by_operator(limit).saturating_add(RAISED_MAX);
+        match taken.saturating_add(RESERVE * 2).min(most) {
+            wanted if wanted > limit => LimitAction::Raise(wanted),
+            _ => LimitAction::Full,
+        }
+    }
+
+    /// The operator's limit. This is `limit`, unless the agent itself has set that value.
+    fn set_by_operator(&self, limit: u64) -> u64 {
+        match self.limits {
+            Some((set, raised)) if raised == limit => set,
+            Some(_) | None => limit,
+        }
+    }
+
+    /// Notes that the agent has raised the limit. The next check comes at once, because clients may take the
+    /// new connections.
+    pub(in super::super) fn raised(&mut self, from: u64, to: u64) {
+        self.limits = Some((self.set_by_operator(from), to));
+        self.next = None;
+    }
+
+    /// The warning for the operator after the last check, if there is one.
+    pub(in super::super) fn said(&self) -> Option<String> {
+        self.said.clone()
+    }
+
+    /// Takes in the result of a check. `name` is the store's name of the limit.
+    pub(in super::super) fn looked(&mut self, name: &str, taken: u64, limit: u64) {
+        let set = self.set_by_operator(limit);
+        self.said = (taken.saturating_add(RESERVE) > set).then(|| {
+            let raised = match limit > set {
+                true => format!(", and the agent has raised it to {limit} for replicas and itself"),
+                false => String::new(),
+            };
+            format!(
+                "{taken} connections are open and {name} is {set}{raised}: find the clients that hold them, \
+                 or raise {name}"
+            )
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limit_is_raised_while_few_are_free_and_not_without_end() {
+        let mut room = ConnectionLimit::default();
+        assert_eq!(room.needs(84, 100), LimitAction::Nothing);
+        room.looked("maxclients", 84, 100);
+        assert_eq!(room.said(), None);
+        let mut limit = 100;
+        while let LimitAction::Raise(to) = room.needs(limit, limit) {
+            assert!(to > limit);
+            room.raised(limit, to);
+            limit = to;
+        }
+        assert_eq!(limit, 100 + RAISED_MAX);
+        assert_eq!(room.needs(limit, limit), LimitAction::Full);
+        room.looked("maxclients", limit, limit);
+        let told = room.said().unwrap();
+        assert!(
+            told.contains("maxclients is 100, and the agent has raised it to 1124"),
+            "{told}"
+        );
+    }
+}

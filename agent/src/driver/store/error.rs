@@ -1,0 +1,125 @@
+//! The reasons why a store did not answer, or did not obey a command.
+
+use std::time::Duration;
+
+use tenure_core::Endpoint;
+
+use super::super::error::DriverError;
+
+/// Why the agent cannot look at an instance, although the instance may serve its clients well.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in super::super) enum Denial {
+    /// The instance refuses the agent's name, password or certificate.
+    Login(String),
+    /// The instance has no connection left.
+    Full(String),
+    /// The agent's user lacks a right that the look needs.
+    Rights(String),
+    /// The agent itself lacks something, such as a file descriptor or a name server.
+    Own(String),
+}
+
+impl std::fmt::Display for Denial {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Login(why) => write!(
+                f,
+                "it refuses the agent's login: {why}; put the right password into the agent's password_file"
+            ),
+            Self::Full(why) => write!(
+                f,
+                "it has no connection left for the agent: {why}; find the clients that hold them, or raise \
+                 its limit"
+            ),
+            Self::Rights(why) => write!(f, "the agent's user lacks a right: {why}"),
+            Self::Own(why) => write!(f, "the agent cannot connect: {why}"),
+        }
+    }
+}
+
+/// Why an instance did not answer, or did not obey a command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in super::super) enum StoreError {
+    /// No process listens on the port.
+    Refused,
+    /// It cannot be reached, or the connection broke.
+    Unreachable(String),
+    /// It did not answer in time.
+    Timeout(Duration),
+    /// The agent cannot look. That says nothing about how the instance serves its clients.
+    Denied(Denial),
+    /// It answered with an error.
+    Server {
+        /// The error's number in MariaDB and MySQL.
+        code: u16,
+        /// Its words.
+        message: String,
+    },
+}
+
+impl StoreError {
+    /// Tells what an error of MariaDB or MySQL means for an agent that looks at the instance.
+    pub(in super::super) fn at_login(self) -> Self {
+        let Self::Server { code, message } = self else {
+            return self;
+        };
+        let why = format!("error {code}: {message}");
+        match code {
+            // Too many connections: of all, of this user, or failed ones of this host.
+            1040 | 1129 | 1203 | 1226 => Self::Denied(Denial::Full(why)),
+            // A wrong name or password, an expired password, or a locked host or account.
+            1045 | 1130 | 1524 | 1698 | 1820 | 1862 | 3118 | 4151 => {
+                Self::Denied(Denial::Login(why))
+            }
+            1044 | 1142 | 1143 | 1227 | 1370 => Self::Denied(Denial::Rights(why)),
+            _ => Self::Server { code, message },
+        }
+    }
+
+    /// Whether the instance answered, even with an error. A process that hangs does not answer.
+    pub(in super::super) fn is_answer(&self) -> bool {
+        match self {
+            Self::Denied(Denial::Login(_) | Denial::Full(_) | Denial::Rights(_))
+            | Self::Server { .. } => true,
+            Self::Denied(Denial::Own(_))
+            | Self::Refused
+            | Self::Unreachable(_)
+            | Self::Timeout(_) => false,
+        }
+    }
+
+    /// Turns this into the error of an action. `what` names the action.
+    pub(in super::super) fn about(self, endpoint: &Endpoint, what: &str) -> DriverError {
+        let endpoint = endpoint.as_str().to_owned();
+        match self {
+            Self::Refused => DriverError::Unreachable {
+                endpoint,
+                why: "no process listens there".to_owned(),
+            },
+            Self::Unreachable(why) => DriverError::Unreachable { endpoint, why },
+            Self::Timeout(within) => {
+                DriverError::timed_out(format!("{what} at {endpoint}"), within)
+            }
+            Self::Denied(denial) => DriverError::Refused {
+                what: format!("the login at {endpoint}"),
+                answer: denial.to_string(),
+            },
+            Self::Server { code, message } => DriverError::Refused {
+                what: format!("{what} at {endpoint}"),
+                answer: format!("error {code}: {message}"),
+            },
+        }
+    }
+}
+
+impl std::fmt::Display for StoreError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Refused => write!(f, "no process listens there"),
+            Self::Unreachable(why) => write!(f, "{why}"),
+            Self::Timeout(within) => write!(f, "no answer within {} ms", within.as_millis()),
+            Self::Denied(denial) => write!(f, "{denial}"),
+            Self::Server { code, message } => write!(f, "error {code}: {message}"),
+        }
+    }
+}

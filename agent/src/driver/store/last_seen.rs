@@ -1,0 +1,269 @@
+//! Remembers what the agent last saw of an instance, for the time in which the agent cannot look at it.
+//!
+//! A refused login, a full table of connections or one long command keeps the agent from looking. Clients may
+//! still be served, so the instance keeps its role. It keeps the role only while its process is known to be
+//! the same. A restarted instance may have lost its data.
+
+use std::path::Path;
+use std::time::Duration;
+
+use tenure_core::agent::{Action, Observation, Observed};
+use tenure_core::{Health, Presence, ServiceName};
+use tokio::time::Instant;
+
+use super::super::note;
+use super::super::pid::{self, Work};
+use super::{Persisted, StateFile, StoreError};
+
+/// The agent reports a long command only if it took at least this long.
+const WORTH_A_WORD: Duration = Duration::from_secs(1);
+
+/// The process that was seen last. The agent still needs it after its own restart.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct KnownProcess {
+    /// As [`pid::name`] gives it.
+    process: String,
+    /// The core's number for this process ([`Observation::run`]).
+    run: u64,
+}
+
+impl Persisted for KnownProcess {
+    const ENDING: &'static str = "process";
+
+    fn parse(text: &str) -> Option<Self> {
+        let (run, process) = text.trim_end().split_once(' ')?;
+        let (run, process) = (run.parse().ok()?, process.to_owned());
+        Some(Self { process, run })
+    }
+
+    fn text(&self) -> String {
+        format!("{} {}\n", self.run, self.process)
+    }
+}
+
+/// The latest observation of an instance, and the state of its process.
+#[derive(Debug)]
+pub(in super::super) struct LastSeen {
+    /// None before the first look, and after the process has exited.
+    last: Option<Observation>,
+    /// How many exits had been counted by then.
+    exits: u64,
+    known: StateFile<KnownProcess>,
+    /// The present process, if it runs on this machine.
+    process: Option<String>,
+    work: Option<Work>,
+    /// Since when a long command has kept the instance from answering.
+    busy_since: Option<Instant>,
+    /// How long the agent accepts that.
+    patience: Duration,
+}
+
+impl LastSeen {
+    /// `patience`: how long an instance may answer nothing while its process works.
+    pub(in super::super) fn new(folder: &Path, service: &ServiceName, patience: Duration) -> Self {
+        Self {
+            last: None,
+            exits: 0,
+            known: StateFile::new(folder, service),
+            process: None,
+            work: None,
+            busy_since: None,
+            patience,
+        }
+    }
+
+    /// Takes in the result of a look. `process` is the process's id, if it runs on this machine. `exits`
+    /// counts the exits so far.
+    ///
+    /// If a long command has just ended, this returns how long it kept the instance from answering. Must be
+    /// called within a tokio runtime.
+    pub(in super::super) fn saw(
+        &mut self,
+        seen: &Observation,
+        process: Option<i32>,
+        exits: u64,
+    ) -> Option<Duration> {
+        if seen.presence == Presence::Exited {
+            self.last = None;
+            self.process = None;
+        }
+        if seen.presence != Presence::Running || seen.role == Observed::Nothing {
+            return None;
+        }
+        let other = self.last.as_ref().is_none_or(|last| last.run != seen.run);
+        if other || self.exits != exits {
+            self.process = process.and_then(pid::name);
+            if let Some(process) = self.process.clone() {
+                let run = seen.run;
+                self.known.keep(KnownProcess { process, run });
+            }
+        }
+        self.work = self.process.as_deref().and_then(pid::work);
+        (self.last, self.exits) = (Some(seen.clone()), exits);
+        let busy = self.busy_since.take().map(|since| since.elapsed());
+        busy.filter(|busy| *busy >= WORTH_A_WORD)
+    }
+
+    /// Takes in a completed action, which changes the role before the next look.
+    pub(in super::super) fn did(&mut self, action: &Action) {
+        let Some(last) = &mut self.last else {
+            return;
+        };
+        last.role = match action {
+            Action::Promote { .. } => Observed::Writable,
+            Action::Fence { .. } => Observed::Fenced,
+            Action::Follow { .. } | Action::Detach => Observed::Following { linked: false },
+            Action::Quiesce { .. }
+            | Action::Resume
+            | Action::Permit { .. }
+            | Action::Measure
+            | Action::Probe { .. } => last.role,
+        };
+    }
+
+    /// The observation to report while the agent cannot look. None if the instance does not answer, or if its
+    /// process may be another one than before.
+    pub(in super::super) fn instead(
+        &mut self,
+        trouble: &StoreError,
+        exits: u64,
+    ) -> Option<Observation> {
+        let why = match trouble {
+            StoreError::Denied(denial) => denial.to_string(),
+            StoreError::Timeout(_) => self.busy()?,
+            StoreError::Refused | StoreError::Unreachable(_) | StoreError::Server { .. } => {
+                return None;
+            }
+        };
+        if let Some(last) = self.last.as_ref().filter(|_| self.exits == exits) {
+            let (role, position) = (last.role, last.position.clone());
+            return Some(Observation::unseen(last.run, role, position, note(&why)));
+        }
+        // After an agent restart the role is unknown here. The core remembers it for this process.
+        let known = self.known.latest().filter(|_| exits == 0)?;
+        let lives = pid::work(&known.process).is_some();
+        lives.then(|| Observation::unseen(known.run, Observed::Nothing, None, note(&why)))
+    }
+
+    /// Whether the instance does not answer because its process is busy, for example with one long command. A
+    /// process that hangs, is stopped or waits for its disk is not busy.
+    fn busy(&mut self) -> Option<String> {
+        let now = pid::work(self.process.as_deref()?)?;
+        let before = self.work.replace(now);
+        if !now.is_busy_since(before) {
+            return None;
+        }
+        let busy = self.busy_since.get_or_insert_with(Instant::now).elapsed();
+        (busy < self.patience).then(|| {
+            format!(
+                "it answers nothing for {} s, and its process works: a long command blocks \
+                 all others",
+                busy.as_secs()
+            )
+        })
+    }
+}
+
+/// Puts a warning in front of an observation's remark. A healthy instance becomes degraded.
+pub(in super::super) fn warn(seen: &mut Observation, warning: Option<String>) {
+    let Some(warning) = warning else {
+        return;
+    };
+    let said = [warning.as_str(), seen.note.as_str()];
+    let said: Vec<&str> = said.into_iter().filter(|it| !it.is_empty()).collect();
+    seen.note = note(&said.join("; "));
+    if seen.health == Health::Healthy {
+        seen.health = Health::Degraded;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Denial;
+    use super::*;
+    use tenure_core::Note;
+
+    fn seen(role: Observed) -> Observation {
+        Observation {
+            presence: Presence::Running,
+            run: 7,
+            health: Health::Healthy,
+            role,
+            ..Observation::nothing()
+        }
+    }
+
+    fn last_seen(folder: &Path) -> LastSeen {
+        let service = ServiceName::new("s").unwrap();
+        LastSeen::new(folder, &service, Duration::from_secs(60))
+    }
+
+    #[tokio::test]
+    async fn the_role_is_kept_for_the_same_process_only() {
+        let folder = tempfile::tempdir().unwrap();
+        let denied = StoreError::Denied(Denial::Login("no".to_owned()));
+        let mut last_seen = last_seen(folder.path());
+        assert_eq!(last_seen.instead(&denied, 0), None);
+        last_seen.saw(&seen(Observed::Writable), None, 0);
+        let unseen = last_seen.instead(&denied, 0).unwrap();
+        assert_eq!((unseen.role, unseen.run), (Observed::Writable, 7));
+        assert!(unseen.is_unseen() && unseen.note != Note::default());
+        assert_eq!(
+            last_seen.instead(&StoreError::Unreachable("x".to_owned()), 0),
+            None
+        );
+        assert_eq!(last_seen.instead(&denied, 1), None, "it went meanwhile");
+    }
+
+    #[tokio::test]
+    async fn a_restarted_agent_knows_the_process_while_it_lives() {
+        let folder = tempfile::tempdir().unwrap();
+        let denied = StoreError::Denied(Denial::Full("no".to_owned()));
+        let mut child = std::process::Command::new("sleep")
+            .arg("60")
+            .spawn()
+            .unwrap();
+        let id = i32::try_from(child.id()).unwrap();
+        let mut first = last_seen(folder.path());
+        first.saw(&seen(Observed::Writable), Some(id), 0);
+        let written = folder.path().join("s.process");
+        while !written.exists() {
+            tokio::task::yield_now().await;
+        }
+        let unseen = last_seen(folder.path()).instead(&denied, 0).unwrap();
+        assert_eq!((unseen.role, unseen.run), (Observed::Nothing, 7));
+        child.kill().unwrap();
+        child.wait().unwrap();
+        assert_eq!(last_seen(folder.path()).instead(&denied, 0), None);
+    }
+
+    #[tokio::test]
+    async fn a_process_that_works_is_busy_and_one_that_sleeps_is_not() {
+        let folder = tempfile::tempdir().unwrap();
+        let silent = StoreError::Timeout(Duration::from_millis(250));
+        for (program, busy) in [("while :; do :; done", true), ("read nothing", false)] {
+            let mut shell = std::process::Command::new("sh");
+            let shell = shell
+                .args(["-c", program])
+                .stdin(std::process::Stdio::piped());
+            let mut child = shell.spawn().unwrap();
+            let mut last_seen = last_seen(folder.path());
+            let id = i32::try_from(child.id()).unwrap();
+            let until = Instant::now() + Duration::from_secs(20);
+            // Any shell is busy while it starts.
+            while pid::name(id)
+                .and_then(|name| pid::work(&name))
+                .unwrap()
+                .runs()
+                != busy
+            {
+                assert!(Instant::now() < until, "{program}");
+                tokio::task::yield_now().await;
+            }
+            last_seen.saw(&seen(Observed::Writable), Some(id), 0);
+            assert_eq!(last_seen.instead(&silent, 0).is_some(), busy, "{program}");
+            child.kill().unwrap();
+            child.wait().unwrap();
+        }
+    }
+}

@@ -1,0 +1,268 @@
+//! Carries out the outputs of the agent's state machine.
+//!
+//! An output that depends on saved state waits until that state is saved. Otherwise a restarted agent could
+//! break a pledge. Only a fence never waits, because a disk that hangs must not keep a primary taking writes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_client::pledge::PledgeSender;
+use tenure_core::agent::{Action, Input, Kept, KeptService, Output};
+use tenure_core::{Endpoint, Moment, NodeId, PledgeRequest, ServiceName};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+use crate::copies::OrderBooks;
+use crate::instance::{Order, Slot};
+use crate::state::StateWriter;
+
+/// How long the runner waits for a save. The page cache takes the state in microseconds.
+const KEEP_WITHIN: Duration = Duration::from_millis(20);
+
+/// The most requests to other agents at a time. A further one counts as refused.
+const ASKS_MAX: usize = 1_024;
+
+/// How long to wait for another agent's answer at most. A shorter pledge also shortens the wait.
+const ANSWER_MOST: Duration = Duration::from_secs(1);
+
+/// The parts of an [`EffectRunner`].
+pub(crate) struct Effects {
+    pub(crate) slots: BTreeMap<ServiceName, Arc<Slot>>,
+    pub(crate) writer: StateWriter,
+    /// The latest state. At first the one that the state machine was started with.
+    pub(crate) kept: Kept,
+    /// Takes the answers of other agents.
+    pub(crate) answer: mpsc::Sender<Input>,
+    /// The order books of the instances that hold copies of items.
+    pub(crate) books: OrderBooks,
+    /// Set to true when the node holds no role any more.
+    pub(crate) left: watch::Sender<bool>,
+}
+
+/// Carries out the outputs of the agent's state machine.
+pub(crate) struct EffectRunner {
+    effects: Effects,
+    /// The latest state that outputs depend on, and whether it still has to be saved.
+    number: u64,
+    behind: bool,
+    /// The outputs that wait for that state: at most one heartbeat, one action for each instance, and
+    /// [`Output::Left`].
+    held: Vec<Output>,
+    asker: Arc<PledgeSender>,
+    asks: JoinSet<()>,
+}
+
+impl EffectRunner {
+    pub(crate) fn new(effects: Effects) -> Self {
+        Self {
+            effects,
+            number: 0,
+            behind: false,
+            held: Vec::new(),
+            asker: Arc::new(PledgeSender::new()),
+            asks: JoinSet::new(),
+        }
+    }
+
+    /// Waits for the next save. Waits forever if no output depends on one. May be cancelled and called again.
+    pub(crate) async fn kept(&mut self) {
+        if !self.behind {
+            std::future::pending::<()>().await;
+        }
+        self.effects.writer.progress().await;
+    }
+
+    /// Why the agent cannot save its state. None if it can.
+    pub(crate) fn trouble(&self) -> Option<String> {
+        let silent = || self.behind.then(|| "the disk does not answer".to_owned());
+        self.effects.writer.trouble().or_else(silent)
+    }
+
+    /// Starts to save new state. Returns the outputs that can be carried out now, in order.
+    pub(crate) fn sort(&mut self, out: Vec<Output>) -> Vec<Output> {
+        let mut ready = self.released();
+        for output in out {
+            if let Output::Keep(kept) = output {
+                self.keep(kept);
+            } else if self.behind {
+                ready.extend(self.hold(output));
+            } else {
+                ready.push(output);
+            }
+        }
+        ready
+    }
+
+    /// Returns the outputs that no longer have to wait.
+    pub(crate) fn released(&mut self) -> Vec<Output> {
+        if self.behind && self.effects.writer.is_kept(self.number, Duration::ZERO) {
+            self.behind = false;
+        }
+        if self.behind {
+            return Vec::new();
+        }
+        std::mem::take(&mut self.held)
+    }
+
+    /// Saves the state. No output waits for a save that only makes leases longer. If that save is lost, a
+    /// restarted agent stops the primary earlier, which is safe.
+    fn keep(&mut self, kept: Kept) {
+        let only_leases_grew = only_leases_grew(&self.effects.kept, &kept);
+        self.effects.kept = kept.clone();
+        let number = self.effects.writer.keep(kept);
+        if only_leases_grew {
+            return;
+        }
+        self.number = number;
+        let within = if self.behind {
+            Duration::ZERO
+        } else {
+            KEEP_WITHIN
+        };
+        self.behind = !self.effects.writer.is_kept(self.number, within);
+    }
+
+    /// Keeps an output back until the state is saved. Returns the output if it may be carried out now.
+    fn hold(&mut self, output: Output) -> Option<Output> {
+        match output {
+            Output::Act {
+                ref service,
+                ref what,
+                ..
+            } => {
+                self.held.retain(|held| !is_order_for(held, service));
+                if matches!(what, Action::Fence { .. }) {
+                    return Some(output);
+                }
+            }
+            Output::Beat(_) => self.held.retain(|held| !matches!(held, Output::Beat(_))),
+            // The agent refuses the pledge, because a restarted agent would not know of it.
+            Output::AnswerPledge { ask, .. } => {
+                let pledged = false;
+                return Some(Output::AnswerPledge { ask, pledged });
+            }
+            Output::AskPledge { .. } | Output::Keep(_) | Output::Orders { .. } => {
+                return Some(output);
+            }
+            Output::Left => {}
+        }
+        self.held.push(output);
+        None
+    }
+
+    /// Carries out an output. Heartbeats and answers to other agents are the runner's part.
+    pub(crate) fn carry_out(&mut self, output: Output) {
+        match output {
+            Output::Act {
+                service,
+                action,
+                what,
+            } => self.order(&service, action, what),
+            Output::AskPledge {
+                request,
+                node,
+                agent,
+                what,
+            } => self.ask(request, node, agent, what),
+            Output::Left => {
+                self.effects.left.send_replace(true);
+            }
+            Output::Orders { service, orders } => {
+                if let Some(book) = self.effects.books.get(&service) {
+                    book.take(orders);
+                }
+            }
+            Output::Keep(_) | Output::Beat(_) | Output::AnswerPledge { .. } => {}
+        }
+    }
+
+    fn order(&self, service: &ServiceName, action: u64, what: Action) {
+        let kept = self.effects.kept.services.get(service);
+        // A restarted instance may have lost the data that it was chosen for. So a promotion is for one
+        // process only.
+        let run = match &what {
+            Action::Promote { .. } => kept.map_or(0, |kept| kept.run),
+            Action::Follow { .. }
+            | Action::Fence { .. }
+            | Action::Detach
+            | Action::Quiesce { .. }
+            | Action::Resume
+            | Action::Permit { .. }
+            | Action::Measure
+            | Action::Probe { .. } => 0,
+        };
+        let until = match &what {
+            Action::Promote { .. } | Action::Resume => Some(authority(kept)),
+            Action::Follow { .. }
+            | Action::Fence { .. }
+            | Action::Detach
+            | Action::Quiesce { .. }
+            | Action::Permit { .. }
+            | Action::Measure
+            | Action::Probe { .. } => None,
+        };
+        if let Some(slot) = self.effects.slots.get(service) {
+            slot.put(Order {
+                action,
+                what,
+                until,
+                run,
+            });
+        }
+    }
+
+    fn ask(&mut self, request: u64, from: NodeId, agent: Endpoint, what: PledgeRequest) {
+        while self.asks.try_join_next().is_some() {}
+        let answer = self.effects.answer.clone();
+        let refused = Input::PledgeAnswered {
+            request,
+            from,
+            pledged: false,
+        };
+        if self.asks.len() >= ASKS_MAX {
+            // If the channel is full too, the round of requests expires without an answer.
+            let _full = answer.try_send(refused);
+            return;
+        }
+        let within = Duration::from_millis(what.lasting.0).min(ANSWER_MOST);
+        let asker = self.asker.clone();
+        self.asks.spawn(async move {
+            let pledged = asker.ask(&agent, &what, within).await;
+            let answered = Input::PledgeAnswered {
+                request,
+                from,
+                pledged,
+            };
+            // The receiver is gone when the agent ends.
+            let _ended = answer.send(answered).await;
+        });
+    }
+}
+
+/// Until when the instance may take writes, by the latest state.
+fn authority(kept: Option<&KeptService>) -> Moment {
+    kept.map_or(Moment(0), |kept| kept.leased_until)
+}
+
+/// Whether the later state differs only in longer leases.
+fn only_leases_grew(earlier: &Kept, later: &Kept) -> bool {
+    earlier.services.len() == later.services.len()
+        && earlier.electors == later.electors
+        && earlier.rules == later.rules
+        && earlier.services.iter().all(|(name, before)| {
+            later.services.get(name).is_some_and(|after| {
+                let leased_until = before.leased_until;
+                after.leased_until >= leased_until
+                    && *before
+                        == KeptService {
+                            leased_until,
+                            ..*after
+                        }
+            })
+        })
+}
+
+fn is_order_for(output: &Output, whom: &ServiceName) -> bool {
+    matches!(output, Output::Act { service, .. } if service == whom)
+}

@@ -1,0 +1,86 @@
+//! The agent's state machine and its latest inputs, shared with the HTTP checks and the status page.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+
+use tenure_core::agent::{Agent, Feat, Input, Observation, Output};
+use tenure_core::{Moment, ServiceName};
+
+use crate::lock;
+
+/// The latest observation of an instance, and its time.
+#[derive(Debug, Clone)]
+pub(crate) struct TimedObservation {
+    pub(crate) observation: Observation,
+    pub(crate) at: Moment,
+    /// Why the latest order failed. None if it succeeded.
+    pub(crate) failure: Option<String>,
+}
+
+/// The state machine, and its latest inputs.
+#[derive(Debug)]
+pub(crate) struct Inner {
+    pub(crate) machine: Agent,
+    pub(crate) seen: BTreeMap<ServiceName, TimedObservation>,
+    /// Why the agent cannot save its state. None if it can.
+    pub(crate) unkept: Option<String>,
+}
+
+/// The lock around [`Inner`]. Hold it for microseconds only.
+#[derive(Debug)]
+pub(crate) struct SharedState(Mutex<Inner>);
+
+impl SharedState {
+    pub(crate) fn new(machine: Agent, services: impl Iterator<Item = ServiceName>) -> Self {
+        let nothing = TimedObservation {
+            observation: Observation::nothing(),
+            at: Moment(0),
+            failure: None,
+        };
+        Self(Mutex::new(Inner {
+            machine,
+            seen: services.map(|name| (name, nothing.clone())).collect(),
+            unkept: None,
+        }))
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Inner> {
+        lock(&self.0)
+    }
+}
+
+impl Inner {
+    /// Passes inputs to the state machine, and notes them for the checks.
+    pub(crate) fn handle(&mut self, now: Moment, inputs: Vec<Input>, out: &mut Vec<Output>) {
+        for input in &inputs {
+            self.note(now, input);
+        }
+        self.machine.handle_all(now, inputs, out);
+    }
+
+    fn note(&mut self, now: Moment, input: &Input) {
+        match input {
+            Input::Observed { service, seen } => {
+                if let Some(known) = self.seen.get_mut(service) {
+                    known.observation = seen.clone();
+                    known.at = now;
+                }
+            }
+            Input::Acted {
+                service, result, ..
+            } => self.acted(service, result),
+            Input::Granted(_)
+            | Input::Stored { .. }
+            | Input::PledgeAsked { .. }
+            | Input::PledgeAnswered { .. }
+            | Input::Leave
+            | Input::Tick => {}
+        }
+    }
+
+    fn acted(&mut self, service: &ServiceName, result: &Result<Feat, String>) {
+        if let Some(known) = self.seen.get_mut(service) {
+            known.failure = result.as_ref().err().cloned();
+        }
+    }
+}

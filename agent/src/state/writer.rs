@@ -1,0 +1,234 @@
+//! Saves the agent's state on a separate thread. Otherwise a disk that hangs would keep the agent from
+//! fencing.
+
+use std::io;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use tenure_core::agent::Kept;
+use tokio::sync::watch;
+
+use super::StateError;
+use crate::lock;
+
+/// The pause before a failed write is retried.
+const AGAIN_AFTER: Duration = Duration::from_millis(100);
+
+/// Writes the state so that a later agent process finds it.
+pub(crate) trait Write: FnMut(&Kept) -> Result<(), StateError> + Send + 'static {}
+
+impl<F: FnMut(&Kept) -> Result<(), StateError> + Send + 'static> Write for F {}
+
+/// Takes the states that the thread has to save.
+#[derive(Debug)]
+pub(crate) struct StateWriter {
+    shared: Arc<Shared>,
+    progress: watch::Receiver<u64>,
+    handed: u64,
+    thread: Option<JoinHandle<()>>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    queue: Mutex<Queue>,
+    /// Signals a new state in the tray.
+    put: Condvar,
+    /// Signals the end of a write, or its failure.
+    done: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// The latest state, if it is not written yet. It replaces all earlier ones.
+    wanted: Option<(u64, Kept)>,
+    written: u64,
+    trouble: Option<String>,
+    closed: bool,
+}
+
+impl Shared {
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        lock(&self.queue)
+    }
+}
+
+impl StateWriter {
+    /// Starts the thread, which saves each state with `write`.
+    ///
+    /// # Errors
+    /// The system's error if it cannot start a thread.
+    pub(crate) fn start(write: impl Write) -> io::Result<Self> {
+        let shared = Arc::new(Shared {
+            queue: Mutex::default(),
+            put: Condvar::new(),
+            done: Condvar::new(),
+        });
+        let (tell, progress) = watch::channel(0);
+        let its_desk = shared.clone();
+        let thread = std::thread::Builder::new()
+            .name("tenure-keeper".to_owned())
+            .spawn(move || work(write, &its_desk, &tell))?;
+        Ok(Self {
+            shared,
+            progress,
+            handed: 0,
+            thread: Some(thread),
+        })
+    }
+
+    /// Hands over a state to save, and returns its number. It replaces a state that is not written yet.
+    pub(crate) fn keep(&mut self, kept: Kept) -> u64 {
+        self.handed += 1;
+        self.shared.queue().wanted = Some((self.handed, kept));
+        self.shared.put.notify_one();
+        self.handed
+    }
+
+    /// Whether the state with this number, or a later one, is written. Waits at most `within` for it.
+    pub(crate) fn is_kept(&self, number: u64, within: Duration) -> bool {
+        let queue = self.shared.queue();
+        let open = |queue: &mut Queue| queue.written < number && queue.trouble.is_none();
+        let waited = self.shared.done.wait_timeout_while(queue, within, open);
+        let (queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        queue.written >= number
+    }
+
+    /// Waits until another state is written. May be cancelled and called again.
+    pub(crate) async fn progress(&mut self) {
+        if self.progress.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Why the latest write failed. None if it succeeded.
+    pub(crate) fn trouble(&self) -> Option<String> {
+        self.shared.queue().trouble.clone()
+    }
+}
+
+impl Drop for StateWriter {
+    /// Waits until the last state is written. Does not wait for a disk that hangs.
+    fn drop(&mut self) {
+        self.shared.queue().closed = true;
+        self.shared.put.notify_one();
+        let settled = self.is_kept(self.handed, AGAIN_AFTER);
+        if settled && let Some(thread) = self.thread.take() {
+            let _ended = thread.join();
+        }
+    }
+}
+
+fn work(mut write: impl Write, shared: &Shared, tell: &watch::Sender<u64>) {
+    while let Some((number, kept)) = next(shared) {
+        let written = write(&kept);
+        let mut queue = shared.queue();
+        match written {
+            Ok(()) => {
+                if queue.trouble.take().is_some() {
+                    tracing::info!("the agent can save its state again");
+                }
+                queue.written = number;
+                drop(queue);
+                tell.send_replace(number);
+                shared.done.notify_all();
+            }
+            Err(why) => {
+                let why = why.to_string();
+                if queue.trouble.as_ref() != Some(&why) {
+                    tracing::error!(
+                        %why,
+                        "the agent cannot save its state: it takes no new role and pledges nothing"
+                    );
+                }
+                queue.trouble = Some(why);
+                queue.wanted.get_or_insert((number, kept));
+                shared.done.notify_all();
+                if queue.closed {
+                    return;
+                }
+                drop(queue);
+                std::thread::sleep(AGAIN_AFTER);
+            }
+        }
+    }
+}
+
+/// Waits for the next state to write. None once the [`StateWriter`] is dropped.
+fn next(shared: &Shared) -> Option<(u64, Kept)> {
+    let queue = shared.queue();
+    let idle = |queue: &mut Queue| queue.wanted.is_none() && !queue.closed;
+    let queue = shared.put.wait_while(queue, idle);
+    queue.unwrap_or_else(PoisonError::into_inner).wanted.take()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::{Folder, StateFile};
+    use tenure_core::agent::KeptService;
+    use tenure_core::{Epoch, NodeId, ServiceName};
+
+    fn kept(epoch: u64) -> Kept {
+        let service = KeptService {
+            epoch: Epoch(epoch),
+            ..KeptService::default()
+        };
+        Kept {
+            services: [(ServiceName::new("a").unwrap(), service)].into(),
+            ..Kept::default()
+        }
+    }
+
+    fn writer(mut file: StateFile) -> StateWriter {
+        StateWriter::start(move |kept: &Kept| file.write(kept)).unwrap()
+    }
+
+    #[tokio::test]
+    async fn what_was_handed_over_last_is_written() {
+        let place = tempfile::tempdir().unwrap();
+        let folder = Folder::open(place.path()).unwrap();
+        let open = || StateFile::open(&folder, "boot", NodeId(1), 1).unwrap();
+        let mut writer = writer(open().0);
+        let bound = Duration::from_secs(30);
+        for epoch in 1..=100 {
+            let number = writer.keep(kept(epoch));
+            if epoch % 10 == 0 {
+                assert!(writer.is_kept(number, bound));
+                assert_eq!(open().1, Some(kept(epoch)));
+            }
+        }
+        tokio::time::timeout(bound, writer.progress())
+            .await
+            .unwrap();
+        let last = writer.keep(kept(101));
+        drop(writer);
+        assert!(last > 100);
+        assert_eq!(open().1, Some(kept(101)), "also when it was the last");
+    }
+
+    #[test]
+    fn a_write_that_fails_is_told_and_tried_again() {
+        let place = tempfile::tempdir().unwrap();
+        let folder = Folder::open(place.path()).unwrap();
+        let (file, _) = StateFile::open(&folder, "boot", NodeId(1), 1).unwrap();
+        let mut writer = writer(file);
+        let huge = (0..400).map(|at| {
+            let name = format!("{}-{at:03}", "n".repeat(59));
+            (ServiceName::new(&name).unwrap(), KeptService::default())
+        });
+        let huge = Kept {
+            services: huge.collect(),
+            ..Kept::default()
+        };
+        let number = writer.keep(huge);
+        assert!(!writer.is_kept(number, Duration::from_secs(30)));
+        assert!(writer.trouble().unwrap().contains("its place"));
+        let number = writer.keep(kept(2));
+        let bound = std::time::Instant::now() + Duration::from_secs(30);
+        while !writer.is_kept(number, Duration::from_millis(1)) {
+            assert!(std::time::Instant::now() < bound, "never written");
+        }
+        assert_eq!(writer.trouble(), None);
+    }
+}

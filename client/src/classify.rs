@@ -1,0 +1,219 @@
+//! Decides whether a failed attempt is worth a retry, and at which server.
+
+use crate::{Error, Refusal, ServerAddress};
+use std::error::Error as _;
+use tenure_core::{Reject, RejectCode, ServerId};
+use tenure_proto::{
+    refusal::refusal,
+    v1::{self, refusal::Reason},
+};
+use tonic::{Code, ConnectError, Status};
+
+/// The meaning of a failed attempt.
+#[derive(Debug)]
+pub(crate) enum Classified {
+    /// A retry cannot help.
+    Final(Error),
+    /// The server is not the leader, and named this one. The call had no effect.
+    Elsewhere(ServerAddress, String),
+    /// This server, or the whole cluster, cannot carry the call out now. The call had no effect.
+    NotNow(Error),
+    /// There was no answer. If `sent` is false, the call had no effect.
+    Broken { sent: bool, why: String },
+}
+
+pub(crate) fn classify(status: &Status) -> Classified {
+    match refusal(status) {
+        Some(refusal) => classify_refusal(refusal),
+        None => classify_bare(status),
+    }
+}
+
+/// Judges a status without a refusal. It comes from the transport, from a proxy, or from a foreign server.
+fn classify_bare(status: &Status) -> Classified {
+    let why = sentence(status);
+    match status.code() {
+        Code::Unavailable
+        | Code::Unknown
+        | Code::Internal
+        | Code::Cancelled
+        | Code::DeadlineExceeded
+        | Code::Aborted
+        // After a long pause, a server may see many cancelled requests at once. It then closes the connection
+        // with "enhance your calm". Requests that it has already accepted fail with this code too.
+        | Code::ResourceExhausted
+        | Code::DataLoss => Classified::Broken {
+            sent: !is_connect_error(status),
+            why,
+        },
+        Code::Ok
+        | Code::InvalidArgument
+        | Code::NotFound
+        | Code::AlreadyExists
+        | Code::PermissionDenied
+        | Code::FailedPrecondition
+        | Code::OutOfRange
+        | Code::Unimplemented
+        | Code::Unauthenticated => Classified::Final(Error::Refused {
+            reason: Refusal::Other,
+            detail: why,
+            leader: None,
+        }),
+    }
+}
+
+/// The message of the status with its causes. For transport errors, the causes say most.
+pub(crate) fn sentence(status: &Status) -> String {
+    let mut words = if status.message().is_empty() {
+        status.code().to_string()
+    } else {
+        status.message().to_owned()
+    };
+    let mut cause = status.source();
+    while let Some(error) = cause {
+        let text = error.to_string();
+        if !words.contains(&text) {
+            words.push_str(": ");
+            words.push_str(&text);
+        }
+        cause = error.source();
+    }
+    words
+}
+
+fn is_connect_error(status: &Status) -> bool {
+    let mut cause = status.source();
+    while let Some(error) = cause {
+        if error.is::<ConnectError>() {
+            return true;
+        }
+        cause = error.source();
+    }
+    false
+}
+
+fn classify_refusal(refusal: v1::Refusal) -> Classified {
+    let leader = refusal.leader.map(|hint| ServerAddress {
+        id: ServerId(hint.id),
+        api: hint.api,
+    });
+    let detail = refusal.detail;
+    let refused = |reason| Error::Refused {
+        reason,
+        detail: detail.clone(),
+        leader: leader.clone(),
+    };
+    match Reason::try_from(refusal.reason).unwrap_or(Reason::Unspecified) {
+        Reason::NotLeader => match leader {
+            Some(leader) => Classified::Elsewhere(leader, detail),
+            None => Classified::NotNow(refused(Refusal::NotLeader)),
+        },
+        Reason::NoLeader => Classified::NotNow(refused(Refusal::NoLeader)),
+        Reason::Rejected => classify_reject(refusal.reject, detail),
+        Reason::OutcomeUnknown => Classified::Broken {
+            sent: true,
+            why: detail,
+        },
+        Reason::TooStale => Classified::NotNow(refused(Refusal::TooStale {
+            age_ms: refusal.age_ms,
+        })),
+        Reason::Invalid => Classified::Final(Error::Invalid(detail)),
+        Reason::ShuttingDown => Classified::NotNow(refused(Refusal::ShuttingDown)),
+        Reason::Overloaded => Classified::NotNow(refused(Refusal::Overloaded)),
+        Reason::NotFormed => Classified::NotNow(refused(Refusal::NotFormed)),
+        Reason::NotFound => Classified::Final(refused(Refusal::NotFound)),
+        Reason::Membership => Classified::Final(refused(Refusal::Membership)),
+        Reason::NoQuorum => Classified::NotNow(refused(Refusal::NoQuorum)),
+        Reason::Held => classify_hold(refusal.hold, detail, leader),
+        Reason::Unspecified => Classified::Final(refused(Refusal::Other)),
+    }
+}
+
+fn classify_hold(
+    hold: Option<v1::Hold>,
+    detail: String,
+    leader: Option<ServerAddress>,
+) -> Classified {
+    let (code, detail) = match hold {
+        Some(hold) => (hold.code, hold.why),
+        None => (0, detail),
+    };
+    Classified::Final(Error::Refused {
+        reason: Refusal::Held { code },
+        detail,
+        leader,
+    })
+}
+
+fn classify_reject(wire: Option<v1::Reason>, detail: String) -> Classified {
+    match wire.map(Reject::try_from) {
+        Some(Ok(reject)) if reject.code == RejectCode::RequestWindowFull => {
+            Classified::NotNow(Error::Rejected(reject))
+        }
+        Some(Ok(reject)) => Classified::Final(Error::Rejected(reject)),
+        Some(Err(_)) | None => Classified::Final(Error::Refused {
+            reason: Refusal::RejectedForNewReason,
+            detail,
+            leader: None,
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tenure_proto::refusal::{because, status};
+
+    #[test]
+    fn a_reason_of_a_newer_server_keeps_its_sentence() {
+        let newer = v1::Refusal {
+            reject: Some(v1::Reason {
+                code: "on_the_moon".to_owned(),
+                ..v1::Reason::default()
+            }),
+            ..because(Reason::Rejected, "node a is on the moon")
+        };
+        let Classified::Final(error) = classify(&status(Code::FailedPrecondition, newer)) else {
+            panic!("a reject is final");
+        };
+        assert_eq!(error.to_string(), "refused: node a is on the moon");
+        let mut unknown = because(Reason::Unspecified, "so it is");
+        unknown.reason = 77;
+        let Classified::Final(error) = classify(&status(Code::FailedPrecondition, unknown)) else {
+            panic!("an unknown reason is final");
+        };
+        assert_eq!(error.to_string(), "refused: so it is");
+        assert!(!error.is_retryable() && !error.may_have_happened());
+    }
+
+    #[test]
+    fn what_may_have_been_sent_is_told_from_what_was_not() {
+        let refused = ConnectError("connection refused".into());
+        let connect = Status::from_error(Box::new(refused));
+        assert!(matches!(
+            classify(&connect),
+            Classified::Broken { sent: false, .. }
+        ));
+        let cut = Status::unavailable("connection reset");
+        assert!(matches!(
+            classify(&cut),
+            Classified::Broken { sent: true, .. }
+        ));
+        let calm = Status::resource_exhausted(
+            "h2 protocol error: connection error received: enhance your calm",
+        );
+        assert!(matches!(
+            classify(&calm),
+            Classified::Broken { sent: true, .. }
+        ));
+        let unknown = status(Code::Unknown, because(Reason::OutcomeUnknown, "x"));
+        assert!(matches!(
+            classify(&unknown),
+            Classified::Broken { sent: true, .. }
+        ));
+        assert!(matches!(
+            classify(&Status::unimplemented("x")),
+            Classified::Final(_)
+        ));
+    }
+}

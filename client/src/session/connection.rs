@@ -1,0 +1,176 @@
+//! The session with one server. It is opened again whenever it ends.
+
+use super::sessions::SessionStates;
+use crate::{
+    classify::sentence,
+    servers::{ANSWER_BYTES_MAX, Server},
+    shared::Shared,
+};
+use futures::{Stream, StreamExt, stream};
+use std::{sync::Arc, time::Duration};
+use tenure_core::{Endpoint, Grant, Heartbeat, Member, ServerId};
+use tenure_proto::net;
+use tenure_proto::v1::{self, member_message, server_message, session_client::SessionClient};
+use tokio::{
+    sync::{mpsc, oneshot, watch},
+    time::{Instant, timeout},
+};
+use tonic::{Streaming, transport::Channel};
+
+/// The pauses before a session is opened again. They double each time, until a session has lasted.
+const PAUSE_FIRST: Duration = Duration::from_millis(10);
+const PAUSE_LONGEST: Duration = Duration::from_millis(500);
+
+/// After a session that lasted this long, the next pause is the shortest again.
+const LASTED: Duration = Duration::from_secs(1);
+
+/// Interval and timeout of keepalive pings. A broken connection must be dropped soon, because TCP resends its
+/// data at growing intervals, and heartbeats would arrive late.
+const KEEPALIVE: Duration = Duration::from_millis(500);
+const KEEPALIVE_ANSWER: Duration = Duration::from_secs(1);
+
+/// The data that all sessions of a member share.
+#[derive(Clone)]
+pub(super) struct SessionTask {
+    pub(super) shared: Arc<Shared>,
+    pub(super) member: Member,
+    pub(super) session: u64,
+    pub(super) cluster: String,
+    pub(super) beats: watch::Receiver<Option<Arc<Heartbeat>>>,
+    pub(super) grants: mpsc::Sender<Grant>,
+    pub(super) session_states: SessionStates,
+}
+
+impl SessionTask {
+    /// Records the state of the session with a server. Ignores a server that was removed.
+    fn note(&self, api: &Endpoint, server: Option<ServerId>, trouble: Option<String>) {
+        let mut attended = self.session_states.lock();
+        if let Some(now) = attended.get_mut(api) {
+            now.server = server;
+            now.trouble = trouble;
+        }
+    }
+
+    /// Keeps a session with one server open, until the future is dropped.
+    pub(super) async fn attend(self, server: Arc<Server>) {
+        let api = server.endpoint().clone();
+        let mut pause = PAUSE_FIRST;
+        let mut said = String::new();
+        loop {
+            let began = Instant::now();
+            let why = self.hold(&server, &api).await;
+            if began.elapsed() >= LASTED {
+                pause = PAUSE_FIRST;
+            }
+            if why != said {
+                tracing::info!(%api, %why, "no session with a server");
+                said.clone_from(&why);
+            }
+            self.note(&api, None, Some(why));
+            tokio::time::sleep(self.shared.backoff.jittered(pause)).await;
+            pause = (pause * 2).min(PAUSE_LONGEST);
+        }
+    }
+
+    /// Runs one session until it ends. Returns the reason.
+    async fn hold(&self, server: &Server, api: &Endpoint) -> String {
+        // A broken connection may not notice its end. Dropping `_open` ends the stream of heartbeats with
+        // this attempt.
+        let (_open, ended) = oneshot::channel();
+        let (id, mut answers) = match self.open(server, ended).await {
+            Ok(opened) => opened,
+            Err(why) => return why,
+        };
+        tracing::debug!(%api, server = %id, "session opened");
+        self.note(api, Some(id), None);
+        loop {
+            let grant = match next(&mut answers).await {
+                Ok(server_message::Kind::Grant(grant)) => grant,
+                Ok(server_message::Kind::Welcome(_)) => continue,
+                Err(why) => return why,
+            };
+            let grant = match Grant::try_from(grant) {
+                Ok(grant) => grant,
+                Err(why) => return format!("cannot read a grant of server {id}: {why}"),
+            };
+            self.session_states.granted();
+            // Waiting here only holds back the stream of this server.
+            if self.grants.send(grant).await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Opens a separate connection for the session. On a shared one, reads and watches would delay
+    /// heartbeats.
+    async fn open(
+        &self,
+        server: &Server,
+        ended: oneshot::Receiver<()>,
+    ) -> Result<(ServerId, Streaming<v1::ServerMessage>), String> {
+        let options = &self.shared.options;
+        let target = server.target().clone();
+        let target = target
+            .http2_keep_alive_interval(KEEPALIVE)
+            .keep_alive_timeout(KEEPALIVE_ANSWER);
+        let silent = |_| format!("server {} does not answer", server.api());
+        let connected = timeout(options.connect, net::connect(&target)).await;
+        let channel: Channel = match connected.map_err(silent)? {
+            Ok(channel) => channel,
+            Err(why) => return Err(sentence(&tonic::Status::from_error(why.into()))),
+        };
+        let mut client = SessionClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let asked = timeout(options.attempt, client.attend(self.messages(ended))).await;
+        let answers = asked.map_err(silent)?.map_err(|status| sentence(&status));
+        let mut answers = answers?.into_inner();
+        match timeout(options.attempt, next(&mut answers))
+            .await
+            .map_err(silent)??
+        {
+            server_message::Kind::Welcome(welcome) => Ok((ServerId(welcome.server), answers)),
+            server_message::Kind::Grant(_) => Err("the first message was no welcome".into()),
+        }
+    }
+
+    /// The messages to a server: a hello, and then the latest heartbeat whenever the connection is ready. A
+    /// slow server skips the heartbeats in between.
+    fn messages(
+        &self,
+        ended: oneshot::Receiver<()>,
+    ) -> impl Stream<Item = v1::MemberMessage> + Send + 'static {
+        let hello = member_message::Kind::Hello(v1::Hello {
+            cluster: self.cluster.clone(),
+            member: Some(self.member.into()),
+            session: self.session,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+        });
+        let mut beats = self.beats.clone();
+        beats.mark_changed();
+        let beats = stream::unfold(beats, |mut beats| async move {
+            loop {
+                beats.changed().await.ok()?;
+                let beat = beats.borrow_and_update().clone();
+                if let Some(beat) = beat {
+                    let kind = member_message::Kind::Beat(beat.as_ref().into());
+                    return Some((kind, beats));
+                }
+            }
+        });
+        stream::iter([hello])
+            .chain(beats)
+            .take_until(ended)
+            .map(|kind| v1::MemberMessage { kind: Some(kind) })
+    }
+}
+
+/// The next message of a kind that this build knows.
+async fn next(answers: &mut Streaming<v1::ServerMessage>) -> Result<server_message::Kind, String> {
+    loop {
+        match answers.message().await {
+            Ok(Some(v1::ServerMessage { kind: Some(kind) })) => return Ok(kind),
+            Ok(Some(v1::ServerMessage { kind: None })) => {}
+            Ok(None) => return Err("the server ended the session".to_owned()),
+            Err(status) => return Err(sentence(&status)),
+        }
+    }
+}
