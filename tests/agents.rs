@@ -291,3 +291,24 @@ async fn the_agent_sets_the_endpoint_of_its_instance() {
     agent.stop().await.expect("it ends as it was told to");
     site.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_with_a_changed_weight_joins_once() {
+    use tenure_client::member::{NodeSpec, join};
+
+    let site = Site::start().await;
+    let mut spec = NodeSpec {
+        cluster: CLUSTER.to_owned(),
+        name: tenure_core::NodeName::new("extra").expect("a name"),
+        id: None,
+        zone: None,
+        labels: None,
+        weight: None,
+    };
+    let first = join(&site.client, &spec).await.expect("it joins").member;
+    (spec.id, spec.weight) = (Some(first.node), Some(7));
+    let second = tokio::time::timeout(BOUND, join(&site.client, &spec)).await;
+    let second = second.expect("the update is accepted").expect("it joins");
+    assert_eq!(second.member.incarnation, first.incarnation.next());
+    site.stop().await;
+}
