@@ -24,14 +24,16 @@ const SERVER_AFTER: Duration = Duration::from_secs(5);
 const AGENT_AFTER: Duration = Duration::from_secs(1);
 
 /// Whether the processes must stop, and how.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Stop {
+    #[default]
     Not,
     InOrder,
     AtOnce,
 }
 
 /// Processes of one kind, each with a task that restarts it.
+#[derive(Default)]
 struct Group {
     tasks: JoinSet<()>,
     stop: watch::Sender<Stop>,
@@ -65,9 +67,7 @@ impl Supervisor {
         };
         for id in folder.ids() {
             let arguments = with_config(&["server"], &folder.config(id));
-            let start = supervisor.how(arguments, folder.log(id));
-            let care = Care::of(Who::Server(id), start, SERVER_AFTER, &supervisor.sender);
-            supervisor.servers.begin(care)?;
+            supervisor.spawn(Who::Server(id), arguments, folder.log(id))?;
         }
         Ok(supervisor)
     }
@@ -88,19 +88,31 @@ impl Supervisor {
                     arguments
                 }
             };
-            let start = self.how(arguments, folder.agent_log(node));
-            let care = Care::of(Who::Agent(node), start, AGENT_AFTER, &self.sender);
-            self.agents.begin(care)?;
+            self.spawn(Who::Agent(node), arguments, folder.agent_log(node))?;
         }
         Ok(())
     }
 
-    fn how(&self, arguments: Vec<OsString>, log: PathBuf) -> Start {
-        Start {
-            program: self.program.clone(),
-            arguments,
-            log,
-        }
+    /// Starts a process, and the task that restarts it.
+    fn spawn(&mut self, who: Who, arguments: Vec<OsString>, log: PathBuf) -> Result<(), Failure> {
+        let (group, again_after) = match who {
+            Who::Server(_) => (&mut self.servers, SERVER_AFTER),
+            Who::Agent(_) | Who::Store(..) => (&mut self.agents, AGENT_AFTER),
+        };
+        let restarter = Restarter {
+            who,
+            start: Start {
+                program: self.program.clone(),
+                arguments,
+                log,
+            },
+            again_after,
+            events: self.sender.clone(),
+            stop: group.stop.subscribe(),
+        };
+        let running = restarter.spawn(false)?;
+        group.tasks.spawn(restarter.run(running));
+        Ok(())
     }
 
     /// Stops the agents with SIGTERM, or kills them after another signal. No agent starts an instance
@@ -123,28 +135,7 @@ fn with_config(command: &[&str], config: &Path) -> Vec<OsString> {
     arguments
 }
 
-impl Default for Group {
-    fn default() -> Self {
-        Self {
-            tasks: JoinSet::new(),
-            stop: watch::Sender::new(Stop::Not),
-        }
-    }
-}
-
 impl Group {
-    fn begin(&mut self, mut care: Care) -> Result<(), Failure> {
-        care.stop = self.stop.subscribe();
-        let running = care.start.spawn()?;
-        care.tell(Event::Started {
-            who: care.who,
-            pid: running.pid,
-            again: false,
-        });
-        self.tasks.spawn(care.run(running));
-        Ok(())
-    }
-
     async fn stop(&mut self, in_order: bool, signals: &mut signals::Stop) {
         self.stop.send_replace(if in_order {
             Stop::InOrder
@@ -161,7 +152,7 @@ impl Group {
 }
 
 /// The data of the task that restarts one process.
-struct Care {
+struct Restarter {
     who: Who,
     start: Start,
     again_after: Duration,
@@ -169,20 +160,12 @@ struct Care {
     stop: watch::Receiver<Stop>,
 }
 
-impl Care {
-    fn of(
-        who: Who,
-        start: Start,
-        again_after: Duration,
-        events: &mpsc::UnboundedSender<Event>,
-    ) -> Self {
-        Self {
-            who,
-            start,
-            again_after,
-            events: events.clone(),
-            stop: watch::Sender::new(Stop::Not).subscribe(),
-        }
+impl Restarter {
+    fn spawn(&self, again: bool) -> Result<Running, Failure> {
+        let running = self.start.spawn()?;
+        let (who, pid) = (self.who, running.pid);
+        self.tell(Event::Started { who, pid, again });
+        Ok(running)
     }
 
     fn tell(&self, event: Event) {
@@ -190,12 +173,11 @@ impl Care {
         let _unheard = self.events.send(event);
     }
 
-    async fn run(mut self, first: Running) {
-        let mut running = first;
+    async fn run(mut self, mut running: Running) {
         loop {
             let status = tokio::select! {
                 status = running.ended() => status,
-                how = told(&mut self.stop) => return self.end(running, how).await,
+                how = stop_requested(&mut self.stop) => return self.end(running, how).await,
             };
             self.tell(Event::Died {
                 who: self.who,
@@ -206,20 +188,15 @@ impl Care {
             running = loop {
                 tokio::select! {
                     () = tokio::time::sleep(self.again_after) => {}
-                    _ = told(&mut self.stop) => return,
+                    _ = stop_requested(&mut self.stop) => return,
                 }
-                match self.start.spawn() {
+                match self.spawn(true) {
                     Ok(running) => break running,
                     Err(failure) => self.tell(Event::Trouble {
                         what: failure.to_string(),
                     }),
                 }
             };
-            self.tell(Event::Started {
-                who: self.who,
-                pid: running.pid,
-                again: true,
-            });
         }
     }
 
@@ -235,7 +212,7 @@ impl Care {
     }
 }
 
-async fn told(stop: &mut watch::Receiver<Stop>) -> Stop {
+async fn stop_requested(stop: &mut watch::Receiver<Stop>) -> Stop {
     // The sender is gone only when `dev` ends.
     stop.wait_for(|how| *how != Stop::Not)
         .await
