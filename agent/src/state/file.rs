@@ -268,7 +268,7 @@ mod tests {
         bytes[4_096..4_114].copy_from_slice(head);
         bytes[4_114..4_114 + body.len()].copy_from_slice(body.as_bytes());
         std::fs::write(folder.file(FILE), bytes).unwrap();
-        let refused = KeptFile::open(&folder, "boot", NodeId(3), 1);
+        let refused = StateFile::open(&folder, "boot", NodeId(3), 1);
         assert!(matches!(
             refused,
             Err(StateError::UnknownVersion { found: 1, .. })

@@ -48,6 +48,7 @@ mod pause;
 mod permit;
 mod probe;
 mod process;
+mod receiver;
 mod reclone;
 mod rejoin;
 mod report;

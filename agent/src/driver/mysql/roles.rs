@@ -1,11 +1,10 @@
 //! Promotes and detaches the instance, and reports its position.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tenure_core::agent::Feat;
 use tenure_core::{Endpoint, Epoch, Position};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::dialect::Dialect;
 use super::gtid::Gtids;
@@ -22,12 +21,6 @@ const APPLIES_WITHIN: Duration = Duration::from_millis(200);
 /// How long a survey waits for the instance to apply what it received. After that the instance answers
 /// anyway.
 const SURVEY_PATIENCE: Duration = Duration::from_millis(100);
-/// How long a killed receiver thread may take to end.
-const RECEIVER_GONE_WITHIN: Duration = Duration::from_millis(200);
-const LOOK_EVERY: Duration = Duration::from_millis(2);
-/// How long a replica of a frozen primary takes to stop receiving. MariaDB 11 and later first try for a
-/// second to end their connection at the primary.
-const STOPS_RECEIVING_WITHIN: Duration = Duration::from_millis(1_500);
 
 impl Mysql {
     /// Promotes the instance in four steps. It applies what was received, and writes the new epoch into the
@@ -79,22 +72,7 @@ impl Mysql {
                 }
             }
         } else {
-            let none = dialect.semi_sync(0);
-            let stop = match own.replica {
-                Some(_) => dialect.stop_replication(),
-                None => "DO 0",
-            };
-            let half_open = dialect.half_open();
-            if dialect == Dialect::MySql && !self.prepared {
-                // `none` sets variables that exist only after the plug-ins are installed.
-                let text = format!("{stop}; {half_open}");
-                self.send_despite_locks("stopping replication", &text)
-                    .await?;
-                self.install_plugins(dialect).await?;
-            }
-            let text = format!("{stop}; {half_open}; {none}");
-            self.send_despite_locks("stopping replication", &text)
-                .await?;
+            self.stop_following(dialect, &own).await?;
             self.prepare(dialect).await?;
             self.write_epoch(dialect, epoch, &own.done, true).await?;
             let text = format!("{semi}; {}", dialect.open());
@@ -111,6 +89,31 @@ impl Mysql {
         self.supervisor.fence_due = false;
         self.supervisor.probe().turn(Some(epoch));
         Ok(Feat::Done)
+    }
+
+    /// Stops replication, and lets the agent write without a wait for replicas. Clients still cannot write.
+    async fn stop_following(
+        &mut self,
+        dialect: Dialect,
+        own: &Replication,
+    ) -> Result<(), DriverError> {
+        let none = dialect.semi_sync(0);
+        let stop = match own.replica {
+            Some(_) => dialect.stop_replication(),
+            None => "DO 0",
+        };
+        let half_open = dialect.half_open();
+        if dialect == Dialect::MySql && !self.prepared {
+            // `none` sets variables that exist only after the plug-ins are installed.
+            let text = format!("{stop}; {half_open}");
+            self.send_despite_locks("stopping replication", &text)
+                .await?;
+            self.install_plugins(dialect).await?;
+        }
+        let text = format!("{stop}; {half_open}; {none}");
+        self.send_despite_locks("stopping replication", &text)
+            .await?;
+        Ok(())
     }
 
     /// Waits until the instance has applied what it received. Ends all clients if a lock blocks this.
@@ -267,46 +270,6 @@ impl Mysql {
         let all = own.all();
         let beyond = all.has_all_of(&source.from);
         beyond.then(|| lineage::position(source.epoch, &all))?
-    }
-
-    /// Stops receiving. While the primary is silent, MariaDB's receiver thread takes two seconds to notice
-    /// the statement. The same happens if the thread is just ending. So the agent first kills the thread and
-    /// waits until it is gone.
-    pub(super) async fn receives_no_more(&mut self, dialect: Dialect) -> Result<(), DriverError> {
-        if dialect == Dialect::MariaDb {
-            self.end_receiver().await?;
-        }
-        // With a shorter timeout, the next attempt would have to wait until this one ends.
-        let within = self.settings.answer_within.max(STOPS_RECEIVING_WITHIN);
-        let asked = self
-            .acting
-            .ask(&self.connector, dialect.stop_receiving(), within);
-        let what = "stopping the receiver";
-        match asked.await {
-            Ok(_) => Ok(()),
-            Err(trouble) => Err(trouble.about(&self.connector.endpoint, what)),
-        }
-    }
-
-    async fn end_receiver(&mut self) -> Result<(), DriverError> {
-        const THREADS: &str = "SELECT ID AS id FROM information_schema.PROCESSLIST \
-                               WHERE COMMAND = 'Slave_IO'";
-        let until = Instant::now() + RECEIVER_GONE_WITHIN;
-        let mut ended = BTreeSet::new();
-        loop {
-            let answers = self.send("the query for receiver threads", THREADS).await?;
-            let receivers = answers.iter().flatten().filter_map(|row| row.number("id"));
-            let receivers: Vec<u64> = receivers.collect();
-            if receivers.is_empty() || Instant::now() >= until {
-                return Ok(());
-            }
-            for id in receivers {
-                if ended.insert(id) {
-                    self.end_connection(id).await?;
-                }
-            }
-            sleep(LOOK_EVERY).await;
-        }
     }
 
     pub(super) async fn detach(&mut self) -> Result<Feat, DriverError> {
