@@ -49,7 +49,7 @@ fn commands_without_a_proof_are_rejected_once_agents_report_roles() {
         let mut world = World::small();
         let [first, second] = commands(&world);
         world.must(if which == 0 { first } else { second });
-        let mut world = serving(risen());
+        let mut world = serving(World::small());
         for command in commands(&world) {
             let Outcome::Rejected(reject) = world.apply(command).outcome else {
                 panic!("agents keep it");

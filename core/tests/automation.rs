@@ -38,7 +38,7 @@ fn on_node(node: u64) -> Scope {
 /// I20: a lease granted under an earlier, longer setting may still run.
 #[test]
 fn the_longest_lease_is_remembered() {
-    let mut world = risen();
+    let mut world = World::small();
     for (lease, earlier) in [
         (2_500, 0),
         (300, 2_500),
@@ -62,7 +62,7 @@ fn the_longest_lease_is_remembered() {
 fn setting_the_automation() {
     let invalid = || Rejects(RejectCode::Invalid, Subject::Automation, None);
     table_on(
-        &risen(),
+        &World::small(),
         [
             (
                 "changed",
@@ -121,7 +121,7 @@ fn setting_the_automation() {
 
 #[test]
 fn a_change_records_its_revision() {
-    let mut world = risen();
+    let mut world = World::small();
     world.must(set(0, |it| it.storm_budget = 3));
     let at = world.at(&Key::Automation);
     assert_eq!(
@@ -138,7 +138,7 @@ fn a_change_records_its_revision() {
 }
 
 fn paused() -> World {
-    let mut world = risen();
+    let mut world = World::small();
     for scope in [Scope::Cluster, on_service("sql"), on_node(2)] {
         world.must(pause(scope, None, "a move"));
     }
@@ -256,7 +256,7 @@ fn resuming() {
 /// I19: a removed service or node has no pause.
 #[test]
 fn a_pause_is_removed_with_its_service_or_node() {
-    let mut world = risen();
+    let mut world = World::small();
     for scope in [on_service("git"), on_node(4)] {
         world.must(pause(scope, None, ""));
     }
@@ -275,7 +275,7 @@ fn a_pause_is_removed_with_its_service_or_node() {
 
 #[test]
 fn pauses_are_bounded() {
-    let mut world = risen();
+    let mut world = World::small();
     let one = Pause {
         scope: Scope::Cluster,
         until: None,

@@ -160,11 +160,6 @@ impl World {
     }
 }
 
-/// The small world.
-pub fn risen() -> World {
-    World::small()
-}
-
 /// Settings of a feature level that allows no command but the one that raises it.
 pub fn level_0() -> tenure_core::Record {
     let settings = tenure_core::Settings {

@@ -29,7 +29,7 @@ fn now(world: &World) -> Assignment {
 
 #[test]
 fn setting_the_members() {
-    let world = risen();
+    let world = World::small();
     let at = world.at_assignment("sql");
     table_on(
         &world,
@@ -61,7 +61,7 @@ fn setting_the_members() {
 
 #[test]
 fn invalid_members_are_rejected() {
-    let world = risen();
+    let world = World::small();
     let at = world.at_assignment("sql");
     let idle = world.at_assignment("idle");
     let bad = |name| Rejects(RejectCode::BadInSyncSet, name, None);
@@ -135,7 +135,7 @@ fn invalid_members_are_rejected() {
 /// Otherwise two decisions on the same members could both be committed.
 #[test]
 fn a_change_of_the_members_outdates_earlier_decisions() {
-    let mut world = risen();
+    let mut world = World::small();
     let at = world.at_assignment("sql");
     world.must(set("sql", 1, at, &[1, 2], &[3]));
     let reject = world.must_reject(set("sql", 1, at, &[1, 2, 3], &[]));
@@ -144,7 +144,7 @@ fn a_change_of_the_members_outdates_earlier_decisions() {
 
 #[test]
 fn an_instance_set_in_sync_by_hand_leaves_syncing() {
-    let mut world = risen();
+    let mut world = World::small();
     world.must(set("sql", 1, world.at_assignment("sql"), &[1], &[2, 3]));
     world.must(set_in_sync("sql", 1, world.at_assignment("sql"), &[1, 2]));
     assert_eq!(
@@ -155,7 +155,7 @@ fn an_instance_set_in_sync_by_hand_leaves_syncing() {
 
 #[test]
 fn an_instance_that_is_removed_acknowledges_no_more() {
-    let mut world = risen();
+    let mut world = World::small();
     world.must(set("sql", 1, world.at_assignment("sql"), &[1, 2], &[3]));
     for (node, left) in [(3, nodes(&[1, 2])), (2, nodes(&[1]))] {
         world.must(Command::RemoveInstance {
@@ -172,14 +172,14 @@ fn an_instance_that_is_removed_acknowledges_no_more() {
 
 #[test]
 fn a_primary_named_by_hand_leaves_syncing() {
-    let mut world = risen();
+    let mut world = World::small();
     world.must(set("sql", 1, world.at_assignment("sql"), &[1, 2], &[3]));
     world.must(set_primary("sql", 2, 1));
     assert_eq!(
         (now(&world).in_sync, now(&world).syncing),
         (nodes(&[1, 2]), nodes(&[3]))
     );
-    let mut world = risen();
+    let mut world = World::small();
     world.must(set("sql", 1, world.at_assignment("sql"), &[1, 2], &[3]));
     world.must(Command::SetPrimary {
         service: service("sql"),
@@ -195,7 +195,7 @@ fn a_primary_named_by_hand_leaves_syncing() {
 }
 
 fn promoted() -> World {
-    let mut world = risen();
+    let mut world = World::small();
     world.must(said().command());
     world
 }

@@ -88,7 +88,7 @@ pub fn now(world: &World, name: &str) -> Assignment {
 #[test]
 fn a_promotion_must_match_the_current_state() {
     table_on(
-        &risen(),
+        &World::small(),
         [
             (
                 "as it should be",
@@ -145,7 +145,7 @@ fn a_promotion_must_match_the_current_state() {
 #[test]
 fn a_missing_instance_is_not_promoted() {
     table_on(
-        &risen(),
+        &World::small(),
         [
             (
                 "no instance there",
@@ -189,7 +189,7 @@ fn a_promotion_names_the_replicas() {
     let many: Vec<u64> = (1..=IN_SYNC_MAX as u64 + 1).collect();
     let most = IN_SYNC_MAX as u64;
     table_on(
-        &risen(),
+        &World::small(),
         [
             (
                 "everybody",
@@ -244,7 +244,7 @@ pub fn policy_of(world: &World, loss: LossPolicy, write_acks: u32) -> Command {
 
 #[test]
 fn a_lossless_promotion_counts_no_loss_and_leaves_a_receipt() {
-    let mut world = risen();
+    let mut world = World::small();
     world.must(said().command());
     let sql = now(&world, "sql");
     assert_eq!(sql.primary, Some(member(2, 1)));
@@ -266,12 +266,12 @@ fn a_lossless_promotion_counts_no_loss_and_leaves_a_receipt() {
 #[test]
 fn a_node_that_takes_no_roles_is_not_promoted() {
     for lifecycle in [Lifecycle::Draining, Lifecycle::Maintenance] {
-        let mut world = risen();
+        let mut world = World::small();
         world.must(set_lifecycle(2, world.at_node(2), lifecycle));
         let reject = world.must_reject(said().command());
         assert_eq!(reject.code, RejectCode::NodeNotPlaceable);
     }
-    let mut world = risen();
+    let mut world = World::small();
     world.must(Command::SetPin {
         node: id(2),
         expected: None,
@@ -285,7 +285,7 @@ fn a_node_that_takes_no_roles_is_not_promoted() {
 
 #[test]
 fn a_new_incarnation_of_the_same_node_may_be_promoted() {
-    let mut world = risen();
+    let mut world = World::small();
     world.must(policy_of(&world, LossPolicy::Available, 1));
     world.must(join(1, 1));
     let again = with(|it| {
@@ -315,7 +315,7 @@ fn an_account_is_bounded() {
         Rejects(RejectCode::LimitReached, subject, Some(values))
     };
     table_on(
-        &risen(),
+        &World::small(),
         [
             (
                 "most",

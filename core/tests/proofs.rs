@@ -24,7 +24,7 @@ fn a_promotion_rests_on_a_fence_proof_that_fits() {
         )
     };
     table_on(
-        &risen(),
+        &World::small(),
         [
             (
                 "confirmed",
@@ -77,7 +77,7 @@ fn a_first_promotion_needs_no_fence_proof() {
         )
     };
     table_on(
-        &risen(),
+        &World::small(),
         [
             (
                 "the first",
@@ -123,7 +123,7 @@ fn a_promotion_must_be_as_complete_as_the_policy_requires() {
         silent: Millis(1_100),
     };
     table_on(
-        &risen(),
+        &World::small(),
         [
             (
                 "heard from all",
@@ -176,7 +176,7 @@ fn a_promotion_must_be_as_complete_as_the_policy_requires() {
 /// Another replica proves that nothing is missing, but not that the new primary has it.
 #[test]
 fn a_promotion_needs_the_answer_of_the_new_primary() {
-    let mut world = risen();
+    let mut world = World::small();
     let sql = now(&world, "sql");
     world.must(Command::SetMembers {
         service: service("sql"),
@@ -202,7 +202,7 @@ fn a_promotion_loses_no_more_than_the_policy_allows() {
         })
     };
     table_on(
-        &risen(),
+        &World::small(),
         [
             (
                 "below the bound",
@@ -249,7 +249,7 @@ fn under_available_anything_goes_and_is_counted() {
         Completeness::Unknown,
         Completeness::Bounded { lacks: 1 << 40 },
     ] {
-        let mut world = risen();
+        let mut world = World::small();
         world.must(policy_of(&world, LossPolicy::Available, 1));
         let lossy = resting_on(FenceProof::Exited, completeness);
         assert_eq!(world.must(lossy), Some(Created::Epoch(Epoch(2))));

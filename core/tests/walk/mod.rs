@@ -253,7 +253,9 @@ fn random_commands_break_nothing() {
         let mut walk = Walk::new(seed);
         for step in 0..STEPS_PER_SEED {
             walk.label = format!("TENURE_WALK_SEED={seed}, step {step}");
-            if step == 5 {
+            if step == 0 {
+                // The walk starts at level 0, so the feature level rejects this command.
+                let _ = walk.apply(None, add_node("early"), &mut counts);
                 let rise = Command::RaiseFeatureLevel { from: 0, to: 1 };
                 let _ = walk.apply(None, rise, &mut counts);
             }
