@@ -254,7 +254,7 @@ impl Bench {
         for tick in 0..TICKS {
             self.now = self.now.after(Millis(20));
             let mut inputs = vec![Input::Quorum(self.now)];
-            inputs.extend([1, 2, 3].map(|server| Input::Ear(ServerId(server))));
+            inputs.extend([1, 2, 3].map(|server| Input::RelayAlive(ServerId(server))));
             if tick % 25 == 0 {
                 self.sequence += 1;
                 let nodes = (1..=self.nodes).map(NodeId);
@@ -306,7 +306,7 @@ impl Bench {
             leaving: false,
             signs: vec![sign],
         };
-        Input::Beat {
+        Input::Heartbeat {
             via: ServerId(1),
             member: member(node),
             beat,

@@ -233,8 +233,7 @@ impl Observed {
                 self.max(metric, at.0 as f64);
             }
         }
-        let verdict = receipt.returned.as_str().split(':').next();
-        if let Some(verdict) = verdict.filter(|it| !it.is_empty()) {
+        if let Some(verdict) = receipt.returned.as_ref().map(|it| it.rejoin) {
             self.notes
                 .insert(format!("the old primary returned as {verdict}"));
         }

@@ -135,7 +135,7 @@ fn classify_hold(
     leader: Option<ServerAddress>,
 ) -> Classified {
     let (code, detail) = match hold {
-        Some(hold) => (hold.code, hold.why),
+        Some(hold) => (hold.code, hold.why.map_or(detail, |why| why.sentence)),
         None => (0, detail),
     };
     Classified::Final(Error::Refused {

@@ -13,6 +13,8 @@ use tenure_core::{
     NodeId, NodeName, NodeRef, Note, Receipt, RejectCode, Revision, Scope, ServiceName, Timeline,
     Timestamp,
     controller::{Hold, HoldCode},
+    decision::{Evidence, Fact},
+    wording,
 };
 use tenure_proto::{
     refusal::{because, status},
@@ -56,20 +58,23 @@ fn receipt(service: &str, epoch: u64) -> Receipt {
             cause: Cause::Switchover,
             fence: FenceProof::Confirmed,
             completeness: Completeness::Equal,
-            evidence: vec![note("an operator asked")],
+            evidence: vec![Evidence::OperatorAsked],
             considered: vec![],
             timeline: Timeline::default(),
         },
         stamp: Timestamp(5),
         acknowledged: false,
-        returned: Note::default(),
+        returned: None,
     }
 }
 
 fn held(code: u32, why: &str) -> Status {
     let hold = Some(v1::Hold {
         code,
-        why: why.to_owned(),
+        why: Some(v1::Reason {
+            sentence: why.to_owned(),
+            ..v1::Reason::default()
+        }),
     });
     let refusal = v1::Refusal {
         hold,
@@ -146,11 +151,11 @@ async fn the_leader_explains_and_foresees() {
         age_ms: 0,
         server: 1,
     });
-    let no_candidate = Hold::new(HoldCode::NoCandidate, "nobody follows");
+    let no_candidate = Hold::NoCandidate { excluded: vec![] };
     let forecast = v1::what_if_response::Forecast {
         service: "redis".to_owned(),
         node: 2,
-        facts: vec!["db-2 is in sync".to_owned()],
+        facts: vec![v1::Reason::of(&Fact::Storm)],
         outage_least_ms: Some(1_020),
         outage_most_ms: Some(1_310),
         ..v1::what_if_response::Forecast::default()
@@ -176,7 +181,7 @@ async fn the_leader_explains_and_foresees() {
     let (header, explanation) = admin.explain(&redis()).await.unwrap();
     assert_eq!(header.revision, Revision(12));
     assert_eq!(explanation.decision, Err(no_candidate.clone()));
-    assert_eq!(explanation.facts, ["asked for redis"]);
+    assert_eq!(wording::join(&explanation.facts, "\n"), "asked for redis");
     let (_, forecasts) = admin.what_if_lost(&NodeRef::Id(NodeId(1))).await.unwrap();
     assert_eq!(forecasts[0].decision, Ok(NodeId(2)));
     assert_eq!(forecasts[0].outage_ms, Some((1_020, 1_310)));

@@ -6,8 +6,8 @@ mod batch;
 use crate::copies::CopiesCommand;
 use crate::{
     Account, Attributes, Automation, ClientId, Endpoint, Epoch, Lifecycle, Member, NodeId,
-    NodeName, NodeRef, Note, PinKind, Policy, Report, RequestId, Revision, Scope, ServerId,
-    ServiceName, Timeline, Timestamp, Zone,
+    NodeName, NodeRef, Note, PinKind, Policy, Report, RequestId, Returned, Revision, Scope,
+    ServerId, ServiceName, Timeline, Timestamp, Zone,
 };
 use minicbor::{Decode, Encode};
 use std::collections::BTreeSet;
@@ -298,10 +298,8 @@ pub enum Command {
     #[n(29)] NoteReturn {
         /// The service.
         #[n(0)] service: ServiceName,
-        /// The receipt's epoch.
-        #[n(1)] epoch: Epoch,
-        /// How the histories compare, and where the writes that only the old primary had were saved.
-        #[n(2)] returned: Note,
+        /// How the old primary returned. Its epoch names the receipt.
+        #[n(1)] returned: Returned,
     },
     /// Notes that an operator has seen a change of primary. This allows automatic failovers again.
     #[n(30)] Acknowledge {

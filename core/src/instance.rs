@@ -80,6 +80,14 @@ pub struct Position {
     #[n(1)] pub offset: u64,
 }
 
+impl Position {
+    /// Whether an instance at this position has every write up to `other`.
+    #[must_use]
+    pub fn covers(&self, other: &Self) -> bool {
+        self.history == other.history && self.offset >= other.offset
+    }
+}
+
 /// What an instance reports about itself. It may differ from what the cluster has decided for it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]

@@ -26,6 +26,7 @@ mod client;
 mod command;
 pub mod controller;
 pub mod copies;
+pub mod decision;
 mod digest;
 mod event;
 mod history;

@@ -125,6 +125,13 @@ name!(
     Zone
 );
 
+impl NodeName {
+    /// Stands in for the name of a node that has no record.
+    pub(crate) fn of_id(id: crate::NodeId) -> Self {
+        Self(format!("node-{id}").into())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,12 +1,10 @@
 //! Receipts: the evidence for every change of primary, kept with the state.
 
-use crate::{Epoch, Member, Millis, NodeId, Note, Position, ServiceName, Timestamp};
+use crate::decision::{Evidence, PassedOver};
+use crate::{Epoch, Member, Millis, NodeId, Position, Returned, ServiceName, Timestamp};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Why a primary was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,22 +57,6 @@ impl Cause {
     }
 }
 
-impl fmt::Display for Cause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::First => "first primary",
-            Self::Exited => "instance exited",
-            Self::NodeLost => "node lost",
-            Self::AgentLost => "agent lost",
-            Self::Stuck => "stuck",
-            Self::Deaf => "node hears nothing",
-            Self::Switchover => "switchover",
-            Self::Drain => "drain",
-            Self::Operator => "operator",
-        })
-    }
-}
-
 /// The proof that the old primary no longer serves (promise 2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
@@ -93,18 +75,6 @@ pub enum FenceProof {
     },
     /// An operator vouched that the old primary no longer serves.
     #[n(4)] Operator,
-}
-
-impl fmt::Display for FenceProof {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Nobody => write!(f, "there was no primary"),
-            Self::Confirmed => write!(f, "its agent confirmed that it takes no writes"),
-            Self::Exited => write!(f, "its process was seen to exit"),
-            Self::LeaseOver { silent } => write!(f, "its lease ran out ({silent} silent)"),
-            Self::Operator => write!(f, "an operator vouched for it"),
-        }
-    }
 }
 
 /// How complete the new primary is known to be (promise 3).
@@ -142,22 +112,6 @@ impl Completeness {
     }
 }
 
-impl fmt::Display for Completeness {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::First => write!(f, "nothing was written before"),
-            Self::Equal => write!(f, "nothing lost: equal to the paused primary"),
-            Self::Proven { heard } => write!(
-                f,
-                "nothing acknowledged was lost: most advanced of {} heard from",
-                heard.len()
-            ),
-            Self::Bounded { lacks } => write!(f, "at most {lacks} of position lost"),
-            Self::Unknown => write!(f, "what was lost is not known"),
-        }
-    }
-}
-
 /// One instance that was considered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
@@ -166,8 +120,8 @@ pub struct Considered {
     #[n(0)] pub node: NodeId,
     /// Its position, if it reported one.
     #[n(1)] pub position: Option<Position>,
-    /// Why it was chosen, or passed over.
-    #[n(2)] pub verdict: Note,
+    /// Why it was passed over. None for the chosen one.
+    #[n(2)] pub passed_over: Option<PassedOver>,
 }
 
 /// The steps of a change of primary that a receipt times.
@@ -200,18 +154,6 @@ impl Phase {
     ];
 }
 
-impl fmt::Display for Phase {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Detected => "detected",
-            Self::Fenced => "fenced",
-            Self::Surveyed => "surveyed",
-            Self::Committed => "committed",
-            Self::Confirmed => "confirmed",
-        })
-    }
-}
-
 /// When each step was done, in milliseconds after the last sign of life of the old primary (for a
 /// switchover: after its writes were paused).
 pub type Timeline = BTreeMap<Phase, Millis>;
@@ -226,8 +168,8 @@ pub struct Account {
     #[n(1)] pub fence: FenceProof,
     /// How complete the new primary is known to be.
     #[n(2)] pub completeness: Completeness,
-    /// What was seen, and by whom, one sentence each.
-    #[n(3)] pub evidence: Vec<Note>,
+    /// What was seen, and by whom.
+    #[n(3)] pub evidence: Vec<Evidence>,
     /// The candidates, in the order of preference.
     #[n(4)] pub considered: Vec<Considered>,
     /// When each step was done.
@@ -252,6 +194,6 @@ pub struct Receipt {
     #[n(5)] pub stamp: Timestamp,
     /// Whether an operator has taken note: automatic failovers of the service are allowed again.
     #[n(6)] pub acknowledged: bool,
-    /// What became of the old primary when it returned; empty until then.
-    #[n(7)] pub returned: Note,
+    /// What became of the old primary when it returned. None until then.
+    #[n(7)] pub returned: Option<Returned>,
 }

@@ -1,13 +1,15 @@
 //! The messages between members and servers: members send heartbeats, and the leader answers with grants.
 //!
 //! A member sends the same heartbeat to every server, so every server hears every member. Each message
-//! has the complete state. So a lost one costs a little time but no information. Nothing here is written
+//! has the complete state. So a lost one costs a little time but no information. No message is written
 //! to the log.
 
 use crate::{
     ControlLoss, CopyOrder, Endpoint, Epoch, Incarnation, Member, Millis, NodeId, Note, Position,
     Report, ServerId, ServiceName, StoreSign,
 };
+use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A heartbeat of a member.
@@ -60,7 +62,8 @@ pub struct Sign {
 }
 
 /// Whether an instance's process exists.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Presence {
     /// It answers, or its connection is open.
     Running,
@@ -72,7 +75,8 @@ pub enum Presence {
 }
 
 /// Whether a member may be taking the writes of one service.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Standing {
     /// It takes no writes. In this epoch or an earlier one, only a grant that answers this heartbeat or a
     /// later one can change that.
@@ -106,38 +110,31 @@ pub struct Surveyed {
 }
 
 /// The result of following another primary after having been one.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub struct Returned {
     /// The epoch of the primary that it follows now.
-    pub epoch: Epoch,
+    #[n(0)] pub epoch: Epoch,
     /// How its history compares.
-    pub rejoin: Rejoin,
+    #[n(1)] pub rejoin: Rejoin,
     /// Where the writes that only it had were saved, or why they were not.
-    pub tail: Note,
+    #[n(2)] pub tail: Note,
 }
 
 /// How the history of a former primary compares with that of its successor.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
+#[serde(rename_all = "lowercase")]
+#[cbor(index_only)]
+#[rustfmt::skip]
 pub enum Rejoin {
     /// They are the same.
-    Identical,
+    #[n(0)] Identical,
     /// It lacks the latest part.
-    Behind,
+    #[n(1)] Behind,
     /// It has more than its successor began with, and the successor has written nothing yet.
-    Ahead,
+    #[n(2)] Ahead,
     /// Each has writes that the other lacks.
-    Diverged,
-}
-
-impl std::fmt::Display for Rejoin {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(match self {
-            Self::Identical => "identical",
-            Self::Behind => "behind",
-            Self::Ahead => "ahead",
-            Self::Diverged => "diverged",
-        })
-    }
+    #[n(3)] Diverged,
 }
 
 /// The leader's answer to a heartbeat: a lease, and what each instance should be.

@@ -3,8 +3,8 @@
 use crate::{fixture::*, promotions::said};
 use std::sync::Arc;
 use tenure_core::{
-    Automation, Command, Epoch, Key, Millis, NodeId, Pause, Record, RejectCode, Revision, Scope,
-    Subject, Timeline, Timestamp, limits::PAUSES_MAX,
+    Automation, Command, Epoch, Key, Millis, NodeId, Pause, Record, RejectCode, Rejoin, Returned,
+    Revision, Scope, Subject, Timeline, Timestamp, limits::PAUSES_MAX,
 };
 
 use Expect::{Changes, Nothing, Rejects};
@@ -329,8 +329,11 @@ fn below_level_1_all_of_these_are_rejected() {
         },
         Command::NoteReturn {
             service: service("sql"),
-            epoch: Epoch(1),
-            returned: note(""),
+            returned: Returned {
+                epoch: Epoch(1),
+                rejoin: Rejoin::Behind,
+                tail: note(""),
+            },
         },
         Command::Acknowledge {
             service: service("sql"),

@@ -6,7 +6,7 @@ use crate::{
 };
 use tenure_core::{
     Assignment, Command, Epoch, Key, LossPolicy, Millis, NodeId, Outcome, Phase, Receipt,
-    RejectCode, Revision, Subject,
+    RejectCode, Rejoin, Returned, Revision, Subject,
     limits::{IN_SYNC_MAX, RECEIPTS_PER_SERVICE_MAX},
 };
 
@@ -256,11 +256,18 @@ fn complete(epoch: u64, phases: &[(Phase, u64)]) -> Command {
     }
 }
 
-fn returned(epoch: u64, what: &str) -> Command {
+fn diverged(epoch: u64) -> Returned {
+    Returned {
+        epoch: Epoch(epoch),
+        rejoin: Rejoin::Diverged,
+        tail: note("saved in /var/tail"),
+    }
+}
+
+fn returned(epoch: u64) -> Command {
     Command::NoteReturn {
         service: service("sql"),
-        epoch: Epoch(epoch),
-        returned: note(what),
+        returned: diverged(epoch),
     }
 }
 
@@ -295,10 +302,10 @@ fn the_later_steps_are_added_once() {
 #[test]
 fn a_return_and_an_acknowledgement_are_noted() {
     let mut world = promoted();
-    world.must(returned(2, "diverged: saved in /var/tail"));
+    world.must(returned(2));
     world.must(acknowledge(2));
     let after = receipt(&world);
-    assert_eq!(after.returned.as_str(), "diverged: saved in /var/tail");
+    assert_eq!(after.returned, Some(diverged(2)));
     assert!(after.acknowledged);
     world.must(acknowledge(2));
     assert_eq!(receipt(&world), after, "repeating it changes nothing");
@@ -329,7 +336,7 @@ fn updates_of_a_missing_receipt_are_rejected() {
         [1, 3].into_iter().flat_map(|epoch| {
             [
                 ("steps", complete(epoch, &[]), missing(epoch)),
-                ("return", returned(epoch, "ahead"), missing(epoch)),
+                ("return", returned(epoch), missing(epoch)),
                 ("acknowledgement", acknowledge(epoch), missing(epoch)),
             ]
         }),

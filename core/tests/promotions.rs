@@ -2,6 +2,7 @@
 
 use crate::fixture::*;
 use std::collections::BTreeSet;
+use tenure_core::decision::Evidence;
 use tenure_core::{
     Account, Assignment, Cause, Command, Completeness, Considered, Epoch, FenceProof, Lifecycle,
     Loss, LossPolicy, Member, NodeId, PinKind, Policy, PrimaryPolicy, RejectCode, Subject,
@@ -31,7 +32,10 @@ pub fn account(cause: Cause, fence: FenceProof, completeness: Completeness) -> A
         cause,
         fence,
         completeness,
-        evidence: vec![note("the agent of a saw its process go")],
+        evidence: vec![Evidence::Exited {
+            service: service("sql"),
+            node: crate::fixture::node_name("a"),
+        }],
         considered: Vec::new(),
         timeline: Timeline::new(),
     }
@@ -258,7 +262,7 @@ fn a_lossless_promotion_counts_no_loss_and_leaves_a_receipt() {
     );
     assert_eq!(receipt.account, said().account);
     assert_eq!(receipt.stamp.0, 1_000);
-    assert!(!receipt.acknowledged && receipt.returned.as_str().is_empty());
+    assert!(!receipt.acknowledged && receipt.returned.is_none());
     let late = world.must_reject(said().command());
     assert_eq!(late.code, RejectCode::WrongEpoch, "of two one happens");
 }
@@ -302,11 +306,11 @@ fn an_account_is_bounded() {
     let considered = Considered {
         node: NodeId(2),
         position: None,
-        verdict: note("chosen"),
+        passed_over: None,
     };
     let sized = |evidence: usize, candidates: usize| {
         with(|it| {
-            it.account.evidence = vec![note("seen"); evidence];
+            it.account.evidence = vec![Evidence::OperatorAsked; evidence];
             it.account.considered = vec![considered.clone(); candidates];
         })
     };

@@ -104,13 +104,13 @@ pub fn held(hold: &Hold) -> v1::Refusal {
 pub fn hold(refusal: &v1::Refusal) -> Option<(u32, &str)> {
     let hold = refusal.hold.as_ref()?;
     let is_hold = refusal.reason == i32::from(Reason::Held);
-    is_hold.then_some((hold.code, hold.why.as_str()))
+    is_hold.then_some((hold.code, hold.why.as_ref().map_or("", |why| &why.sentence)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::{RejectCode, Subject, controller::HoldCode};
+    use tenure_core::{RejectCode, Subject};
     use tonic::Code;
 
     #[test]
@@ -134,20 +134,20 @@ mod tests {
 
     #[test]
     fn a_hold_is_told_by_number_and_sentence() {
-        let why = "2 of 3 were heard from; node 3 is missing";
-        let sent = held(&Hold::new(HoldCode::NotProven, why));
-        assert_eq!(
-            sent.detail,
-            "completeness not proven: 2 of 3 were heard from; node 3 is missing"
-        );
+        let why = "the primary was changed meanwhile";
+        let sent = held(&Hold::SwitchoverOvertaken);
+        assert_eq!(sent.detail, "taken back: the primary was changed meanwhile");
         let status = status(Code::FailedPrecondition, sent.clone());
         let told = refusal(&status);
         assert_eq!(told.as_ref(), Some(&sent));
-        assert_eq!(told.as_ref().and_then(hold), Some((6, why)));
+        assert_eq!(told.as_ref().and_then(hold), Some((15, why)));
         let newer = v1::Refusal {
             hold: Some(v1::Hold {
                 code: 9_999,
-                why: "something new".to_owned(),
+                why: Some(v1::Reason {
+                    sentence: "something new".to_owned(),
+                    ..v1::Reason::default()
+                }),
             }),
             ..sent.clone()
         };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::controller::{
-    Controller, CopiesProgress, Explanation, Forecast, Hearing, Hold, Moved, Site, Wish,
+    Controller, CopiesProgress, Explanation, Forecast, Hearing, Hold, Moved, OperatorRequest, Site,
 };
 use tenure_core::copies::ItemName;
 use tenure_core::{
@@ -42,7 +42,7 @@ type Answer<T> = oneshot::Sender<Result<T, ControlError>>;
 
 enum Request {
     Ask {
-        wish: Wish,
+        request: OperatorRequest,
         answer: Answer<Result<Moved, Hold>>,
     },
     /// A question that the controller answers at once.
@@ -82,10 +82,10 @@ impl Control {
     /// Asks for a change of primary and waits for the result.
     pub(crate) async fn ask(
         &self,
-        wish: Wish,
+        request: OperatorRequest,
         within: Duration,
     ) -> Result<Result<Moved, Hold>, ControlError> {
-        let asked = |answer| Request::Ask { wish, answer };
+        let asked = |answer| Request::Ask { request, answer };
         self.request(asked, within).await
     }
 

@@ -74,7 +74,7 @@ impl HeartbeatHub {
         self.disks.hear(member.node, &beat);
         self.outbox.insert_clone(member, &beat);
         let via = self.own;
-        let input = Input::Beat { via, member, beat };
+        let input = Input::Heartbeat { via, member, beat };
         self.heard.insert(Source::Session(member), input);
     }
 
@@ -93,13 +93,14 @@ impl HeartbeatHub {
     /// Takes a member's heartbeat that another server relayed.
     pub(crate) fn relayed(&self, via: ServerId, member: Member, beat: Heartbeat) {
         self.disks.hear(member.node, &beat);
-        let input = Input::Beat { via, member, beat };
+        let input = Input::Heartbeat { via, member, beat };
         self.heard.insert(Source::Relay(via, member), input);
     }
 
     /// Notes that everything a server has heard until now has arrived here.
     pub(crate) fn relay_alive(&self, of: ServerId) {
-        self.heard.insert(Source::RelayAlive(of), Input::Ear(of));
+        self.heard
+            .insert(Source::RelayAlive(of), Input::RelayAlive(of));
     }
 
     /// Sends a grant to a member, through the server that heard the member. A grant without a listener is

@@ -221,13 +221,16 @@ async fn the_leader_explains_and_holds_and_names_who_asked() {
     assert_eq!(reason(&held), Reason::Held, "{held}");
     let hold = refusal(&held).and_then(|told| told.hold).expect("the hold");
     assert!(
-        hold.code > 0 && held.message().contains(&hold.why),
+        hold.code > 0
+            && held
+                .message()
+                .contains(&hold.why.expect("a reason").sentence),
         "{held}"
     );
     let ask = |mut admin: AdminClient<Channel>| async move { admin.explain(explain()).await };
     let explained = asked(&cluster, None, ask).await.expect("explained");
     assert!(explained.header.is_some_and(|header| header.revision > 0));
-    assert_ne!(explained.decision.is_empty(), explained.hold.is_none());
+    assert_ne!(explained.decision.is_none(), explained.hold.is_none());
     let ask = |mut admin: AdminClient<Channel>| async move { admin.what_if(lost(a)).await };
     let forecast = asked(&cluster, None, ask).await.expect("a forecast");
     let [forecast] = &forecast.forecasts[..] else {

@@ -26,8 +26,10 @@ impl Site {
     async fn positions(&self) -> Vec<u64> {
         let facts = self.explained().await.facts;
         let positions = facts.iter().filter_map(|fact| {
-            let (_, at) = fact.rsplit_once(", at ")?;
-            at.split(' ').next()?.parse().ok()
+            let tenure_core::decision::Fact::Instance { offset, .. } = fact else {
+                return None;
+            };
+            *offset
         });
         positions.collect()
     }
@@ -73,7 +75,7 @@ async fn statements_on_replicas_that_change_no_data_stop_no_replication() {
     load.acknowledged(100).await;
     site.until("all have caught up since, and could take over", || async {
         let decision = site.explained().await.decision;
-        let is_fine = |hold: &Hold| hold.code == HoldCode::Nothing;
+        let is_fine = |hold: &Hold| hold.kind() == HoldCode::Nothing;
         let mut positions = site.positions().await.into_iter();
         let caught_up = positions.all(|at| Some(at) > repaired_at);
         (caught_up && decision.is_err_and(|hold| is_fine(&hold))).then_some(())
@@ -197,7 +199,7 @@ async fn a_replica_whose_filter_leaves_transactions_out_is_named_and_never_takes
     for node in ALL.into_iter().filter(|node| *node != primary) {
         site.names(node, "replicate_do_db = app").await;
     }
-    let hold = site.held(|hold| hold.code == HoldCode::Unguarded).await;
+    let hold = site.held(|hold| hold.kind() == HoldCode::Unguarded).await;
     println!("{hold}");
     assert_eq!(site.primary().await, (primary, epoch));
     site.stop().await;

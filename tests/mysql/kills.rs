@@ -54,7 +54,7 @@ pub async fn a_primary_that_stands_still_is_replaced_and_commits_nothing_when_it
         tally.gap(&load, before);
         assert_eq!(receipt.account.cause, Cause::Stuck);
         assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
-        let said = receipt.account.evidence[0].as_str();
+        let said = receipt.account.evidence[0].to_string();
         assert!(said.contains("has made no progress"), "{said}");
         let returns = Moment::now();
         site.thaw(primary);
@@ -80,8 +80,8 @@ pub async fn an_agent_that_is_killed_costs_nothing_when_it_is_back_within_its_gr
         site.drop_agent(primary);
         // The agent stays away for over a lease. But the replicas' agents see that the primary
         // answers.
-        let hold = site.held(|hold| hold.why.contains("agent")).await;
-        tally.decided(hold.code);
+        let hold = site.held(|hold| hold.why().contains("agent")).await;
+        tally.decided(hold.kind());
         load.acknowledged(500).await;
         site.start_agent(primary).await;
         load.acknowledged(500).await;
@@ -108,7 +108,7 @@ pub async fn a_primary_whose_agent_is_gone_for_good_is_replaced_after_its_grace(
         let (primary, epoch) = site.primary().await;
         let before = Moment::now();
         site.drop_agent(primary);
-        let hold = site.held(|hold| hold.why.contains("agent")).await;
+        let hold = site.held(|hold| hold.why().contains("agent")).await;
         println!("{hold}");
         let (_, next) = site.serves_after(epoch).await;
         load.acknowledged(200).await;

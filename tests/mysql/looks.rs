@@ -41,11 +41,9 @@ impl Site {
     pub async fn remark(&self, of: u64) -> String {
         let name = format!("{}: ", super::site::name(of));
         eventually("an instance", || async {
-            let mut facts = self.explained().await.facts.into_iter();
-            facts.find_map(|fact| {
-                let fact = fact.as_str();
-                fact.starts_with(&name).then(|| fact.to_owned())
-            })
+            let facts = self.explained().await.facts;
+            let mut facts = facts.iter().map(ToString::to_string);
+            facts.find(|fact| fact.starts_with(&name))
         })
         .await
     }

@@ -74,7 +74,10 @@ pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: 
         let lock = Session::open(site.address(late), KEEPER).await;
         lock.tell("LOCK TABLES app.writes READ").await;
         load.acknowledged(2_000).await;
-        println!("{}", site.explained().await.facts.join("\n"));
+        println!(
+            "{}",
+            tenure_core::wording::join(&site.explained().await.facts, "\n")
+        );
         let before = Moment::now();
         site.kill(primary);
         let (successor, next) = site.serves_after(epoch).await;

@@ -72,7 +72,7 @@ pub async fn three_empty_servers_become_a_primary_and_two_replicas_that_acknowle
     .await;
     let explained = site.explained().await;
     let hold = explained.decision.expect_err("nothing is to be done");
-    assert_eq!(hold.code, HoldCode::Nothing, "{hold}");
+    assert_eq!(hold.kind(), HoldCode::Nothing, "{hold}");
     site.stop().await;
 }
 

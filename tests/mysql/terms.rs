@@ -28,7 +28,8 @@ impl Site {
     /// Waits until a fact of `explain` contains `what`.
     async fn explains(&self, what: &str) -> String {
         self.until("it is explained", || async {
-            let mut facts = self.explained().await.facts.into_iter();
+            let facts = self.explained().await.facts;
+            let mut facts = facts.iter().map(ToString::to_string);
             facts.find(|fact| fact.contains(what))
         })
         .await

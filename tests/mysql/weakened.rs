@@ -58,7 +58,7 @@ async fn a_weakened_wait_for_replicas_is_restored_and_nothing_is_lost() {
             told.expect("set");
             let facts = site
                 .until("it is said", || async {
-                    let facts = site.explained().await.facts.join("\n");
+                    let facts = tenure_core::wording::join(&site.explained().await.facts, "\n");
                     facts.contains(said).then_some(facts)
                 })
                 .await;

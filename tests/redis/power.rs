@@ -70,11 +70,11 @@ async fn a_power_cut_of_every_copy_is_held_until_an_operator_allows_loss() {
     for id in 1..=3 {
         site.start_store(id);
     }
-    let hold = site.held(|hold| hold.code == HoldCode::NotProven).await;
+    let hold = site.held(|hold| hold.kind() == HoldCode::NotProven).await;
     println!("{hold}");
-    assert!(hold.why.contains("restarted"), "{hold}");
+    assert!(hold.why().contains("restarted"), "{hold}");
     let verb = "`tenure service update redis-server --loss available`";
-    assert!(hold.why.contains(verb), "{hold}");
+    assert!(hold.why().contains(verb), "{hold}");
     assert_eq!(site.assignment().await.epoch, epoch, "nobody was promoted");
     let before = writer.count();
     site.allow_loss(LossPolicy::Available).await;
@@ -101,7 +101,7 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
     for id in others {
         site.start_store(id);
     }
-    site.held(|hold| hold.code == HoldCode::NotProven).await;
+    site.held(|hold| hold.kind() == HoldCode::NotProven).await;
     let why = site.failover_refused(true).await;
     println!("{why}");
     assert!(why.contains("--loss available"), "{why}");

@@ -37,7 +37,7 @@ async fn a_primary_that_sleeps_is_replaced_and_acknowledges_nothing_when_it_wake
     assert_eq!(receipt.account.cause, Cause::Stuck);
     let proven = matches!(receipt.account.completeness, Completeness::Proven { .. });
     assert!(proven, "{receipt:?}");
-    let evidence = receipt.account.evidence[0].as_str();
+    let evidence = receipt.account.evidence[0].to_string();
     assert!(evidence.contains("has made no progress"), "{evidence}");
     writer.acknowledged(500).await;
     asleep.await.expect("asked").expect("it woke");

@@ -64,7 +64,7 @@ async fn a_successor_that_is_killed_as_soon_as_it_serves_is_replaced_without_los
     let at_kill = site.assignment().await;
     let moved = eventually("a move or a hold", || async {
         let held = site.explained().await.decision.err();
-        let held = held.is_some_and(|hold| hold.code == HoldCode::NotProven);
+        let held = held.is_some_and(|hold| hold.kind() == HoldCode::NotProven);
         let moved = site.assignment().await.epoch > next;
         (held || moved).then_some(moved)
     })
@@ -101,10 +101,10 @@ async fn a_failover_waits_for_both_acknowledging_replicas() {
     site.freeze_store(away, true);
     writer.acknowledged(50).await;
     site.kill_store(first);
-    let hold = site.held(|hold| hold.code == HoldCode::NotProven).await;
+    let hold = site.held(|hold| hold.kind() == HoldCode::NotProven).await;
     println!("{hold}");
     assert!(
-        hold.why.contains("1 of 2") && hold.why.contains(&format!("missing: db-{away}")),
+        hold.why().contains("1 of 2") && hold.why().contains(&format!("missing: db-{away}")),
         "{hold}"
     );
     assert_eq!(site.assignment().await.epoch, epoch, "nobody was promoted");

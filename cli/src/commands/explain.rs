@@ -9,6 +9,7 @@ use clap::Args;
 use tenure_core::{
     RecordKind, ServiceName,
     controller::{Explanation, Hold, HoldCode},
+    decision::Activity,
 };
 
 /// The service to explain.
@@ -40,7 +41,7 @@ pub(super) async fn run(args: ExplainArgs, context: &Context) -> Result<Exit, Fa
 
 fn exit(explained: &Explanation) -> Exit {
     match &explained.decision {
-        Err(hold) if hold.code != HoldCode::Nothing => Exit::Warning,
+        Err(hold) if hold.kind() != HoldCode::Nothing => Exit::Warning,
         Ok(_) | Err(_) => Exit::Ok,
     }
 }
@@ -56,26 +57,36 @@ fn text(service: &ServiceName, explained: &Explanation) -> String {
 }
 
 /// A decision as the second half of a sentence.
-pub(super) fn wording(decision: &Result<String, Hold>) -> String {
-    match decision {
-        Ok(decision) => decision.clone(),
-        Err(hold) if matches!(hold.code, HoldCode::Nothing | HoldCode::Unguarded) => {
-            hold.to_string()
-        }
-        Err(hold) => format!("held: {hold}"),
+pub(super) fn wording(decision: &Result<Activity, Hold>) -> String {
+    decision.as_ref().map_or_else(held, Activity::to_string)
+}
+
+/// A hold as the second half of a sentence. A primary that serves does not count as held.
+pub(super) fn held(hold: &Hold) -> String {
+    if matches!(hold.kind(), HoldCode::Nothing | HoldCode::Unguarded) {
+        hold.to_string()
+    } else {
+        format!("held: {hold}")
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tenure_core::{Cause, Epoch, decision::Fact, wording::Unknown};
 
-    fn explained(decision: Result<String, Hold>) -> (Exit, String) {
+    fn explained(decision: Result<Activity, Hold>) -> (Exit, String) {
         let explained = Explanation {
             decision,
             facts: vec![
-                "db-1 is primary by epoch 4".to_owned(),
-                "a\u{1b}".to_owned(),
+                Fact::Primary {
+                    node: "db-1".parse().unwrap(),
+                    epoch: Epoch(4),
+                },
+                Fact::Unknown(Unknown {
+                    code: "new".into(),
+                    sentence: "a\u{1b}".into(),
+                }),
             ],
         };
         let service = ServiceName::new("redis-server").unwrap();
@@ -85,28 +96,32 @@ mod tests {
     #[test]
     fn the_decision_comes_before_the_facts() {
         let facts = "\n  db-1 is primary by epoch 4\n  a\\u{1b}";
-        let hold = |code, why: &str| Err(Hold::new(code, why));
+        let hold = Hold::NoCandidate { excluded: vec![] };
         let table = [
             (
-                Ok("failover (node lost): asking the others".to_owned()),
+                Ok(Activity::Surveying {
+                    cause: Cause::NodeLost,
+                }),
                 Exit::Ok,
-                "redis-server: failover (node lost): asking the others",
+                "redis-server: failover (node lost): asking the others for their positions",
             ),
             (
-                hold(HoldCode::Nothing, "the primary is heard and serves"),
+                Err(Hold::Serving),
                 Exit::Ok,
                 "redis-server: nothing to do: the primary is heard and serves",
             ),
             (
-                hold(HoldCode::Unguarded, "no candidate: db-2: it is failing"),
+                Err(Hold::Unguarded {
+                    hold: Box::new(hold.clone()),
+                }),
                 Exit::Warning,
                 "redis-server: the primary serves, but no other instance could take over: \
-                 no candidate: db-2: it is failing",
+                 no candidate: there is no other instance",
             ),
             (
-                hold(HoldCode::NotProven, "missing: db-3"),
+                Err(hold),
                 Exit::Warning,
-                "redis-server: held: completeness not proven: missing: db-3",
+                "redis-server: held: no candidate: there is no other instance",
             ),
         ];
         for (decision, exit, heading) in table {

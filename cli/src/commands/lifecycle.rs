@@ -216,13 +216,18 @@ mod tests {
     use super::*;
     use tenure_core::{
         ServiceName,
-        controller::{Hold, HoldCode},
+        decision::{Excluded, Hold, PassedOver},
     };
 
     #[test]
     fn what_has_not_moved_is_told_with_its_reason() {
         let name = |text: &str| ServiceName::new(text).unwrap();
-        let hold = Hold::new(HoldCode::NoCandidate, "db-3: it is not in sync yet");
+        let hold = Hold::NoCandidate {
+            excluded: vec![Excluded {
+                node: "db-3".parse().unwrap(),
+                why: PassedOver::NotInSync,
+            }],
+        };
         let moved = MovedAway::new(&name("redis-server"), "db-2", 5);
         assert_eq!(moved.to_string(), "redis-server: moved to db-2, epoch 5");
         let emptied = Emptied {
@@ -255,6 +260,13 @@ queue: still primary here";
             "what", "revision", "node", "epoch", "moved", "left", "copies",
         ];
         assert!(known.iter().all(|key| json.get(key).is_some()), "{json}");
-        assert_eq!(json["left"][0]["hold"]["code"], 7);
+        let hold = &json["left"][0]["hold"];
+        assert_eq!(hold["number"], 7);
+        assert_eq!(hold["code"], "no_candidate");
+        assert_eq!(hold["values"]["excluded"][0]["why"]["code"], "not_in_sync");
+        assert_eq!(
+            hold["sentence"],
+            "no candidate: db-3: it is not in sync yet"
+        );
     }
 }

@@ -171,7 +171,10 @@ fn describe(out: Out, state: &State, service: &Service) -> String {
             let syncing = shape::node_names(state, &now.syncing).join(", ");
             text.push_str(&format!("\nsyncing: {}", escape(&syncing)));
         }
-        text.push_str(&format!("\nreason: {}", escape(now.reason.as_str())));
+        text.push_str(&match now.reason.as_str() {
+            "" => format!("\nreason: see `tenure receipts {}`", service.name),
+            reason => format!("\nreason: {}", escape(reason)),
+        });
         text.push_str(&format!("\nlosses: {}", now.loss));
     }
     let instances = state.instances(&service.name).map(AsRef::as_ref);

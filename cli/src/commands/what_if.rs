@@ -82,7 +82,7 @@ fn text(out: Out, state: &State, node: &Node, forecasts: &[Forecast], verbose: b
         for forecast in forecasts {
             text.push_str(&format!("\n\n{}", forecast.service));
             for fact in &forecast.facts {
-                text.push_str(&format!("\n  {}", escape(fact)));
+                text.push_str(&format!("\n  {}", escape(&fact.to_string())));
             }
         }
     }
@@ -106,8 +106,8 @@ fn seconds(ms: u64) -> String {
 mod tests {
     use super::{super::receipts::wording::tests::nodes, *};
     use tenure_core::{
-        NodeId, ServiceName,
-        controller::{Hold, HoldCode},
+        Epoch, NodeId, ServiceName,
+        decision::{Fact, Hold},
     };
 
     const OUT: Out = Out {
@@ -125,14 +125,17 @@ mod tests {
         Forecast {
             service: ServiceName::new(service).unwrap(),
             decision: Ok(NodeId(2)),
-            facts: vec!["db-1 is primary by epoch 4".to_owned()],
+            facts: vec![Fact::Primary {
+                node: "db-1".parse().unwrap(),
+                epoch: Epoch(4),
+            }],
             outage_ms: Some((962, 1_351)),
         }
     }
 
     #[test]
     fn each_service_says_who_takes_over_or_why_nobody_does() {
-        let hold = Hold::new(HoldCode::NotProven, "missing: db-3");
+        let hold = Hold::NoCandidate { excluded: vec![] };
         let held = Forecast {
             decision: Err(hold),
             outage_ms: None,
@@ -140,7 +143,7 @@ mod tests {
         };
         let wanted = "\
 SERVICE       NEW PRIMARY  OUTAGE                  WHY NOT
-mysql-server  none         until an operator acts  completeness not proven: missing: db-3
+mysql-server  none         until an operator acts  no candidate: there is no other instance
 redis-server  db-2         1.0 to 1.4 s            -";
         let (exit, text) = told(&[held, taken("redis-server")], false);
         assert_eq!((exit, text.as_str()), (Exit::Warning, wanted));

@@ -270,7 +270,7 @@ mod tests {
             },
             stamp: Timestamp(1),
             acknowledged: false,
-            returned: Note::default(),
+            returned: None,
         }
     }
 

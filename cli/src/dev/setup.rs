@@ -113,7 +113,7 @@ async fn is_heard(cluster: &Cluster, kind: Kind) -> bool {
     explained.is_ok_and(|(_, explained)| {
         explained
             .decision
-            .is_err_and(|hold| matches!(hold.code, HoldCode::Nothing | HoldCode::Unguarded))
+            .is_err_and(|hold| matches!(hold.kind(), HoldCode::Nothing | HoldCode::Unguarded))
     })
 }
 

@@ -221,7 +221,10 @@ impl Admin for Server {
         }
         let asked = format!("asked for {}", request.into_inner().service);
         let mut answer = inner.explained.clone();
-        answer.facts.push(asked);
+        answer.facts.push(v1::Reason {
+            sentence: asked,
+            ..v1::Reason::default()
+        });
         Ok(Response::new(answer))
     }
 

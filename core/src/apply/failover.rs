@@ -55,13 +55,11 @@ pub(super) fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) 
                 receipt.account.timeline.entry(*phase).or_insert(*at);
             }
         }),
-        Command::NoteReturn {
-            service,
-            epoch,
-            returned,
-        } => on_receipt(change, service, *epoch, |receipt| {
-            receipt.returned = returned.clone();
-        }),
+        Command::NoteReturn { service, returned } => {
+            on_receipt(change, service, returned.epoch, |receipt| {
+                receipt.returned = Some(returned.clone());
+            })
+        }
         Command::Acknowledge { service, epoch } => on_receipt(change, service, *epoch, |receipt| {
             receipt.acknowledged = true;
         }),
@@ -135,7 +133,7 @@ fn promote(
         account: account.clone(),
         stamp,
         acknowledged: false,
-        returned: Note::default(),
+        returned: None,
     })));
     drop_oldest(change, name);
     Ok(Some(Created::Epoch(epoch)))

@@ -1,10 +1,11 @@
 //! Inputs and outputs of the controller.
 
+use crate::decision::{Activity, Fact, Hold, Notice};
 use crate::{
     Command, Epoch, Grant, Heartbeat, Member, Moment, NodeId, NodeRef, Note, Outcome, ServerId,
     ServiceName,
 };
-use std::{collections::BTreeSet, fmt};
+use std::collections::BTreeSet;
 
 /// An input of the controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,9 +23,9 @@ pub enum Input {
     /// one Raft lease later.
     Quorum(Moment),
     /// A server's relay to this leader is up: the leader gets every heartbeat that this server hears.
-    Ear(ServerId),
+    RelayAlive(ServerId),
     /// A member's heartbeat, relayed by the server that heard it.
-    Beat {
+    Heartbeat {
         /// The server that heard it. The grant goes back through the same server.
         via: ServerId,
         /// The member that sent it.
@@ -55,7 +56,7 @@ pub enum Input {
         /// The request's number. [`Output::Answer`] repeats it.
         ask: u64,
         /// The request.
-        wish: Wish,
+        request: OperatorRequest,
     },
     /// Time has passed.
     Tick,
@@ -63,7 +64,7 @@ pub enum Input {
 
 /// An operator's request to change a primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Wish {
+pub enum OperatorRequest {
     /// Move a primary that works, without losing a write.
     Switchover {
         /// The service.
@@ -88,7 +89,7 @@ pub enum Wish {
     },
 }
 
-impl Wish {
+impl OperatorRequest {
     /// The service that the request is about.
     #[must_use]
     pub fn service(&self) -> &ServiceName {
@@ -123,7 +124,7 @@ pub enum Output {
         answer: Result<Moved, Hold>,
     },
     /// A line for the server's log.
-    Note(String),
+    Note(Notice),
 }
 
 /// The result of a request that moved a primary.
@@ -135,109 +136,13 @@ pub struct Moved {
     pub epoch: Epoch,
 }
 
-/// A decision not to act, with its reason.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Hold {
-    /// The kind of reason.
-    pub code: HoldCode,
-    /// The reason as a sentence: what is missing, the values that disagree, and what would help.
-    pub why: String,
-}
-
-impl Hold {
-    /// A hold with its reason.
-    pub fn new(code: HoldCode, why: impl Into<String>) -> Self {
-        Self {
-            code,
-            why: why.into(),
-        }
-    }
-}
-
-impl fmt::Display for Hold {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.code, self.why)
-    }
-}
-
-macro_rules! hold_codes {
-    ($($(#[$doc:meta])* $name:ident = $number:literal, $text:literal;)*) => {
-        /// The kinds of reason for not acting. The numbers are part of the protocol.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-        #[repr(u32)]
-        pub enum HoldCode {
-            $($(#[$doc])* $name = $number,)*
-        }
-
-        impl HoldCode {
-            /// Every code.
-            pub const ALL: &[Self] = &[$(Self::$name,)*];
-
-            /// The code's number in the protocol.
-            #[must_use]
-            pub fn number(self) -> u32 {
-                self as u32
-            }
-        }
-
-        impl fmt::Display for HoldCode {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.pad(match self {
-                    $(Self::$name => $text,)*
-                })
-            }
-        }
-    };
-}
-
-hold_codes! {
-    /// Nothing is wrong.
-    Nothing = 1, "nothing to do";
-    /// The service does not exist, or its kind has no primary.
-    NotThatKind = 2, "not a service with a primary";
-    /// The service never had a primary.
-    NoPrimary = 3, "no primary was ever chosen";
-    /// The evidence against the primary is not complete yet.
-    Watching = 4, "watching";
-    /// The old primary may still be taking writes.
-    NotFenced = 5, "not fenced yet";
-    /// The instances heard from do not prove that they hold every acknowledged write.
-    NotProven = 6, "completeness not proven";
-    /// No instance may take over.
-    NoCandidate = 7, "no candidate";
-    /// The instance that was asked for may not take over.
-    NotThatOne = 8, "that instance cannot take over";
-    /// A failover happened a short while ago, and no operator has acknowledged it.
-    AntiFlap = 9, "a failover happened a short while ago";
-    /// Automation is paused.
-    Paused = 10, "automation is paused";
-    /// A pin forbids it.
-    Pinned = 11, "pinned";
-    /// Too many nodes were lost at once, and no candidate is proven complete.
-    Storm = 12, "too much was lost at once";
-    /// This leader has not heard from a quorum lately.
-    SelfDoubt = 13, "the leader has no quorum";
-    /// Another change is under way.
-    Busy = 14, "another change is under way";
-    /// The leader took the switchover back. The candidate did not catch up in time, or another step failed.
-    Aborted = 15, "taken back";
-    /// This server does not lead.
-    NotLeading = 16, "this server does not lead";
-    /// The primary's agent is silent, but its instance still serves.
-    AgentGrace = 17, "the agent may come back";
-    /// The log rejected the change of primary.
-    NotCommitted = 18, "not committed";
-    /// The primary serves. If it were lost now, no other instance could take over.
-    Unguarded = 19, "the primary serves, but no other instance could take over";
-}
-
 /// What the leader knows about one service, and what it has decided.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     /// What the leader does, or why it does nothing.
-    pub decision: Result<String, Hold>,
-    /// The facts behind the decision, one sentence each.
-    pub facts: Vec<String>,
+    pub decision: Result<Activity, Hold>,
+    /// The facts behind the decision.
+    pub facts: Vec<Fact>,
 }
 
 /// What the leader would decide about one service.
@@ -247,8 +152,8 @@ pub struct Forecast {
     pub service: ServiceName,
     /// The node that would take over, or why none would.
     pub decision: Result<NodeId, Hold>,
-    /// The facts behind the decision, one sentence each.
-    pub facts: Vec<String>,
+    /// The facts behind the decision.
+    pub facts: Vec<Fact>,
     /// How long the service would take no writes, in milliseconds: at best, and at worst. None when no
     /// instance would take over by itself.
     pub outage_ms: Option<(u64, u64)>,

@@ -4,74 +4,48 @@
 //!
 //! A controller that does not lead keeps no state, and a new leader begins with an empty memory. It assumes
 //! that every lease of an earlier leader still runs, until the longest of them must have expired. For as
-//! long it declares no silent member dead ([`Leading`]).
+//! long it declares no silent member dead.
+//!
+//! | part | owns | reads |
+//! |---|---|---|
+//! | `leader` | the other parts; it routes inputs and assembles grants | |
+//! | `cluster` | the leader's lease, the members, recent losses | |
+//! | `service` | one service's leases, membership, failover and switchover | `cluster` |
+//! | `copies` | one service's repairs, moves and verification | `cluster` |
+//! | `reports` | which reports of instances are on their way into the log | `cluster` |
+//! | `effects` | all outputs, and the proposals without an outcome | |
 
-mod ask;
-mod authority;
-mod case;
+mod cluster;
+mod context;
 mod copies;
-mod course;
-mod explain;
-mod failing;
-mod gate;
-mod grants;
-mod hearing;
-mod holders;
+mod effects;
 mod io;
-mod known;
-mod leading;
-mod members;
-mod promoted;
+mod leader;
 mod reports;
-mod switching;
-mod verdict;
-mod weakness;
+mod service;
 
+pub use crate::decision::{Hold, HoldCode};
+pub use cluster::Hearing;
+pub use context::Site;
 pub use copies::{CopiesProgress, RebalanceProgress, RepairProgress, VerifyProgress};
-pub use hearing::Hearing;
-pub use io::{Explanation, Forecast, Hold, HoldCode, Input, Moved, Output, Wish};
+pub use io::{Explanation, Forecast, Input, Moved, OperatorRequest, Output};
 
 use crate::copies::ItemName;
-use crate::{
-    Automation, Command, Millis, Moment, NodeId, Reject, ServerId, ServiceName, State, Timestamp,
-};
-use leading::Leading;
+use crate::{Command, Millis, Moment, NodeId, Reject, ServerId, ServiceName, State, Timestamp};
+use context::Context;
+use leader::LeaderState;
+use service::{ServiceState, View};
 use std::collections::BTreeSet;
 
 /// Interval between ticks.
 const TICK: Millis = Millis(20);
-
-/// What the controller knows about this server, besides the state and the time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Site {
-    /// This server's id.
-    pub server: ServerId,
-    /// How long after a quorum's acknowledgement no other leader can be elected.
-    pub raft_lease: Millis,
-}
 
 /// The leader's half of the failover protocol.
 #[derive(Debug, Clone)]
 pub struct Controller {
     site: Site,
     voters: BTreeSet<ServerId>,
-    leading: Option<Leading>,
-}
-
-/// The context of one step: the time, and the replicated state at that time.
-#[derive(Clone, Copy)]
-struct Look<'a> {
-    site: Site,
-    now: Moment,
-    wall: Timestamp,
-    state: &'a State,
-    voters: &'a BTreeSet<ServerId>,
-}
-
-impl Look<'_> {
-    fn automation(&self) -> &Automation {
-        self.state.automation()
-    }
+    leader: Option<LeaderState>,
 }
 
 impl Controller {
@@ -81,7 +55,7 @@ impl Controller {
         Self {
             site,
             voters: BTreeSet::new(),
-            leading: None,
+            leader: None,
         }
     }
 
@@ -104,13 +78,13 @@ impl Controller {
             }
             Input::Lead { term } => {
                 self.stop_leading(out);
-                self.leading = Some(Leading::new(term, now));
+                self.leader = Some(LeaderState::new(term, now));
                 return;
             }
             Input::Follow => return self.stop_leading(out),
             other @ (Input::Quorum(_)
-            | Input::Ear(_)
-            | Input::Beat { .. }
+            | Input::RelayAlive(_)
+            | Input::Heartbeat { .. }
             | Input::SessionEnded { .. }
             | Input::Doubled(_)
             | Input::Applied
@@ -118,23 +92,27 @@ impl Controller {
             | Input::Ask { .. }
             | Input::Tick) => other,
         };
-        let look = Look {
+        let ctx = Context {
             site: self.site,
             now,
             wall,
             state,
             voters: &self.voters,
         };
-        match &mut self.leading {
-            Some(leading) => leading.take(look, input, out),
+        match &mut self.leader {
+            Some(leader) => leader.handle(ctx, input, out),
             None => refuse(input, out),
         }
     }
 
     fn stop_leading(&mut self, out: &mut Vec<Output>) {
-        if let Some(leading) = self.leading.take() {
-            for ask in leading.open_asks() {
-                let answer = Err(not_leading());
+        if let Some(leader) = self.leader.take() {
+            for ask in leader
+                .services
+                .values()
+                .filter_map(ServiceState::open_request)
+            {
+                let answer = Err(Hold::NotLeading);
                 out.push(Output::Answer { ask, answer });
             }
         }
@@ -156,8 +134,14 @@ impl Controller {
         state: &State,
         service: &ServiceName,
     ) -> Option<Explanation> {
-        let look = self.look(now, wall, state);
-        Some(self.leading.as_ref()?.explain(look, service))
+        let ctx = self.context(now, wall, state);
+        let leader = self.leader.as_ref()?;
+        let explained = read(leader, ctx, service, ServiceState::explain);
+        let service = service.clone();
+        Some(explained.unwrap_or(Explanation {
+            decision: Err(Hold::NotThatKind { service }),
+            facts: Vec::new(),
+        }))
     }
 
     /// Forecasts the decision for each service whose primary would be lost with a node. The function that
@@ -170,15 +154,20 @@ impl Controller {
         state: &State,
         node: NodeId,
     ) -> Option<Vec<Forecast>> {
-        let look = self.look(now, wall, state);
-        Some(self.leading.as_ref()?.what_if_lost(look, node))
+        let ctx = self.context(now, wall, state);
+        let leader = self.leader.as_ref()?;
+        let forecast = |service| {
+            let primary = state.assignment(service)?.primary?;
+            (primary.node == node).then(|| read(leader, ctx, service, ServiceState::forecast))?
+        };
+        Some(state.services_on(node).filter_map(forecast).collect())
     }
 
     /// How recently the leader heard each node that ever had an agent. None when this server does not lead.
     #[must_use]
     pub fn hearing(&self, now: Moment, wall: Timestamp, state: &State) -> Option<Vec<Hearing>> {
-        let look = self.look(now, wall, state);
-        Some(self.leading.as_ref()?.hearing(look))
+        let ctx = self.context(now, wall, state);
+        Some(self.leader.as_ref()?.cluster.hearing(ctx))
     }
 
     /// Checks whether a command may be proposed. A second agent must not take over a node whose agent is
@@ -190,14 +179,14 @@ impl Controller {
         state: &State,
         command: &Command,
     ) -> Option<Result<(), Reject>> {
-        let look = Look {
+        let ctx = Context {
             site: self.site,
             now,
             wall,
             state,
             voters: &self.voters,
         };
-        Some(self.leading.as_mut()?.check_join(look, command))
+        Some(self.leader.as_mut()?.cluster.check_join(ctx, command))
     }
 
     /// Progress of repair, rebalance and verification of a service's copies. None when this server does not
@@ -209,12 +198,12 @@ impl Controller {
         state: &State,
         service: &ServiceName,
     ) -> Option<CopiesProgress> {
-        let leading = self.leading.as_ref()?;
+        let leader = self.leader.as_ref()?;
         let ledger = state.ledger(service)?;
         let rebalance = state.rebalance(service).map(AsRef::as_ref);
-        let fresh = copies::Tending::default();
-        let tending = leading.copies.get(service).unwrap_or(&fresh);
-        Some(tending.progress(now, ledger, rebalance))
+        let fresh = copies::CopiesState::default();
+        let copies = leader.copies.get(service).unwrap_or(&fresh);
+        Some(copies.progress(now, ledger, rebalance))
     }
 
     /// Starts a verification: nodes read their copies of these items, and the leader compares the
@@ -228,24 +217,24 @@ impl Controller {
         service: &ServiceName,
         items: Vec<ItemName>,
     ) -> Option<u64> {
-        let leading = self.leading.as_mut()?;
+        let leader = self.leader.as_mut()?;
         let ledger = state.ledger(service)?;
-        let tending = leading.copies.entry(service.clone()).or_default();
-        tending.end_verification();
-        Some(tending.begin_verification(ledger, items))
+        let copies = leader.copies.entry(service);
+        copies.end_verification();
+        Some(copies.begin_verification(ledger, items))
     }
 
     /// Stops the verification, if one runs. None when this server does not lead.
     pub fn stop_verification(&mut self, service: &ServiceName) -> Option<()> {
-        let leading = self.leading.as_mut()?;
-        if let Some(tending) = leading.copies.get_mut(service) {
-            tending.end_verification();
+        let leader = self.leader.as_mut()?;
+        if let Some(copies) = leader.copies.get_mut(service) {
+            copies.end_verification();
         }
         Some(())
     }
 
-    fn look<'a>(&'a self, now: Moment, wall: Timestamp, state: &'a State) -> Look<'a> {
-        Look {
+    fn context<'a>(&'a self, now: Moment, wall: Timestamp, state: &'a State) -> Context<'a> {
+        Context {
             site: self.site,
             now,
             wall,
@@ -255,14 +244,21 @@ impl Controller {
     }
 }
 
-fn not_leading() -> Hold {
-    let why = "another server leads now, or none does; ask again";
-    Hold::new(HoldCode::NotLeading, why)
+/// Puts a question to a service's machine. None if the service's kind has no primary.
+fn read<T>(
+    leader: &LeaderState,
+    ctx: Context<'_>,
+    service: &ServiceName,
+    question: fn(&ServiceState, &View<'_>) -> T,
+) -> Option<T> {
+    let view = View::of(ctx, &leader.cluster, service)?;
+    let state = leader.services.get(service);
+    Some(question(state.unwrap_or(&ServiceState::default()), &view))
 }
 
 fn refuse(input: Input, out: &mut Vec<Output>) {
     if let Input::Ask { ask, .. } = input {
-        let answer = Err(not_leading());
+        let answer = Err(Hold::NotLeading);
         out.push(Output::Answer { ask, answer });
     }
 }

@@ -4,9 +4,8 @@
 use crate::{
     Assignment, Completeness, Considered, LossPolicy, NodeId, NodeName, Note, Position,
     PrimaryPolicy, Zone,
-    controller::{Hold, HoldCode},
+    decision::{Excluded, Gap, Hold, Missing, PassedOver},
     limits::CONSIDERED_MAX,
-    reject::note,
 };
 use std::{cmp::Reverse, collections::BTreeSet};
 
@@ -24,14 +23,14 @@ pub(crate) struct Candidate {
     /// is heard.
     pub(crate) answered: bool,
     /// Whether it still has every write that it ever acknowledged.
-    pub(crate) whole: bool,
+    pub(crate) data_intact: bool,
     /// Why it may not take over. None if it may.
-    pub(crate) unfit: Option<String>,
+    pub(crate) unfit: Option<PassedOver>,
 }
 
 /// The input of a decision.
 #[derive(Debug, Clone)]
-pub(crate) struct Case<'a> {
+pub(crate) struct FailoverInput<'a> {
     pub(crate) assignment: &'a Assignment,
     pub(crate) policy: PrimaryPolicy,
     /// The history that the old primary wrote, if known.
@@ -49,7 +48,7 @@ pub(crate) struct Case<'a> {
 
 /// The instance that takes over, and why the others do not.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Choice {
+pub(crate) struct FailoverDecision {
     pub(crate) to: NodeId,
     pub(crate) completeness: Completeness,
     pub(crate) considered: Vec<Considered>,
@@ -59,39 +58,41 @@ pub(crate) struct Choice {
 
 /// Chooses the new primary, or says why no instance may take over. Data come first, then pins and policy,
 /// then zone, preference, load and name.
-pub(crate) fn choose(case: &Case<'_>) -> Result<Choice, Hold> {
-    let history = history(case)?;
+pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Hold> {
+    let history = history(input)?;
     let offset = |candidate: &Candidate| offset(candidate, history.as_ref());
-    let mut answered: Vec<&Candidate> = case.candidates.iter().filter(|it| it.answered).collect();
+    let mut answered: Vec<&Candidate> = input.candidates.iter().filter(|it| it.answered).collect();
     answered.sort_by_key(|it| {
-        let avoided = case.avoid.is_some() && it.zone == case.avoid;
+        let avoided = input.avoid.is_some() && it.zone == input.avoid;
         let rank = (it.unfit.is_some(), avoided, Reverse(it.preference), it.load);
         (Reverse(offset(it)), rank, it.name.clone())
     });
-    let fit = |it: &&&Candidate| it.unfit.is_none() && case.only.is_none_or(|only| only == it.node);
+    let fit =
+        |it: &&&Candidate| it.unfit.is_none() && input.only.is_none_or(|only| only == it.node);
     let Some(first) = answered.iter().find(fit) else {
-        return Err(nobody(case));
+        return Err(no_candidate(input));
     };
-    let whole = answered.iter().filter(|it| it.whole);
-    let heard: BTreeSet<NodeId> = whole.clone().map(|it| it.node).collect();
-    let most = whole.filter_map(|it| offset(it)).max();
-    let acks = case.policy.write_acks;
-    let proves = case.assignment.proves_complete(&heard, acks);
+    let intact = answered.iter().filter(|it| it.data_intact);
+    let heard: BTreeSet<NodeId> = intact.clone().map(|it| it.node).collect();
+    let most = intact.filter_map(|it| offset(it)).max();
+    let acks = input.policy.write_acks;
+    let proves = input.assignment.proves_complete(&heard, acks);
     // A restarted candidate may be ahead by writes that were never acknowledged, so it proves nothing.
-    let complete = |it: &&&Candidate| proves && it.whole && most.is_some() && offset(it) == most;
+    let complete =
+        |it: &&&Candidate| proves && it.data_intact && most.is_some() && offset(it) == most;
     let proven = answered.iter().filter(fit).find(complete);
     let chosen = proven.unwrap_or(first);
     let completeness = match proven {
         Some(_) => Completeness::Proven { heard },
-        None => lossy(case, chosen, history.as_ref(), &answered, &heard)?,
+        None => lossy(input, chosen, history.as_ref(), &answered, &heard)?,
     };
     let equal = |it: &&&Candidate| offset(it) == offset(chosen) && offset(it).is_some();
     let mut equals: BTreeSet<NodeId> = answered.iter().filter(equal).map(|it| it.node).collect();
     equals.insert(chosen.node);
-    Ok(Choice {
+    Ok(FailoverDecision {
         to: chosen.node,
         completeness,
-        considered: considered(case, &answered, chosen, history.as_ref()),
+        considered: considered(input, &answered, chosen, history.as_ref()),
         equals,
     })
 }
@@ -103,27 +104,22 @@ pub(crate) fn choose(case: &Case<'_>) -> Result<Choice, Hold> {
 /// all candidates must agree on one history. That is safe, since they must still prove completeness. Then
 /// one of them has any write that was acknowledged in the old history. Where the policy allows loss, the
 /// history of the most advanced in-sync candidate counts.
-fn history(case: &Case<'_>) -> Result<Option<Note>, Hold> {
-    let answered = case.candidates.iter().filter(|it| it.answered);
+fn history(input: &FailoverInput<'_>) -> Result<Option<Note>, Hold> {
+    let answered = input.candidates.iter().filter(|it| it.answered);
     let positions = answered.filter_map(|it| Some((it, it.position.as_ref()?)));
     let histories: BTreeSet<&Note> = positions.clone().map(|(_, at)| &at.history).collect();
-    let known = case.history.as_ref();
+    let known = input.history.as_ref();
     if let Some(known) = known.filter(|known| histories.contains(known)) {
         return Ok(Some(known.clone()));
     }
-    if histories.len() > 1 && case.policy.loss == LossPolicy::Never {
-        let why = format!(
-            "{} different histories among those heard from, and {}; compare them, and choose with a \
-             policy that allows loss",
-            histories.len(),
-            match known {
-                Some(_) => "none is the old primary's",
-                None => "the old primary's is not known",
-            }
-        );
-        return Err(Hold::new(HoldCode::NotProven, why));
+    if histories.len() > 1 && input.policy.loss == LossPolicy::Never {
+        let gap = Gap::HistoriesDiffer {
+            histories: histories.len(),
+            primary_known: known.is_some(),
+        };
+        return Err(not_proven(input, gap));
     }
-    let complete = |it: &Candidate| it.whole && case.assignment.in_sync.contains(&it.node);
+    let complete = |it: &Candidate| it.data_intact && input.assignment.in_sync.contains(&it.node);
     let best = positions.max_by_key(|(it, at)| (complete(it), at.offset, at.history.clone()));
     Ok(best.map(|(_, at)| at.history.clone()))
 }
@@ -133,177 +129,144 @@ fn offset(candidate: &Candidate, history: Option<&Note>) -> Option<u64> {
     (Some(&position.history) == history).then_some(position.offset)
 }
 
-fn nobody(case: &Case<'_>) -> Hold {
-    if let Some(only) = case.only {
-        let named = case.candidates.iter().find(|it| it.node == only);
-        let why = match named {
-            None => format!("node {only} has no instance of {}", case.assignment.service),
-            Some(it) => match &it.unfit {
-                Some(why) => format!("{}: {why}", it.name),
-                None => format!("{} did not say how far it has got", it.name),
-            },
+fn no_candidate(input: &FailoverInput<'_>) -> Hold {
+    let why = |it: &Candidate| it.unfit.clone().unwrap_or(PassedOver::NoAnswer);
+    let mut candidates = input.candidates.iter();
+    let Some(node) = input.only else {
+        let one = |it: &Candidate| Excluded {
+            node: it.name.clone(),
+            why: why(it),
         };
-        return Hold::new(HoldCode::NotThatOne, why);
+        let excluded = candidates.map(one).collect();
+        return Hold::NoCandidate { excluded };
+    };
+    match candidates.find(|it| it.node == node) {
+        Some(it) => Hold::Unfit {
+            node: it.name.clone(),
+            why: why(it),
+        },
+        None => Hold::NoInstance {
+            service: input.assignment.service.clone(),
+            node,
+        },
     }
-    if case.candidates.is_empty() {
-        return Hold::new(HoldCode::NoCandidate, "there is no other instance");
-    }
-    let each = case.candidates.iter().map(|it| match &it.unfit {
-        Some(why) => format!("{}: {why}", it.name),
-        None if it.answered => format!("{}: passed over", it.name),
-        None => format!("{}: did not say how far it has got", it.name),
-    });
-    Hold::new(HoldCode::NoCandidate, each.collect::<Vec<_>>().join("; "))
 }
 
 /// Says what may be lost, if the policy allows that loss. Otherwise says what the proof lacks.
 fn lossy(
-    case: &Case<'_>,
+    input: &FailoverInput<'_>,
     chosen: &Candidate,
     history: Option<&Note>,
     answered: &[&Candidate],
     heard: &BTreeSet<NodeId>,
 ) -> Result<Completeness, Hold> {
-    let last = case.last.as_ref();
+    let last = input.last.as_ref();
     let last = last.filter(|last| Some(&last.history) == history);
     let bound = last.zip(offset(chosen, history));
     let lacks = bound.map(|(last, offset)| last.offset.saturating_sub(offset));
-    let allowed = match (case.policy.loss, lacks) {
+    let allowed = match (input.policy.loss, lacks) {
         (LossPolicy::Never, _) | (LossPolicy::Bounded(_), None) => false,
         (LossPolicy::Bounded(most), Some(lacks)) => lacks <= most,
         (LossPolicy::Available, _) => true,
     };
-    if allowed && !case.lossless {
+    if allowed && !input.lossless {
         return Ok(
             lacks.map_or(Completeness::Unknown, |lacks| Completeness::Bounded {
                 lacks,
             }),
         );
     }
-    let why = unproven(case, chosen, history, answered, heard);
-    let why = format!("{why}; {}", what_would_help(case));
-    Err(Hold::new(HoldCode::NotProven, why))
+    let gap = gap(input, chosen, history, answered, heard);
+    Err(not_proven(input, gap))
 }
 
-/// What an operator can do if no other instance will complete the proof.
-fn what_would_help(case: &Case<'_>) -> String {
-    let service = &case.assignment.service;
-    match case.policy.loss {
-        LossPolicy::Never => format!(
-            "look at what there is before you allow loss by \
-             `tenure service update {service} --loss available`"
-        ),
-        LossPolicy::Bounded(_) | LossPolicy::Available => {
-            format!(
-                "look at what there is before you use `tenure failover {service} --accept-loss`"
-            )
-        }
+fn not_proven(input: &FailoverInput<'_>, gap: Gap) -> Hold {
+    Hold::NotProven {
+        service: input.assignment.service.clone(),
+        gap,
+        loss: input.policy.loss,
+        storm: false,
     }
 }
 
 /// Says what the proof of completeness lacks.
-fn unproven(
-    case: &Case<'_>,
+fn gap(
+    input: &FailoverInput<'_>,
     chosen: &Candidate,
     history: Option<&Note>,
     answered: &[&Candidate],
     heard: &BTreeSet<NodeId>,
-) -> String {
-    let may: BTreeSet<NodeId> = case.assignment.acknowledgers().collect();
-    let acks = usize::try_from(case.policy.write_acks).unwrap_or(usize::MAX);
+) -> Gap {
+    let may: BTreeSet<NodeId> = input.assignment.acknowledgers().collect();
+    let acks = usize::try_from(input.policy.write_acks).unwrap_or(usize::MAX);
     let counted = heard.intersection(&may).count();
     if acks == 0 {
-        return "write_acks is 0: an acknowledged write may be on the old primary alone".to_owned();
+        return Gap::NoWriteAcks;
     }
     if counted.saturating_add(acks) <= may.len() {
-        return format!(
-            "{counted} of {} who may hold an acknowledged write were heard from, more than {} are \
-             needed; missing: {}",
-            may.len(),
-            may.len().saturating_sub(acks),
-            names(case, |it| may.contains(&it.node)
-                && !heard.contains(&it.node))
-        );
+        return Gap::TooFewHeard {
+            heard: counted,
+            members: may.len(),
+            more_than: may.len().saturating_sub(acks),
+            missing: missing(input, &may.difference(heard).copied().collect()),
+        };
     }
-    let in_sync = &case.assignment.in_sync;
+    let in_sync = &input.assignment.in_sync;
     if in_sync.is_disjoint(&may) {
-        return "only the old primary was in sync".to_owned();
+        return Gap::OnlyPrimaryInSync;
     }
     if in_sync.intersection(&may).all(|node| !heard.contains(node)) {
-        let missing = names(case, |it| in_sync.contains(&it.node));
-        return format!("no other in-sync instance was heard from; missing: {missing}");
+        let missing = missing(input, in_sync);
+        return Gap::NoneInSyncHeard { missing };
     }
-    let own = offset(chosen, history);
-    let ahead = |it: &&&Candidate| it.whole && offset(it, history) > own;
+    let (best, own) = (chosen.name.clone(), offset(chosen, history));
+    let ahead = |it: &&&Candidate| it.data_intact && offset(it, history) > own;
     match answered.iter().find(ahead) {
-        Some(ahead) => format!(
-            "{} is ahead of {} and cannot take over: {}",
-            ahead.name,
-            chosen.name,
-            ahead
-                .unfit
-                .as_deref()
-                .unwrap_or("the operator named another one")
-        ),
-        None if own.is_none() => format!(
-            "no instance heard from has the old primary's history; {} would come first",
-            chosen.name
-        ),
-        None => format!("{} was restarted, and has not caught up since", chosen.name),
+        Some(ahead) => Gap::AheadButUnfit {
+            node: ahead.name.clone(),
+            best,
+            why: ahead.unfit.clone().unwrap_or(PassedOver::NotNamed),
+        },
+        None if own.is_none() => Gap::HistoryLost { best },
+        None => Gap::Restarted { best },
     }
 }
 
-fn names(case: &Case<'_>, which: impl Fn(&Candidate) -> bool) -> String {
-    let named = case.candidates.iter().filter(|it| which(it));
-    let each = named.map(|it| {
-        let anew = it.answered && !it.whole;
-        let why = if anew {
-            " (restarted, not caught up since)"
-        } else {
-            ""
-        };
-        format!("{}{why}", it.name)
-    });
-    each.collect::<Vec<_>>().join(", ")
+fn missing(input: &FailoverInput<'_>, nodes: &BTreeSet<NodeId>) -> Vec<Missing> {
+    let one = |it: &Candidate| Missing {
+        node: it.name.clone(),
+        restarted: it.answered && !it.data_intact,
+    };
+    let all = input.candidates.iter();
+    all.filter(|it| nodes.contains(&it.node)).map(one).collect()
 }
 
 fn considered(
-    case: &Case<'_>,
+    input: &FailoverInput<'_>,
     answered: &[&Candidate],
     chosen: &Candidate,
     history: Option<&Note>,
 ) -> Vec<Considered> {
     let most = offset(chosen, history);
-    let verdict = |it: &Candidate| {
-        let both = most.zip(offset(it, history));
-        if it.node == chosen.node {
-            "chosen".to_owned()
-        } else if let Some(why) = &it.unfit {
-            why.clone()
-        } else if !it.answered {
-            "did not say how far it has got".to_owned()
-        } else if !it.whole {
-            "was restarted, and has not caught up since".to_owned()
-        } else {
-            match both {
-                Some((most, at)) if at < most => format!("{} behind", most.saturating_sub(at)),
-                Some((most, at)) if at > most => {
-                    format!(
-                        "{} ahead, but the operator named another one",
-                        at.saturating_sub(most)
-                    )
-                }
-                Some(_) => "equally complete, less preferred".to_owned(),
-                None => "has nothing of this history".to_owned(),
-            }
-        }
+    let why = |it: &Candidate| match (&it.unfit, most.zip(offset(it, history))) {
+        (Some(why), _) => why.clone(),
+        _ if !it.answered => PassedOver::NoAnswer,
+        _ if !it.data_intact => PassedOver::Restarted,
+        (_, Some((most, at))) if at < most => PassedOver::Behind {
+            by: most.abs_diff(at),
+        },
+        (_, Some((most, at))) if at > most => PassedOver::AheadButNotNamed {
+            by: most.abs_diff(at),
+        },
+        (_, Some(_)) => PassedOver::LessPreferred,
+        (_, None) => PassedOver::OtherHistory,
     };
-    let silent = case.candidates.iter().filter(|it| !it.answered);
+    let silent = input.candidates.iter().filter(|it| !it.answered);
     let all = answered.iter().copied().chain(silent);
     let row = |it: &Candidate| Considered {
         node: it.node,
         position: it.position.clone(),
-        verdict: note(&verdict(it)),
+        passed_over: (it.node != chosen.node).then(|| why(it)),
     };
     all.take(CONSIDERED_MAX).map(row).collect()
 }

@@ -13,8 +13,12 @@
 //! `core/tests/reasons` has an example of every reason.
 
 mod copies;
+mod explanation;
+mod hearing;
 mod history;
+mod hold;
 mod policy;
+mod receipt;
 mod reject;
 mod status;
 mod subject;
@@ -64,4 +68,18 @@ pub fn worded<T: Serialize + fmt::Display, S: Serializer>(
     to: S,
 ) -> Result<S::Ok, S::Error> {
     Worded::new(reason).serialize(to)
+}
+
+/// The sentences of all items, with a separator between them.
+pub fn join<T: fmt::Display>(items: &[T], separator: &str) -> String {
+    let each: Vec<String> = items.iter().map(T::to_string).collect();
+    each.join(separator)
+}
+
+/// An agent's remark in parentheses, if it made one.
+fn aside(remark: &crate::Note) -> String {
+    match remark.as_str() {
+        "" => String::new(),
+        remark => format!(" ({remark})"),
+    }
 }

@@ -200,10 +200,7 @@ fn ends_well(mut world: World) -> Result<(), String> {
     let whole = world.comes(HEALS_WITHIN, World::is_whole);
     if !whole {
         let held = world.held().map(|held| held.to_string());
-        if !held
-            .as_ref()
-            .is_some_and(|held| held.contains("completeness"))
-        {
+        if world.gap().is_none() {
             return Err(format!("not whole within {HEALS_WITHIN}: {held:?}"));
         }
         return Ok(());

@@ -5,6 +5,7 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 use std::fmt::{Debug, Display};
+use tenure_core::decision::{Activity, Evidence, Fact, Gap, Hold, PassedOver};
 use tenure_core::{Detail, HistoryEvent, PolicyError, Problem, Reject, Subject, copies::Refusal};
 
 /// The line with the bytes of a reason that is replicated state.
@@ -55,6 +56,12 @@ fn every_reason_keeps_its_json_and_its_bytes() {
     check::<Detail>("detail", stored);
     check::<PolicyError>("policy-error", stored);
     check::<HistoryEvent>("history-event", stored);
+    check::<Evidence>("evidence", stored);
+    check::<PassedOver>("passed-over", stored);
+    check::<Hold>("hold", |_| String::new());
+    check::<Gap>("gap", |_| String::new());
+    check::<Activity>("activity", |_| String::new());
+    check::<Fact>("fact", |_| String::new());
     check::<Problem>("problem", |_| String::new());
     check::<Refusal>("copies-refusal", |_| String::new());
 }

@@ -3,9 +3,10 @@
 use super::generate::Generator;
 use crate::fixture::*;
 use std::collections::BTreeSet;
+use tenure_core::decision::Evidence;
 use tenure_core::{
     Account, Automation, Cause, Command, Completeness, Epoch, FenceProof, Incarnation, Key, Member,
-    Millis, NodeId, Phase, Scope, ServiceName, Timeline, Timestamp,
+    Millis, NodeId, Phase, Rejoin, Returned, Scope, ServiceName, Timeline, Timestamp,
 };
 
 impl Generator<'_> {
@@ -88,7 +89,7 @@ impl Generator<'_> {
             cause,
             fence,
             completeness,
-            evidence: vec![note("walk"); sentences],
+            evidence: vec![Evidence::OperatorAsked; sentences],
             considered: Vec::new(),
             timeline: Timeline::new(),
         }
@@ -143,8 +144,11 @@ impl Generator<'_> {
             },
             1 => Command::NoteReturn {
                 service,
-                epoch,
-                returned: note("behind"),
+                returned: Returned {
+                    epoch,
+                    rejoin: Rejoin::Behind,
+                    tail: note(""),
+                },
             },
             _ => Command::Acknowledge { service, epoch },
         }

@@ -1,16 +1,17 @@
-//! What operators ask of the leader, and its answers: wishes, holds, explanations, forecasts.
+//! What operators ask of the leader, and its answers: requests, holds, explanations, forecasts.
 
 use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use tenure_core::{
     Millis, NodeId,
-    controller::{Explanation, Forecast, Hearing, Hold, HoldCode, Wish},
+    controller::{Explanation, Forecast, Hearing, Hold, HoldCode, OperatorRequest},
+    decision::Fact,
 };
 
 /// Most facts in one answer.
 const FACTS_MAX: usize = 10_000;
 
-impl TryFrom<v1::SwitchoverRequest> for Wish {
+impl TryFrom<v1::SwitchoverRequest> for OperatorRequest {
     type Error = ParseError;
 
     fn try_from(wire: v1::SwitchoverRequest) -> Result<Self, ParseError> {
@@ -22,7 +23,7 @@ impl TryFrom<v1::SwitchoverRequest> for Wish {
     }
 }
 
-impl TryFrom<v1::FailoverRequest> for Wish {
+impl TryFrom<v1::FailoverRequest> for OperatorRequest {
     type Error = ParseError;
 
     fn try_from(wire: v1::FailoverRequest) -> Result<Self, ParseError> {
@@ -47,22 +48,29 @@ impl TryFrom<v1::Hold> for Hold {
             let why = format!("is {}, which this build does not know", wire.code);
             ParseError::new("code", why)
         })?;
-        Ok(Self::new(*code, wire.why))
+        let why = wire.why.unwrap_or_default();
+        Ok(why.known().unwrap_or_else(|| Self::Unknown {
+            kind: *code,
+            reason: why.unknown(),
+        }))
     }
 }
 
 impl From<&Hold> for v1::Hold {
     fn from(hold: &Hold) -> Self {
         Self {
-            code: hold.code.number(),
-            why: hold.why.clone(),
+            code: hold.kind().number(),
+            why: Some(v1::Reason {
+                sentence: hold.why(),
+                ..v1::Reason::of(hold)
+            }),
         }
     }
 }
 
-fn facts(wire: Vec<String>) -> Result<Vec<String>, ParseError> {
+fn facts(wire: Vec<v1::Reason>) -> Result<Vec<Fact>, ParseError> {
     field::bounded("facts", wire.len(), FACTS_MAX)?;
-    Ok(wire)
+    Ok(wire.into_iter().map(v1::Reason::read).collect())
 }
 
 /// What was decided, or the hold that says why nothing was: one of them, not both.
@@ -87,7 +95,7 @@ impl TryFrom<v1::ExplainResponse> for Explanation {
 
     /// Leaves the header aside.
     fn try_from(wire: v1::ExplainResponse) -> Result<Self, ParseError> {
-        let done = (!wire.decision.is_empty()).then_some(wire.decision);
+        let done = wire.decision.map(v1::Reason::read);
         Ok(Self {
             decision: decision("decision", done, wire.hold)?,
             facts: facts(wire.facts)?,
@@ -99,14 +107,14 @@ impl From<&Explanation> for v1::ExplainResponse {
     /// Without a header, which whoever answers adds.
     fn from(explanation: &Explanation) -> Self {
         let (decision, hold) = match &explanation.decision {
-            Ok(decision) => (decision.clone(), None),
-            Err(hold) => (String::new(), Some(hold.into())),
+            Ok(decision) => (Some(v1::Reason::of(decision)), None),
+            Err(hold) => (None, Some(hold.into())),
         };
         Self {
             header: None,
             decision,
             hold,
-            facts: explanation.facts.clone(),
+            facts: explanation.facts.iter().map(v1::Reason::of).collect(),
         }
     }
 }
@@ -149,7 +157,7 @@ impl From<&Forecast> for v1::what_if_response::Forecast {
             service: forecast.service.as_str().to_owned(),
             node,
             hold,
-            facts: forecast.facts.clone(),
+            facts: forecast.facts.iter().map(v1::Reason::of).collect(),
             outage_least_ms: forecast.outage_ms.map(|(least, _)| least),
             outage_most_ms: forecast.outage_ms.map(|(_, most)| most),
         }

@@ -6,11 +6,24 @@ use super::{
     node::node_id,
 };
 use crate::{ParseError, v1};
+use serde::de::DeserializeOwned;
 use tenure_core::{
     Account, Cause, Completeness, Considered, Epoch, FenceProof, Millis, Phase, Receipt, Timeline,
     Timestamp,
     limits::{CONSIDERED_MAX, EVIDENCE_MAX},
+    wording::Unknown,
 };
+
+/// A receipt keeps the sentence of an unknown reason. So that sentence must be as bounded as a note.
+fn reason<T: DeserializeOwned + From<Unknown>>(
+    field: &str,
+    wire: v1::Reason,
+) -> Result<T, ParseError> {
+    match wire.known() {
+        Some(known) => Ok(known),
+        None => field::note(field, &wire.sentence).map(|_| wire.unknown().into()),
+    }
+}
 
 fn cause(field: &str, number: i32) -> Result<Cause, ParseError> {
     Ok(match field::known(field, number)? {
@@ -114,7 +127,10 @@ impl TryFrom<v1::receipt::Considered> for Considered {
         Ok(Self {
             node: node_id("node", wire.node)?,
             position: field::optional("position", wire.position)?,
-            verdict: field::note("verdict", &wire.verdict)?,
+            passed_over: wire
+                .passed_over
+                .map(|why| reason("passed_over", why))
+                .transpose()?,
         })
     }
 }
@@ -124,7 +140,7 @@ impl From<&Considered> for v1::receipt::Considered {
         Self {
             node: considered.node.0,
             position: considered.position.as_ref().map(Into::into),
-            verdict: considered.verdict.as_str().to_owned(),
+            passed_over: considered.passed_over.as_ref().map(v1::Reason::of),
         }
     }
 }
@@ -162,7 +178,6 @@ impl TryFrom<v1::Receipt> for Receipt {
     type Error = ParseError;
 
     fn try_from(wire: v1::Receipt) -> Result<Self, ParseError> {
-        let evidence = |field: &str, text: String| field::note(field, &text);
         Ok(Self {
             service: field::service_name("service", &wire.service)?,
             epoch: Epoch(wire.epoch),
@@ -172,13 +187,13 @@ impl TryFrom<v1::Receipt> for Receipt {
                 cause: cause("cause", wire.cause)?,
                 fence: field::message("fence", wire.fence)?,
                 completeness: field::message("completeness", wire.completeness)?,
-                evidence: field::list("evidence", wire.evidence, EVIDENCE_MAX, evidence)?,
+                evidence: field::list("evidence", wire.evidence, EVIDENCE_MAX, reason)?,
                 considered: field::messages("considered", wire.considered, CONSIDERED_MAX)?,
                 timeline: timeline(wire.timeline),
             },
             stamp: Timestamp(wire.stamp_ms),
             acknowledged: wire.acknowledged,
-            returned: field::note("returned", &wire.returned)?,
+            returned: field::optional("returned", wire.returned)?,
         })
     }
 }
@@ -186,7 +201,6 @@ impl TryFrom<v1::Receipt> for Receipt {
 impl From<&Receipt> for v1::Receipt {
     fn from(receipt: &Receipt) -> Self {
         let account = &receipt.account;
-        let evidence = account.evidence.iter();
         Self {
             service: receipt.service.as_str().to_owned(),
             epoch: receipt.epoch.0,
@@ -195,12 +209,12 @@ impl From<&Receipt> for v1::Receipt {
             cause: v1::Cause::from(account.cause).into(),
             fence: Some(account.fence.into()),
             completeness: Some((&account.completeness).into()),
-            evidence: evidence.map(|note| note.as_str().to_owned()).collect(),
+            evidence: account.evidence.iter().map(v1::Reason::of).collect(),
             considered: account.considered.iter().map(Into::into).collect(),
             timeline: Some(timeline_to_wire(&account.timeline)),
             stamp_ms: receipt.stamp.0,
             acknowledged: receipt.acknowledged,
-            returned: receipt.returned.as_str().to_owned(),
+            returned: receipt.returned.as_ref().map(Into::into),
         }
     }
 }

@@ -6,8 +6,8 @@ use sample::{commands, endpoint, labels, name, note, policies, records};
 use std::{fmt::Debug, sync::Arc};
 use tenure_core::{
     ClientId, Command, Created, Detail, Done, Epoch, Event, Finding, Key, Kind, NodeId, NodeName,
-    NodeRef, Policy, PrimaryPolicy, Problem, Record, Reject, RejectCode, Report, RequestId,
-    Revision, ServerId, ServiceName, Severity, Step, Subject, Topology, TopologyInstance,
+    NodeRef, Policy, PrimaryPolicy, Problem, Record, Reject, RejectCode, Rejoin, Report, RequestId,
+    Returned, Revision, ServerId, ServiceName, Severity, Step, Subject, Topology, TopologyInstance,
     TopologyNode, TopologyService, Zone,
 };
 
@@ -128,8 +128,11 @@ fn what_servers_tell_each_other_has_no_message() {
     };
     let noted = Command::NoteReturn {
         service: sample::service(),
-        epoch: Epoch(1),
-        returned: note("identical"),
+        returned: Returned {
+            epoch: Epoch(1),
+            rejoin: Rejoin::Identical,
+            tail: note(""),
+        },
     };
     let nested = Command::Batch(vec![Command::Batch(vec![])]);
     let hidden = Command::Batch(vec![Command::RetireServer { id: ServerId(1) }]);

@@ -353,8 +353,9 @@ pub struct Receipt {
     pub fence: ::core::option::Option<FenceProof>,
     #[prost(message, optional, tag = "7")]
     pub completeness: ::core::option::Option<Completeness>,
-    #[prost(string, repeated, tag = "8")]
-    pub evidence: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Each is an `Evidence`.
+    #[prost(message, repeated, tag = "8")]
+    pub evidence: ::prost::alloc::vec::Vec<Reason>,
     #[prost(message, repeated, tag = "9")]
     pub considered: ::prost::alloc::vec::Vec<receipt::Considered>,
     #[prost(message, optional, tag = "10")]
@@ -363,9 +364,9 @@ pub struct Receipt {
     pub stamp_ms: u64,
     #[prost(bool, tag = "12")]
     pub acknowledged: bool,
-    /// How the old primary returned. Empty until then.
-    #[prost(string, tag = "13")]
-    pub returned: ::prost::alloc::string::String,
+    /// How the old primary returned. Absent until then.
+    #[prost(message, optional, tag = "13")]
+    pub returned: ::core::option::Option<Returned>,
 }
 /// Nested message and enum types in `Receipt`.
 pub mod receipt {
@@ -375,8 +376,9 @@ pub mod receipt {
         pub node: u64,
         #[prost(message, optional, tag = "2")]
         pub position: ::core::option::Option<super::Position>,
-        #[prost(string, tag = "3")]
-        pub verdict: ::prost::alloc::string::String,
+        /// A `PassedOver`. Absent for the chosen instance.
+        #[prost(message, optional, tag = "3")]
+        pub passed_over: ::core::option::Option<super::Reason>,
     }
     /// The time of each step, in milliseconds. It counts from the last sign of life of the old primary, and for
     /// a switchover from the pause of its writes. Absent means unknown, or not done yet.
@@ -393,6 +395,15 @@ pub mod receipt {
         #[prost(uint64, optional, tag = "5")]
         pub confirmed_ms: ::core::option::Option<u64>,
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Returned {
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    #[prost(enumeration = "Rejoin", tag = "2")]
+    pub rejoin: i32,
+    #[prost(string, tag = "3")]
+    pub tail: ::prost::alloc::string::String,
 }
 /// A reason of any kind, as data and as a sentence. Each field of this type names the enum of `tenure-core` that
 /// lists its codes and values. A newer server may send other codes and more values: show the sentence then.
@@ -414,8 +425,9 @@ pub struct Hold {
     /// The number of the kind of reason, stable across versions.
     #[prost(uint32, tag = "1")]
     pub code: u32,
-    #[prost(string, tag = "2")]
-    pub why: ::prost::alloc::string::String,
+    /// A `Hold`.
+    #[prost(message, optional, tag = "2")]
+    pub why: ::core::option::Option<Reason>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HistoryEntry {
@@ -906,6 +918,41 @@ impl Cause {
             "CAUSE_SWITCHOVER" => Some(Self::Switchover),
             "CAUSE_DRAIN" => Some(Self::Drain),
             "CAUSE_OPERATOR" => Some(Self::Operator),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Rejoin {
+    Unspecified = 0,
+    Identical = 1,
+    Behind = 2,
+    Ahead = 3,
+    Diverged = 4,
+}
+impl Rejoin {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "REJOIN_UNSPECIFIED",
+            Self::Identical => "REJOIN_IDENTICAL",
+            Self::Behind => "REJOIN_BEHIND",
+            Self::Ahead => "REJOIN_AHEAD",
+            Self::Diverged => "REJOIN_DIVERGED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "REJOIN_UNSPECIFIED" => Some(Self::Unspecified),
+            "REJOIN_IDENTICAL" => Some(Self::Identical),
+            "REJOIN_BEHIND" => Some(Self::Behind),
+            "REJOIN_AHEAD" => Some(Self::Ahead),
+            "REJOIN_DIVERGED" => Some(Self::Diverged),
             _ => None,
         }
     }
@@ -1682,17 +1729,18 @@ pub struct ExplainRequest {
     #[prost(string, tag = "1")]
     pub service: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExplainResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<Header>,
-    /// What the leader does. Empty when it does nothing; `hold` then says why.
-    #[prost(string, tag = "2")]
-    pub decision: ::prost::alloc::string::String,
+    /// What the leader does: an `Activity`. Absent when it does nothing; `hold` then says why.
+    #[prost(message, optional, tag = "2")]
+    pub decision: ::core::option::Option<Reason>,
     #[prost(message, optional, tag = "3")]
     pub hold: ::core::option::Option<Hold>,
-    #[prost(string, repeated, tag = "4")]
-    pub facts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Each is a `Fact`.
+    #[prost(message, repeated, tag = "4")]
+    pub facts: ::prost::alloc::vec::Vec<Reason>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WhatIfRequest {
@@ -1709,7 +1757,7 @@ pub struct WhatIfResponse {
 }
 /// Nested message and enum types in `WhatIfResponse`.
 pub mod what_if_response {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Forecast {
         #[prost(string, tag = "1")]
         pub service: ::prost::alloc::string::String,
@@ -1718,8 +1766,9 @@ pub mod what_if_response {
         pub node: u64,
         #[prost(message, optional, tag = "3")]
         pub hold: ::core::option::Option<super::Hold>,
-        #[prost(string, repeated, tag = "4")]
-        pub facts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        /// Each is a `Fact`.
+        #[prost(message, repeated, tag = "4")]
+        pub facts: ::prost::alloc::vec::Vec<super::Reason>,
         /// The bounds of the time without writes. Absent when the outage would last until an operator acts.
         #[prost(uint64, optional, tag = "5")]
         pub outage_least_ms: ::core::option::Option<u64>,
@@ -3946,15 +3995,6 @@ pub struct Surveyed {
     #[prost(uint64, tag = "3")]
     pub pledged_ms: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Returned {
-    #[prost(uint64, tag = "1")]
-    pub epoch: u64,
-    #[prost(enumeration = "Rejoin", tag = "2")]
-    pub rejoin: i32,
-    #[prost(string, tag = "3")]
-    pub tail: ::prost::alloc::string::String,
-}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Grant {
     #[prost(uint64, tag = "1")]
@@ -4157,41 +4197,6 @@ impl OrderKind {
             "ORDER_KIND_FETCH" => Some(Self::Fetch),
             "ORDER_KIND_DROP" => Some(Self::Drop),
             "ORDER_KIND_VERIFY" => Some(Self::Verify),
-            _ => None,
-        }
-    }
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum Rejoin {
-    Unspecified = 0,
-    Identical = 1,
-    Behind = 2,
-    Ahead = 3,
-    Diverged = 4,
-}
-impl Rejoin {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "REJOIN_UNSPECIFIED",
-            Self::Identical => "REJOIN_IDENTICAL",
-            Self::Behind => "REJOIN_BEHIND",
-            Self::Ahead => "REJOIN_AHEAD",
-            Self::Diverged => "REJOIN_DIVERGED",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "REJOIN_UNSPECIFIED" => Some(Self::Unspecified),
-            "REJOIN_IDENTICAL" => Some(Self::Identical),
-            "REJOIN_BEHIND" => Some(Self::Behind),
-            "REJOIN_AHEAD" => Some(Self::Ahead),
-            "REJOIN_DIVERGED" => Some(Self::Diverged),
             _ => None,
         }
     }

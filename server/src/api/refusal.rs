@@ -108,7 +108,7 @@ pub(super) fn membership(error: MembershipError) -> Status {
 
 /// The leader decided not to act.
 pub(super) fn held(hold: &Hold) -> Status {
-    if hold.code == HoldCode::NotLeading {
+    if hold.kind() == HoldCode::NotLeading {
         return no_leader(hold.to_string());
     }
     let told = v1::Refusal {

@@ -233,7 +233,7 @@ impl Driver {
         let due = self.controller.next_tick(now) <= now && self.ticked.elapsed() >= TICK_MIN;
         if due || self.ticked.elapsed() >= TICK {
             self.ticked = Instant::now();
-            self.feed(Input::Ear(self.consensus.id()));
+            self.feed(Input::RelayAlive(self.consensus.id()));
             self.feed(Input::Tick);
         }
     }
@@ -256,7 +256,7 @@ impl Driver {
 
     fn request(&mut self, request: Request) {
         match request {
-            Request::Ask { wish, answer } => {
+            Request::Ask { request, answer } => {
                 if self.leads.is_none() {
                     let _gone = answer.send(Err(ControlError::NotLeading));
                     return;
@@ -264,7 +264,7 @@ impl Driver {
                 self.next_ask += 1;
                 let ask = self.next_ask;
                 self.asks.insert(ask, answer);
-                self.feed(Input::Ask { ask, wish });
+                self.feed(Input::Ask { ask, request });
                 self.asks.retain(|_, answer| !answer.is_closed());
             }
             Request::Query(query) => query(self),

@@ -3,6 +3,7 @@
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
 use proptest::prelude::*;
+use tenure_core::decision::{Evidence, PassedOver};
 use tenure_core::*;
 
 use super::any::{note, revision, service};
@@ -93,10 +94,33 @@ fn considered() -> impl Strategy<Value = Considered> {
     let position = option::of(
         (note(), any::<u64>()).prop_map(|(history, offset)| Position { history, offset }),
     );
-    (node(), position, note()).prop_map(|(node, position, verdict)| Considered {
+    let why = option::of(note().prop_map(|reason| PassedOver::PinnedDown { reason }));
+    (node(), position, why).prop_map(|(node, position, passed_over)| Considered {
         node,
         position,
-        verdict,
+        passed_over,
+    })
+}
+
+fn evidence() -> impl Strategy<Value = Evidence> {
+    (millis(), note()).prop_map(|(stalled, remark)| Evidence::Stalled {
+        node: NodeName::new("db-1").expect("a name"),
+        stalled,
+        remark,
+    })
+}
+
+fn returned() -> impl Strategy<Value = Returned> {
+    let all = vec![
+        Rejoin::Identical,
+        Rejoin::Behind,
+        Rejoin::Ahead,
+        Rejoin::Diverged,
+    ];
+    (epoch(), prop::sample::select(all), note()).prop_map(|(epoch, rejoin, tail)| Returned {
+        epoch,
+        rejoin,
+        tail,
     })
 }
 
@@ -110,7 +134,7 @@ fn timeline() -> impl Strategy<Value = Timeline> {
 
 fn account() -> impl Strategy<Value = Account> {
     let cause = prop::sample::select(Cause::ALL.to_vec());
-    let evidence = vec(note(), 0..4);
+    let evidence = vec(evidence(), 0..4);
     let considered = vec(considered(), 0..4);
     (
         cause,
@@ -134,7 +158,7 @@ fn account() -> impl Strategy<Value = Account> {
 
 pub fn receipt() -> impl Strategy<Value = Receipt> {
     let members = (option::of(member()), member());
-    let later = (any::<u64>(), any::<bool>(), note());
+    let later = (any::<u64>(), any::<bool>(), option::of(returned()));
     (service(), epoch(), members, account(), later).prop_map(
         |(service, epoch, (from, to), account, (stamp, acknowledged, returned))| Receipt {
             service,
@@ -199,11 +223,8 @@ fn command_on_receipts() -> impl Strategy<Value = Command> {
                 timeline,
             }
         }),
-        (service(), epoch(), note()).prop_map(|(service, epoch, returned)| Command::NoteReturn {
-            service,
-            epoch,
-            returned
-        }),
+        (service(), returned())
+            .prop_map(|(service, returned)| Command::NoteReturn { service, returned }),
         (service(), epoch()).prop_map(|(service, epoch)| Command::Acknowledge { service, epoch }),
     ]
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tenure_core::decision::{Evidence, PassedOver};
 use tenure_core::*;
 
 use super::samples::{note, service};
@@ -65,10 +66,10 @@ fn accounts() -> Vec<Account> {
         Completeness::Bounded { lacks: 1 << 20 },
         Completeness::Unknown,
     ];
-    let considered = |node, position, verdict| Considered {
+    let considered = |node, position, passed_over| Considered {
         node: NodeId(node),
         position,
-        verdict: note(verdict),
+        passed_over,
     };
     let position = Position {
         history: note("8d3c"),
@@ -78,13 +79,10 @@ fn accounts() -> Vec<Account> {
         cause,
         fence: proofs[at % proofs.len()],
         completeness: known[at % known.len()].clone(),
-        evidence: ["silent at 2 of 3 servers", "its lease is over"][..at % 3]
-            .iter()
-            .map(|text| note(text))
-            .collect(),
+        evidence: [Evidence::OperatorAsked, Evidence::NoPrimaryYet][..at % 3].to_vec(),
         considered: [
-            considered(300, Some(position.clone()), "most advanced"),
-            considered(2, None, "not heard from"),
+            considered(300, Some(position.clone()), None),
+            considered(2, None, Some(PassedOver::Silent)),
         ][..at % 3]
             .to_vec(),
         timeline: Phase::ALL
@@ -193,8 +191,11 @@ fn commands_on_receipts() -> Vec<(&'static str, Command)> {
             "NoteReturn",
             Command::NoteReturn {
                 service: name(),
-                epoch,
-                returned: note("diverged: saved in tail.resp"),
+                returned: Returned {
+                    epoch,
+                    rejoin: Rejoin::Diverged,
+                    tail: note("saved in tail.resp"),
+                },
             },
         ),
         (
@@ -246,7 +247,11 @@ pub fn receipts() -> Vec<Receipt> {
             account,
             stamp: Timestamp(1_790_000_000_123),
             acknowledged: epoch % 2 == 0,
-            returned: note(if first { "" } else { "identical" }),
+            returned: (!first).then(|| Returned {
+                epoch: Epoch(epoch),
+                rejoin: Rejoin::Identical,
+                tail: note(""),
+            }),
         }
     };
     (1..).zip(accounts()).map(receipt).collect()

@@ -1,9 +1,10 @@
 //! Receipts, pauses, automation and the `syncing` set survive a restart, and so does their removal.
 
+use tenure_core::decision::{Evidence, PassedOver};
 use tenure_core::{
     Account, Automation, Cause, Command, Completeness, Considered, Endpoint, Epoch, FenceProof,
-    Incarnation, Kind, Member, Millis, NodeId, NodeRef, Note, Phase, Policy, Position, Revision,
-    Scope, ServiceName, State, limits,
+    Incarnation, Kind, Member, Millis, NodeId, NodeRef, Note, Phase, Policy, Position, Rejoin,
+    Returned, Revision, Scope, ServiceName, State, limits,
 };
 use tenure_storage::format::encode_key;
 
@@ -33,13 +34,17 @@ fn account() -> Account {
             history: long.clone(),
             offset: u64::MAX,
         }),
-        verdict: long.clone(),
+        passed_over: Some(PassedOver::PinnedDown {
+            reason: long.clone(),
+        }),
     };
+    let name = "x".repeat(limits::NAME_BYTES_MAX).parse().expect("a name");
+    let replicas = vec![name; limits::CONSIDERED_MAX];
     Account {
         cause: Cause::First,
         fence: FenceProof::Nobody,
         completeness: Completeness::First,
-        evidence: vec![long; limits::EVIDENCE_MAX],
+        evidence: vec![Evidence::Answers { replicas }; limits::EVIDENCE_MAX],
         considered: vec![considered; limits::CONSIDERED_MAX],
         timeline: [(Phase::Detected, Millis(0))].into(),
     }
@@ -105,8 +110,11 @@ fn later() -> Vec<Command> {
         },
         Command::NoteReturn {
             service: redis(),
-            epoch: Epoch(1),
-            returned: note("identical"),
+            returned: Returned {
+                epoch: Epoch(1),
+                rejoin: Rejoin::Identical,
+                tail: note(""),
+            },
         },
         Command::Acknowledge {
             service: redis(),
@@ -150,7 +158,10 @@ async fn failover_records_survive_a_restart() {
     assert_eq!(fixture.store().reader.digest(), digest);
     let receipt = state.receipt(&redis(), Epoch(1)).expect("a receipt");
     assert!(receipt.acknowledged);
-    assert_eq!(receipt.returned.as_str(), "identical");
+    assert_eq!(
+        receipt.returned.as_ref().map(|it| it.rejoin),
+        Some(Rejoin::Identical)
+    );
     assert_eq!(receipt.account.timeline.len(), 2);
     assert!(state.pauses().is_empty());
 }

@@ -291,8 +291,7 @@ impl<S: Store> Site<S> {
     /// Waits until the receipt of `epoch` says how the old primary returned.
     pub async fn returned(&self, epoch: Epoch) -> String {
         self.until("the return of the old primary", async || {
-            let said = self.receipt(epoch).await.returned.as_str().to_owned();
-            (!said.is_empty()).then_some(said)
+            Some(self.receipt(epoch).await.returned.as_ref()?.to_string())
         })
         .await
     }

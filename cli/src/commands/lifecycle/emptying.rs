@@ -12,7 +12,11 @@ use std::{
     fmt,
     time::Duration,
 };
-use tenure_core::{Assignment, Node, NodeId, RecordKind, ServiceName, State, controller::Hold};
+use tenure_core::{
+    Assignment, Node, NodeId, RecordKind, ServiceName, State,
+    decision::{Activity, Hold},
+    wording::Worded,
+};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 /// Poll interval of the assignments. Each poll costs the servers one read.
@@ -74,19 +78,19 @@ impl fmt::Display for MovedAway {
 #[derive(Debug, Serialize)]
 pub(super) struct Left {
     service: String,
-    decision: Option<String>,
+    decision: Option<Worded<Activity>>,
     hold: Option<shape::Hold>,
     #[serde(skip)]
     wording: Option<String>,
 }
 
 impl Left {
-    pub(super) fn new(service: &ServiceName, decision: Option<&Result<String, Hold>>) -> Self {
+    pub(super) fn new(service: &ServiceName, decision: Option<&Result<Activity, Hold>>) -> Self {
         let done = decision.and_then(|it| it.as_ref().ok());
         let hold = decision.and_then(|it| it.as_ref().err());
         Self {
             service: service.to_string(),
-            decision: done.cloned(),
+            decision: done.cloned().map(Worded::new),
             hold: hold.map(Into::into),
             wording: decision.map(explain::wording),
         }
@@ -175,7 +179,7 @@ struct Progress {
     node: NodeId,
     /// The last line that was printed for each service.
     told: BTreeMap<ServiceName, String>,
-    decisions: BTreeMap<ServiceName, Result<String, Hold>>,
+    decisions: BTreeMap<ServiceName, Result<Activity, Hold>>,
     is_silent: bool,
 }
 

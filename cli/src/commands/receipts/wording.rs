@@ -38,8 +38,8 @@ pub(in crate::commands) fn body(state: &State, receipt: &Receipt) -> String {
     let considered = account.considered.iter().map(|one| {
         let name = shape::node_name(state, one.node);
         match &one.position {
-            Some(at) => format!("{name} at {}: {}", position(at), one.verdict),
-            None => format!("{name}: {}", one.verdict),
+            Some(at) => format!("{name} at {}: {}", position(at), account.verdict(one)),
+            None => format!("{name}: {}", account.verdict(one)),
         }
     });
     lines.extend(labelled("candidates", considered));
@@ -47,10 +47,9 @@ pub(in crate::commands) fn body(state: &State, receipt: &Receipt) -> String {
     lines.extend(labelled("evidence", evidence));
     if let Some(from) = receipt.from {
         let name = shape::node_name(state, from.node);
-        let returned = receipt.returned.as_str();
-        let text = match returned {
-            "" => format!("{name} has not come back as a replica yet"),
-            returned => format!("{name}: {returned}"),
+        let text = match &receipt.returned {
+            None => format!("{name} has not come back as a replica yet"),
+            Some(returned) => format!("{name}: {returned}"),
         };
         lines.push(("old primary", text));
     }
@@ -130,7 +129,9 @@ pub(in crate::commands) mod tests {
     use std::{collections::BTreeSet, sync::Arc};
     use tenure_core::{
         Account, Attributes, Cause, Considered, Epoch, FenceProof, Incarnation, Lifecycle, Member,
-        Node, NodeId, NodeName, Note, Position, Record, Revision, ServiceName, Timestamp,
+        Node, NodeId, NodeName, Note, Position, Record, Rejoin, Returned, Revision, ServiceName,
+        Timestamp,
+        decision::{Evidence, PassedOver},
     };
 
     fn note(text: &str) -> Note {
@@ -164,14 +165,14 @@ pub(in crate::commands) mod tests {
         }
     }
 
-    fn considered(node: u64, offset: u64, verdict: &str) -> Considered {
+    fn considered(node: u64, offset: u64, passed_over: Option<PassedOver>) -> Considered {
         Considered {
             node: NodeId(node),
             position: Some(Position {
                 history: note("8f3a"),
                 offset,
             }),
-            verdict: note(verdict),
+            passed_over,
         }
     }
 
@@ -190,10 +191,17 @@ pub(in crate::commands) mod tests {
                 completeness: Completeness::Proven {
                     heard: BTreeSet::from([NodeId(2), NodeId(3)]),
                 },
-                evidence: vec![note("silent at server 1"), note("silent at server 3")],
+                evidence: vec![
+                    Evidence::DoesNotAnswer {
+                        replicas: vec!["db-2".parse().unwrap()],
+                    },
+                    Evidence::Answers {
+                        replicas: vec!["db-3".parse().unwrap()],
+                    },
+                ],
                 considered: vec![
-                    considered(2, 1_234, "chosen"),
-                    considered(3, 1_200, "34 behind"),
+                    considered(2, 1_234, None),
+                    considered(3, 1_200, Some(PassedOver::Behind { by: 34 })),
                 ],
                 timeline: [
                     (Phase::Detected, Millis(1_004)),
@@ -206,7 +214,7 @@ pub(in crate::commands) mod tests {
             },
             stamp: Timestamp(951_782_399_999),
             acknowledged: false,
-            returned: Note::default(),
+            returned: None,
         }
     }
 
@@ -219,8 +227,8 @@ redis-server, epoch 5: db-2, in place of db-1; node lost (2000-02-28T23:59:59Z)
   timeline      detected 1004 ms, fenced 1010 ms, surveyed 1013 ms, committed 1016 ms, confirmed 1024 ms, after the last sign of life
   candidates    db-2 at 8f3a:1234: chosen
                 db-3 at 8f3a:1200: 34 behind
-  evidence      silent at server 1
-                silent at server 3
+  evidence      its instance does not answer db-2
+                its instance answers db-3
   old primary   db-1 has not come back as a replica yet
   acknowledged  no; run `tenure ack redis-server`";
         assert_eq!(block(&nodes(), &failover()), wanted);
@@ -233,8 +241,12 @@ redis-server, epoch 5: db-2, in place of db-1; node lost (2000-02-28T23:59:59Z)
     fn what_a_node_says_cannot_move_the_cursor() {
         let mut receipt = failover();
         receipt.service = ServiceName::new("redis-server").unwrap();
-        receipt.account.evidence = vec![note("\u{202e}evil")];
-        assert!(block(&nodes(), &receipt).contains("evidence      \\u{202e}evil"));
+        receipt.account.evidence = vec![Evidence::Stalled {
+            node: "db-1".parse().unwrap(),
+            stalled: Millis(9),
+            remark: note("\u{202e}evil"),
+        }];
+        assert!(block(&nodes(), &receipt).contains("for 9 ms (\\u{202e}evil)"));
     }
 
     #[test]
@@ -244,7 +256,11 @@ redis-server, epoch 5: db-2, in place of db-1; node lost (2000-02-28T23:59:59Z)
         receipt.account.fence = FenceProof::Confirmed;
         receipt.account.completeness = Completeness::Equal;
         receipt.account.timeline = [(Phase::Confirmed, Millis(14))].into();
-        receipt.returned = note("identical");
+        receipt.returned = Some(Returned {
+            epoch: Epoch(5),
+            rejoin: Rejoin::Identical,
+            tail: note(""),
+        });
         let text = block(&nodes(), &receipt);
         assert!(text.contains("timeline      confirmed 14 ms, after writes were paused"));
         assert!(text.contains("old primary   db-1: identical"));

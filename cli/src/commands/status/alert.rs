@@ -1,9 +1,10 @@
 //! The problems that `status` shows. The CLI finds most of them itself, by asking servers and the leader.
 
-use super::super::{stray::Lag, until};
+use super::super::{explain, stray::Lag, until};
 use crate::clock;
 use serde::Serialize;
 use std::fmt;
+use tenure_core::decision::{Activity, Hold, HoldCode};
 use tenure_core::{Cause, Completeness, Epoch, NodeRef, Note, Problem, ServiceName, Timestamp};
 
 /// What is wrong with the subject of a finding.
@@ -22,11 +23,11 @@ pub(super) enum Alert {
     /// This many services without a working primary have no finding of their own.
     MoreUnserved(usize),
     /// The leader moves the primary.
-    Moving(String),
+    Moving(Activity),
     /// The leader does not move the primary.
-    Held(String),
+    Held(Hold),
     /// The leader could not replace the primary.
-    Unguarded(String),
+    Unguarded(Hold),
     /// A node is silent, or two agents report for it.
     Unheard(String),
     FailedOver {
@@ -66,7 +67,9 @@ impl fmt::Display for Alert {
             ),
             Self::MoreUnserved(more) => write!(f, "{more} more have no working primary"),
             Self::Moving(doing) => write!(f, "moving: {doing}"),
-            Self::Held(why) | Self::Unguarded(why) | Self::Unheard(why) => why.fmt(f),
+            Self::Held(hold) => explain::held(hold).fmt(f),
+            Self::Unguarded(hold) => write!(f, "{}: {hold}", HoldCode::Unguarded),
+            Self::Unheard(why) => why.fmt(f),
             Self::FailedOver {
                 service,
                 to,

@@ -1,7 +1,6 @@
 //! The findings about failover: primaries that move or are held, unacknowledged failovers, and pauses.
 
 use super::{
-    super::explain,
     FindingShape,
     alert::Alert,
     weak::{primaries, unguarded, unheard},
@@ -12,7 +11,7 @@ use std::collections::BTreeMap;
 use tenure_core::{
     Assignment, NodeRef, Receipt, RecordKind, Role, ServiceName, Severity, State, Subject,
     Timestamp,
-    controller::{Hold, HoldCode},
+    decision::{Activity, Hold, HoldCode},
 };
 
 /// How many services the leader is asked to explain. If more have no primary, they usually share one cause.
@@ -117,14 +116,15 @@ pub(super) fn is_served(state: &State, now: &Assignment) -> bool {
     })
 }
 
-fn of_service(name: &ServiceName, decision: Result<Result<String, Hold>, Failure>) -> FindingShape {
-    let (severity, what) = match &decision {
+fn of_service(
+    name: &ServiceName,
+    decision: Result<Result<Activity, Hold>, Failure>,
+) -> FindingShape {
+    let (severity, what) = match decision {
         // The replicated state lags behind the leader, which has already heard that the primary serves.
-        Ok(Err(hold)) if hold.code == HoldCode::Nothing => {
-            (Severity::Warning, Alert::Held(hold.to_string()))
-        }
-        Ok(Ok(doing)) => (Severity::Warning, Alert::Moving(doing.clone())),
-        Ok(held @ Err(_)) => (Severity::Critical, Alert::Held(explain::wording(held))),
+        Ok(Err(hold)) if hold.kind() == HoldCode::Nothing => (Severity::Warning, Alert::Held(hold)),
+        Ok(Ok(doing)) => (Severity::Warning, Alert::Moving(doing)),
+        Ok(Err(hold)) => (Severity::Critical, Alert::Held(hold)),
         Err(why) => (Severity::Warning, Alert::NoDecision(why.to_string())),
     };
     FindingShape {
@@ -256,16 +256,17 @@ pub(super) mod tests {
 
     #[test]
     fn a_hold_is_critical_and_a_move_a_warning() {
-        let hold = |code, why: &str| Ok(Err(Hold::new(code, why)));
         let decisions = [
-            hold(HoldCode::Storm, "3 members of zone a"),
-            Ok(Ok("failover (node lost): asking the others".to_owned())),
+            Ok(Err(Hold::NoCandidate { excluded: vec![] })),
+            Ok(Ok(Activity::Surveying {
+                cause: tenure_core::Cause::NodeLost,
+            })),
             Err(Failure::local("no leader")),
         ];
         let findings = decisions.map(|decision| of_service(&redis(), decision));
         let wanted = [
-            "CRITICAL service redis-server: held: too much was lost at once: 3 members of zone a",
-            "WARNING service redis-server: moving: failover (node lost): asking the others",
+            "CRITICAL service redis-server: held: no candidate: there is no other instance",
+            "WARNING service redis-server: moving: failover (node lost): asking the others for their positions",
             "WARNING service redis-server: no working primary; the leader's decision is unknown: no leader",
         ];
         assert_eq!(told(&findings), wanted);

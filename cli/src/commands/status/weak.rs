@@ -48,11 +48,11 @@ pub(super) fn unguarded(state: &State, forecasts: &[Forecast]) -> Vec<FindingSha
     concerned
         .filter_map(|forecast| {
             let hold = forecast.decision.as_ref().err()?;
-            let is_told = matches!(hold.code, HoldCode::AntiFlap | HoldCode::Paused);
+            let is_told = matches!(hold.kind(), HoldCode::AntiFlap | HoldCode::Paused);
             (!is_told).then(|| FindingShape {
                 severity: Severity::Warning,
                 subject: (&forecast.service).into(),
-                what: Alert::Unguarded(format!("{}: {hold}", HoldCode::Unguarded)),
+                what: Alert::Unguarded(hold.clone()),
             })
         })
         .collect()
@@ -89,9 +89,9 @@ mod tests {
         let state = state(Health::Healthy, Some((Role::Primary, Epoch(4))));
         assert_eq!(primaries(&state), BTreeSet::from([NodeId(1)]));
         assert!(unguarded(&state, &[forecast(Ok(NodeId(2)))]).is_empty());
-        let hold = Hold::new(HoldCode::NoCandidate, "db-2: it is failing");
+        let hold = Hold::NoCandidate { excluded: vec![] };
         let wanted = "WARNING service redis-server: the primary serves, but no other instance could take \
-                      over: no candidate: db-2: it is failing";
+                      over: no candidate: there is no other instance";
         let weak = [forecast(Err(hold))];
         assert_eq!(told(&unguarded(&state, &weak)), [wanted]);
         let by_hand = self::state(Health::Healthy, None);

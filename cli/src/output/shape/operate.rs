@@ -3,22 +3,27 @@
 use super::{Receipt, node_name};
 use serde::Serialize;
 use tenure_client::MovedPrimary;
-use tenure_core::{self as core, controller};
+use tenure_core::{
+    self as core, controller,
+    decision::{Activity, Fact},
+    wording::Worded,
+};
 
-/// The reason why the leader does nothing. `code` is the number of the kind of reason, `kind` its name.
+/// The reason why the leader does nothing. `kind` and `number` name the kind of reason.
 #[derive(Debug, Serialize)]
 pub struct Hold {
-    code: u32,
-    kind: String,
-    why: String,
+    kind: controller::HoldCode,
+    number: u32,
+    #[serde(flatten)]
+    reason: Worded<controller::Hold>,
 }
 
 impl From<&controller::Hold> for Hold {
     fn from(hold: &controller::Hold) -> Self {
         Self {
-            code: hold.code.number(),
-            kind: hold.code.to_string(),
-            why: hold.why.clone(),
+            kind: hold.kind(),
+            number: hold.kind().number(),
+            reason: Worded::new(hold.clone()),
         }
     }
 }
@@ -27,10 +32,9 @@ impl From<&controller::Hold> for Hold {
 #[derive(Debug, Serialize)]
 pub struct Explanation {
     service: String,
-    decision: Option<String>,
+    decision: Option<Worded<Activity>>,
     hold: Option<Hold>,
-    /// One sentence each.
-    facts: Vec<String>,
+    facts: Vec<Worded<Fact>>,
 }
 
 impl Explanation {
@@ -38,9 +42,9 @@ impl Explanation {
     pub fn new(service: &core::ServiceName, explained: &controller::Explanation) -> Self {
         Self {
             service: service.to_string(),
-            decision: explained.decision.clone().ok(),
+            decision: explained.decision.clone().ok().map(Worded::new),
             hold: explained.decision.as_ref().err().map(Into::into),
-            facts: explained.facts.clone(),
+            facts: explained.facts.iter().cloned().map(Worded::new).collect(),
         }
     }
 }
@@ -56,7 +60,7 @@ pub struct Forecast {
     hold: Option<Hold>,
     outage_least_ms: Option<u64>,
     outage_most_ms: Option<u64>,
-    facts: Vec<String>,
+    facts: Vec<Worded<Fact>>,
 }
 
 impl Forecast {
@@ -70,7 +74,7 @@ impl Forecast {
             hold: forecast.decision.as_ref().err().map(Into::into),
             outage_least_ms: forecast.outage_ms.map(|(least, _)| least),
             outage_most_ms: forecast.outage_ms.map(|(_, most)| most),
-            facts: forecast.facts.clone(),
+            facts: forecast.facts.iter().cloned().map(Worded::new).collect(),
         }
     }
 }

@@ -2,7 +2,11 @@
 
 use super::{node_name, node_names};
 use serde::Serialize;
-use tenure_core as core;
+use tenure_core::{
+    self as core,
+    decision::{Evidence, PassedOver},
+    wording::Worded,
+};
 
 /// A receipt. `stamp_ms` is the leader's wall clock, milliseconds since 1970.
 #[derive(Debug, Serialize)]
@@ -18,14 +22,14 @@ pub struct Receipt {
     cause: &'static str,
     fence: Fence,
     completeness: Completeness,
-    /// The observations and their observers, one sentence each.
-    evidence: Vec<String>,
+    /// The observations and their observers.
+    evidence: Vec<Worded<Evidence>>,
     considered: Vec<Considered>,
     timeline: Timeline,
     stamp_ms: u64,
     acknowledged: bool,
     /// How the old primary returned; null until it has returned.
-    returned: Option<String>,
+    returned: Option<Worded<core::Returned>>,
 }
 
 /// The proof that the old primary no longer serves.
@@ -56,7 +60,8 @@ struct Considered {
     node: String,
     node_id: u64,
     position: Option<core::Position>,
-    verdict: String,
+    /// Null for the chosen one.
+    passed_over: Option<Worded<PassedOver>>,
 }
 
 /// The time of each step, in milliseconds. A failover counts from the last sign of life of the old primary, a
@@ -78,7 +83,7 @@ impl Receipt {
             node: node_name(state, one.node),
             node_id: one.node.0,
             position: one.position.clone(),
-            verdict: one.verdict.to_string(),
+            passed_over: one.passed_over.clone().map(Worded::new),
         });
         Self {
             service: receipt.service.to_string(),
@@ -90,12 +95,12 @@ impl Receipt {
             cause: cause(account.cause),
             fence: fence(account.fence),
             completeness: completeness(state, &account.completeness),
-            evidence: account.evidence.iter().map(ToString::to_string).collect(),
+            evidence: account.evidence.iter().cloned().map(Worded::new).collect(),
             considered: considered.collect(),
             timeline: timeline(&account.timeline),
             stamp_ms: receipt.stamp.0,
             acknowledged: receipt.acknowledged,
-            returned: Some(receipt.returned.to_string()).filter(|text| !text.is_empty()),
+            returned: receipt.returned.clone().map(Worded::new),
         }
     }
 }

@@ -12,7 +12,7 @@ const AGAIN_AFTER: Millis = Millis(5_000);
 
 /// When copies last began to wait.
 #[derive(Debug, Clone, Copy, Default)]
-pub(in crate::controller) struct Deferred(Option<Moment>);
+pub(super) struct Deferred(Option<Moment>);
 
 impl Deferred {
     /// Whether copies wait now.

@@ -9,28 +9,29 @@
 //! results in one log entry.
 
 mod deferred;
+mod holders;
 mod orders;
 mod progress;
 mod results;
-mod stores;
 mod verify;
 
-pub(super) use deferred::Deferred;
 pub use progress::{CopiesProgress, RebalanceProgress, RepairProgress, VerifyProgress};
 
 use super::{
-    Look, Output,
-    case::paused,
-    course::Stage,
-    leading::{Leading, Proposal},
+    Context,
+    cluster::{Cluster, MemberState},
+    effects::{CopiesProposal, Effects, Proposal},
 };
 use crate::copies::repair::{self, Cursor, Limits, Plan};
 use crate::copies::{
     Attempts, CopiesCommand, ITEMS_PER_REQUEST_MAX, ItemId, Ledger, OneCopy, RebalanceStep,
     rebalance::rebalance,
 };
-use crate::{Command, CopiesPolicy, Millis, Moment, NodeId, Outcome, Scope, ServiceName};
-use orders::{OrderKey, Orders};
+use crate::{
+    Command, CopiesPolicy, CopyOrder, Millis, Moment, NodeId, Outcome, Scope, ServiceName,
+};
+use deferred::Deferred;
+use orders::Orders;
 use progress::Tally;
 use std::collections::{BTreeMap, BTreeSet};
 use verify::Verification;
@@ -52,21 +53,17 @@ const PER_ENTRY: usize = 1_024;
 /// Most orders to delete copies that one node has at a time.
 const DELETES_PER_NODE: usize = 128;
 
-/// The purpose of a proposal about copies.
-#[derive(Debug, Clone)]
-pub(super) enum Asked {
-    /// The decisions of a plan.
-    Plan,
-    /// The results of nodes' orders, in the order of the batch.
-    Results(Vec<(NodeId, OrderKey)>),
-    /// Nodes that were lost as holders, that are back, or that have other data.
-    Stores(Vec<NodeId>),
+/// The machines of all services that store copies.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Copies {
+    services: BTreeMap<ServiceName, CopiesState>,
+    deferred: Deferred,
 }
 
 /// The leader's in-memory state for the copies of one service. A new leader begins with an empty one and
 /// sends the orders again. Nodes that already work on an order go on.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Tending {
+pub(super) struct CopiesState {
     attempts: Attempts,
     orders: Orders,
     cursor: Cursor,
@@ -97,159 +94,160 @@ struct Moves {
     found_any: bool,
 }
 
-/// A command and its purpose.
-type Asking = (Asked, CopiesCommand);
+impl Copies {
+    /// Returns whether copies may work in this tick. `changing` says that a primary is being replaced, which
+    /// goes first.
+    pub fn begin_tick(&mut self, ctx: Context<'_>, cluster: &Cluster, changing: bool) -> bool {
+        if !cluster.lease.may_grant(ctx) || self.deferred.waits(ctx.now, changing) {
+            return false;
+        }
+        self.services
+            .retain(|service, _| ctx.state.ledger(service).is_some());
+        true
+    }
 
-impl Leading {
-    /// Works on the copies of all services. Most of the time nothing is due, and the call is cheap.
-    pub(super) fn tend_copies(&mut self, look: Look<'_>, out: &mut Vec<Output>) {
-        if !self.authority.may_grant(look) {
-            return;
-        }
-        let replacing = self.is_replacing();
-        if self.deferred.waits(look.now, replacing) {
-            return;
-        }
-        self.copies
-            .retain(|service, _| look.state.ledger(service).is_some());
-        for (service, ledger) in look.state.ledgers() {
-            let mut tending = self.copies.remove(service).unwrap_or_default();
-            self.tend(look, service, ledger, &mut tending, out);
-            let news = std::mem::take(&mut tending.news);
-            self.copies.insert(service.clone(), tending);
-            for node in news {
-                if self.heard(look, node).is_some() {
-                    self.grant(look, node, out);
-                }
+    /// Takes in a member's reports on its orders.
+    pub fn on_heartbeat(&mut self, ctx: Context<'_>, known: &MemberState, effects: &mut Effects) {
+        for sign in &known.beat.signs {
+            if let Some(store) = &sign.store
+                && let Some(ledger) = ctx.state.ledger(&sign.service)
+                && let Some(state) = self.get_mut(&sign.service)
+            {
+                state.hear(ctx, ledger, known.member.node, store, effects);
             }
         }
     }
 
-    /// Whether a failover or a switchover is under way. It goes before all work on copies.
-    fn is_replacing(&self) -> bool {
-        let mut stages = self.courses.values().map(|course| &course.stage);
-        stages.any(|stage| match stage {
-            Stage::Steady => false,
-            Stage::Failing(_) | Stage::Switching(_) => true,
-        })
+    pub fn get(&self, service: &ServiceName) -> Option<&CopiesState> {
+        self.services.get(service)
     }
 
-    fn tend(
+    pub fn get_mut(&mut self, service: &ServiceName) -> Option<&mut CopiesState> {
+        self.services.get_mut(service)
+    }
+
+    pub fn entry(&mut self, service: &ServiceName) -> &mut CopiesState {
+        self.services.entry(service.clone()).or_default()
+    }
+}
+
+impl CopiesState {
+    /// Does the work that is due, which is mostly none. Returns the nodes whose orders have changed.
+    pub fn step(
         &mut self,
-        look: Look<'_>,
+        ctx: Context<'_>,
+        cluster: &Cluster,
         service: &ServiceName,
         ledger: &Ledger,
-        tending: &mut Tending,
-        out: &mut Vec<Output>,
+        effects: &mut Effects,
+    ) -> BTreeSet<NodeId> {
+        self.update_holder_health(ctx, cluster, service, ledger, effects);
+        for (purpose, what) in self.results.flush() {
+            propose(service, purpose, what, effects);
+        }
+        if ctx.now >= self.due && self.outstanding == 0 {
+            self.make_plan(ctx, cluster, service, ledger, effects);
+        }
+        self.news.retain(|node| cluster.heard(ctx, *node).is_some());
+        std::mem::take(&mut self.news)
+    }
+
+    /// The orders that a node's grant carries.
+    pub fn orders_for(&self, node: NodeId) -> Vec<CopyOrder> {
+        self.orders.told(node)
+    }
+
+    fn make_plan(
+        &mut self,
+        ctx: Context<'_>,
+        cluster: &Cluster,
+        service: &ServiceName,
+        ledger: &Ledger,
+        effects: &mut Effects,
     ) {
-        self.judge_stores(look, service, ledger, tending, out);
-        for asking in tending.results.flush() {
-            self.ask_copies(service, asking, out);
-        }
-        if look.now < tending.due || tending.outstanding > 0 {
-            return;
-        }
-        let views = self.views(look, service, ledger, tending);
-        tending.prune(look, ledger);
+        let views = self.views(ctx, cluster, service, ledger);
+        self.prune(ctx, ledger);
         let scopes = [Scope::Cluster, Scope::Service(service.clone())];
-        let is_paused = scopes.iter().any(|scope| paused(look, scope).is_some());
-        tending.tally.paused = is_paused;
+        let is_paused = scopes.iter().any(|scope| ctx.paused(scope).is_some());
+        self.tally.paused = is_paused;
         if is_paused {
-            tending.due = look.now.after(IDLE_EVERY);
-            return tending.give_up();
+            self.due = ctx.now.after(IDLE_EVERY);
+            return self.give_up();
         }
-        let limits = limits(ledger, tending);
-        let mut cursor = tending.cursor;
+        let limits = limits(ledger, self);
         let plan = repair::plan_on(
             ledger,
             &views,
             &limits,
-            &tending.attempts,
-            look.now,
-            &mut cursor,
+            &self.attempts,
+            ctx.now,
+            &mut self.cursor,
         );
-        tending.cursor = cursor;
-        let mut decided = tending.take_plan(look, service, ledger, &plan);
+        let mut decided = self.take_plan(ctx, service, ledger, &plan);
         let is_idle = decided.is_empty() && plan.transfer.is_empty();
-        if let Some(rebalance) = look.state.rebalance(service)
+        if let Some(rebalance) = ctx.state.rebalance(service)
             && !rebalance.paused
             && plan.assign.is_empty()
         {
-            decided.extend(tending.move_on(ledger, &views, &limits));
+            decided.extend(self.move_on(ledger, &views, &limits));
         }
-        tending.verify_on(look, ledger);
-        tending.plan = plan;
-        let every = if is_idle && decided.is_empty() && !tending.is_verifying() {
+        self.verify_on(ctx, ledger);
+        self.plan = plan;
+        let every = if is_idle && decided.is_empty() && !self.is_verifying() {
             IDLE_EVERY
         } else {
             PLAN_EVERY
         };
-        tending.due = look.now.after(every);
+        self.due = ctx.now.after(every);
         for what in decided {
-            tending.outstanding = tending.outstanding.saturating_add(1);
-            self.ask_copies(service, (Asked::Plan, what), out);
+            self.outstanding = self.outstanding.saturating_add(1);
+            propose(service, CopiesProposal::Plan, what, effects);
         }
     }
 
-    fn ask_copies(&mut self, service: &ServiceName, asking: Asking, out: &mut Vec<Output>) {
-        let (asked, what) = asking;
-        let command = Command::Copies {
-            service: service.clone(),
-            what,
-        };
-        self.propose(Proposal::Copies(service.clone(), asked), command, out);
-    }
-
-    /// Handles the outcome of a proposal about copies.
-    pub(super) fn copies_decided(
+    pub fn on_outcome(
         &mut self,
-        look: Look<'_>,
-        service: &ServiceName,
-        asked: Asked,
+        ctx: Context<'_>,
+        purpose: CopiesProposal,
         outcome: Option<Outcome>,
     ) {
-        let Some(tending) = self.copies.get_mut(service) else {
-            return;
-        };
-        match asked {
-            Asked::Plan => {
-                tending.outstanding = tending.outstanding.saturating_sub(1);
-                tending.due = Moment(0);
+        match purpose {
+            CopiesProposal::Plan => {
+                self.outstanding = self.outstanding.saturating_sub(1);
+                self.due = Moment(0);
             }
-            Asked::Stores(nodes) => {
+            CopiesProposal::Holders(nodes) => {
                 for node in nodes {
-                    tending.turning.remove(&node);
+                    self.turning.remove(&node);
                 }
-                tending.due = Moment(0);
+                self.due = Moment(0);
             }
-            Asked::Results(keys) => {
+            CopiesProposal::Results(keys) => {
                 let answers = match outcome {
                     Some(Outcome::Answered { answers, .. }) => Some(answers),
                     Some(Outcome::Done(_) | Outcome::Rejected(_)) | None => None,
                 };
-                tending.decided(look, keys, answers);
+                self.decided(ctx, keys, answers);
             }
         }
     }
-}
 
-impl Tending {
     /// Turns a plan into orders for nodes, and returns the commands to propose.
     fn take_plan(
         &mut self,
-        look: Look<'_>,
+        ctx: Context<'_>,
         service: &ServiceName,
         ledger: &Ledger,
         plan: &Plan,
     ) -> Vec<CopiesCommand> {
         for transfer in &plan.transfer {
-            let source = look.state.instance(service, transfer.from);
+            let source = ctx.state.instance(service, transfer.from);
             let Some(source) = source.map(|it| it.endpoint.clone()) else {
                 continue;
             };
             if let Some(name) = ledger.name(transfer.item) {
                 self.attempts.started(transfer);
-                self.orders.fetch(look.now, name, transfer, source);
+                self.orders.fetch(ctx.now, name, transfer, source);
                 self.news.insert(transfer.to);
             }
         }
@@ -260,7 +258,7 @@ impl Tending {
                 .filter(|_| of_node < DELETES_PER_NODE)
             {
                 let version = ledger.version(gone.item);
-                if self.orders.delete(look.now, name, gone, version) {
+                if self.orders.delete(ctx.now, name, gone, version) {
                     self.news.insert(gone.to);
                 }
             }
@@ -319,11 +317,22 @@ impl Tending {
     }
 }
 
-fn limits(ledger: &Ledger, tending: &Tending) -> Limits {
+fn propose(
+    service: &ServiceName,
+    purpose: CopiesProposal,
+    what: CopiesCommand,
+    effects: &mut Effects,
+) {
+    let purpose = Proposal::Copies(service.clone(), purpose);
+    let service = service.clone();
+    effects.propose(purpose, Command::Copies { service, what });
+}
+
+fn limits(ledger: &Ledger, state: &CopiesState) -> Limits {
     let policy: &CopiesPolicy = ledger.policy();
     let holders = u32::try_from(ledger.stores().count()).unwrap_or(u32::MAX);
     let cluster = policy.transfers_per_node.saturating_mul(holders);
-    let most = tending.attempts.under_way().saturating_add(PER_PLAN);
+    let most = state.attempts.under_way().saturating_add(PER_PLAN);
     let urgent = u8::try_from(policy.write_min).unwrap_or(u8::MAX);
     Limits {
         per_node: policy.transfers_per_node,
@@ -331,7 +340,7 @@ fn limits(ledger: &Ledger, tending: &Tending) -> Limits {
         look: LOOK,
         grace: policy.repair_grace_ms,
         urgent_below: urgent.max(2),
-        bytes_per_second: tending.tally.rate(),
+        bytes_per_second: state.tally.rate(),
         ..Limits::default()
     }
 }

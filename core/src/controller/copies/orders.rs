@@ -1,5 +1,6 @@
 //! The orders of each node, as its grants carry them, and their progress.
 
+use crate::controller::effects::OrderKey;
 use crate::copies::repair::{Assign, Transfer};
 use crate::copies::{ItemId, ItemName};
 use crate::limits::ORDERS_PER_GRANT_MAX;
@@ -10,13 +11,6 @@ use std::collections::BTreeMap;
 const STUCK_AFTER: Millis = Millis(120_000);
 /// Pause before a node gets an order to delete a copy again after a failure.
 const REST: Millis = Millis(5_000);
-
-/// Identifies one order of a node.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::controller) struct OrderKey {
-    pub(super) kind: OrderKind,
-    pub(super) item: ItemName,
-}
 
 /// The state of an order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

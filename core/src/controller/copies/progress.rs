@@ -1,6 +1,6 @@
 //! Progress of repair, rebalance and verification, as operators see it. Each new leader counts from zero.
 
-use super::Tending;
+use super::CopiesState;
 use crate::copies::repair::Waiting;
 use crate::copies::{ItemName, Ledger, Rebalance};
 use crate::{Millis, Moment, NodeId};
@@ -133,7 +133,7 @@ impl Tally {
     }
 }
 
-impl Tending {
+impl CopiesState {
     pub(in crate::controller) fn progress(
         &self,
         now: Moment,

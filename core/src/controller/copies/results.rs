@@ -1,12 +1,16 @@
 //! Handles nodes' reports on their orders. A fetched copy counts only if the leader ordered it. Its version
 //! and checksum must be exactly those of the order.
 
-use super::orders::{OrderKey, Ordered, Stage};
-use super::{Asked, Asking, PER_ENTRY, Tending};
-use crate::controller::{Look, Output};
+use super::orders::{Ordered, Stage};
+use super::{CopiesState, PER_ENTRY};
+use crate::controller::{
+    Context,
+    effects::{CopiesProposal, Effects, OrderKey},
+};
 use crate::copies::{
     Accepted, Checked, CopiesCommand, CopyState, Ledger, OneCopy, Refusal, Reported,
 };
+use crate::decision::Notice;
 use crate::{Held, Millis, NodeId, OrderKind, OrderProgress, OrderReport, StoreSign};
 
 /// Shortest interval between two log lines about reports without an order, or about failed orders.
@@ -25,9 +29,10 @@ pub(super) struct Results {
 
 impl Results {
     /// Takes out all results, as commands to propose.
-    pub(super) fn flush(&mut self) -> Vec<Asking> {
+    pub(super) fn flush(&mut self) -> Vec<(CopiesProposal, CopiesCommand)> {
         let mut all = Vec::new();
-        let take = |keys: &mut Vec<(NodeId, OrderKey)>| Asked::Results(std::mem::take(keys));
+        let take =
+            |keys: &mut Vec<(NodeId, OrderKey)>| CopiesProposal::Results(std::mem::take(keys));
         if !self.reported.is_empty() {
             let items = std::mem::take(&mut self.reported);
             all.push((take(&mut self.reports_of), CopiesCommand::Report(items)));
@@ -50,28 +55,28 @@ impl Results {
     }
 }
 
-impl Tending {
+impl CopiesState {
     /// Takes in a node's reports on its orders.
-    pub(in crate::controller) fn hear(
+    pub(super) fn hear(
         &mut self,
-        look: Look<'_>,
+        ctx: Context<'_>,
         ledger: &Ledger,
         node: NodeId,
         sign: &StoreSign,
-        out: &mut Vec<Output>,
+        effects: &mut Effects,
     ) {
         for report in &sign.orders {
             let (kind, item) = (report.kind, report.item.clone());
             let key = OrderKey { kind, item };
             let ordered = self.orders.get_mut(node, &key);
             let Some(ordered) = ordered.filter(|it| it.order.version == report.version) else {
-                self.claim(look, node, report, out);
+                self.claim(ctx, node, report, effects);
                 continue;
             };
             if ordered.stage != Stage::Open || !self.results.has_room() {
                 continue;
             }
-            let (ordered, moved_at) = (ordered.clone(), look.now);
+            let (ordered, moved_at) = (ordered.clone(), ctx.now);
             match &report.progress {
                 OrderProgress::Waiting => {}
                 OrderProgress::Moved(moved) => {
@@ -81,30 +86,32 @@ impl Tending {
                         (open.moved, open.moved_at) = (*moved, moved_at);
                     }
                 }
-                OrderProgress::Held(held) => self.held(look, ledger, node, key, &ordered, held),
-                OrderProgress::Missing => self.missing(look, node, key, &ordered),
-                OrderProgress::Failed(why) => self.failed(look, node, key, &ordered, why, out),
+                OrderProgress::Held(held) => self.held(ctx, ledger, node, key, &ordered, held),
+                OrderProgress::Missing => self.missing(ctx, node, key, &ordered),
+                OrderProgress::Failed(why) => self.failed(ctx, node, key, &ordered, why, effects),
             }
         }
     }
 
     /// Logs a node's report on an order that the node does not have. The report is late, or the node has
     /// made it up.
-    fn claim(&mut self, look: Look<'_>, node: NodeId, of: &OrderReport, out: &mut Vec<Output>) {
+    fn claim(&mut self, ctx: Context<'_>, node: NodeId, of: &OrderReport, effects: &mut Effects) {
         let says_done = matches!(of.progress, OrderProgress::Held(_));
         let noted = self.tally.claimed_at;
-        if says_done && noted.is_none_or(|at| look.now.since(at) >= NOTE_EVERY) {
-            self.tally.claimed_at = Some(look.now);
-            let (item, version) = (&of.item, of.version);
-            out.push(Output::Note(format!(
-                "node {node} reports {item} at version {version} without an order: not counted"
-            )));
+        if says_done && noted.is_none_or(|at| ctx.now.since(at) >= NOTE_EVERY) {
+            self.tally.claimed_at = Some(ctx.now);
+            let (item, version) = (of.item.clone(), of.version);
+            effects.log(Notice::UnorderedCopy {
+                node,
+                item,
+                version,
+            });
         }
     }
 
     fn held(
         &mut self,
-        look: Look<'_>,
+        ctx: Context<'_>,
         ledger: &Ledger,
         node: NodeId,
         key: OrderKey,
@@ -117,7 +124,7 @@ impl Tending {
                 let exact = held.version == order.version
                     && (order.checksum.is_none() || held.checksum == order.checksum);
                 if !exact {
-                    return self.fetch_failed(look, node, &key);
+                    return self.fetch_failed(ctx, node, &key);
                 }
                 self.results.reported.push(Reported {
                     item: key.item.clone(),
@@ -132,9 +139,9 @@ impl Tending {
             }
             // A writer has stored a later version here and not reported it yet. The copy to delete is gone.
             OrderKind::Drop if held.version > order.version => {
-                self.missing(look, node, key, ordered);
+                self.missing(ctx, node, key, ordered);
             }
-            OrderKind::Drop => self.rest(look, node, &key),
+            OrderKind::Drop => self.rest(ctx, node, &key),
             OrderKind::Verify => {
                 let stands = ledger.find(&key.item) == Some(ordered.id)
                     && ledger.version(ordered.id) == order.version;
@@ -150,9 +157,9 @@ impl Tending {
         }
     }
 
-    fn missing(&mut self, look: Look<'_>, node: NodeId, key: OrderKey, ordered: &Ordered) {
+    fn missing(&mut self, ctx: Context<'_>, node: NodeId, key: OrderKey, ordered: &Ordered) {
         match key.kind {
-            OrderKind::Fetch => self.fetch_failed(look, node, &key),
+            OrderKind::Fetch => self.fetch_failed(ctx, node, &key),
             OrderKind::Drop => {
                 let item = key.item.clone();
                 self.results.dropped.push(OneCopy { item, node });
@@ -182,22 +189,24 @@ impl Tending {
 
     fn failed(
         &mut self,
-        look: Look<'_>,
+        ctx: Context<'_>,
         node: NodeId,
         key: OrderKey,
         ordered: &Ordered,
         why: &str,
-        out: &mut Vec<Output>,
+        effects: &mut Effects,
     ) {
-        let (item, version) = (&ordered.order.item, ordered.order.version);
-        if self.tally.may_note(look.now, NOTE_EVERY) {
-            out.push(Output::Note(format!(
-                "node {node} did not carry out an order on {item} at version {version}: {why}"
-            )));
+        if self.tally.may_note(ctx.now, NOTE_EVERY) {
+            effects.log(Notice::OrderFailed {
+                node,
+                item: key.item.clone(),
+                version: ordered.order.version,
+                error: why.to_owned(),
+            });
         }
         match key.kind {
-            OrderKind::Fetch => self.fetch_failed(look, node, &key),
-            OrderKind::Drop => self.rest(look, node, &key),
+            OrderKind::Fetch => self.fetch_failed(ctx, node, &key),
+            OrderKind::Drop => self.rest(ctx, node, &key),
             OrderKind::Verify => self.unread(node, &key),
         }
     }
@@ -208,18 +217,18 @@ impl Tending {
         }
     }
 
-    fn rest(&mut self, look: Look<'_>, node: NodeId, key: &OrderKey) {
+    fn rest(&mut self, ctx: Context<'_>, node: NodeId, key: &OrderKey) {
         if let Some(ordered) = self.orders.get_mut(node, key) {
-            ordered.rest(look.now);
+            ordered.rest(ctx.now);
             self.news.insert(node);
         }
     }
 
     /// Removes the order of a failed transfer. A later plan tries the transfer again.
-    pub(super) fn fetch_failed(&mut self, look: Look<'_>, node: NodeId, key: &OrderKey) {
+    pub(super) fn fetch_failed(&mut self, ctx: Context<'_>, node: NodeId, key: &OrderKey) {
         if let Some(ordered) = self.orders.remove(node, key) {
             let limits = crate::copies::repair::Limits::default();
-            self.attempts.failed(ordered.id, node, look.now, &limits);
+            self.attempts.failed(ordered.id, node, ctx.now, &limits);
             self.tally.failed = self.tally.failed.saturating_add(1);
             self.news.insert(node);
         }
@@ -238,7 +247,7 @@ impl Tending {
     /// results again.
     pub(super) fn decided(
         &mut self,
-        look: Look<'_>,
+        ctx: Context<'_>,
         keys: Vec<(NodeId, OrderKey)>,
         answers: Option<Vec<Result<Accepted, Refusal>>>,
     ) {
@@ -253,7 +262,7 @@ impl Tending {
         for ((node, key), answer) in keys.into_iter().zip(answers) {
             self.news.insert(node);
             match key.kind {
-                OrderKind::Fetch => self.fetched(look, node, &key, answer.is_ok()),
+                OrderKind::Fetch => self.fetched(ctx, node, &key, answer.is_ok()),
                 OrderKind::Drop => drop(self.orders.remove(node, &key)),
                 OrderKind::Verify => {
                     let known = self.orders.remove(node, &key);
@@ -266,18 +275,18 @@ impl Tending {
         self.due = crate::Moment(0);
     }
 
-    fn fetched(&mut self, look: Look<'_>, node: NodeId, key: &OrderKey, counts: bool) {
+    fn fetched(&mut self, ctx: Context<'_>, node: NodeId, key: &OrderKey, counts: bool) {
         let Some(ordered) = self.orders.remove(node, key) else {
             return;
         };
         self.attempts.ended(ordered.id, node);
         if counts {
-            self.tally.copied(look.now, ordered.order.size);
+            self.tally.copied(ctx.now, ordered.order.size);
         }
     }
 
     /// Cancels orders that the ledger no longer needs, and orders that make no progress.
-    pub(super) fn prune(&mut self, look: Look<'_>, ledger: &Ledger) {
+    pub(super) fn prune(&mut self, ctx: Context<'_>, ledger: &Ledger) {
         self.attempts
             .retain(|item, node| ledger.is_unfinished(item, node));
         let mut ended = Vec::new();
@@ -297,15 +306,15 @@ impl Tending {
                 }
             };
             if ordered.stage != Stage::Confirming
-                && (!wanted || lost(node) || ordered.is_stuck(look.now))
+                && (!wanted || lost(node) || ordered.is_stuck(ctx.now))
             {
-                ended.push((node, key.clone(), ordered.is_stuck(look.now)));
+                ended.push((node, key.clone(), ordered.is_stuck(ctx.now)));
             }
         }
         for (node, key, stuck) in ended {
             match (key.kind, stuck) {
-                (OrderKind::Fetch, true) => self.fetch_failed(look, node, &key),
-                (OrderKind::Drop, true) => self.rest(look, node, &key),
+                (OrderKind::Fetch, true) => self.fetch_failed(ctx, node, &key),
+                (OrderKind::Drop, true) => self.rest(ctx, node, &key),
                 (OrderKind::Verify, _) => self.unread(node, &key),
                 (OrderKind::Fetch | OrderKind::Drop, false) => {
                     if let Some(ordered) = self.orders.remove(node, &key) {
@@ -318,7 +327,7 @@ impl Tending {
         let woken = self
             .orders
             .iter_mut()
-            .filter_map(|it| it.wake(look.now).then_some(()));
+            .filter_map(|it| it.wake(ctx.now).then_some(()));
         if woken.count() > 0 {
             self.news
                 .extend(ledger.stores().map(crate::copies::Store::node));

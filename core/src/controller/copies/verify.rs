@@ -1,11 +1,11 @@
 //! Verification: nodes read their copies and report the checksums, a bounded number at a time.
 
-use super::Tending;
-use super::orders::OrderKey;
-use crate::controller::Look;
+use super::CopiesState;
+use super::orders::Orders;
+use crate::controller::{Context, effects::OrderKey};
 use crate::copies::{Accepted, CopyState, ITEMS_PER_REQUEST_MAX, Item, ItemName, Ledger, Refusal};
 use crate::{NodeId, OrderKind};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 /// Most copies that one node reads at a time.
 const READS_PER_NODE: usize = 16;
@@ -57,7 +57,7 @@ impl Verification {
     }
 }
 
-impl Tending {
+impl CopiesState {
     /// Starts a verification in place of the last one. Returns about how many copies there are to read.
     pub(in crate::controller) fn begin_verification(
         &mut self,
@@ -113,8 +113,8 @@ impl Tending {
     }
 
     /// Orders nodes to read the next copies.
-    pub(super) fn verify_on(&mut self, look: Look<'_>, ledger: &Ledger) {
-        let Some(mut verification) = self.verification.take_if(|it| it.running) else {
+    pub(super) fn verify_on(&mut self, ctx: Context<'_>, ledger: &Ledger) {
+        let Some(verification) = self.verification.as_mut().filter(|it| it.running) else {
             return;
         };
         let mut left = LOOK;
@@ -124,7 +124,7 @@ impl Tending {
                 break;
             };
             left = left.saturating_sub(1);
-            if !self.read(look, ledger, &item, &mut verification) {
+            if !verification.read(ctx, ledger, &item, &mut self.orders, &mut self.news) {
                 break;
             }
             verification.pass(item.name);
@@ -132,22 +132,24 @@ impl Tending {
         let mut kinds = self.orders.iter().map(|(_, key, _)| key.kind);
         let reading = kinds.any(|kind| kind == OrderKind::Verify);
         verification.running = !verification.ordered || reading;
-        self.verification = Some(verification);
     }
+}
 
+impl Verification {
     /// Orders nodes to read all fresh copies of an item. Returns false if one of them already has enough
     /// copies to read.
     fn read(
         &mut self,
-        look: Look<'_>,
+        ctx: Context<'_>,
         ledger: &Ledger,
         item: &Item,
-        verification: &mut Verification,
+        orders: &mut Orders,
+        news: &mut BTreeSet<NodeId>,
     ) -> bool {
         let lost = |node| ledger.store(node).is_none_or(|store| store.is_lost());
         let fresh = item.copies.iter().filter(|(_, state)| is_fresh(*state));
         let nodes: Vec<NodeId> = fresh.map(|(node, _)| *node).collect();
-        let busy = |node: &NodeId| self.orders.count(*node, OrderKind::Verify) >= READS_PER_NODE;
+        let busy = |node: &NodeId| orders.count(*node, OrderKind::Verify) >= READS_PER_NODE;
         if nodes.iter().any(|node| !lost(*node) && busy(node)) {
             return false;
         }
@@ -156,19 +158,17 @@ impl Tending {
         };
         for node in nodes {
             if lost(node) || item.checksum.is_none() {
-                verification.unread();
+                self.unread();
                 continue;
             }
             let name = item.name.clone();
-            if self.orders.verify(look.now, node, id, name, item.version) {
-                self.news.insert(node);
+            if orders.verify(ctx.now, node, id, name, item.version) {
+                news.insert(node);
             }
         }
         true
     }
-}
 
-impl Verification {
     /// The next item. Named items that do not exist are skipped.
     fn next(&mut self, ledger: &Ledger) -> Option<Item> {
         let Some(named) = &mut self.named else {

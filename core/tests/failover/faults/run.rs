@@ -109,10 +109,7 @@ fn comes_to_rest(world: &mut World) {
     if !whole {
         let any = world.loss() == LossPolicy::Available;
         assert!(!any, "any loss is allowed, and not whole within {within}");
-        let says = world.comes(Millis(5_000), |world| {
-            let held = world.held().map(|held| held.to_string());
-            held.is_some_and(|held| held.contains("completeness"))
-        });
+        let says = world.comes(Millis(5_000), |world| world.gap().is_some());
         assert!(says, "not whole within {within}: {:?}", world.held());
         world.count("held at the end");
         world.set_loss(LossPolicy::Available);

@@ -93,8 +93,7 @@ pub fn outlives_a_cut_that_stays(world: &mut World) {
         world.count("moved off a cut that stays");
         return;
     }
-    let held = world.held().map(|held| held.to_string());
-    let proven = held.is_none_or(|held| !held.contains("completeness"));
+    let proven = world.gap().is_none();
     let strict = world.loss() == LossPolicy::Never;
     assert!(
         !proven || !strict,

@@ -5,11 +5,11 @@ use super::controller::{Bench, answering, beat, idle, is_primary, serving, told}
 use crate::failover::world::{Setup, service};
 use tenure_core::{
     Command, Epoch, LossPolicy, Millis, NodeId, NodeRef, Note, Sign, Standing, Wanted,
-    controller::{Input, Wish},
+    controller::{Input, OperatorRequest},
 };
 
-fn wish(to: u64) -> Wish {
-    Wish::Failover {
+fn request(to: u64) -> OperatorRequest {
+    OperatorRequest::Failover {
         service: service(),
         to: Some(NodeRef::Id(NodeId(to))),
         accept_loss: true,
@@ -36,7 +36,7 @@ fn adopting() -> Bench {
     }
     bench.tell(Input::Ask {
         ask: 1,
-        wish: wish(1),
+        request: request(1),
     });
     let (proposal, command) = bench.proposed.pop().expect("it is proposed");
     let outcome = Some(bench.state.commit(command));
@@ -52,7 +52,7 @@ fn replaced_after(mut bench: Bench, sign: &Sign) -> Millis {
     let before = bench.promotions().len();
     bench.tell(Input::Ask {
         ask: 2,
-        wish: wish(2),
+        request: request(2),
     });
     for sequence in (10..400).step_by(2) {
         bench.pass(20);

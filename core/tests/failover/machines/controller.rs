@@ -90,7 +90,7 @@ impl Bench {
     pub fn quorum(&mut self) {
         self.tell(Input::Quorum(self.now));
         for server in 1..=3 {
-            self.tell(Input::Ear(ServerId(server)));
+            self.tell(Input::RelayAlive(ServerId(server)));
         }
     }
 
@@ -106,7 +106,7 @@ impl Bench {
 
     /// A heartbeat of a node's member, and the grant in answer to it.
     pub fn beat(&mut self, node: u64, beat: Heartbeat) -> Option<Grant> {
-        let input = Input::Beat {
+        let input = Input::Heartbeat {
             via: ServerId(1),
             member: member(node),
             beat,

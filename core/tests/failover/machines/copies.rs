@@ -3,6 +3,7 @@
 use super::holders::{Bench, held, item, redis, report, service, sum};
 use std::collections::BTreeSet;
 use tenure_core::copies::{CopiesCommand, CopyState, ItemName};
+use tenure_core::decision::Notice;
 use tenure_core::{CopyOrder, OrderKind, OrderProgress, OrderReport, Presence};
 
 #[test]
@@ -59,7 +60,9 @@ fn a_lost_node_is_repaired_after_its_grace_and_only_exact_copies_count() {
     bench.pass(100, &[]);
     assert_eq!(bench.lacking(), lacking);
     assert!(
-        bench.notes.iter().any(|note| note.contains("repo/999")),
+        bench.notes.iter().any(
+            |note| matches!(note, Notice::UnorderedCopy { item, .. } if item.as_str() == "repo/999")
+        ),
         "{:?}",
         bench.notes
     );

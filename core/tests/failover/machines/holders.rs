@@ -3,6 +3,7 @@
 use crate::fixture::note;
 use std::collections::BTreeSet;
 use tenure_core::copies::{CopiesCommand, ItemName, Placing, Reported};
+use tenure_core::decision::{Activity, Notice};
 use tenure_core::{
     Attributes, Command, CopiesPolicy, CopyOrder, Endpoint, Envelope, Epoch, Health, Heartbeat,
     Held, Incarnation, LogIndex, LossPolicy, Member, Millis, Moment, NodeId, NodeName, NodeRef,
@@ -45,7 +46,7 @@ pub struct Bench {
     pub now: Moment,
     sequence: u64,
     pub proposed: Vec<Command>,
-    pub notes: Vec<String>,
+    pub notes: Vec<Notice>,
     /// Whether the other servers are heard.
     pub hears: bool,
 }
@@ -153,7 +154,7 @@ impl Bench {
             let (now, state) = (self.now, &self.state);
             let account = self.controller.explain(now, Timestamp(0), state, name);
             let decision = account.expect("it leads").decision;
-            decision.is_ok_and(|what| what.starts_with("failover"))
+            decision.is_ok_and(|what| !matches!(what, Activity::Switchover { .. }))
         })
     }
 
@@ -270,7 +271,7 @@ impl Bench {
             }),
         };
         let signs = [sign].into_iter().chain(self.of_redis(node)).collect();
-        let out = self.tell(Input::Beat {
+        let out = self.tell(Input::Heartbeat {
             via: ServerId(1),
             member: member(node),
             beat: Heartbeat {
@@ -301,7 +302,7 @@ impl Bench {
             self.tell(Input::Quorum(self.now));
             let servers = if self.hears { 1..=3 } else { 1..=1 };
             for server in servers {
-                self.tell(Input::Ear(ServerId(server)));
+                self.tell(Input::RelayAlive(ServerId(server)));
             }
             if tick % 50 == 0 {
                 for node in alive {

@@ -5,7 +5,7 @@ use crate::failover::world::service;
 use tenure_core::{
     Command, Epoch, Millis, Moment, NodeId, NodeRef, Note, Position, Presence, Sign, Standing,
     Wanted,
-    controller::{Input, Output, Wish},
+    controller::{Input, OperatorRequest, Output},
 };
 
 #[test]
@@ -126,15 +126,15 @@ fn the_leader_waits_out_the_lease_of_a_silent_old_primary() {
     }
 }
 
-fn wish(bench: &mut Bench) -> Vec<Output> {
-    let wish = Wish::Failover {
+fn request(bench: &mut Bench) -> Vec<Output> {
+    let request = OperatorRequest::Failover {
         service: service(),
         to: None,
         accept_loss: false,
         fenced: false,
         reason: Note::default(),
     };
-    bench.tell(Input::Ask { ask: 1, wish })
+    bench.tell(Input::Ask { ask: 1, request })
 }
 
 /// The ballot that a node is asked to answer.
@@ -160,7 +160,7 @@ fn heard_by(mut bench: Bench) -> Bench {
 #[test]
 fn nobody_is_surveyed_before_the_old_primary_is_fenced() {
     let mut bench = heard();
-    wish(&mut bench);
+    request(&mut bench);
     let grant = bench.answer(1, beat(7, 2, (5, 1), serving(1)));
     assert_eq!(told(&grant).0.wanted, Wanted::Standby);
     assert_eq!(ballot(&mut bench, 2, 2), None);
@@ -183,7 +183,7 @@ fn an_idle_report_counts_once_the_agent_has_heard_this_leader() {
     for node in [2, 3] {
         bench.beat(node, beat(7, 1, (5, 1), idle()));
     }
-    wish(&mut bench);
+    request(&mut bench);
     bench.beat(1, beat(7, 1, (4, 99), idle()));
     assert_eq!(ballot(&mut bench, 2, 2), None);
     bench.beat(1, beat(7, 2, (5, 3), idle()));
@@ -211,7 +211,7 @@ fn an_exit_report_counts_once_the_agent_has_heard_this_leader() {
 #[test]
 fn a_promotion_waits_for_a_pledge_to_expire() {
     let mut bench = heard();
-    wish(&mut bench);
+    request(&mut bench);
     bench.beat(1, beat(7, 2, (5, 2), idle()));
     let asked = ballot(&mut bench, 2, 2).unwrap();
     bench.beat(2, beat(7, 3, (5, 2), answering(asked, 400)));
@@ -246,7 +246,7 @@ fn a_position_from_before_the_primary_confirmed_is_ignored() {
     for node in [2, 3] {
         bench.beat(node, beat(7, 2, (5, 2), idle()));
     }
-    wish(&mut bench);
+    request(&mut bench);
     bench.beat(1, beat(7, 3, (5, 3), idle()));
     let asked = ballot(&mut bench, 2, 3).unwrap();
     for (node, history, offset) in [(2, "old", 20), (3, "new", 900)] {
@@ -282,7 +282,7 @@ fn a_replica_follows_only_after_the_primary_has_confirmed_and_permits_it() {
 #[test]
 fn answers_to_another_survey_are_ignored() {
     let mut bench = heard();
-    wish(&mut bench);
+    request(&mut bench);
     bench.beat(1, beat(7, 2, (5, 2), idle()));
     let asked = ballot(&mut bench, 2, 2).unwrap();
     for node in [2, 3] {
@@ -307,7 +307,7 @@ fn two_leaders_never_use_the_same_ballot() {
                 beat(7, 1, (term, 1), if node == 1 { serving(1) } else { idle() }),
             );
         }
-        wish(&mut bench);
+        request(&mut bench);
         bench.beat(1, beat(7, 2, (term, 2), idle()));
         ballots.push(ballot(&mut bench, 2, 2).unwrap());
     }

@@ -4,7 +4,7 @@ use super::controller::{Bench, answering, beat, idle, serving, told};
 use crate::failover::world::service;
 use tenure_core::{
     Command, Incarnation, NodeId, NodeRef, Note,
-    controller::{Input, Wish},
+    controller::{Input, OperatorRequest},
 };
 
 /// A leader that hears all three nodes and has surveyed n2 and n3. Also returns the ballot.
@@ -15,14 +15,14 @@ fn surveyed() -> (Bench, u64) {
         let sign = if node == 1 { serving(1) } else { idle() };
         bench.beat(node, beat(7, 1, (5, 1), sign));
     }
-    let wish = Wish::Failover {
+    let request = OperatorRequest::Failover {
         service: service(),
         to: None,
         accept_loss: false,
         fenced: false,
         reason: Note::default(),
     };
-    bench.tell(Input::Ask { ask: 1, wish });
+    bench.tell(Input::Ask { ask: 1, request });
     bench.beat(1, beat(7, 2, (5, 2), idle()));
     let grant = bench.answer(2, beat(7, 2, (5, 2), idle()));
     let ballot = told(&grant).0.survey.expect("it is asked");

@@ -5,7 +5,8 @@ use crate::failover::world::service;
 use tenure_core::{
     Command, Completeness, Epoch, Millis, NodeId, NodeRef, Note, Role, Sign, Standing, Surveyed,
     Wanted,
-    controller::{Hold, HoldCode, Input, Output, Wish},
+    controller::{Hold, HoldCode, Input, OperatorRequest, Output},
+    decision::SwitchoverStep,
 };
 
 /// A leader that is asked to move the primary from n1 to n2.
@@ -34,7 +35,7 @@ impl Move {
         of.to(90, None);
         of.bench.tell(Input::Ask {
             ask: 1,
-            wish: Wish::Switchover {
+            request: OperatorRequest::Switchover {
                 service: service(),
                 to: Some(NodeRef::Id(NodeId(2))),
                 reason: Note::default(),
@@ -84,7 +85,7 @@ impl Move {
 fn refusal(out: &[Output]) -> Option<Hold> {
     out.iter().find_map(|output| {
         if let Output::Answer { answer, .. } = output {
-            Some(answer.clone().unwrap_err())
+            Some(answer.clone().expect_err("a hold"))
         } else {
             None
         }
@@ -178,8 +179,8 @@ fn a_candidate_that_stays_behind_never_stops_writes() {
         answers.extend(of.ticks(5));
     }
     let hold = refusal(&answers).expect("whoever asked is told");
-    assert_eq!(hold.code, HoldCode::Aborted);
-    assert!(hold.why.contains("n2 did not come near"), "{hold}");
+    assert_eq!(hold.kind(), HoldCode::Aborted);
+    assert!(timed_out(&hold, SwitchoverStep::Approach), "{hold}");
 }
 
 #[test]
@@ -202,7 +203,11 @@ fn a_switchover_that_times_out_is_rolled_back() {
     of.to(90, None);
     let answers = of.ticks(10);
     let hold = refusal(&answers).expect("whoever asked is told");
-    assert_eq!(hold.code, HoldCode::Aborted);
-    assert!(hold.why.contains("n2 did not catch up within"), "{hold}");
+    assert_eq!(hold.kind(), HoldCode::Aborted);
+    assert!(timed_out(&hold, SwitchoverStep::CatchUp), "{hold}");
     assert_eq!(of.from(HELD_BACK, 100), (true, false), "it goes on");
+}
+
+fn timed_out(hold: &Hold, at: SwitchoverStep) -> bool {
+    matches!(hold, Hold::SwitchoverTimedOut { to, step, .. } if to.as_str() == "n2" && *step == at)
 }

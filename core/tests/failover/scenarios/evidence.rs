@@ -2,7 +2,9 @@
 
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Place, Setup, World, service};
+use crate::fixture::node_name;
 use tenure_core::controller::HoldCode;
+use tenure_core::decision::Hold;
 use tenure_core::{
     Cause, Completeness, Epoch, FenceProof, LossPolicy, Millis, NodeId, Phase, Role,
 };
@@ -72,8 +74,7 @@ fn a_primary_that_is_cut_off_with_one_replica_stops_in_time() {
     assert!(!world.store(1).takes_writes(world.now));
     world.run(Millis(3_000));
     assert_eq!(world.epoch(), 1, "one of two was heard: nothing is proven");
-    let held = world.held().unwrap();
-    assert!(held.to_string().contains("missing: n2"), "{held}");
+    super::assert_missing(&world, "n2", false);
     world.mend();
     world.run_until(Millis(5_000), World::is_whole);
     done(world);
@@ -86,7 +87,10 @@ fn an_agent_that_is_killed_has_its_grace() {
     world.run(Millis(5_000));
     assert_eq!(world.epoch(), 1);
     let held = world.held().unwrap();
-    assert!(held.to_string().contains("answers n2, n3"), "{held}");
+    let Hold::AgentSilent { replicas, .. } = held else {
+        panic!("{held}")
+    };
+    assert_eq!(replicas, ["n2", "n3"].map(node_name));
     let told = |world: &World| {
         world
             .state
@@ -136,7 +140,10 @@ fn a_stuck_primary_is_left_alone_until_another_instance_could_take_over() {
     world.jam_store(1);
     let fenced = world.comes(Millis(10_000), |world| world.store(1).fenced);
     assert!(!fenced, "{}", world.describe());
-    assert_eq!(world.held().map(|it| it.code), Some(HoldCode::NoCandidate));
+    assert_eq!(
+        world.held().map(|it| it.kind()),
+        Some(HoldCode::NoCandidate)
+    );
     world.thaw_store(2);
     world.thaw_store(3);
     world.run_until(Millis(5_000), |world| world.moved_to(2));

@@ -2,12 +2,13 @@
 
 use super::{begun, done, note, pin, world};
 use crate::failover::world::{Setup, World, policy, service};
+use tenure_core::decision::{Hold, PassedOver};
 use tenure_core::{
     Command, Epoch, LossPolicy, Millis, NodeId, PinKind, PrimaryPolicy, Scope, controller::HoldCode,
 };
 
 fn hold_code(world: &World) -> Option<HoldCode> {
-    world.held().map(|hold| hold.code)
+    world.held().map(|hold| hold.kind())
 }
 
 #[test]
@@ -24,8 +25,11 @@ fn a_node_that_is_pinned_down_is_passed_over() {
         .considered
         .iter()
         .find(|it| it.node == NodeId(2));
-    let verdict = second.unwrap().verdict.as_str();
-    assert_eq!(verdict, "its node is pinned down: bad fan");
+    let reason = note("bad fan");
+    assert_eq!(
+        second.unwrap().passed_over,
+        Some(PassedOver::PinnedDown { reason })
+    );
     done(world);
 }
 
@@ -89,11 +93,12 @@ fn nothing_happens_by_itself_while_automation_is_paused() {
         world.run(Millis(2_000));
         assert_eq!(world.epoch(), 1, "{scope}");
         let held = world.held().unwrap();
-        assert_eq!(held.code, HoldCode::Paused, "{held}");
-        assert!(
-            held.why.starts_with(&format!("for {scope}: a test")),
-            "{held}"
-        );
+        assert_eq!(held.kind(), HoldCode::Paused, "{held}");
+        let paused = Hold::Paused {
+            scope: scope.clone(),
+            reason: note("a test"),
+        };
+        assert_eq!(held, paused);
         let expected = world.state.pauses()[&scope].modified;
         world.must(Command::RemovePause { scope, expected });
         world.run_until(Millis(700), |world| world.moved_to(2));
@@ -132,8 +137,11 @@ fn a_second_failover_waits_for_the_window_or_for_an_operator() {
         world.run(Millis(5_000));
         assert_eq!(world.epoch(), 2);
         let held = world.held().unwrap();
-        assert_eq!(held.code, HoldCode::AntiFlap, "{held}");
-        assert!(held.why.contains("tenure ack redis-server"), "{held}");
+        assert_eq!(held.kind(), HoldCode::AntiFlap, "{held}");
+        assert!(
+            matches!(&held, Hold::AntiFlap { service, .. } if *service == world.services[0]),
+            "{held}"
+        );
         if acknowledged {
             world.must(Command::Acknowledge {
                 service: world.services[0].clone(),

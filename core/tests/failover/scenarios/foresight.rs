@@ -2,7 +2,12 @@
 
 use super::{done, note, pin, world};
 use crate::failover::world::World;
-use tenure_core::{Command, Millis, NodeId, PinKind, Scope, controller::HoldCode};
+use crate::fixture::node_name;
+use tenure_core::{
+    Cause, Command, Epoch, Health, LossPolicy, Millis, NodeId, PinKind, Scope, Standing,
+    controller::HoldCode,
+    decision::{Activity, Fact, Hold, SwitchoverStep},
+};
 
 #[test]
 fn the_forecast_matches_the_real_failover() {
@@ -60,12 +65,13 @@ fn the_forecast_and_the_real_hold_have_the_same_reason() {
         world.run(Millis(100));
         let forecast = world.what_if_lost(1).remove(0);
         let foreseen = forecast.decision.unwrap_err();
-        assert_eq!(foreseen.code, code, "{foreseen}");
+        assert_eq!(foreseen.kind(), code, "{foreseen}");
         assert_eq!(forecast.outage_ms, None);
         let explained = world.explain_of(&world.services[0].clone()).unwrap();
         let weakness = explained.decision.unwrap_err();
-        assert_eq!(weakness.code, HoldCode::Unguarded, "{weakness}");
-        assert_eq!(weakness.why, foreseen.to_string());
+        assert_eq!(weakness.kind(), HoldCode::Unguarded, "{weakness}");
+        let hold = Box::new(foreseen.clone());
+        assert_eq!(weakness, Hold::Unguarded { hold });
         world.kill_store(1);
         world.run(Millis(2_000));
         assert_eq!(world.held(), Some(foreseen));
@@ -78,17 +84,40 @@ fn an_explanation_lists_its_facts() {
     let mut world = world(123);
     let service = world.services[0].clone();
     let quiet = world.explain_of(&service).unwrap();
-    assert_eq!(quiet.decision.unwrap_err().code, HoldCode::Nothing);
-    let facts = quiet.facts.join("\n");
+    assert_eq!(quiet.decision.unwrap_err().kind(), HoldCode::Nothing);
+    let facts = quiet.facts;
     for fact in [
-        "policy: loss never, 1 of the others must have a write",
-        "n1 is primary by epoch 1",
-        "in sync: n1, n2, n3",
-        "healthy, following, at ",
-        "this leader has a quorum and hears a majority of the servers",
+        Fact::Policy {
+            loss: LossPolicy::Never,
+            write_acks: 1,
+        },
+        Fact::Primary {
+            node: node_name("n1"),
+            epoch: Epoch(1),
+        },
+        Fact::InSync {
+            nodes: ["n1", "n2", "n3"].map(node_name).into(),
+        },
+        Fact::Leader {
+            has_quorum: true,
+            hears_majority: true,
+        },
     ] {
-        assert!(facts.contains(fact), "{fact}\n{facts}");
+        assert!(facts.contains(&fact), "{fact}\n{facts:?}");
     }
+    let follows = |fact: &Fact| {
+        matches!(
+            fact,
+            Fact::Instance {
+                health: Health::Healthy,
+                standing: Standing::Idle(_),
+                linked: true,
+                offset: Some(_),
+                ..
+            }
+        )
+    };
+    assert!(facts.iter().any(follows), "{facts:?}");
     world.stall_node(1, Millis(3_000));
     world.kill_server(1);
     world.run_until(Millis(500), |world| {
@@ -96,24 +125,23 @@ fn an_explanation_lists_its_facts() {
     });
     world.run(Millis(300));
     let watching = world.held().unwrap();
-    assert_eq!(watching.code, HoldCode::Watching, "{watching}");
+    assert_eq!(watching.kind(), HoldCode::Watching, "{watching}");
     let other = tenure_core::ServiceName::new("other").unwrap();
     let unknown = world.explain_of(&other).unwrap().decision.unwrap_err();
-    assert_eq!(unknown.code, HoldCode::NotThatKind);
+    assert_eq!(unknown.kind(), HoldCode::NotThatKind);
     world.run(Millis(4_000));
     done(world);
 }
 
 /// Collects `explain` for the first service every millisecond, until `holds` is true.
-fn said_until(world: &mut World, holds: impl Fn(&World) -> bool) -> String {
-    let mut said = String::new();
+fn said_until(world: &mut World, holds: impl Fn(&World) -> bool) -> Vec<Activity> {
+    let mut said = Vec::new();
     for _ in 0..5_000 {
         if holds(world) {
             return said;
         }
         let explained = world.explain_of(&world.services[0].clone());
-        let decision = explained.map(|it| it.decision.map_err(|hold| hold.to_string()));
-        said.push_str(&format!("{decision:?}\n"));
+        said.extend(explained.and_then(|it| it.decision.ok()));
         world.run(Millis(1));
     }
     panic!("it never came to that: {}", world.describe());
@@ -126,23 +154,26 @@ fn each_step_is_explained_while_it_is_taken() {
     world.net.weather.slow_driver = (100, 60);
     world.failover(Some(2), false, false);
     let said = said_until(&mut world, |world| world.moved_to(2));
+    let cause = Cause::Operator;
     for step in [
-        "waiting for a proof that the old primary serves no more",
-        "asking the others for their positions",
-        "waiting for the log to commit the change",
+        Activity::Fencing { cause },
+        Activity::Surveying { cause },
+        Activity::Committing { cause },
     ] {
-        assert!(said.contains(step), "{step}:\n{said}");
+        assert!(said.contains(&step), "{step}:\n{said:?}");
     }
     world.run_until(Millis(20_000), World::is_whole);
     let epoch = world.epoch();
     world.switchover(None);
     let said = said_until(&mut world, |world| world.moved_to(epoch + 1));
-    for step in [
-        "writes are being held back",
-        "the candidate catches up",
-        "the old primary is being fenced",
+    for wanted in [
+        SwitchoverStep::Quiesce,
+        SwitchoverStep::CatchUp,
+        SwitchoverStep::Fence,
     ] {
-        assert!(said.contains(step), "{step}:\n{said}");
+        let is_at =
+            |it: &Activity| matches!(it, Activity::Switchover { step, .. } if *step == wanted);
+        assert!(said.iter().any(is_at), "{wanted}:\n{said:?}");
     }
     done(world);
 }
@@ -159,6 +190,6 @@ fn a_deposed_leader_answers_that_it_no_longer_leads() {
     world.run(Millis(900));
     world.mend();
     let answer = world.answer(ask, Millis(3_000));
-    assert_eq!(answer.unwrap_err().code, HoldCode::NotLeading);
+    assert_eq!(answer.unwrap_err().kind(), HoldCode::NotLeading);
     done(world);
 }

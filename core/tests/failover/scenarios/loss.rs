@@ -26,8 +26,8 @@ fn the_policy_never_holds_an_unproven_failover() {
     world.run(Millis(5_000));
     assert_eq!(world.epoch(), 1);
     let held = world.held().unwrap();
-    assert_eq!(held.code, HoldCode::NotProven, "{held}");
-    assert!(held.why.contains("missing: n2"), "{held}");
+    assert_eq!(held.kind(), HoldCode::NotProven, "{held}");
+    super::assert_missing(&world, "n2", false);
     // While nothing changes, the leader repeats no survey and commits nothing.
     let committed = world.committed();
     world.run(Millis(20_000));
@@ -60,7 +60,7 @@ fn a_failover_over_the_loss_bound_is_held() {
     let mut world = behind(LossPolicy::Bounded(50), 62);
     world.run(Millis(5_000));
     assert_eq!(world.epoch(), 1);
-    assert_eq!(world.held().unwrap().code, HoldCode::NotProven);
+    assert_eq!(world.held().unwrap().kind(), HoldCode::NotProven);
 }
 
 #[test]

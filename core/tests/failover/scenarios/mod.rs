@@ -13,6 +13,7 @@ mod rules;
 mod storm;
 
 use super::world::{Setup, World};
+use tenure_core::decision::{Gap, Missing};
 use tenure_core::{Command, LossPolicy, Millis, NodeId, NodeRef, Note, PinKind};
 
 /// Three nodes in three zones, in sync and under write load.
@@ -59,4 +60,18 @@ fn pin(node: u64, kind: PinKind) -> Command {
         until: None,
         reason: note("bad fan"),
     }
+}
+
+/// Checks that the proof of completeness lacks this member.
+#[track_caller]
+fn assert_missing(world: &World, node: &str, restarted: bool) {
+    let Some(Gap::TooFewHeard { missing, .. } | Gap::NoneInSyncHeard { missing }) = world.gap()
+    else {
+        panic!("{:?}", world.held())
+    };
+    let node = crate::fixture::node_name(node);
+    assert!(
+        missing.contains(&Missing { node, restarted }),
+        "{missing:?}"
+    );
 }

@@ -2,13 +2,15 @@
 
 use super::{done, note, pin, seamless, world};
 use crate::failover::world::{Place, Setup, World, policy};
+use crate::fixture::node_name;
+use tenure_core::decision::{Excluded, Hold, PassedOver};
 use tenure_core::{
     Cause, Command, Completeness, Epoch, FenceProof, Lifecycle, LossPolicy, Millis, NodeId,
     NodeRef, PinKind, Policy, PrimaryPolicy, agent::Input, controller::HoldCode,
 };
 
 fn hold_code(world: &World) -> Option<HoldCode> {
-    world.held().map(|hold| hold.code)
+    world.held().map(|hold| hold.kind())
 }
 
 #[test]
@@ -35,7 +37,7 @@ fn a_switchover_is_rolled_back_when_the_candidate_stalls() {
     let ask = world.switchover(Some(2));
     world.stall_node(2, Millis(1_900));
     let hold = world.answer(ask, Millis(1_500)).unwrap_err();
-    assert_eq!(hold.code, HoldCode::Aborted, "{hold}");
+    assert_eq!(hold.kind(), HoldCode::Aborted, "{hold}");
     world.run(Millis(200));
     assert!(world.moved_to(1));
     done(world);
@@ -62,7 +64,7 @@ fn one_change_at_a_time() {
     let first = world.switchover(Some(2));
     let second = world.switchover(Some(3));
     let hold = world.answer(second, Millis(10)).unwrap_err();
-    assert_eq!(hold.code, HoldCode::Busy, "{hold}");
+    assert_eq!(hold.kind(), HoldCode::Busy, "{hold}");
     assert_eq!(world.answer(first, Millis(300)).unwrap().to, NodeId(2));
     done(world);
 }
@@ -96,11 +98,11 @@ fn a_node_that_is_drained_or_maintained_hands_over_and_is_given_nothing() {
         world.kill_store(second);
         world.run(Millis(1_000));
         assert_eq!(world.epoch(), 2);
-        let held = world.held().unwrap().to_string();
-        assert!(
-            held.contains(&format!("n1: its node is {lifecycle}")),
-            "{held}"
-        );
+        let Some(Hold::NoCandidate { excluded }) = world.held() else {
+            panic!("{:?}", world.held())
+        };
+        let (node, why) = (node_name("n1"), PassedOver::NodeNotActive { lifecycle });
+        assert!(excluded.contains(&Excluded { node, why }), "{excluded:?}");
     }
 }
 
@@ -160,14 +162,15 @@ fn an_invalid_failover_is_refused_before_any_fence() {
     let mut world = world(32);
     let itself = world.failover(Some(1), false, false);
     let hold = world.answer(itself, Millis(10)).unwrap_err();
-    assert_eq!(
-        (hold.code, hold.why.as_str()),
-        (HoldCode::NotThatOne, "n1 is the primary")
-    );
+    assert_eq!(hold.kind(), HoldCode::NotThatOne);
+    let node = node_name("n1");
+    assert_eq!(hold, Hold::AlreadyPrimary { node });
     world.must(pin(2, PinKind::Down));
     let pinned = world.failover(Some(2), false, false);
     let hold = world.answer(pinned, Millis(10)).unwrap_err();
-    assert_eq!(hold.why, "n2: its node is pinned down: bad fan");
+    let (node, reason) = (node_name("n2"), note("bad fan"));
+    let why = PassedOver::PinnedDown { reason };
+    assert_eq!(hold, Hold::Unfit { node, why });
     seamless(&world);
     done(world);
 }
@@ -201,7 +204,7 @@ fn an_operator_vouches_for_a_node_that_is_off() {
     );
     let ask = world.failover(Some(3), true, false);
     let hold = world.answer(ask, Millis(5_000)).unwrap_err();
-    assert_eq!(hold.code, HoldCode::NotFenced, "{hold}");
+    assert_eq!(hold.kind(), HoldCode::NotFenced, "{hold}");
     let ask = world.failover(Some(3), true, true);
     assert_eq!(world.answer(ask, Millis(5_000)).unwrap().epoch, Epoch(2));
     assert_eq!(world.receipt().account.fence, FenceProof::Operator);
@@ -235,7 +238,7 @@ fn the_first_primary_is_named_by_an_operator() {
     assert_eq!(hold_code(&world), Some(HoldCode::NoPrimary));
     let nameless = world.failover(None, false, false);
     let hold = world.answer(nameless, Millis(10)).unwrap_err();
-    assert_eq!(hold.code, HoldCode::NoPrimary, "{hold}");
+    assert_eq!(hold.kind(), HoldCode::NoPrimary, "{hold}");
     let ask = world.failover(Some(2), false, false);
     assert_eq!(world.answer(ask, Millis(100)).unwrap().to, NodeId(2));
     world.run_until(Millis(3_000), World::is_whole);

@@ -5,8 +5,12 @@ use crate::failover::{
     store::Process,
     world::{Place, Setup, World, policy},
 };
+use crate::fixture::node_name;
 use tenure_core::controller::HoldCode;
-use tenure_core::{Cause, FenceProof, LossPolicy, Millis, NodeId, PrimaryPolicy};
+use tenure_core::{
+    Cause, FenceProof, Incarnation, LossPolicy, Millis, NodeId, PrimaryPolicy, Rejoin,
+    decision::Evidence,
+};
 
 /// The lease expired while no agent ran. So the new agent fences first.
 #[test]
@@ -73,11 +77,12 @@ fn a_machine_that_is_rebooted_at_once_is_replaced_at_once() {
         (account.cause, account.fence),
         (Cause::Exited, FenceProof::Exited)
     );
-    let evidence = account.evidence[0].as_str();
-    assert!(
-        evidence.contains("incarnation 2, and was primary in 1"),
-        "{evidence}"
-    );
+    let rebooted = Evidence::Rebooted {
+        node: node_name("n1"),
+        incarnation: Incarnation(2),
+        primary_in: Incarnation(1),
+    };
+    assert_eq!(account.evidence[0], rebooted);
     world.run_until(Millis(3_000), World::is_whole);
     done(world);
 }
@@ -103,7 +108,7 @@ fn the_only_instance_serves_again_after_its_machine_was_rebooted() {
             world.describe()
         );
         if !serves {
-            assert_eq!(world.held().map(|it| it.code), Some(HoldCode::NotProven));
+            assert_eq!(world.held().map(|it| it.kind()), Some(HoldCode::NotProven));
         }
         done(world);
     }
@@ -159,7 +164,10 @@ fn a_return_is_noted_in_the_receipt() {
     world.run_until(Millis(3_000), |world| world.moved_to(2));
     world.mend();
     world.run_until(Millis(3_000), World::is_whole);
-    assert_eq!(world.receipt_of(2).returned.as_str(), "diverged");
+    assert_eq!(
+        world.receipt_of(2).returned.map(|it| it.rejoin),
+        Some(Rejoin::Diverged)
+    );
     done(world);
 }
 
@@ -261,11 +269,7 @@ fn a_replica_that_has_not_caught_up_again_does_not_count() {
         world.run(Millis(3_000));
         assert_eq!(world.checks.broken, Vec::<String>::new());
         assert_eq!(world.epoch(), 1, "{}", world.describe());
-        let held = world.held().unwrap().to_string();
-        assert!(
-            held.contains("n2 (restarted, not caught up since)"),
-            "{held}"
-        );
+        super::assert_missing(&world, "n2", true);
     }
 }
 

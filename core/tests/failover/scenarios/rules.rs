@@ -34,7 +34,7 @@ fn a_higher_number_of_acknowledgements_proves_nothing_about_earlier_writes() {
     world.run(Millis(5_000));
     assert_eq!(world.epoch(), 1, "{}", world.describe());
     assert_eq!(
-        world.held().map(|hold| hold.code),
+        world.held().map(|hold| hold.kind()),
         Some(HoldCode::NotProven)
     );
     done(world);

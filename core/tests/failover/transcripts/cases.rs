@@ -345,7 +345,7 @@ pub const ALL: &[Case] = &[
             world.mend();
             heals(world);
             let returned = world.receipt().returned;
-            assert!(!returned.as_str().is_empty(), "{}", service());
+            assert!(returned.is_some(), "{}", service());
             world.tell_receipt();
         },
     },

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use tenure_core::{
     Assignment, Cause, Command, Epoch, LossPolicy, Millis, NodeId, NodeRef, Note, Outcome, Policy,
     PrimaryPolicy, Receipt, Revision, Service, ServiceName,
-    controller::{Explanation, Forecast, Hold, Moved, Wish},
+    controller::{Explanation, Forecast, Hold, Moved, OperatorRequest},
+    decision::Gap,
 };
 
 impl World {
@@ -93,6 +94,18 @@ impl World {
         self.explain_of(&self.services[0])?.decision.err()
     }
 
+    /// What the first service's proof of completeness lacks, outside a storm.
+    pub fn gap(&self) -> Option<Gap> {
+        let mut held = self.held()?;
+        if let Hold::Unguarded { hold } = held {
+            held = *hold;
+        }
+        let Hold::NotProven { gap, storm, .. } = held else {
+            return None;
+        };
+        (!storm).then_some(gap)
+    }
+
     pub fn what_if_lost(&self, node: u64) -> Vec<Forecast> {
         let leader = self.leader().expect("it is there");
         let now = self.server_clock(leader);
@@ -102,7 +115,7 @@ impl World {
     }
 
     pub fn switchover(&mut self, to: Option<u64>) -> u64 {
-        self.wish(Wish::Switchover {
+        self.request(OperatorRequest::Switchover {
             service: service(),
             to: to.map(|node| NodeRef::Id(NodeId(node))),
             reason: Note::default(),
@@ -110,7 +123,7 @@ impl World {
     }
 
     pub fn failover(&mut self, to: Option<u64>, accept_loss: bool, fenced: bool) -> u64 {
-        self.wish(Wish::Failover {
+        self.request(OperatorRequest::Failover {
             service: service(),
             to: to.map(|node| NodeRef::Id(NodeId(node))),
             accept_loss,

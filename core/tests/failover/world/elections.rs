@@ -88,7 +88,7 @@ impl World {
         let it = self.server(server);
         if it.settled && it.leads == Some(term) {
             self.tell_server(server, Input::Quorum(sent));
-            self.tell_server(server, Input::Ear(ServerId(server)));
+            self.tell_server(server, Input::RelayAlive(ServerId(server)));
         }
     }
 

@@ -2,9 +2,10 @@
 
 use super::{Event, Place, World, elections::Voter, strangers::Seat};
 use std::{collections::BTreeMap, rc::Rc};
+use tenure_core::decision::Notice;
 use tenure_core::{
     Grant, Heartbeat, Member, Millis, Moment, ServerId, State,
-    controller::{Controller, Input, Output, Site, Wish},
+    controller::{Controller, Input, OperatorRequest, Output, Site},
 };
 
 /// No other leader is elected for this long after a leader's message.
@@ -97,11 +98,11 @@ impl World {
         }
     }
 
-    pub fn wish(&mut self, wish: Wish) -> u64 {
+    pub fn request(&mut self, request: OperatorRequest) -> u64 {
         self.ask += 1;
         let ask = self.ask;
         if let Some(leader) = self.leader() {
-            self.tell_server(leader, Input::Ask { ask, wish });
+            self.tell_server(leader, Input::Ask { ask, request });
         }
         ask
     }
@@ -135,11 +136,11 @@ impl World {
                 Output::Grant { via, grant } => self.send_grant(id, via.0, grant),
                 Output::Propose { proposal, command } => self.propose(id, proposal, command),
                 Output::Answer { ask, answer } => drop(self.answers.insert(ask, answer)),
-                Output::Note(text) => {
-                    if let Some(held) = text.strip_prefix("held: ") {
-                        let code = held.split(':').next().unwrap_or_default();
-                        self.count(&format!("held: {code}"));
+                Output::Note(notice) => {
+                    if let Notice::Held { hold } = &notice {
+                        self.count(&format!("held: {}", hold.kind()));
                     }
+                    let text = notice.to_string();
                     self.note(&format!("s{id}: {text}"));
                     self.tell(&format!("s{id}"), &text);
                 }
@@ -192,13 +193,13 @@ impl World {
     fn heard(&mut self, server: u64, via: u64, member: Member, beat: &Heartbeat) {
         if self.server(server).settled && self.is_told(server, via, member, beat.session) {
             let (via, beat) = (ServerId(via), beat.clone());
-            self.tell_server(server, Input::Beat { via, member, beat });
+            self.tell_server(server, Input::Heartbeat { via, member, beat });
         }
     }
 
     pub(super) fn ear(&mut self, from: u64, to: u64) {
         if self.server(to).settled {
-            self.tell_server(to, Input::Ear(ServerId(from)));
+            self.tell_server(to, Input::RelayAlive(ServerId(from)));
         }
     }
 

@@ -150,14 +150,14 @@ impl World {
             account
                 .considered
                 .iter()
-                .map(|it| format!("n{}: {}", it.node, it.verdict)),
+                .map(|it| format!("n{}: {}", it.node, account.verdict(it))),
         );
         let steps = account
             .timeline
             .iter()
             .map(|(phase, at)| format!("{phase} {at}"));
         lines.push(steps.collect::<Vec<_>>().join(", "));
-        if !returned.as_str().is_empty() {
+        if let Some(returned) = &returned {
             lines.push(format!("the old primary: {returned}"));
         }
         for line in lines {

@@ -13,7 +13,7 @@ use std::fmt::Debug;
 use tenure_core::{
     Command, ControlLoss, Detail, Event, Grant, Heartbeat, Key, PledgeRequest, Receipt, Record,
     Reject, RejectCode, Step, Subject,
-    controller::{Explanation, Hold, HoldCode},
+    controller::{Explanation, Hold},
 };
 use tenure_garble::{frugally, garbled};
 
@@ -67,11 +67,6 @@ fn rejects() -> Vec<Reject> {
             .detail(Detail::PinReason(super::note("x")))
     };
     RejectCode::ALL.iter().map(reject).collect()
-}
-
-fn holds() -> Vec<Hold> {
-    let hold = |code: &HoldCode| Hold::new(*code, "node 3\nis missing");
-    HoldCode::ALL.iter().map(hold).collect()
 }
 
 fn steps() -> Vec<Step> {
@@ -136,7 +131,7 @@ proptest! {
     #[test]
     fn every_no(
         reject in any_of::<v1::Reason, Reject>(rejects()),
-        hold in any_of::<v1::Hold, Hold>(holds()),
+        hold in any_of::<v1::Hold, Hold>(super::operate::holds()),
     ) {
         parsed::<v1::Reason, Reject>(&reject);
         parsed::<v1::Hold, Hold>(&hold);

@@ -8,15 +8,17 @@ use super::{
 use crate::v1;
 use tenure_core::{
     Account, Cause, Completeness, Considered, Epoch, FenceProof, Incarnation, Member, Millis,
-    NodeId, NodeRef, Phase, Position, Receipt, Timestamp,
-    controller::{Explanation, Forecast, Hold, HoldCode, Wish},
+    NodeId, NodeRef, Phase, Position, Receipt, Rejoin, Returned, Timestamp,
+    controller::{Explanation, Forecast, Hold, HoldCode, OperatorRequest},
+    decision::{Activity, Evidence, Fact, PassedOver},
+    wording::Unknown,
 };
 
 fn receipt() -> Receipt {
-    let considered = |position| Considered {
+    let considered = |position, passed_over| Considered {
         node: NodeId(8),
         position,
-        verdict: note("chosen"),
+        passed_over,
     };
     let position = Position {
         history: note("8d3c"),
@@ -36,13 +38,23 @@ fn receipt() -> Receipt {
             completeness: Completeness::Proven {
                 heard: [NodeId(8), NodeId(9)].into(),
             },
-            evidence: vec![note("silent at 3 of 3 servers"), note("")],
-            considered: vec![considered(Some(position)), considered(None)],
+            evidence: vec![
+                Evidence::WritesHeldBack { node: name() },
+                Evidence::OperatorAsked,
+            ],
+            considered: vec![
+                considered(Some(position), None),
+                considered(None, Some(PassedOver::Silent)),
+            ],
             timeline: [(Phase::Detected, Millis(0)), (Phase::Committed, Millis(7))].into(),
         },
         stamp: Timestamp(5),
         acknowledged: true,
-        returned: note("diverged; tail in tail.resp"),
+        returned: Some(Returned {
+            epoch: Epoch(4),
+            rejoin: Rejoin::Diverged,
+            tail: note("tail.resp"),
+        }),
     }
 }
 
@@ -81,7 +93,7 @@ pub(super) fn receipts() -> Vec<Receipt> {
     all.push(Receipt {
         from: None,
         acknowledged: false,
-        returned: note(""),
+        returned: None,
         ..with(&|account| {
             account.evidence.clear();
             account.considered.clear();
@@ -133,20 +145,52 @@ fn bad_receipts_are_refused_with_the_field() {
             |wire| wire.completeness = Some(heard(vec![1; 1_025])),
             "completeness.proven.nodes",
         ),
-        (|wire| wire.evidence[1] = "a\nb".to_owned(), "evidence[1]"),
-        (|wire| wire.evidence = vec![String::new(); 17], "evidence"),
+        (|wire| wire.evidence[1] = unknown("a\nb"), "evidence[1]"),
+        (|wire| wire.evidence = vec![unknown(""); 17], "evidence"),
         (|wire| wire.considered[1].node = 0, "considered[1].node"),
         (
-            |wire| wire.considered[0].verdict = "x".repeat(513),
-            "considered[0].verdict",
+            |wire| wire.considered[0].passed_over = Some(unknown(&"x".repeat(513))),
+            "considered[0].passed_over",
         ),
         (
             |wire| wire.considered = times(&wire.considered, 17),
             "considered",
         ),
-        (|wire| wire.returned = "\0".to_owned(), "returned"),
+        (
+            |wire| wire.returned.as_mut().unwrap().tail = "\0".to_owned(),
+            "returned.tail",
+        ),
     ];
     refused(&receipt(), table);
+}
+
+fn unknown(sentence: &str) -> v1::Reason {
+    v1::Reason {
+        sentence: sentence.to_owned(),
+        ..v1::Reason::default()
+    }
+}
+
+/// An unknown hold of every kind, and known ones with and without values.
+pub(super) fn holds() -> Vec<Hold> {
+    let newer = |kind: &HoldCode| Hold::Unknown {
+        kind: *kind,
+        reason: Unknown {
+            code: "new".into(),
+            sentence: "node 3\nis missing".into(),
+        },
+    };
+    let (node, why) = (name(), PassedOver::Behind { by: 7 });
+    let hold = Box::new(Hold::Unfit { node, why });
+    let known = [Hold::Serving, Hold::Unguarded { hold }];
+    HoldCode::ALL.iter().map(newer).chain(known).collect()
+}
+
+#[test]
+fn an_unknown_hold_keeps_its_kind_and_its_sentence() {
+    let (code, why) = (HoldCode::Pinned.number(), Some(unknown("to the moon")));
+    let hold = Hold::try_from(v1::Hold { code, why }).unwrap();
+    assert_eq!(hold.to_string(), "pinned: to the moon");
 }
 
 fn heard(nodes: Vec<u64>) -> v1::Completeness {
@@ -158,13 +202,13 @@ fn heard(nodes: Vec<u64>) -> v1::Completeness {
 
 #[test]
 fn holds_explanations_and_forecasts_come_back_as_they_were() {
-    for code in HoldCode::ALL {
-        let hold = Hold::new(*code, "node 3\nis missing");
+    let cause = Cause::Stuck;
+    for hold in holds() {
         assert_eq!(there_and_back::<v1::Hold, _>(&hold).as_ref(), Ok(&hold));
-        for decision in [Ok("watches".to_owned()), Err(hold.clone())] {
+        for decision in [Ok(Activity::Fencing { cause }), Err(hold.clone())] {
             let explanation = Explanation {
                 decision,
-                facts: vec!["a".to_owned(), String::new()],
+                facts: vec![Fact::NeverHeard { node: name() }, Fact::Storm],
             };
             assert_eq!(
                 there_and_back::<v1::ExplainResponse, _>(&explanation).as_ref(),
@@ -188,7 +232,7 @@ fn holds_explanations_and_forecasts_come_back_as_they_were() {
 
 #[test]
 fn a_decision_and_a_hold_exclude_one_another() {
-    let hold = || v1::Hold::from(&Hold::new(HoldCode::Busy, "later"));
+    let hold = || v1::Hold::from(&Hold::NoQuorum);
     let newer = v1::Hold {
         code: 9_999,
         ..hold()
@@ -199,7 +243,7 @@ fn a_decision_and_a_hold_exclude_one_another() {
         ("", Some(newer), "hold.code"),
     ] {
         let wire = v1::ExplainResponse {
-            decision: decision.to_owned(),
+            decision: (!decision.is_empty()).then(|| unknown(decision)),
             hold: hold.clone(),
             ..v1::ExplainResponse::default()
         };
@@ -213,8 +257,8 @@ fn a_decision_and_a_hold_exclude_one_another() {
         assert_eq!(Forecast::try_from(wire).unwrap_err().field, field);
     }
     let long = v1::ExplainResponse {
-        decision: "promotes".to_owned(),
-        facts: vec![String::new(); 10_001],
+        decision: Some(unknown("promotes")),
+        facts: vec![unknown(""); 10_001],
         ..v1::ExplainResponse::default()
     };
     assert_eq!(Explanation::try_from(long).unwrap_err().field, "facts");
@@ -238,7 +282,7 @@ fn a_decision_and_a_hold_exclude_one_another() {
 fn wishes_are_parsed_and_refused_with_the_field() {
     let (to, reason) = (Some(NodeRef::Name(name())), note("why"));
     let switchover = |service: &str, to, reason: &str| {
-        Wish::try_from(v1::SwitchoverRequest {
+        OperatorRequest::try_from(v1::SwitchoverRequest {
             service: service.to_owned(),
             to,
             reason: reason.to_owned(),
@@ -246,7 +290,7 @@ fn wishes_are_parsed_and_refused_with_the_field() {
         })
     };
     let failover = |service: &str, to, reason: &str| {
-        Wish::try_from(v1::FailoverRequest {
+        OperatorRequest::try_from(v1::FailoverRequest {
             service: service.to_owned(),
             to,
             accept_loss: true,
@@ -258,7 +302,7 @@ fn wishes_are_parsed_and_refused_with_the_field() {
     let db_1 = || to.as_ref().map(v1::NodeRef::from);
     assert_eq!(
         switchover("redis-server", db_1(), "why"),
-        Ok(Wish::Switchover {
+        Ok(OperatorRequest::Switchover {
             service: service(),
             to: to.clone(),
             reason: reason.clone(),
@@ -266,7 +310,7 @@ fn wishes_are_parsed_and_refused_with_the_field() {
     );
     assert_eq!(
         failover("redis-server", None, "why"),
-        Ok(Wish::Failover {
+        Ok(OperatorRequest::Failover {
             service: service(),
             to: None,
             accept_loss: true,

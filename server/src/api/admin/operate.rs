@@ -6,7 +6,7 @@ use crate::control::ControlError;
 use std::{sync::Arc, time::Duration};
 use tenure_core::{
     Command, Done, Epoch, Phase, Receipt, RequestId, ServiceName, State,
-    controller::{Moved, Wish},
+    controller::{Moved, OperatorRequest},
 };
 use tenure_proto::v1;
 use tokio::time::{Instant, timeout_at};
@@ -51,8 +51,8 @@ impl Service {
         request: v1::SwitchoverRequest,
     ) -> Result<v1::MovedResponse, Status> {
         let reason = said(&request.actor, request.reason);
-        let wish = Wish::try_from(v1::SwitchoverRequest { reason, ..request });
-        self.wish(wish.map_err(refusal::invalid)?).await
+        let request = OperatorRequest::try_from(v1::SwitchoverRequest { reason, ..request });
+        self.move_primary(request.map_err(refusal::invalid)?).await
     }
 
     pub(super) async fn fail_over(
@@ -60,16 +60,16 @@ impl Service {
         request: v1::FailoverRequest,
     ) -> Result<v1::MovedResponse, Status> {
         let reason = said(&request.actor, request.reason);
-        let wish = Wish::try_from(v1::FailoverRequest { reason, ..request });
-        self.wish(wish.map_err(refusal::invalid)?).await
+        let request = OperatorRequest::try_from(v1::FailoverRequest { reason, ..request });
+        self.move_primary(request.map_err(refusal::invalid)?).await
     }
 
     fn answered<T>(&self, answer: Result<T, ControlError>) -> Result<T, Status> {
         answer.map_err(|why| refusal::control(&self.consensus, why))
     }
 
-    async fn wish(&self, wish: Wish) -> Result<v1::MovedResponse, Status> {
-        let service = wish.service().clone();
+    async fn move_primary(&self, request: OperatorRequest) -> Result<v1::MovedResponse, Status> {
+        let service = request.service().clone();
         let reader = self.consensus.reader();
         let allowed = reader.read(|state| {
             let automation = state.automation();
@@ -78,7 +78,7 @@ impl Service {
             lease.plus(automation.survey).plus(automation.switchover)
         });
         let within = PATIENCE + Duration::from_millis(allowed.0);
-        let answer = self.answered(self.control.ask(wish, within).await)?;
+        let answer = self.answered(self.control.ask(request, within).await)?;
         let Moved { to, epoch } = answer.map_err(|hold| refusal::held(&hold))?;
         let receipt = self.confirmed(&service, epoch).await;
         Ok(v1::MovedResponse {

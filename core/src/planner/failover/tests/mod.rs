@@ -3,10 +3,19 @@
 mod holds;
 
 use super::*;
-use crate::{Epoch, Incarnation, Member, Revision, ServiceName};
+use crate::{Epoch, Health, Incarnation, Member, Revision, ServiceName, decision::HoldCode};
 
 fn word<T, E: std::fmt::Debug>(new: impl FnOnce(&str) -> Result<T, E>, text: &str) -> T {
     new(text).expect("the tests' names are names")
+}
+
+const FAILING: PassedOver = PassedOver::Unhealthy {
+    health: Health::Failing,
+};
+
+fn pinned() -> PassedOver {
+    let reason = word(Note::new, "fan");
+    PassedOver::PinnedDown { reason }
 }
 
 /// A candidate like any other: healthy, and at 100 of history `h`.
@@ -19,7 +28,7 @@ fn candidate(node: u64) -> Candidate {
         load: 0,
         position: Some(at("h", 100)),
         answered: true,
-        whole: true,
+        data_intact: true,
         unfit: None,
     }
 }
@@ -86,14 +95,14 @@ impl Told {
         found.expect("it is one of them")
     }
 
-    fn choose(&self) -> Result<Choice, Hold> {
+    fn choose(&self) -> Result<FailoverDecision, Hold> {
         let policy = PrimaryPolicy {
             loss: self.loss,
             write_acks: self.write_acks,
             replicas: 3,
             ..PrimaryPolicy::default()
         };
-        choose(&Case {
+        choose(&FailoverInput {
             assignment: &self.assignment,
             policy,
             history: self.history.map(|text| word(Note::new, text)),
@@ -143,7 +152,7 @@ fn the_order_is_data_then_fitness_zone_preference_load_and_name() {
         ("fitness before the zone", 2, |it| {
             zones(it, ["a", "b", "a"]);
             it.avoid = Some("a");
-            it.of(3).unfit = Some("its node is pinned down: fan".to_owned());
+            it.of(3).unfit = Some(pinned());
         }),
         ("data before the zone", 4, |it| {
             zones(it, ["b", "b", "a"]);
@@ -158,7 +167,7 @@ fn the_order_is_data_then_fitness_zone_preference_load_and_name() {
             3,
             |it| {
                 it.assignment = assignment(&[3], &[]);
-                it.of(2).whole = false;
+                it.of(2).data_intact = false;
             },
         ),
         ("the one that was named", 4, |it| it.only = Some(4)),
@@ -191,7 +200,7 @@ fn data_come_first_where_loss_is_allowed() {
 fn whoever_has_as_much_is_in_sync_with_it() {
     let choice = changed(|it| {
         it.of(3).position = Some(at("h", 99));
-        it.of(4).unfit = Some("it is failing".to_owned());
+        it.of(4).unfit = Some(FAILING);
     });
     let choice = choice.choose().unwrap();
     assert_eq!((choice.to, choice.equals), (NodeId(2), set(&[2, 4])));
@@ -206,29 +215,26 @@ fn everybody_is_told_why() {
         it.loss = LossPolicy::Available;
         it.candidates.extend([5, 6, 7, 8].map(candidate));
         it.of(2).position = Some(at("h", 101));
-        it.of(2).unfit = Some("it is failing".to_owned());
+        it.of(2).unfit = Some(FAILING);
         it.of(4).position = Some(at("h", 93));
         it.of(5).answered = false;
         it.of(6).position = Some(at("g", 500));
-        it.of(7).whole = false;
+        it.of(7).data_intact = false;
         it.of(8).position = None;
     });
     let choice = told.choose().unwrap();
-    let said: Vec<(u64, &str)> = choice
-        .considered
-        .iter()
-        .map(|it| (it.node.0, it.verdict.as_str()))
-        .collect();
+    let said = choice.considered.into_iter();
+    let said: Vec<_> = said.map(|it| (it.node.0, it.passed_over)).collect();
     assert_eq!(
         said,
         [
-            (2, "it is failing"),
-            (3, "chosen"),
-            (7, "was restarted, and has not caught up since"),
-            (4, "7 behind"),
-            (6, "has nothing of this history"),
-            (8, "has nothing of this history"),
-            (5, "did not say how far it has got"),
+            (2, Some(FAILING)),
+            (3, None),
+            (7, Some(PassedOver::Restarted)),
+            (4, Some(PassedOver::Behind { by: 7 })),
+            (6, Some(PassedOver::OtherHistory)),
+            (8, Some(PassedOver::OtherHistory)),
+            (5, Some(PassedOver::NoAnswer))
         ]
     );
     let named = changed(|it| {
@@ -236,13 +242,10 @@ fn everybody_is_told_why() {
         it.of(2).position = Some(at("h", 104));
     });
     let choice = named.choose().unwrap();
-    let said: Vec<&str> = choice
-        .considered
-        .iter()
-        .map(|it| it.verdict.as_str())
-        .collect();
-    let ahead = "4 ahead, but the operator named another one";
-    assert_eq!(said, [ahead, "chosen", "equally complete, less preferred"]);
+    let said = choice.considered.into_iter();
+    let said: Vec<_> = said.map(|it| it.passed_over).collect();
+    let ahead = PassedOver::AheadButNotNamed { by: 4 };
+    assert_eq!(said, [Some(ahead), None, Some(PassedOver::LessPreferred)]);
 }
 
 /// One case under each policy: only n2 answered, and it lacks 7 of the last known position.
@@ -288,7 +291,7 @@ fn policies_that_allow_loss_say_how_much() {
         change(&mut told);
         let decided = told.choose();
         assert_eq!(
-            decided.as_ref().err().map(|hold| hold.code),
+            decided.as_ref().err().map(|hold| hold.kind()),
             match wanted {
                 Some(_) => None,
                 None => Some(HoldCode::NotProven),
@@ -308,7 +311,7 @@ fn policies_that_allow_loss_say_how_much() {
 fn who_was_started_anew_proves_nothing_and_hinders_nothing() {
     let told = changed(|it| {
         it.write_acks = 2;
-        it.of(2).whole = false;
+        it.of(2).data_intact = false;
         it.of(2).position = Some(at("h", 107));
     });
     let choice = told.choose().unwrap();
@@ -318,10 +321,11 @@ fn who_was_started_anew_proves_nothing_and_hinders_nothing() {
     let alone = changed(|it| {
         it.assignment = assignment(&[2], &[]);
         it.candidates.truncate(1);
-        it.of(2).whole = false;
+        it.of(2).data_intact = false;
     });
     let hold = alone.choose().unwrap_err();
-    assert!(hold.why.contains("missing: n2 (restarted"), "{hold}");
+    let gap = holds::one_too_few(0, "n2", true);
+    assert_eq!(hold, holds::unproven(gap, LossPolicy::Never));
 }
 
 #[test]
@@ -360,7 +364,7 @@ fn under_available_the_best_history_is_followed() {
     assert_eq!(in_sync, NodeId(3));
     let anew = told(|it| {
         it.assignment = assignment(&[3], &[2, 4]);
-        it.of(3).whole = false;
+        it.of(3).data_intact = false;
         it.of(3).position = Some(at("h", 0));
         it.of(4).position = Some(at("g", 900));
     });

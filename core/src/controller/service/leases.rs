@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 
 /// The members that may be taking writes of one service, each with the latest end of its lease.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Holders {
+pub(super) struct OutstandingLeases {
     until: BTreeMap<Member, Moment>,
     /// Until when a member that this leader does not know of may be taking writes.
     unknown_until: Moment,
 }
 
-impl Holders {
+impl OutstandingLeases {
     /// The leases at the start of a leadership. The assigned primary may hold one from an earlier leader.
     /// If no receipt proves that its predecessor was fenced, any member may hold one.
-    pub(super) fn inherit(assigned: Option<Member>, proven: bool, until: Moment) -> Self {
+    pub fn inherit(assigned: Option<Member>, proven: bool, until: Moment) -> Self {
         Self {
             until: assigned.into_iter().map(|member| (member, until)).collect(),
             unknown_until: if proven { Moment(0) } else { until },
@@ -22,21 +22,21 @@ impl Holders {
     }
 
     /// Records a lease that this leader granted.
-    pub(super) fn granted(&mut self, member: Member, until: Moment) {
+    pub fn granted(&mut self, member: Member, until: Moment) {
         let held = self.until.entry(member).or_default();
         *held = (*held).max(until);
     }
 
     /// The member says that it takes no writes, so leases from this leader are void. A lease from an
     /// earlier leader may still run, at most until `until`.
-    pub(super) fn let_go(&mut self, member: Member, until: Moment) {
+    pub fn release(&mut self, member: Member, until: Moment) {
         if let Some(held) = self.until.get_mut(&member) {
             *held = until.min(*held);
         }
     }
 
     /// The node has joined as this incarnation, so no process of an earlier incarnation can take writes.
-    pub(super) fn begun_anew(&mut self, member: Member) {
+    pub fn rejoined(&mut self, member: Member) {
         self.until.retain(|other, _| {
             other.node != member.node || other.incarnation >= member.incarnation
         });
@@ -44,27 +44,27 @@ impl Holders {
 
     /// The member says that it may be taking writes. If this leader knows of no lease, it assumes one from
     /// an earlier leader, until `until`.
-    pub(super) fn claims(&mut self, member: Member, until: Moment) {
+    pub fn claims(&mut self, member: Member, until: Moment) {
         self.until.entry(member).or_insert(until);
     }
 
     /// Until when a member may be taking writes.
-    pub(super) fn until(&self, member: Member) -> Moment {
+    pub fn until(&self, member: Member) -> Moment {
         self.until.get(&member).copied().unwrap_or_default()
     }
 
     /// Whether any other member may be taking writes now.
-    pub(super) fn others(&self, member: Member, now: Moment) -> bool {
+    pub fn others(&self, member: Member, now: Moment) -> bool {
         let others = self.until.iter().filter(|(other, _)| **other != member);
         now < self.unknown_until || others.into_iter().any(|(_, until)| now < *until)
     }
 
     /// The assigned primary holds its role in the current epoch, so no unknown member holds a lease.
-    pub(super) fn nobody_unknown(&mut self) {
+    pub fn rule_out_unknown(&mut self) {
         self.unknown_until = Moment(0);
     }
 
-    pub(super) fn forget_past(&mut self, now: Moment) {
+    pub fn forget_past(&mut self, now: Moment) {
         self.until.retain(|_, until| now < *until);
     }
 }

@@ -1,34 +1,34 @@
 //! What the leader knows about each member. This is the leader's own view, and is never replicated.
 
-use super::Look;
+use crate::controller::Context;
 use crate::{Heartbeat, Member, Millis, Moment, NodeId, Presence, ServerId, ServiceName, Sign};
 use std::collections::BTreeMap;
 
 /// What the leader knows about one member, by its latest heartbeat.
 #[derive(Debug, Clone)]
-pub(super) struct Known {
-    pub(super) member: Member,
-    pub(super) beat: Heartbeat,
+pub(in crate::controller) struct MemberState {
+    pub member: Member,
+    pub beat: Heartbeat,
     /// The server that relayed the heartbeat first.
-    pub(super) via: ServerId,
-    pub(super) heard_at: Moment,
+    pub via: ServerId,
+    pub heard_at: Moment,
     /// When the member last confirmed a new grant. This shows that grants reach it.
-    pub(super) hears_at: Moment,
+    pub hears_at: Moment,
     /// When each instance was last seen running.
     alive_at: BTreeMap<ServiceName, Moment>,
     /// When the position of each instance last changed.
     moved_at: BTreeMap<ServiceName, Moment>,
     /// Whether the leader has counted the member's silence as a loss.
-    pub(super) lost: bool,
-    /// `Authority::deaf` when this heartbeat arrived, in microseconds. Only its growth since then is
+    pub lost: bool,
+    /// `LeaderLease::deaf` when this heartbeat arrived, in microseconds. Only its growth since then is
     /// subtracted from the member's silence.
-    pub(super) deaf: u64,
+    pub deaf: u64,
     /// Whether the session has ended at this server. Then a new agent process may replace this one at once.
     ended: bool,
     /// When this session replaced another one, if this leader saw that.
-    pub(super) succeeded: Option<Moment>,
+    pub succeeded: Option<Moment>,
     /// When a second agent process last tried to speak for the member while this one was heard.
-    pub(super) doubled_at: Option<Moment>,
+    pub doubled_at: Option<Moment>,
     /// The session that this one replaced.
     before: Option<u64>,
     /// The latest other session that spoke while this one was heard. True once this one was heard again after
@@ -40,10 +40,10 @@ pub(super) struct Known {
 
 /// What the leader does with a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Taken {
+pub(in crate::controller) enum Taken {
     /// It is new: the leader takes it in.
     News,
-    /// It is a copy, or older than the latest one.
+    /// It is a copy, is older than the latest one, or comes from an earlier incarnation.
     Late,
     /// It comes from a second agent process while the known one is heard.
     Double,
@@ -53,7 +53,7 @@ pub(super) enum Taken {
 
 /// All members.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Members(BTreeMap<NodeId, Known>);
+pub(in crate::controller) struct Members(BTreeMap<NodeId, MemberState>);
 
 impl Members {
     /// Takes in a heartbeat, if it is new.
@@ -61,7 +61,7 @@ impl Members {
     /// Two processes may speak for one member: a copied state folder, or a forger. If the later one took
     /// over, a healthy primary would lose its role. So another session counts only after the known one has
     /// ended or fallen silent.
-    pub(super) fn hear(
+    pub fn hear(
         &mut self,
         now: Moment,
         via: ServerId,
@@ -98,7 +98,7 @@ impl Members {
         let hears_at = same.map_or(now, |known| known.hears_at);
         let moved_at = known.as_ref().map(|known| known.moves(now, &beat));
         let alive_at = known.map(|known| std::mem::take(&mut known.alive_at));
-        let mut next = Known {
+        let mut next = MemberState {
             member,
             beat,
             via,
@@ -128,8 +128,11 @@ impl Members {
     }
 
     /// The session's connection with this server has ended, so its process may be gone.
-    pub(super) fn end(&mut self, member: Member, session: u64) {
-        if let Some(known) = self.life(member).filter(|it| it.beat.session == session) {
+    pub fn end(&mut self, member: Member, session: u64) {
+        if let Some(known) = self
+            .member_mut(member)
+            .filter(|it| it.beat.session == session)
+        {
             known.ended = true;
             // After a restart, the leader may hear the new process before the old session ends. That is no
             // second agent.
@@ -138,15 +141,15 @@ impl Members {
     }
 
     /// A second agent process tried to speak for a member that is heard.
-    pub(super) fn double(&mut self, now: Moment, member: Member) {
-        if let Some(known) = self.life(member) {
+    pub fn double(&mut self, now: Moment, member: Member) {
+        if let Some(known) = self.member_mut(member) {
             known.doubled_at = Some(now);
         }
     }
 
     /// Remembers the grant that a session must confirm to prove that its process is alive now.
-    pub(super) fn ask(&mut self, member: Member, session: u64, grant: (u64, u64)) {
-        if let Some(known) = self.life(member) {
+    pub fn ask(&mut self, member: Member, session: u64, grant: (u64, u64)) {
+        if let Some(known) = self.member_mut(member) {
             // Keep the first question. If each heartbeat replaced it, the session's answer would always
             // come too late.
             known.asked = known.asked.filter(|(asked, _)| *asked == session);
@@ -154,34 +157,34 @@ impl Members {
         }
     }
 
-    fn life(&mut self, member: Member) -> Option<&mut Known> {
+    fn member_mut(&mut self, member: Member) -> Option<&mut MemberState> {
         let known = self.0.get_mut(&member.node);
         known.filter(|known| known.member == member)
     }
 
-    pub(super) fn get(&self, node: NodeId) -> Option<&Known> {
+    pub fn get(&self, node: NodeId) -> Option<&MemberState> {
         self.0.get(&node)
     }
 
     /// The member, if the leader knows it in the same incarnation.
-    pub(super) fn member(&self, member: Member) -> Option<&Known> {
+    pub fn member(&self, member: Member) -> Option<&MemberState> {
         self.get(member.node).filter(|known| known.member == member)
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Known> {
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut MemberState> {
         self.0.values_mut()
     }
 
     /// Forgets members that were removed, and old incarnations of members that joined again.
-    pub(super) fn retain(&mut self, look: Look<'_>) {
+    pub fn retain(&mut self, ctx: Context<'_>) {
         self.0.retain(|node, known| {
-            let now = look.state.nodes().get(node);
+            let now = ctx.state.nodes().get(node);
             now.is_some_and(|now| now.is_present() && now.member() == known.member)
         });
     }
 }
 
-impl Known {
+impl MemberState {
     fn judge(&self, beat: &Heartbeat, is_silent: bool) -> Taken {
         if beat.session == self.beat.session {
             let late = beat.sequence <= self.beat.sequence;
@@ -227,23 +230,34 @@ impl Known {
         next.signs.iter().map(one).collect()
     }
 
-    pub(super) fn sign(&self, service: &ServiceName) -> Option<&Sign> {
+    pub fn sign(&self, service: &ServiceName) -> Option<&Sign> {
         let signs = &self.beat.signs;
         let found = signs.binary_search_by(|sign| sign.service.cmp(service));
         signs.get(found.ok()?)
     }
 
     /// When the instance's position last changed.
-    pub(super) fn moved_at(&self, service: &ServiceName) -> Option<Moment> {
+    pub fn moved_at(&self, service: &ServiceName) -> Option<Moment> {
         self.moved_at.get(service).copied()
     }
 
-    pub(super) fn silent(&self, now: Moment) -> Millis {
+    /// Whether the leader heard the member within a primary's lease.
+    pub fn is_heard(&self, ctx: Context<'_>) -> bool {
+        self.silent(ctx.now) < ctx.primary_lease()
+    }
+
+    /// Whether a new agent process took over for the member less than the agent's grace ago.
+    pub fn is_new(&self, ctx: Context<'_>) -> bool {
+        let since = self.succeeded.map(|at| ctx.now.since(at));
+        since.is_some_and(|since| since < ctx.automation().agent_grace)
+    }
+
+    pub fn silent(&self, now: Moment) -> Millis {
         now.since(self.heard_at)
     }
 
     /// When the instance was last seen running.
-    pub(super) fn alive_at(&self, service: &ServiceName) -> Option<Moment> {
+    pub fn alive_at(&self, service: &ServiceName) -> Option<Moment> {
         self.alive_at.get(service).copied()
     }
 }

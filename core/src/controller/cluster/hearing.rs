@@ -1,0 +1,101 @@
+//! Which nodes this leader hears, and whether another agent may join as one of them.
+
+use super::Cluster;
+use crate::controller::Context;
+use crate::{
+    Command, Detail, Health, Incarnation, Lifecycle, Millis, Node, NodeId, Reject, RejectCode,
+};
+
+/// How recently the leader heard one node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Hearing {
+    /// The node.
+    pub node: NodeId,
+    /// How long ago the leader last heard the node's agent. If it never did, how long ago the leader was
+    /// elected.
+    pub silent: Millis,
+    /// Whether this leader has heard the agent at all.
+    pub known: bool,
+    /// Whether the agent has been silent for longer than its lease. Time in which the leader did not listen
+    /// does not count.
+    pub lost: bool,
+    /// How long ago a second agent tried to speak for the node while its own agent was heard. None after a
+    /// minute.
+    pub doubled: Option<Millis>,
+}
+
+/// How long the leader reports a refused second agent.
+const DOUBLE_FRESH: Millis = Millis(60_000);
+
+impl Cluster {
+    /// How recently this leader heard each node that ever had an agent.
+    pub fn hearing(&self, ctx: Context<'_>) -> Vec<Hearing> {
+        let nodes = ctx.state.nodes().values();
+        let nodes = nodes.filter(|node| node.is_present());
+        nodes
+            .filter_map(|node| self.hearing_of(ctx, node))
+            .collect()
+    }
+
+    fn hearing_of(&self, ctx: Context<'_>, node: &Node) -> Option<Hearing> {
+        let known = self.members.member(node.member());
+        if known.is_none() && !has_spoken(ctx, node) {
+            return None;
+        }
+        let since = known.map_or(self.lease.since, |known| known.heard_at);
+        let doubled = known.and_then(|known| known.doubled_at);
+        let doubled = doubled.map(|at| ctx.now.since(at));
+        Some(Hearing {
+            node: node.id,
+            silent: ctx.now.since(since),
+            known: known.is_some(),
+            lost: self.lease.may_judge(ctx)
+                && node.lifecycle != Lifecycle::Maintenance
+                && self.lease.is_overdue(ctx, node.id, known),
+            doubled: doubled.filter(|ago| *ago < DOUBLE_FRESH),
+        })
+    }
+
+    /// Rejects a command by which a second agent would take over a node whose agent is heard. Otherwise a
+    /// primary on that node would lose its role.
+    pub fn check_join(&mut self, ctx: Context<'_>, command: &Command) -> Result<(), Reject> {
+        if let Command::Batch(all) = command {
+            return all.iter().try_for_each(|one| self.check_join(ctx, one));
+        }
+        let Command::JoinNode { node, .. } = command else {
+            return Ok(());
+        };
+        match ctx.state.find_node(node) {
+            Some(node) if node.incarnation > Incarnation(0) => self.check_free(ctx, node),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    fn check_free(&mut self, ctx: Context<'_>, node: &Node) -> Result<(), Reject> {
+        let known = self.members.member(node.member());
+        // After the join, the leader takes every process of the old incarnation for stopped. So the old
+        // lease must have expired.
+        let is_over = self.lease.is_overdue(ctx, node.id, known);
+        let why = match known {
+            _ if is_over => return Ok(()),
+            Some(known) => Detail::AgentHeard(known.silent(ctx.now)),
+            None if !has_spoken(ctx, node) => return Ok(()),
+            None => Detail::LeaderIsNew(ctx.now.since(self.lease.since)),
+        };
+        if known.is_some() {
+            self.members.double(ctx.now, node.member());
+        }
+        Err(Reject::new(RejectCode::NodeIsHeard, &node.name).detail(why))
+    }
+}
+
+/// Whether a node ever had an agent. Agents report a role, and operators report none. The leader expects no
+/// heartbeats of a node without an agent.
+fn has_spoken(ctx: Context<'_>, node: &Node) -> bool {
+    let instances = ctx.state.services_on(node.id);
+    let mut instances = instances.filter_map(|service| ctx.state.instance(service, node.id));
+    instances.any(|instance| {
+        let silenced = instance.report.health == Health::Unknown && instance.reported_in.0 > 0;
+        instance.report.role.is_some() || silenced
+    })
+}

@@ -1,0 +1,96 @@
+//! What the leader knows about the cluster: its own lease, the members, and recent losses. Services and
+//! copies only read this.
+
+mod hearing;
+mod leader_lease;
+mod members;
+
+pub use hearing::Hearing;
+pub(super) use members::{MemberState, Taken};
+
+use super::Context;
+use crate::{Heartbeat, Member, Millis, Moment, NodeId, ServerId, Zone};
+use leader_lease::LeaderLease;
+use members::Members;
+use std::collections::BTreeSet;
+
+#[derive(Debug, Clone)]
+pub(super) struct Cluster {
+    pub term: u64,
+    pub lease: LeaderLease,
+    pub members: Members,
+    /// The members that were lost within the storm window.
+    losses: Vec<Lost>,
+}
+
+#[derive(Debug, Clone)]
+struct Lost {
+    at: Moment,
+    node: NodeId,
+    zone: Option<Zone>,
+}
+
+impl Cluster {
+    pub fn new(term: u64, now: Moment) -> Self {
+        Self {
+            term,
+            lease: LeaderLease::new(now),
+            members: Members::default(),
+            losses: Vec::new(),
+        }
+    }
+
+    /// Takes in a heartbeat. Another agent process may replace one that has missed three heartbeats.
+    pub fn on_heartbeat(
+        &mut self,
+        ctx: Context<'_>,
+        via: ServerId,
+        member: Member,
+        beat: Heartbeat,
+    ) -> Taken {
+        let node = ctx.state.nodes().get(&member.node);
+        if node.is_none_or(|node| !node.is_present() || node.member() != member) {
+            return Taken::Late;
+        }
+        // A second agent could replace a healthy one if the leader heard it first after a stall. So the
+        // leader's own stalls do not count.
+        let silence = self.lease.silence(ctx, self.members.member(member));
+        let (_, heartbeat) = ctx.intervals(member.node);
+        let is_silent = silence >= Millis(heartbeat.0.saturating_mul(3));
+        self.members
+            .hear(ctx.now, via, member, beat, self.lease.deaf, is_silent)
+    }
+
+    /// Counts each member that has been silent for longer than its lease as lost.
+    pub fn on_tick(&mut self, ctx: Context<'_>) {
+        self.members.retain(ctx);
+        let window = ctx.automation().storm_window;
+        self.losses.retain(|lost| ctx.now.since(lost.at) < window);
+        if !self.lease.may_judge(ctx) {
+            return;
+        }
+        for known in self.members.iter_mut() {
+            let node = known.member.node;
+            if !known.lost && self.lease.is_overdue(ctx, node, Some(known)) {
+                known.lost = true;
+                let (at, zone) = (ctx.now, ctx.zone_of(node));
+                self.losses.push(Lost { at, node, zone });
+            }
+        }
+    }
+
+    /// A node's member, if the leader heard it within a primary's lease.
+    pub fn heard(&self, ctx: Context<'_>, node: NodeId) -> Option<&MemberState> {
+        let known = self.members.member(ctx.member(node)?);
+        known.filter(|known| known.is_heard(ctx))
+    }
+
+    /// Whether this node's zone has lost more nodes within the storm window than the budget allows.
+    pub fn is_storm(&self, ctx: Context<'_>, node: NodeId) -> bool {
+        let zone = ctx.zone_of(node);
+        let of_zone = self.losses.iter().filter(|lost| lost.zone == zone);
+        let lost: BTreeSet<_> = of_zone.map(|lost| lost.node).collect();
+        let budget = usize::try_from(ctx.automation().storm_budget).unwrap_or(usize::MAX);
+        lost.len() > budget
+    }
+}

@@ -1,0 +1,90 @@
+//! What every part of the leader may read during one step: the time, and the replicated state.
+
+use crate::{
+    Automation, Kind, Member, Millis, Moment, NodeId, NodeName, Note, PinKind, Scope, ServerId,
+    State, Timestamp, Zone, lease,
+};
+use std::collections::BTreeSet;
+
+/// What the controller knows about this server, besides the state and the time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Site {
+    /// This server's id.
+    pub server: ServerId,
+    /// How long after a quorum's acknowledgement no other leader can be elected.
+    pub raft_lease: Millis,
+}
+
+/// The time of one step, and the replicated state at that time.
+#[derive(Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub site: Site,
+    pub now: Moment,
+    pub wall: Timestamp,
+    pub state: &'a State,
+    pub voters: &'a BTreeSet<ServerId>,
+}
+
+impl<'a> Context<'a> {
+    pub fn automation(&self) -> &'a Automation {
+        self.state.automation()
+    }
+
+    /// How long the leader must wait until a span has surely passed on a member's clock.
+    pub fn with_drift(&self, span: Millis) -> Millis {
+        lease::cautious(span, self.automation().drift_permille)
+    }
+
+    /// The length of a primary's lease, with the clock drift added.
+    pub fn primary_lease(&self) -> Millis {
+        self.with_drift(self.automation().fast_lease)
+    }
+
+    /// Latest end of a primary's lease that was granted no later than `at`.
+    pub fn primary_lease_end(&self, at: Moment) -> Moment {
+        let automation = self.automation();
+        lease::granter_until(at, automation.fast_lease, automation.drift_permille)
+    }
+
+    /// The lease and the heartbeat interval of a node. Both are short if the node can hold a primary.
+    pub fn intervals(&self, node: NodeId) -> (Millis, Millis) {
+        let automation = self.automation();
+        let names = self.state.services_on(node);
+        let mut services = names.filter_map(|name| self.state.services().get(name));
+        if services.any(|service| service.kind() == Kind::Primary) {
+            (automation.fast_lease, automation.fast_heartbeat)
+        } else {
+            (automation.slow_lease, automation.slow_heartbeat)
+        }
+    }
+
+    /// The node's current incarnation.
+    pub fn member(&self, node: NodeId) -> Option<Member> {
+        Some(self.state.nodes().get(&node)?.member())
+    }
+
+    pub fn name_of(&self, node: NodeId) -> NodeName {
+        let record = self.state.nodes().get(&node);
+        record.map_or_else(|| NodeName::of_id(node), |record| record.name.clone())
+    }
+
+    pub fn zone_of(&self, node: NodeId) -> Option<Zone> {
+        self.state.nodes().get(&node)?.zone.clone()
+    }
+
+    /// The operator's reason, if automation is paused for a scope now.
+    pub fn paused(&self, scope: &Scope) -> Option<&'a Note> {
+        let pause = self.state.pauses().get(scope)?;
+        self.lasts(pause.until).then_some(&pause.reason)
+    }
+
+    /// The operator's reason, if a node has a pin of this kind now.
+    pub fn pinned(&self, node: NodeId, kind: PinKind) -> Option<&'a Note> {
+        let pin = self.state.pins().get(&node)?;
+        (pin.kind == kind && self.lasts(pin.until)).then_some(&pin.reason)
+    }
+
+    fn lasts(&self, until: Option<Timestamp>) -> bool {
+        until.is_none_or(|until| until > self.wall)
+    }
+}

@@ -1,0 +1,123 @@
+//! Finds out which holders of copies are lost, which are back, and which have other data than before. The
+//! leader proposes only changes.
+
+use super::{CopiesState, propose};
+use crate::controller::{
+    Context,
+    cluster::Cluster,
+    effects::{CopiesProposal, Effects, Proposal},
+};
+use crate::copies::{CopiesCommand, Ledger, Store, repair::NodeView};
+use crate::{Command, Lifecycle, NodeId, Presence, ServiceName};
+use std::collections::BTreeMap;
+
+impl CopiesState {
+    /// Proposes the changes of nodes as holders. All losses and returns go into one log entry.
+    pub(super) fn update_holder_health(
+        &mut self,
+        ctx: Context<'_>,
+        cluster: &Cluster,
+        service: &ServiceName,
+        ledger: &Ledger,
+        effects: &mut Effects,
+    ) {
+        let (mut nodes, mut batch) = (Vec::new(), Vec::new());
+        for store in ledger.stores() {
+            let node = store.node();
+            if !store.is_lost() {
+                self.lost_at.remove(&node);
+            }
+            let change = change_of(ctx, cluster, service, store);
+            if let Some(what) = change
+                && self.turning.insert(node)
+            {
+                if matches!(what, CopiesCommand::Renew { .. }) {
+                    propose(service, CopiesProposal::Holders(vec![node]), what, effects);
+                } else {
+                    let service = service.clone();
+                    batch.push(Command::Copies { service, what });
+                    nodes.push(node);
+                }
+            }
+        }
+        if !batch.is_empty() {
+            let purpose = Proposal::Copies(service.clone(), CopiesProposal::Holders(nodes));
+            effects.propose(purpose, Command::Batch(batch));
+        }
+    }
+
+    /// What a plan must know about the nodes besides the ledger.
+    pub(super) fn views(
+        &mut self,
+        ctx: Context<'_>,
+        cluster: &Cluster,
+        service: &ServiceName,
+        ledger: &Ledger,
+    ) -> BTreeMap<NodeId, NodeView> {
+        let mut views = BTreeMap::new();
+        for store in ledger.stores() {
+            let node = store.node();
+            let known = cluster.members.get(node);
+            let told = known.and_then(|known| known.sign(service)?.store.as_ref());
+            let lost_at = store.is_lost().then(|| {
+                let since = *self.lost_at.entry(node).or_insert(ctx.now);
+                let record = ctx.state.nodes().get(&node);
+                // A node in maintenance will come back. So the grace before its copies are replaced does
+                // not run out.
+                match record.map(|record| record.lifecycle) {
+                    Some(Lifecycle::Maintenance) => ctx.now,
+                    Some(
+                        Lifecycle::Joining
+                        | Lifecycle::Active
+                        | Lifecycle::Draining
+                        | Lifecycle::Removed,
+                    )
+                    | None => since,
+                }
+            });
+            let view = NodeView {
+                free: told.and_then(|told| told.free),
+                load: told.map_or(0, |told| told.load),
+                lost_at,
+            };
+            views.insert(node, view);
+        }
+        views
+    }
+}
+
+/// The change of one node as holder, if there is one.
+fn change_of(
+    ctx: Context<'_>,
+    cluster: &Cluster,
+    service: &ServiceName,
+    store: &Store,
+) -> Option<CopiesCommand> {
+    let node = ctx.state.nodes().get(&store.node())?;
+    let known = cluster.members.get(node.id);
+    let sign = known.and_then(|known| known.sign(service));
+    let told = sign.and_then(|sign| sign.store.as_ref());
+    let folder = told.map_or(0, |told| told.folder);
+    let member = node.member();
+    let silent = is_silent(ctx, cluster, service, node.id);
+    if folder != 0 && folder != store.folder() && !silent {
+        return Some(CopiesCommand::Renew { member, folder });
+    }
+    let gone = sign.is_some_and(|sign| sign.presence == Presence::Exited);
+    let runs = sign.is_some_and(|sign| sign.presence == Presence::Running);
+    match (store.is_lost(), silent || gone) {
+        (false, true) => Some(CopiesCommand::Lose { member }),
+        (true, false) if runs => Some(CopiesCommand::Regain { member }),
+        (true | false, _) => None,
+    }
+}
+
+/// Whether a holder has been silent for its lease. Silence counts only while this leader has a quorum
+/// and hears a majority of the servers. A node that never reported anything, such as one without an
+/// agent, is left alone.
+fn is_silent(ctx: Context<'_>, cluster: &Cluster, service: &ServiceName, node: NodeId) -> bool {
+    let known = cluster.members.get(node);
+    let instance = ctx.state.instance(service, node);
+    let has_agent = known.is_some() || instance.is_some_and(|it| it.reported_in.0 > 0);
+    has_agent && cluster.lease.may_judge(ctx) && cluster.lease.is_overdue(ctx, node, known)
+}

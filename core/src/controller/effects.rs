@@ -1,0 +1,99 @@
+//! The leader's only way to act. Every grant, proposal, answer and log line passes through [`Effects`].
+
+use super::io::{Moved, Output};
+use crate::decision::{Hold, Notice};
+use crate::{Command, Grant, NodeId, OrderKind, ServerId, ServiceName, copies::ItemName};
+use std::collections::BTreeMap;
+
+/// More numbers than a leader uses in one term.
+const NUMBERS_PER_TERM: u64 = 1 << 32;
+
+/// The purpose of a proposal. It says which machine gets the outcome.
+#[derive(Debug, Clone)]
+pub(super) enum Proposal {
+    /// A change of primary.
+    Promotion(ServiceName),
+    /// A change of membership: which instances may acknowledge writes.
+    Membership(ServiceName),
+    /// Reports of instances.
+    Reports(Vec<(ServiceName, NodeId)>),
+    /// An addition to a receipt. Losing it is harmless.
+    Receipt(ServiceName),
+    /// A change to the copies of a service.
+    Copies(ServiceName, CopiesProposal),
+}
+
+/// The purpose of a proposal about copies.
+#[derive(Debug, Clone)]
+pub(super) enum CopiesProposal {
+    /// The decisions of a plan.
+    Plan,
+    /// The results of nodes' orders, in the order of the batch.
+    Results(Vec<(NodeId, OrderKey)>),
+    /// Holders that were lost, that are back, or that have other data.
+    Holders(Vec<NodeId>),
+}
+
+/// Identifies one order of a node.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct OrderKey {
+    pub kind: OrderKind,
+    pub item: ItemName,
+}
+
+/// The outputs of the current step, and the proposals that have no outcome yet.
+#[derive(Debug, Clone)]
+pub(super) struct Effects {
+    outputs: Vec<Output>,
+    proposals: BTreeMap<u64, Proposal>,
+    /// Last number given to a grant, a proposal or a survey. Numbers are unique across terms, so a reply to
+    /// an earlier leader is never taken for one to this leader.
+    counter: u64,
+}
+
+impl Effects {
+    pub fn new(term: u64) -> Self {
+        Self {
+            outputs: Vec::new(),
+            proposals: BTreeMap::new(),
+            counter: term.saturating_mul(NUMBERS_PER_TERM),
+        }
+    }
+
+    pub fn next_number(&mut self) -> u64 {
+        self.counter = self.counter.saturating_add(1);
+        self.counter
+    }
+
+    pub fn latest_number(&self) -> u64 {
+        self.counter
+    }
+
+    pub fn grant(&mut self, via: ServerId, grant: Grant) {
+        self.outputs.push(Output::Grant { via, grant });
+    }
+
+    pub fn propose(&mut self, purpose: Proposal, command: Command) {
+        let proposal = self.next_number();
+        self.proposals.insert(proposal, purpose);
+        self.outputs.push(Output::Propose { proposal, command });
+    }
+
+    /// Forgets a proposal whose outcome has arrived, and returns its purpose.
+    pub fn settle(&mut self, proposal: u64) -> Option<Proposal> {
+        self.proposals.remove(&proposal)
+    }
+
+    pub fn answer(&mut self, ask: u64, answer: Result<Moved, Hold>) {
+        self.outputs.push(Output::Answer { ask, answer });
+    }
+
+    pub fn log(&mut self, notice: Notice) {
+        self.outputs.push(Output::Note(notice));
+    }
+
+    /// Hands the outputs of this step to the driver.
+    pub fn flush(&mut self, out: &mut Vec<Output>) {
+        out.append(&mut self.outputs);
+    }
+}

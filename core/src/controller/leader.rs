@@ -1,0 +1,233 @@
+//! Routes each input to the machines that it concerns, and assembles their directives into grants.
+
+use super::{
+    Context, Input, OperatorRequest, Output, TICK,
+    cluster::{Cluster, Taken},
+    copies::Copies,
+    effects::{Effects, Proposal},
+    reports::Reports,
+    service::{ServiceState, View},
+};
+use crate::{
+    Directive, Epoch, Grant, Heartbeat, Member, Millis, Moment, NodeId, Outcome, ServerId,
+    ServiceName, Wanted, decision::Hold,
+};
+use std::collections::BTreeMap;
+
+type Services = BTreeMap<ServiceName, ServiceState>;
+
+/// The leader's in-memory state. Each leadership begins with an empty one.
+#[derive(Debug, Clone)]
+pub(super) struct LeaderState {
+    pub cluster: Cluster,
+    pub services: Services,
+    pub copies: Copies,
+    reports: Reports,
+    effects: Effects,
+    ticked_at: Moment,
+}
+
+impl LeaderState {
+    pub fn new(term: u64, now: Moment) -> Self {
+        Self {
+            cluster: Cluster::new(term, now),
+            services: Services::new(),
+            copies: Copies::default(),
+            reports: Reports::default(),
+            effects: Effects::new(term),
+            ticked_at: Moment(0),
+        }
+    }
+
+    pub fn handle(&mut self, ctx: Context<'_>, input: Input, out: &mut Vec<Output>) {
+        self.cluster.lease.count_stalls(ctx);
+        match input {
+            Input::Quorum(acked) => self.cluster.lease.quorum(acked),
+            Input::RelayAlive(server) => self.cluster.lease.relay_alive(server, ctx.now),
+            Input::Heartbeat { via, member, beat } => self.on_heartbeat(ctx, via, member, beat),
+            Input::SessionEnded { member, session } => self.cluster.members.end(member, session),
+            Input::Doubled(member) => self.cluster.members.double(ctx.now, member),
+            Input::Outcome { proposal, outcome } => self.on_outcome(ctx, proposal, outcome),
+            Input::Ask { ask, request } => self.on_request(ctx, ask, request),
+            Input::Applied => self.on_applied(ctx),
+            Input::Tick => self.on_tick(ctx),
+            Input::Lead { .. } | Input::Follow | Input::Voters(_) => {}
+        }
+        self.effects.flush(out);
+    }
+
+    /// Steps every machine. Other commands may have changed a service, and some conditions change only with
+    /// time.
+    fn on_tick(&mut self, ctx: Context<'_>) {
+        self.cluster.lease.relay_alive(ctx.site.server, ctx.now);
+        if ctx.now.since(self.ticked_at) < TICK && self.ticked_at <= ctx.now {
+            return;
+        }
+        self.ticked_at = ctx.now;
+        self.cluster.on_tick(ctx);
+        self.services
+            .retain(|name, _| View::of(ctx, &self.cluster, name).is_some());
+        for service in ctx.state.services().keys() {
+            self.step(ctx, service, |_, _, _| {});
+        }
+        self.reports.on_tick(ctx, &self.cluster, &mut self.effects);
+        let changing = self.services.values().any(ServiceState::is_changing);
+        if self.copies.begin_tick(ctx, &self.cluster, changing) {
+            for (service, ledger) in ctx.state.ledgers() {
+                let copies = self.copies.entry(service);
+                for node in copies.step(ctx, &self.cluster, service, ledger, &mut self.effects) {
+                    self.grant(ctx, node, &[]);
+                }
+            }
+        }
+    }
+
+    /// Steps the services that wait for the log. Otherwise they would go on only at the next tick.
+    fn on_applied(&mut self, ctx: Context<'_>) {
+        let busy = self.services.iter().filter(|(_, state)| state.is_busy());
+        let busy: Vec<ServiceName> = busy.map(|(name, _)| name.clone()).collect();
+        for service in busy {
+            self.step(ctx, &service, |_, _, _| {});
+        }
+    }
+
+    fn on_heartbeat(&mut self, ctx: Context<'_>, via: ServerId, member: Member, beat: Heartbeat) {
+        let mut services: Vec<_> = beat.signs.iter().map(|it| it.service.clone()).collect();
+        let (session, sequence) = (beat.session, beat.sequence);
+        match self.cluster.on_heartbeat(ctx, via, member, beat) {
+            Taken::News => {}
+            Taken::Late => return,
+            Taken::Double => return self.cluster.members.double(ctx.now, member),
+            // A heartbeat that confirms this grant was sent after it. That proves that its process lives.
+            Taken::Unproven => {
+                let grant = self.empty_grant(ctx, member, session, sequence);
+                let id = (grant.term, grant.number);
+                self.cluster.members.ask(member, session, id);
+                return self.effects.grant(via, grant);
+            }
+        }
+        for service in &services {
+            self.step(ctx, service, |it, view, _| it.on_heartbeat(view, member));
+        }
+        let (cluster, effects) = (&self.cluster, &mut self.effects);
+        if let Some(known) = cluster.members.get(member.node) {
+            self.reports.on_heartbeat(ctx, cluster, known, effects);
+            self.copies.on_heartbeat(ctx, known, effects);
+        }
+        services.sort();
+        self.grant(ctx, member.node, &services);
+    }
+
+    fn on_request(&mut self, ctx: Context<'_>, ask: u64, request: OperatorRequest) {
+        let service = request.service().clone();
+        let begun = self.step(ctx, &service, |state, view, effects| {
+            state.on_request(view, ask, request, effects)
+        });
+        if let Err(hold) = begun.unwrap_or(Err(Hold::NotThatKind { service })) {
+            self.effects.answer(ask, Err(hold));
+        }
+    }
+
+    fn on_outcome(&mut self, ctx: Context<'_>, proposal: u64, outcome: Option<Outcome>) {
+        match self.effects.settle(proposal) {
+            None => {}
+            Some(Proposal::Promotion(service)) => {
+                if let Some(state) = self.services.get_mut(&service) {
+                    state.on_promotion_outcome(ctx, &service, outcome, &mut self.effects);
+                }
+                self.step(ctx, &service, |_, _, _| {});
+            }
+            Some(Proposal::Membership(service)) => {
+                if let Some(state) = self.services.get_mut(&service) {
+                    state.on_membership_outcome();
+                }
+                self.step(ctx, &service, |_, _, _| {});
+            }
+            Some(Proposal::Reports(instances)) => self.reports.on_outcome(&instances),
+            Some(Proposal::Receipt(service)) => self.reports.on_receipt_outcome(&service),
+            Some(Proposal::Copies(service, purpose)) => {
+                if let Some(copies) = self.copies.get_mut(&service) {
+                    copies.on_outcome(ctx, purpose, outcome);
+                }
+            }
+        }
+    }
+
+    /// Gives a service an event, and lets the service decide. None if its kind has no primary.
+    ///
+    /// Each member whose directive has changed gets a grant at once. Otherwise the member would learn of
+    /// the change only after its next heartbeat.
+    fn step<T>(
+        &mut self,
+        ctx: Context<'_>,
+        service: &ServiceName,
+        event: impl FnOnce(&mut ServiceState, &View<'_>, &mut Effects) -> T,
+    ) -> Option<T> {
+        let view = View::of(ctx, &self.cluster, service)?;
+        let state = state_of(&mut self.services, &view);
+        let result = event(state, &view, &mut self.effects);
+        for node in state.step(&view, &mut self.effects) {
+            self.grant(ctx, node, std::slice::from_ref(service));
+        }
+        Some(result)
+    }
+
+    /// Answers a node's latest heartbeat with one grant that covers all its instances. `stepped` is the
+    /// sorted list of the services that have just computed their directives.
+    fn grant(&mut self, ctx: Context<'_>, node: NodeId, stepped: &[ServiceName]) {
+        let Some(known) = self.cluster.members.get(node) else {
+            return;
+        };
+        let (member, via) = (known.member, known.via);
+        let mut grant = self.empty_grant(ctx, member, known.beat.session, known.beat.sequence);
+        let may_grant = self.cluster.lease.may_grant(ctx);
+        let (lease, heartbeat) = ctx.intervals(node);
+        grant.lease = if may_grant { lease } else { Millis(0) };
+        grant.heartbeat = heartbeat;
+        for service in ctx.state.services_on(node) {
+            if let Some(view) = View::of(ctx, &self.cluster, service) {
+                let state = state_of(&mut self.services, &view);
+                if stepped.binary_search(service).is_err() {
+                    state.update_directive(&view, member);
+                }
+                grant.directives.extend(state.issue(&view, member));
+            } else {
+                let copies = self.copies.get(service).filter(|_| may_grant);
+                grant.directives.push(Directive {
+                    orders: copies.map(|it| it.orders_for(node)).unwrap_or_default(),
+                    ..Directive::plain(service, Epoch(0), Wanted::Peer)
+                });
+            }
+        }
+        self.effects.grant(via, grant);
+    }
+
+    /// A grant without a lease and without directives.
+    fn empty_grant(
+        &mut self,
+        ctx: Context<'_>,
+        member: Member,
+        session: u64,
+        answers: u64,
+    ) -> Grant {
+        let automation = ctx.automation();
+        Grant {
+            server: ctx.site.server,
+            term: self.cluster.term,
+            number: self.effects.next_number(),
+            member,
+            session,
+            answers,
+            lease: Millis(0),
+            heartbeat: automation.fast_heartbeat,
+            drift_permille: automation.drift_permille,
+            control_loss: automation.control_loss,
+            directives: Vec::new(),
+        }
+    }
+}
+
+fn state_of<'a>(services: &'a mut Services, view: &View<'_>) -> &'a mut ServiceState {
+    let entry = services.entry(view.name.clone());
+    entry.or_insert_with(|| ServiceState::inherit(view))
+}

@@ -1,0 +1,151 @@
+//! Directives: what each instance of a service should be. Nothing here changes any state.
+
+use super::{ServiceState, Stage, View, verdict};
+use crate::{
+    Cause, Directive, Epoch, Fellow, LossPolicy, Member, Millis, NodeId, Presence, Role,
+    ServiceName, Wanted, decision::SwitchoverStep,
+};
+use std::collections::BTreeMap;
+
+/// Extra time for which the primary holds its writes back, beyond the switchover's budget. Without it the
+/// primary could resume writes before the leader takes the switchover back.
+const QUIESCE_SPARE: Millis = Millis(500);
+
+impl ServiceState {
+    pub(super) fn directive(&self, view: &View<'_>, member: Member) -> Directive {
+        let standby = Directive {
+            holder: view.assignment.primary,
+            ..Directive::plain(view.name, view.assignment.epoch, Wanted::Standby)
+        };
+        if view.assignment.primary == Some(member) {
+            self.for_primary(view, member, standby)
+        } else {
+            self.for_other(view, member, standby)
+        }
+    }
+
+    /// Promise 1: the leader tells a member to take writes only while no other member may be taking them.
+    fn for_primary(&self, view: &View<'_>, member: Member, standby: Directive) -> Directive {
+        let quiesce = match &self.stage {
+            Stage::Steady => None,
+            // The first primary has no predecessor to fence. It is assigned, so the promotion is committed
+            // and it may serve.
+            Stage::Failover(failover) if failover.change.cause == Cause::First => None,
+            Stage::Failover(_) => return standby,
+            Stage::Switchover(switchover) => match switchover.step() {
+                SwitchoverStep::Approach => None,
+                SwitchoverStep::Quiesce | SwitchoverStep::CatchUp => {
+                    Some(view.ctx.automation().switchover.plus(QUIESCE_SPARE))
+                }
+                SwitchoverStep::Fence | SwitchoverStep::Verify => return standby,
+            },
+        };
+        // A leader without a quorum must not stop a working primary. Its grants carry no lease, so the
+        // primary goes on only until its lease ends.
+        let contested = view.may_grant() && self.observed.leases.others(member, view.now);
+        if contested || verdict::must_not_resume(view, &self.observed) {
+            return standby;
+        }
+        Directive {
+            quiesce,
+            wanted: as_primary(view, self.membership.detached),
+            ..standby
+        }
+    }
+
+    fn for_other(&self, view: &View<'_>, member: Member, standby: Directive) -> Directive {
+        let survey = match &self.stage {
+            Stage::Failover(failover) if failover.survey.is_some() => {
+                let survey = failover.survey.map(|survey| survey.id);
+                return Directive { survey, ..standby };
+            }
+            Stage::Switchover(switchover) if switchover.to == member => switchover.survey_id(),
+            Stage::Steady | Stage::Failover(_) | Stage::Switchover(_) => None,
+        };
+        match as_replica(view, member.node) {
+            Some(wanted) => Directive {
+                wanted,
+                survey,
+                probe: is_suspect(view),
+                ..standby
+            },
+            None => standby,
+        }
+    }
+}
+
+fn as_primary(view: &View<'_>, detached: Option<NodeId>) -> Wanted {
+    let fellow = |node: NodeId| {
+        let member = view.ctx.member(node)?;
+        let known = view.cluster.members.member(member);
+        let fellow = Fellow {
+            incarnation: member.incarnation,
+            instance: view.instance(node)?.endpoint.clone(),
+            agent: known.and_then(|known| known.beat.agent.clone()),
+        };
+        Some((node, fellow))
+    };
+    let members: BTreeMap<_, _> = view.assignment.acknowledgers().filter_map(fellow).collect();
+    let detached = detached.filter(|node| members.contains_key(node));
+    Wanted::Primary {
+        write_acks: view.policy.write_acks,
+        strict: view.policy.loss == LossPolicy::Never,
+        members,
+        detached: detached.into_iter().collect(),
+    }
+}
+
+/// A replica may follow once the primary has confirmed its role and permits this replica to acknowledge
+/// writes. A replica that already follows goes on while the primary is silent.
+fn as_replica(view: &View<'_>, node: NodeId) -> Option<Wanted> {
+    let epoch = view.assignment.epoch;
+    let primary = view.instance(view.primary_node()?)?;
+    let counts = view.assignment.acknowledgers().any(|it| it == node);
+    let sign = view.primary_sign();
+    let permits = sign.is_some_and(|sign| {
+        sign.report.role == Some((Role::Primary, epoch)) && sign.permits.contains(&node)
+    });
+    let own = view.cluster.members.get(node);
+    let own = own.and_then(|known| known.sign(view.name));
+    let follows = own.is_some_and(|sign| sign.report.role == Some((Role::Replica, epoch)));
+    let linked = own.is_some_and(|sign| sign.linked);
+    let exited = sign.is_some_and(|sign| sign.presence == Presence::Exited);
+    // A restarted primary may have lost data, and its replicas would discard theirs to follow it. But an
+    // open link proves that the process lives, even if a second agent reports its exit.
+    if exited && !(linked && view.primary().is_some_and(|known| known.is_new(view.ctx))) {
+        return None;
+    }
+    let may_follow = counts && (permits || follows);
+    may_follow.then(|| Wanted::Replica {
+        primary: primary.node,
+        endpoint: primary.endpoint.clone(),
+    })
+}
+
+/// Whether the leader has not heard the primary for three heartbeats. Then it asks the replicas whether the
+/// primary answers them.
+fn is_suspect(view: &View<'_>) -> bool {
+    let patience = Millis(view.ctx.automation().fast_heartbeat.0.saturating_mul(3));
+    view.primary()
+        .is_none_or(|known| known.silent(view.now) >= patience)
+}
+
+impl Directive {
+    /// A directive that names a role and asks for nothing else.
+    pub(in crate::controller) fn plain(
+        service: &ServiceName,
+        epoch: Epoch,
+        wanted: Wanted,
+    ) -> Self {
+        Self {
+            service: service.clone(),
+            epoch,
+            holder: None,
+            wanted,
+            quiesce: None,
+            survey: None,
+            probe: false,
+            orders: vec![],
+        }
+    }
+}

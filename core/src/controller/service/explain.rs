@@ -1,0 +1,169 @@
+//! Answers `explain` and `what-if`, by the functions that decide. Nothing here changes any state.
+
+use super::{
+    ServiceState, Stage, View, candidates,
+    failover::Failover,
+    gate,
+    verdict::{self, Verdict},
+};
+use crate::controller::{Explanation, Forecast};
+use crate::decision::{Activity, Fact, Hold, Pledge};
+use crate::{Millis, NodeId, planner::failover::choose};
+
+/// Time for a commit and a promotion, at best and at worst. A forecast adds it to the outage.
+const COMMIT: (Millis, Millis) = (Millis(2), Millis(50));
+
+impl ServiceState {
+    pub fn explain(&self, view: &View<'_>) -> Explanation {
+        Explanation {
+            decision: self.activity(view).map_or_else(|| self.intent(view), Ok),
+            facts: facts(view),
+        }
+    }
+
+    /// The change of primary that is under way.
+    pub(super) fn activity(&self, view: &View<'_>) -> Option<Activity> {
+        match &self.stage {
+            Stage::Steady => None,
+            Stage::Failover(failover) => Some(failover_activity(view, failover)),
+            Stage::Switchover(switchover) => Some(Activity::Switchover {
+                cause: switchover.change.cause,
+                to: view.ctx.name_of(switchover.to.node),
+                step: switchover.step(),
+            }),
+        }
+    }
+
+    /// What a steady service is about to do, or why it does nothing.
+    fn intent(&self, view: &View<'_>) -> Result<Activity, Hold> {
+        if view.assignment.primary.is_none() {
+            let service = view.name.clone();
+            return Err(Hold::NoPrimary { service });
+        }
+        let held = self.held.as_ref().map(|(hold, _)| hold.clone());
+        match verdict::judge(view, &self.observed) {
+            Verdict::Failed(verdict::Failed { cause, .. }) => {
+                gate::check(view)?;
+                held.map_or(Ok(Activity::FailoverDue { cause }), Err)
+            }
+            Verdict::Watching(hold) | Verdict::AgentGrace(hold) => Err(hold),
+            Verdict::Fine => Err(held.unwrap_or_else(|| self.readiness(view))),
+        }
+    }
+
+    /// Says whether another instance could take over. Without this, an operator reads that all is well until
+    /// the primary dies.
+    fn readiness(&self, view: &View<'_>) -> Hold {
+        let sign = view.primary_sign();
+        if sign.is_none_or(|sign| sign.standing.holds().is_none()) {
+            return Hold::RoleNotTaken;
+        }
+        match self.successor(view).map_err(Box::new) {
+            Err(hold) if view.policy.replicas > 0 => Hold::Unguarded { hold },
+            Ok(_) | Err(_) => Hold::Serving,
+        }
+    }
+
+    pub fn forecast(&self, view: &View<'_>) -> Forecast {
+        let decision = self.successor(view);
+        let (lease, automation) = (view.ctx.primary_lease(), view.ctx.automation());
+        let heartbeat = automation.fast_heartbeat;
+        let least = lease.minus(heartbeat).plus(COMMIT.0);
+        let most = lease.plus(heartbeat).plus(automation.survey).plus(COMMIT.1);
+        Forecast {
+            service: view.name.clone(),
+            outage_ms: decision.is_ok().then_some((least.0, most.0)),
+            decision,
+            facts: facts(view),
+        }
+    }
+
+    /// Decides as if the primary's node were lost now. The latest heartbeats take the place of a survey.
+    fn successor(&self, view: &View<'_>) -> Result<NodeId, Hold> {
+        gate::check(view)?;
+        let mut input = candidates::input(view, &self.observed, None, true);
+        // Between heartbeats, positions differ by the writes in flight. A real survey comes after the
+        // fence, when linked replicas have received them. So each linked replica counts as the most
+        // advanced one.
+        let positions = input.candidates.iter().filter_map(|it| it.position.clone());
+        let most = positions.max_by_key(|it| it.offset);
+        for candidate in &mut input.candidates {
+            if view.is_linked(candidate.node) {
+                candidate.position.clone_from(&most);
+            } else {
+                // The primary serves, so the agent attaches this replica again. That may discard what the
+                // replica has acknowledged but not applied.
+                candidate.data_intact = false;
+            }
+        }
+        Ok(choose(&input)?.to)
+    }
+}
+
+fn failover_activity(view: &View<'_>, failover: &Failover) -> Activity {
+    let cause = failover.change.cause;
+    if failover.change.is_proposed() {
+        return Activity::Committing { cause };
+    }
+    let Some(survey) = failover.survey else {
+        return Activity::Fencing { cause };
+    };
+    let pledge = |node| {
+        let pledged = view.answer(node, survey.id)?.pledged;
+        let left = pledged.minus(view.heard(node)?.silent(view.now));
+        let (node, to) = (
+            view.ctx.name_of(node),
+            view.ctx.name_of(view.primary_node()?),
+        );
+        (left > Millis(0)).then_some(Pledge { node, to, left })
+    };
+    let pledges: Vec<Pledge> = view.others().filter_map(pledge).collect();
+    if pledges.is_empty() {
+        Activity::Surveying { cause }
+    } else {
+        Activity::AwaitingPledges { cause, pledges }
+    }
+}
+
+fn facts(view: &View<'_>) -> Vec<Fact> {
+    let (loss, write_acks) = (view.policy.loss, view.policy.write_acks);
+    let mut facts = vec![Fact::Policy { loss, write_acks }];
+    if let Some(primary) = view.primary_node() {
+        let (node, epoch) = (view.ctx.name_of(primary), view.assignment.epoch);
+        facts.push(Fact::Primary { node, epoch });
+        let nodes = view.names(view.assignment.in_sync.iter().copied());
+        facts.push(Fact::InSync { nodes });
+        let nodes = view.names(view.assignment.syncing.iter().copied());
+        facts.extend((!nodes.is_empty()).then_some(Fact::Syncing { nodes }));
+    }
+    facts.extend(view.nodes().map(|node| instance_fact(view, node)));
+    facts.push(Fact::Leader {
+        has_quorum: view.may_grant(),
+        hears_majority: view.cluster.lease.hears(view.ctx),
+    });
+    facts.extend(view.is_storm().then_some(Fact::Storm));
+    facts
+}
+
+fn instance_fact(view: &View<'_>, id: NodeId) -> Fact {
+    let (node, member) = (view.ctx.name_of(id), view.ctx.member(id));
+    let Some(known) = member.and_then(|member| view.cluster.members.member(member)) else {
+        return Fact::NeverHeard { node };
+    };
+    let silent = known.silent(view.now);
+    let Some(sign) = known.sign(view.name) else {
+        return Fact::NotReported { node, silent };
+    };
+    Fact::Instance {
+        node,
+        silent,
+        presence: sign.presence,
+        health: sign.report.health,
+        standing: sign.standing,
+        linked: sign.linked,
+        offset: sign.report.position.as_ref().map(|at| at.offset),
+        stalled: sign.stalled,
+        sees_primary: sign.sees_primary,
+        remark: sign.report.note.clone(),
+    }
+}

@@ -1,0 +1,207 @@
+//! Failover: replaces a primary that failed. The steps are a fence proof, a survey of the other instances,
+//! the choice, and the commit.
+
+use super::{
+    View, candidates,
+    change::{Change, Promotion},
+    observed::Observed,
+};
+use crate::controller::{TICK, effects::Effects};
+use crate::decision::{Evidence, Hold};
+use crate::planner::failover::{FailoverDecision, FailoverInput, choose};
+use crate::{Cause, FenceProof, Moment, NodeId, Phase, Presence};
+
+#[derive(Debug, Clone)]
+pub(super) struct Failover {
+    pub change: Change,
+    pub evidence: Vec<Evidence>,
+    pub since: Moment,
+    pub fence: Option<FenceProof>,
+    pub survey: Option<Survey>,
+    /// The only node that may take over, if the operator named one.
+    pub only: Option<NodeId>,
+    /// Whether the failover must lose no acknowledged write, even if the policy allows loss.
+    pub lossless: bool,
+    /// Whether an operator vouches that the old primary takes no more writes.
+    pub vouched: bool,
+}
+
+impl Failover {
+    pub fn new(change: Change, evidence: Vec<Evidence>, since: Moment) -> Self {
+        Self {
+            change,
+            evidence,
+            since,
+            fence: None,
+            survey: None,
+            only: None,
+            lossless: false,
+            vouched: false,
+        }
+    }
+
+    /// Takes every step that is possible now. A hold ends the failover.
+    pub fn advance(
+        &mut self,
+        view: &View<'_>,
+        observed: &Observed,
+        effects: &mut Effects,
+    ) -> Result<(), Hold> {
+        if view.assignment.primary != Some(self.change.primary) {
+            return Err(Hold::FailoverOvertaken);
+        }
+        self.change.mark(Phase::Detected, self.since);
+        self.fence = self.fence.or_else(|| self.fence_proof(view, observed));
+        let Some(fence) = self.fence else {
+            return Ok(());
+        };
+        self.change.mark(Phase::Fenced, view.now);
+        let survey = *self.survey.get_or_insert_with(|| Survey {
+            id: effects.next_number(),
+            since: view.now,
+        });
+        if !survey.is_over(view, fence) {
+            return Ok(());
+        }
+        self.change.mark(Phase::Surveyed, view.now);
+        if survey.may_live_on_pledges(view, fence) {
+            return Err(Hold::MayLiveOnPledges {
+                service: view.name.clone(),
+                node: view.ctx.name_of(self.change.primary.node),
+            });
+        }
+        let decision = self.decide(view, observed, survey)?;
+        if decision.completeness.is_lossless() || !self.may_be_storm(view) {
+            self.promote(view, fence, decision, effects);
+        }
+        Ok(())
+    }
+
+    /// Promise 2: the proof that the old primary no longer serves. None while there is no proof.
+    fn fence_proof(&self, view: &View<'_>, observed: &Observed) -> Option<FenceProof> {
+        let over = view.now >= observed.leases.until(self.change.primary);
+        // A heartbeat from before the failover began proves nothing. The leader had not told the primary
+        // to stop yet.
+        let known = view.primary().filter(|known| known.is_heard(view.ctx));
+        let known = known.filter(|known| known.heard_at >= self.since);
+        let sign = known.and_then(|known| known.sign(view.name));
+        if let Some(sign) = sign.filter(|sign| over && sign.standing.holds().is_none()) {
+            return Some(match sign.presence {
+                Presence::Exited => FenceProof::Exited,
+                Presence::Running | Presence::Unknown => FenceProof::Confirmed,
+            });
+        }
+        if self.vouched {
+            return Some(FenceProof::Operator);
+        }
+        let silent = view.now.since(self.change.base);
+        over.then_some(FenceProof::LeaseOver { silent })
+    }
+
+    fn decide(
+        &self,
+        view: &View<'_>,
+        observed: &Observed,
+        survey: Survey,
+    ) -> Result<FailoverDecision, Hold> {
+        let automatic = self.change.request.is_none();
+        let mut input = candidates::input(view, observed, Some(survey.id), automatic);
+        input.only = self.only;
+        input.lossless = self.lossless;
+        if self.change.cause == Cause::NodeLost {
+            input.avoid = view.ctx.zone_of(self.change.primary.node);
+        }
+        if automatic {
+            choose_automatically(view, input)
+        } else {
+            choose(&input)
+        }
+    }
+
+    /// Whether the leader cannot rule out a storm yet. Other nodes may have been lost at the same moment,
+    /// and the leader notices them up to a heartbeat later.
+    fn may_be_storm(&self, view: &View<'_>) -> bool {
+        let lost = matches!(self.change.cause, Cause::NodeLost | Cause::AgentLost);
+        let noticed = view.ctx.automation().fast_heartbeat.plus(TICK).plus(TICK);
+        lost && view.now.since(self.since) < noticed
+    }
+
+    fn promote(
+        &mut self,
+        view: &View<'_>,
+        fence: FenceProof,
+        decision: FailoverDecision,
+        effects: &mut Effects,
+    ) {
+        let Some(to) = view.ctx.member(decision.to) else {
+            return;
+        };
+        let behind = |node: &NodeId| view.is_running(*node) && !decision.equals.contains(node);
+        let promotion = Promotion {
+            to,
+            syncing: view.others().filter(behind).collect(),
+            in_sync: decision.equals,
+            fence,
+            completeness: decision.completeness,
+            evidence: self.evidence.clone(),
+            considered: decision.considered,
+        };
+        self.change.propose(view, promotion, effects);
+    }
+}
+
+/// Chooses without an operator. In a storm, only a candidate that is proven complete takes over.
+pub(super) fn choose_automatically(
+    view: &View<'_>,
+    mut input: FailoverInput<'_>,
+) -> Result<FailoverDecision, Hold> {
+    input.lossless |= view.is_storm();
+    let mut decision = choose(&input);
+    if let Err(Hold::NotProven { storm, .. }) = &mut decision {
+        *storm = input.lossless;
+    }
+    decision
+}
+
+/// A survey: the leader asks every candidate for its position.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Survey {
+    pub id: u64,
+    since: Moment,
+}
+
+impl Survey {
+    /// Whether every running instance has answered, or the time has run out. The survey waits longer while
+    /// a pledge may run.
+    fn is_over(self, view: &View<'_>, fence: FenceProof) -> bool {
+        // A freshly booted node refuses promotion for a while. So the survey waits for the old primary's
+        // node only if that node has the only instance.
+        let awaited = |node| view.primary_node() != Some(node) || view.nodes().count() == 1;
+        let (mut complete, mut is_pledged) = (true, false);
+        for node in view
+            .others()
+            .filter(|it| awaited(*it) && view.is_running(*it))
+        {
+            match view.answer(node, self.id) {
+                Some(answer) if answer.pledged.0 == 0 => {}
+                Some(_) => is_pledged = true,
+                None => complete = false,
+            }
+        }
+        let automation = view.ctx.automation();
+        let mut patience = automation.survey;
+        if is_pledged || self.may_live_on_pledges(view, fence) {
+            patience = patience.plus(view.ctx.with_drift(automation.longest_lease()));
+        }
+        (complete && !is_pledged) || view.now.since(self.since) >= patience
+    }
+
+    /// An expired lease alone does not stop a primary that has pledges from all other members. So another
+    /// in-sync member must answer that it pledges nothing.
+    fn may_live_on_pledges(self, view: &View<'_>, fence: FenceProof) -> bool {
+        let in_sync = view.assignment.in_sync.iter().copied();
+        let others = in_sync.filter(|node| Some(*node) != view.primary_node());
+        let mut answers = others.filter_map(|other| view.answer(other, self.id));
+        matches!(fence, FenceProof::LeaseOver { .. }) && !answers.any(|it| it.pledged.0 == 0)
+    }
+}

@@ -1,0 +1,46 @@
+//! What holds back an automatic failover although the evidence is complete.
+
+use super::View;
+use crate::{Millis, Phase, PinKind, Scope, decision::Hold};
+
+/// Whether an automatic failover may begin now.
+pub(super) fn check(view: &View<'_>) -> Result<(), Hold> {
+    if !view.may_grant() {
+        return Err(Hold::NoQuorum);
+    }
+    let Some(primary) = view.primary_node() else {
+        return Ok(());
+    };
+    let service = Scope::Service(view.name.clone());
+    for scope in [Scope::Cluster, service, Scope::Node(primary)] {
+        if let Some(reason) = view.ctx.paused(&scope).cloned() {
+            return Err(Hold::Paused { scope, reason });
+        }
+    }
+    if let Some(reason) = view.ctx.pinned(primary, PinKind::Up).cloned() {
+        let node = view.ctx.name_of(primary);
+        return Err(Hold::PinnedUp { node, reason });
+    }
+    anti_flap(view)
+}
+
+/// Holds a second automatic failover until the anti-flap window is over. An operator's acknowledgement of
+/// the first one ends the window. A wall clock that goes back only prolongs it.
+fn anti_flap(view: &View<'_>) -> Result<(), Hold> {
+    let mut receipts = view.ctx.state.receipts(view.name).rev();
+    let last = receipts.find(|receipt| receipt.account.cause.is_failover());
+    let Some(last) = last.filter(|receipt| {
+        !receipt.acknowledged && receipt.account.timeline.contains_key(&Phase::Confirmed)
+    }) else {
+        return Ok(());
+    };
+    let over = last.stamp.0.saturating_add(view.policy.anti_flap_ms.0);
+    match over.saturating_sub(view.ctx.wall.0) {
+        0 => Ok(()),
+        left => Err(Hold::AntiFlap {
+            service: view.name.clone(),
+            epoch: last.epoch,
+            left: Millis(left),
+        }),
+    }
+}

@@ -1,0 +1,315 @@
+//! Membership: which instances may acknowledge writes.
+//!
+//! The log names an instance as a member before the instance follows the primary. The log drops a member
+//! only after the primary has detached it. By then every remaining in-sync member has all that the dropped
+//! one may have acknowledged.
+
+use super::{View, observed::Observed};
+use crate::controller::effects::{Effects, Proposal};
+use crate::{
+    Assignment, Command, Epoch, Health, Millis, Moment, NodeId, Position, Presence, Revision, Role,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The in-sync set and the syncing set.
+type Sets = (BTreeSet<NodeId>, BTreeSet<NodeId>);
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Membership {
+    /// Whether a change of membership is proposed and has no outcome yet.
+    pub proposed: bool,
+    /// The member that the primary must detach before the log can drop it.
+    pub detached: Option<NodeId>,
+    /// The primary's position once it had detached that member.
+    detached_at: Option<Position>,
+    /// Since when members have been silent, failing or not linked.
+    unfit_since: BTreeMap<NodeId, Moment>,
+    /// The revision that set the current membership, and the latest grant number when this leader first saw
+    /// that revision.
+    stated: Option<(Revision, u64)>,
+    /// The position that each member must reach to be in sync, and the membership revision that it belongs
+    /// to.
+    goals: BTreeMap<NodeId, (Revision, Position)>,
+    /// When instances that did not link may become members again.
+    retries: BTreeMap<NodeId, Retry>,
+}
+
+impl Membership {
+    /// Proposes the next change of membership, if the primary serves and a change is due.
+    pub fn step(&mut self, view: &View<'_>, observed: &mut Observed, effects: &mut Effects) {
+        if self.proposed || !view.may_grant() || !view.is_confirmed() {
+            return;
+        }
+        self.note_unfit(view);
+        self.note_goals(view, observed, effects.latest_number());
+        let next = self
+            .with_newcomers(view)
+            .or_else(|| self.with_synced(view, observed))
+            .or_else(|| self.without_lost(view));
+        let Some((in_sync, syncing)) = next else {
+            return;
+        };
+        self.proposed = true;
+        let command = Command::SetMembers {
+            service: view.name.clone(),
+            epoch: view.assignment.epoch,
+            expected: view.assignment.modified,
+            in_sync,
+            syncing,
+        };
+        effects.propose(Proposal::Membership(view.name.clone()), command);
+    }
+
+    /// A restarted member needs a new goal.
+    pub fn on_heartbeat(&mut self, view: &View<'_>, node: NodeId) {
+        if view.sign(node).is_some_and(|sign| !sign.whole) {
+            self.goals.remove(&node);
+        }
+    }
+
+    pub fn on_new_primary(&mut self) {
+        self.detached = None;
+        self.unfit_since.clear();
+        self.goals.clear();
+    }
+
+    fn note_unfit(&mut self, view: &View<'_>) {
+        let counts: BTreeSet<NodeId> = view.assignment.acknowledgers().collect();
+        self.unfit_since.retain(|node, _| counts.contains(node));
+        self.retries
+            .retain(|node, _| view.instance(*node).is_some());
+        self.detached = self.detached.filter(|node| counts.contains(node));
+        for node in view.others().filter(|node| counts.contains(node)) {
+            if keeps_up(view, node) {
+                self.unfit_since.remove(&node);
+                self.retries.remove(&node);
+                if self.detached == Some(node) {
+                    self.detached = None;
+                }
+            } else {
+                self.unfit_since.entry(node).or_insert(view.now);
+            }
+        }
+    }
+
+    /// Adds every running instance that is in neither set to `syncing`. The leader tells its agent to
+    /// follow only after the commit.
+    ///
+    /// An instance that reports `Failing`, or did not link the last time, would only be dropped again. So
+    /// the first waits until it is healthy, and the second waits for a pause.
+    fn with_newcomers(&self, view: &View<'_>) -> Option<Sets> {
+        let known = |node: NodeId| {
+            view.assignment.in_sync.contains(&node) || view.assignment.syncing.contains(&node)
+        };
+        let new: BTreeSet<NodeId> = view
+            .others()
+            .filter(|node| !known(*node) && self.detached != Some(*node))
+            .filter(|node| {
+                let retry = self.retries.get(node);
+                let retry = retry.filter(|retry| retry.epoch == view.assignment.epoch);
+                retry.is_none_or(|retry| view.now >= retry.at)
+            })
+            .filter(|node| view.is_running(*node))
+            .filter(|node| {
+                let sign = view.sign(*node);
+                sign.is_some_and(|sign| sign.report.health != Health::Failing)
+            })
+            .collect();
+        if new.is_empty() {
+            return None;
+        }
+        let syncing = view.assignment.syncing.union(&new).copied().collect();
+        Some((view.assignment.in_sync.clone(), syncing))
+    }
+
+    /// Sets the position that each waiting member must reach to be in sync. It is the primary's position
+    /// when the member is first seen to follow.
+    ///
+    /// A goal that moves with the primary is never reached: under steady load a replica is always a little
+    /// behind. Each change of membership sets new goals. A dropped member may have acknowledged writes that
+    /// this member lacks.
+    fn note_goals(&mut self, view: &View<'_>, observed: &mut Observed, latest: u64) {
+        let Assignment {
+            epoch,
+            modified,
+            syncing,
+            ..
+        } = view.assignment;
+        self.stated = self
+            .stated
+            .filter(|(by, _)| by == modified)
+            .or(Some((*modified, latest)));
+        let counts: BTreeSet<NodeId> = view.assignment.acknowledgers().collect();
+        observed.restarted.retain(|node, _| counts.contains(node));
+        let restarted = observed.restarted.keys().copied();
+        let waited_for: BTreeSet<NodeId> = syncing.iter().copied().chain(restarted).collect();
+        self.goals.retain(|node, _| waited_for.contains(node));
+        for node in waited_for {
+            let sign = view.sign(node);
+            let follows = sign.is_some_and(|sign| {
+                sign.linked && sign.whole && sign.report.role == Some((Role::Replica, *epoch))
+            });
+            let at = follows.then(|| self.next_goal(view, observed, node, latest));
+            let Some(at) = at.flatten() else {
+                self.goals.remove(&node);
+                continue;
+            };
+            let goal = self.goals.get(&node);
+            let stands =
+                goal.is_some_and(|(by, goal)| by == modified && goal.history == at.history);
+            if !stands {
+                self.goals.insert(node, (*modified, at));
+            }
+            if self.has_caught_up(view, node) {
+                observed.restarted.remove(&node);
+            }
+        }
+    }
+
+    /// The primary's last position, if reported after the current membership was committed. The report must
+    /// also show that the primary lets only members acknowledge writes. Such a position covers every write
+    /// that an earlier membership acknowledged.
+    ///
+    /// For a restarted member, the report must also be newer than the heartbeat in which the member follows
+    /// again. Only then does the position cover what the member had acknowledged before.
+    fn next_goal(
+        &self,
+        view: &View<'_>,
+        observed: &mut Observed,
+        node: NodeId,
+        latest: u64,
+    ) -> Option<Position> {
+        let at = observed.primary_position(view)?;
+        let (_, stated) = self.stated?;
+        let since = match observed.restarted.get_mut(&node) {
+            Some(since) => stated.max(*since.get_or_insert(latest)),
+            None => stated,
+        };
+        let primary = view.primary()?;
+        let sign = primary.sign(view.name)?;
+        // If the agent cannot reach the primary's process, this position is old. The primary may have
+        // acknowledged more since.
+        if sign.presence != Presence::Running {
+            return None;
+        }
+        let permits = &sign.permits;
+        let member = |node: &NodeId| view.assignment.acknowledgers().any(|it| it == *node);
+        let alone = !permits.is_empty() && permits.iter().all(member);
+        (alone && primary.beat.heard > (view.cluster.term, since)).then_some(at)
+    }
+
+    fn has_caught_up(&self, view: &View<'_>, node: NodeId) -> bool {
+        let goal = self.goals.get(&node);
+        goal.is_some_and(|(_, goal)| has(view, node, goal))
+    }
+
+    /// Moves each syncing member that has reached its goal to the in-sync set.
+    fn with_synced(&self, view: &View<'_>, observed: &Observed) -> Option<Sets> {
+        let caught_up = |node: &&NodeId| {
+            let restarted = observed.restarted.contains_key(*node);
+            !restarted && self.has_caught_up(view, **node)
+        };
+        let (synced, syncing): Sets = view.assignment.syncing.iter().partition(caught_up);
+        (!synced.is_empty()).then(|| (&view.assignment.in_sync | &synced, syncing))
+    }
+
+    /// Drops a member that was silent, failing or not linked for longer than the replica grace. Enough
+    /// in-sync members must remain to acknowledge writes.
+    ///
+    /// First the primary detaches the member. Then every remaining in-sync member must reach the primary's
+    /// position. Only then does the leader propose the change.
+    fn without_lost(&mut self, view: &View<'_>) -> Option<Sets> {
+        let grace = view.ctx.automation().replica_grace;
+        let overdue = |node: &NodeId| {
+            let since = self.unfit_since.get(node);
+            since.is_some_and(|since| view.now.since(*since) >= grace)
+        };
+        let lost = view.assignment.acknowledgers().find(overdue)?;
+        let mut stay = view.assignment.in_sync.clone();
+        stay.remove(&lost);
+        let primary = view.assignment.primary?.node;
+        let needed = usize::try_from(view.policy.write_acks)
+            .unwrap_or(usize::MAX)
+            .max(1);
+        // A member that is lost as well acknowledges nothing. Without this check the primary would detach one
+        // of two lost replicas and turn it away when it returns first, and no write could be acknowledged.
+        let fit = stay
+            .iter()
+            .filter(|node| **node != primary && !overdue(node));
+        if fit.count() < needed {
+            self.detached = None;
+            return None;
+        }
+        if self.detached.replace(lost) != Some(lost) {
+            self.detached_at = None;
+        }
+        let at_primary = view.sign(primary)?;
+        if at_primary.presence != Presence::Running {
+            return None;
+        }
+        let others = stay.iter().filter(|node| **node != primary);
+        let permits = |node: &NodeId| at_primary.permits.contains(node);
+        if permits(&lost) || !others.clone().all(permits) {
+            return None;
+        }
+        let now_at = at_primary.report.position.as_ref()?;
+        let known = self.detached_at.take();
+        let known = known.filter(|at| at.history == now_at.history);
+        let at = self
+            .detached_at
+            .insert(known.unwrap_or_else(|| now_at.clone()));
+        let all_have = others.clone().all(|node| has(view, *node, at));
+        if !all_have {
+            return None;
+        }
+        if view.assignment.syncing.contains(&lost) && view.is_running(lost) {
+            let last = self.retries.get(&lost);
+            let retry = Retry::after(last, view.assignment.epoch, view.now, grace);
+            self.retries.insert(lost, retry);
+        }
+        let mut syncing = view.assignment.syncing.clone();
+        syncing.remove(&lost);
+        Some((stay, syncing))
+    }
+}
+
+/// When an instance that did not link to the primary of this epoch may become a member again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Retry {
+    epoch: Epoch,
+    pause: Millis,
+    at: Moment,
+}
+
+impl Retry {
+    /// Doubles the pause each time, from 2 to 16 times the replica grace. While such an instance is a
+    /// member, no other instance can be proven complete.
+    fn after(last: Option<&Self>, epoch: Epoch, now: Moment, grace: Millis) -> Self {
+        let longest = Millis(grace.0.saturating_mul(16));
+        let last = last.filter(|last| last.epoch == epoch);
+        let pause = last.map_or(grace, |last| last.pause);
+        let pause = Millis(pause.0.saturating_mul(2)).min(longest);
+        let at = now.after(pause);
+        Self { epoch, pause, at }
+    }
+}
+
+/// Whether an instance follows the primary, or is in its first synchronisation.
+///
+/// A member that never links blocks every failover: no survey can prove that the others hold what it
+/// acknowledged. A first synchronisation may take hours, and its agent reports `Starting` meanwhile.
+fn keeps_up(view: &View<'_>, node: NodeId) -> bool {
+    let syncing = view.assignment.syncing.contains(&node);
+    view.sign(node)
+        .is_some_and(|sign| match sign.report.health {
+            Health::Healthy | Health::Degraded => sign.linked,
+            Health::Starting => sign.linked || syncing,
+            Health::Unknown | Health::Failing => false,
+        })
+}
+
+/// Whether an instance has everything up to a position.
+fn has(view: &View<'_>, node: NodeId, goal: &Position) -> bool {
+    let at = view.sign(node).and_then(|it| it.report.position.as_ref());
+    at.is_some_and(|at| at.covers(goal))
+}

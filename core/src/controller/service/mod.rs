@@ -1,0 +1,241 @@
+//! One service with a primary, as a state machine. It reads a [`View`], and acts through [`Effects`].
+//!
+//! ```text
+//!            primary failed, or operator asks
+//!          ┌──────────────────────────────────► Failover ────┐
+//!   Steady ┤                                                 ├─► Steady, after the commit or a hold
+//!          └──────────────────────────────────► Switchover ──┘
+//!            drain, stuck primary, or operator asks
+//! ```
+//!
+//! Every change of stage is in this file. [`start`] decides whether a change of primary begins.
+
+mod candidates;
+mod change;
+mod directive;
+mod explain;
+mod failover;
+mod gate;
+mod leases;
+mod membership;
+mod observed;
+mod start;
+mod switchover;
+mod verdict;
+mod view;
+
+pub(super) use view::View;
+
+use super::{Context, Moved, OperatorRequest, effects::Effects};
+use crate::decision::{Hold, Notice};
+use crate::{
+    Created, Directive, Done, Member, Millis, Moment, NodeId, Outcome, ServiceName, Wanted,
+};
+use change::{Change, Unconfirmed};
+use failover::Failover;
+use membership::Membership;
+use observed::Observed;
+use std::collections::BTreeMap;
+use switchover::Switchover;
+use verdict::Verdict;
+
+/// Delay before the leader tries again after a hold.
+const RETRY_AFTER: Millis = Millis(500);
+
+/// The leader's state for one service.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ServiceState {
+    stage: Stage,
+    /// The outstanding leases, and what earlier heartbeats have shown.
+    observed: Observed,
+    /// Which instances are about to join or leave the in-sync set.
+    membership: Membership,
+    /// The latest decision not to act, and when the leader made it.
+    held: Option<(Hold, Moment)>,
+    /// Earliest moment for another attempt after a hold.
+    retry_at: Moment,
+    /// A committed change of primary that the new primary has not confirmed yet.
+    unconfirmed: Option<Unconfirmed>,
+    /// The current directive for each node.
+    directives: BTreeMap<NodeId, Directive>,
+}
+
+/// The change of primary that is under way.
+#[derive(Debug, Clone, Default)]
+enum Stage {
+    #[default]
+    Steady,
+    Failover(Failover),
+    Switchover(Switchover),
+}
+
+impl ServiceState {
+    /// The state of a service that this leader sees for the first time.
+    pub fn inherit(view: &View<'_>) -> Self {
+        Self {
+            observed: Observed::inherit(view),
+            ..Self::default()
+        }
+    }
+
+    /// Decides with everything that the leader knows now. Returns the nodes whose directives have changed.
+    pub fn step(&mut self, view: &View<'_>, effects: &mut Effects) -> Vec<NodeId> {
+        self.observed.leases.forget_past(view.now);
+        self.unconfirmed.take_if(|it| it.complete(view, effects));
+        if let Err(hold) = self.advance(view, effects) {
+            self.hold(view.now, hold, effects);
+        }
+        let heard = view.nodes().filter_map(|node| view.heard(node));
+        let changed = heard.filter(|known| self.update_directive(view, known.member));
+        changed.map(|known| known.member.node).collect()
+    }
+
+    fn advance(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<(), Hold> {
+        match self.change() {
+            None => self.stage = self.watch_primary(view, effects)?,
+            Some(change) if change.is_outcome_lost(view) => self.stage = Stage::Steady,
+            Some(change) if change.is_proposed() => return Ok(()),
+            Some(_) => {}
+        }
+        match &mut self.stage {
+            Stage::Steady => Ok(()),
+            Stage::Failover(failover) => failover.advance(view, &self.observed, effects),
+            Stage::Switchover(switchover) => switchover.advance(view, effects),
+        }
+    }
+
+    /// Judges the primary of a steady service, and returns the next stage.
+    fn watch_primary(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<Stage, Hold> {
+        self.observed.note_idle(view);
+        let may_retry = view.now >= self.retry_at;
+        match verdict::judge(view, &self.observed) {
+            Verdict::Failed(failed) if may_retry => {
+                let held = self.held.as_ref();
+                return start::on_failure(view, &self.observed, failed, held, effects);
+            }
+            Verdict::Failed(_) | Verdict::Watching(_) => {}
+            Verdict::AgentGrace(hold) => self.held = Some((hold, view.now)),
+            Verdict::Fine => {
+                self.membership.step(view, &mut self.observed, effects);
+                if may_retry {
+                    self.held = None;
+                    return start::if_draining(view, effects);
+                }
+            }
+        }
+        Ok(Stage::Steady)
+    }
+
+    /// Ends the change under way, and answers its operator. Keeps the reason for `explain`.
+    fn hold(&mut self, now: Moment, hold: Hold, effects: &mut Effects) {
+        if self.held.as_ref().is_none_or(|(last, _)| *last != hold) {
+            effects.log(Notice::Held { hold: hold.clone() });
+        }
+        if let Some(ask) = self.open_request() {
+            effects.answer(ask, Err(hold.clone()));
+        }
+        self.stage = Stage::Steady;
+        self.retry_at = now.after(RETRY_AFTER);
+        self.held = Some((hold, now));
+    }
+
+    pub fn on_heartbeat(&mut self, view: &View<'_>, member: Member) {
+        self.observed.on_heartbeat(view, member);
+        self.membership.on_heartbeat(view, member.node);
+    }
+
+    pub fn on_request(
+        &mut self,
+        view: &View<'_>,
+        ask: u64,
+        request: OperatorRequest,
+        effects: &mut Effects,
+    ) -> Result<(), Hold> {
+        if let Some(activity) = self.activity(view) {
+            let service = view.name.clone();
+            return Err(Hold::Busy { service, activity });
+        }
+        self.stage = start::on_request(view, &self.observed, ask, request, effects)?;
+        Ok(())
+    }
+
+    /// If the outcome is unknown, the service goes on waiting, and the replicated state decides.
+    pub fn on_promotion_outcome(
+        &mut self,
+        ctx: Context<'_>,
+        service: &ServiceName,
+        outcome: Option<Outcome>,
+        effects: &mut Effects,
+    ) {
+        let Some((change, outcome)) = self.change().zip(outcome) else {
+            return;
+        };
+        match outcome {
+            Outcome::Done(Done {
+                created: Some(Created::Epoch(epoch)),
+                ..
+            }) => {
+                if let Some(ask) = self.open_request() {
+                    let primary = ctx.state.assignment(service).and_then(|it| it.primary);
+                    let to = primary.unwrap_or(change.primary).node;
+                    effects.answer(ask, Ok(Moved { to, epoch }));
+                }
+                self.unconfirmed = Some(change.committed(epoch, ctx.now));
+                self.stage = Stage::Steady;
+                self.held = None;
+                self.observed.on_new_primary();
+                self.membership.on_new_primary();
+            }
+            Outcome::Done(_) | Outcome::Answered { .. } => {}
+            Outcome::Rejected(reject) => {
+                let reject = Box::new(reject);
+                self.hold(ctx.now, Hold::NotCommitted { reject }, effects);
+            }
+        }
+    }
+
+    pub fn on_membership_outcome(&mut self) {
+        self.membership.proposed = false;
+    }
+
+    /// Computes a member's directive. Returns whether the directive has changed.
+    pub fn update_directive(&mut self, view: &View<'_>, member: Member) -> bool {
+        let directive = self.directive(view, member);
+        let changed = self.directives.get(&member.node) != Some(&directive);
+        self.directives.insert(member.node, directive);
+        changed
+    }
+
+    /// Hands out a member's directive for a grant. Records a primary's lease before the grant is sent.
+    pub fn issue(&mut self, view: &View<'_>, member: Member) -> Option<Directive> {
+        let directive = self.directives.get(&member.node)?;
+        if matches!(directive.wanted, Wanted::Primary { .. }) && view.may_grant() {
+            let until = view.ctx.primary_lease_end(view.now);
+            self.observed.leases.granted(member, until);
+        }
+        Some(directive.clone())
+    }
+
+    fn change(&self) -> Option<&Change> {
+        match &self.stage {
+            Stage::Steady => None,
+            Stage::Failover(failover) => Some(&failover.change),
+            Stage::Switchover(switchover) => Some(&switchover.change),
+        }
+    }
+
+    /// The number of the operator's request that waits for an answer.
+    pub fn open_request(&self) -> Option<u64> {
+        Some(self.change()?.request.as_ref()?.ask)
+    }
+
+    /// Whether a failover or a switchover is under way.
+    pub fn is_changing(&self) -> bool {
+        self.change().is_some()
+    }
+
+    /// Whether a commit may let this service go on.
+    pub fn is_busy(&self) -> bool {
+        self.is_changing() || self.membership.proposed || self.unconfirmed.is_some()
+    }
+}

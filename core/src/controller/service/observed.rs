@@ -1,0 +1,100 @@
+//! What a service remembers of earlier grants and heartbeats.
+
+use super::{View, leases::OutstandingLeases};
+use crate::{Cause, Epoch, Member, Moment, NodeId, Phase, Position, Role, Standing};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Observed {
+    pub leases: OutstandingLeases,
+    /// The primary's last known position, and the epoch in which it was primary.
+    last: Option<(Epoch, Position)>,
+    /// Since when the primary has been heard but has taken no writes.
+    pub idle_since: Option<Moment>,
+    /// Restarted members that may lack writes which they had acknowledged. The value is the latest grant
+    /// number when the leader first heard the member follow again.
+    pub restarted: BTreeMap<NodeId, Option<u64>>,
+}
+
+impl Observed {
+    /// Assumes that the leases of an earlier leader still run.
+    pub fn inherit(view: &View<'_>) -> Self {
+        let epoch = view.assignment.epoch;
+        let proven = epoch.0 <= 1 || view.ctx.state.receipt(view.name, epoch).is_some();
+        let until = view.cluster.lease.inherited_until(view.ctx);
+        Self {
+            leases: OutstandingLeases::inherit(view.assignment.primary, proven, until),
+            ..Self::default()
+        }
+    }
+
+    /// Updates which leases may still run, from the role that a member reports.
+    pub fn on_heartbeat(&mut self, view: &View<'_>, member: Member) {
+        self.leases.rejoined(member);
+        let known = view.cluster.members.member(member);
+        let Some((known, sign)) = known.zip(known.and_then(|it| it.sign(view.name))) else {
+            return;
+        };
+        if !sign.whole {
+            self.restarted.insert(member.node, None);
+        }
+        let inherited = view.cluster.lease.inherited_until(view.ctx);
+        let is_assigned = view.assignment.primary == Some(member);
+        match sign.standing {
+            Standing::Idle(_) if is_assigned && is_adopting(view) => {}
+            Standing::Idle(_) => {
+                // An earlier leader's grant in answer to this heartbeat may still arrive. The member
+                // accepts it until it has heard of this leader.
+                let hears = known.beat.heard.0 >= view.cluster.term;
+                let until = if hears { Moment(0) } else { inherited };
+                // A new agent process cannot end the lease that the process before it had.
+                let before = known.succeeded.map(|at| view.ctx.primary_lease_end(at));
+                let until = until.max(before.unwrap_or_default());
+                self.leases.release(member, until);
+            }
+            Standing::Primary(epoch) | Standing::Quiesced(epoch) => {
+                self.leases.claims(member, inherited);
+                if is_assigned && epoch == view.assignment.epoch {
+                    self.leases.rule_out_unknown();
+                    // Until the primary has confirmed, it reports the position that it had as a replica.
+                    let confirmed = sign.report.role == Some((Role::Primary, epoch));
+                    if confirmed && let Some(position) = &sign.report.position {
+                        self.last = Some((epoch, position.clone()));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Notes since when the primary reports that it takes no writes, although this leader may grant it a
+    /// lease.
+    pub fn note_idle(&mut self, view: &View<'_>) {
+        let sign = view.primary_sign();
+        let idle = sign.is_some_and(|sign| sign.standing.holds().is_none());
+        self.idle_since = (idle && view.may_grant()).then(|| self.idle_since.unwrap_or(view.now));
+    }
+
+    pub fn on_new_primary(&mut self) {
+        self.last = None;
+        self.idle_since = None;
+        self.restarted.clear();
+    }
+
+    /// The last position that the primary reported in the current epoch.
+    pub fn primary_position(&self, view: &View<'_>) -> Option<Position> {
+        let (epoch, position) = self.last.as_ref()?;
+        (*epoch == view.assignment.epoch).then(|| position.clone())
+    }
+}
+
+/// Whether the primary is the service's first one, and has not confirmed its role yet.
+///
+/// It may have taken writes before Tenure managed it, and may go on until it is promoted. So until it
+/// confirms, its reports that it is not primary do not release its lease.
+fn is_adopting(view: &View<'_>) -> bool {
+    let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch);
+    receipt.is_some_and(|receipt| {
+        let account = &receipt.account;
+        account.cause == Cause::First && !account.timeline.contains_key(&Phase::Confirmed)
+    })
+}

@@ -1,0 +1,172 @@
+//! Decides whether a change of primary begins: after a failure, for a drain, or at an operator's request.
+
+use super::{
+    Stage, View, candidates,
+    change::{Change, OpenRequest, Promotion},
+    failover::{Failover, choose_automatically},
+    gate,
+    observed::Observed,
+    switchover::Switchover,
+    verdict::Failed,
+};
+use crate::controller::{OperatorRequest, effects::Effects};
+use crate::decision::{Evidence, Hold, HoldCode, Notice};
+use crate::{
+    Cause, Completeness, FenceProof, Lifecycle, Millis, Moment, NodeId, NodeRef,
+    planner::failover::choose,
+};
+
+/// For this long after a cancelled switchover, the leader replaces a stuck primary by a failover.
+const SWITCHOVER_TRIED: Millis = Millis(5_000);
+
+/// Replaces a primary that has failed. `held` is the service's latest hold.
+pub(super) fn on_failure(
+    view: &View<'_>,
+    observed: &Observed,
+    failed: Failed,
+    held: Option<&(Hold, Moment)>,
+    effects: &mut Effects,
+) -> Result<Stage, Hold> {
+    let Some(primary) = view.assignment.primary else {
+        return Ok(Stage::Steady);
+    };
+    let cause = failed.cause;
+    gate::check(view)?;
+    // A failover that cannot succeed would detach every replica on each retry. It would also fence a
+    // stuck primary that still holds its role, and cut its clients off. So the leader first does a dry
+    // run on the latest reports.
+    let still_holds = cause == Cause::Stuck && failed.fence.is_none();
+    if held.is_some() || still_holds {
+        choose_automatically(view, candidates::input(view, observed, None, true))?;
+    }
+    // A stuck primary may still cooperate, and then a switchover loses no write.
+    let tried = held.is_some_and(|(hold, at)| {
+        hold.kind() == HoldCode::Aborted && view.now.since(*at) < SWITCHOVER_TRIED
+    });
+    if still_holds
+        && !tried
+        && let Ok(switchover) = Switchover::begin(view, None, cause, None, effects)
+    {
+        return Ok(Stage::Switchover(switchover));
+    }
+    if held.is_none()
+        && let Some(evidence) = failed.evidence.first().cloned()
+    {
+        let service = view.name.clone();
+        effects.log(Notice::Failed {
+            service,
+            cause,
+            evidence,
+        });
+    }
+    // A grant in flight could let the primary serve again after it reported that it holds nothing. So
+    // that report is no fence proof while such a lease may run.
+    let same_incarnation = view.ctx.member(primary.node) == Some(primary);
+    let may_serve = same_incarnation && view.now < observed.leases.until(primary);
+    let change = Change::new(cause, primary, failed.base, None);
+    Ok(Stage::Failover(Failover {
+        fence: failed.fence.filter(|_| !may_serve),
+        lossless: view.is_storm(),
+        ..Failover::new(change, failed.evidence, view.now)
+    }))
+}
+
+/// Moves the primary away from a node that drains, is in maintenance, or is about to stop.
+pub(super) fn if_draining(view: &View<'_>, effects: &mut Effects) -> Result<Stage, Hold> {
+    let nodes = view.ctx.state.nodes();
+    let node = view.primary_node().and_then(|node| nodes.get(&node));
+    let draining =
+        node.is_some_and(|it| matches!(it.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance));
+    if draining || view.primary().is_some_and(|known| known.beat.leaving) {
+        return Switchover::begin(view, None, Cause::Drain, None, effects).map(Stage::Switchover);
+    }
+    Ok(Stage::Steady)
+}
+
+pub(super) fn on_request(
+    view: &View<'_>,
+    observed: &Observed,
+    ask: u64,
+    request: OperatorRequest,
+    effects: &mut Effects,
+) -> Result<Stage, Hold> {
+    match request {
+        OperatorRequest::Switchover { to, reason, .. } => {
+            let (to, request) = (resolve(view, to)?, Some(OpenRequest { ask, reason }));
+            Switchover::begin(view, to, Cause::Switchover, request, effects).map(Stage::Switchover)
+        }
+        OperatorRequest::Failover {
+            to,
+            accept_loss,
+            fenced,
+            reason,
+            ..
+        } => {
+            let (to, request) = (resolve(view, to)?, OpenRequest { ask, reason });
+            let Some(primary) = view.assignment.primary else {
+                return first_primary(view, to, request, effects);
+            };
+            check_candidate(view, observed, to)?;
+            let alive_at = view.primary().and_then(|known| known.alive_at(view.name));
+            let base = alive_at.unwrap_or(view.now);
+            let change = Change::new(Cause::Operator, primary, base, Some(request));
+            Ok(Stage::Failover(Failover {
+                only: to,
+                lossless: !accept_loss,
+                vouched: fenced,
+                ..Failover::new(change, vec![Evidence::OperatorAsked], view.now)
+            }))
+        }
+    }
+}
+
+/// Refuses a failover without a candidate. Otherwise the leader would fence the old primary, and nothing
+/// could replace it.
+fn check_candidate(view: &View<'_>, observed: &Observed, to: Option<NodeId>) -> Result<(), Hold> {
+    if let Some(node) = to.filter(|_| to == view.primary_node()) {
+        let node = view.ctx.name_of(node);
+        return Err(Hold::AlreadyPrimary { node });
+    }
+    let mut input = candidates::input(view, observed, None, false);
+    input.only = to;
+    match choose(&input) {
+        Ok(_) | Err(Hold::NotProven { .. }) => Ok(()),
+        Err(hold) => Err(hold),
+    }
+}
+
+/// Promotes the first primary of a service. There is no old primary to fence, and no earlier write that
+/// could be missing.
+fn first_primary(
+    view: &View<'_>,
+    to: Option<NodeId>,
+    request: OpenRequest,
+    effects: &mut Effects,
+) -> Result<Stage, Hold> {
+    let service = view.name.clone();
+    let to = to.ok_or(Hold::FirstNotNamed { service })?;
+    let Some(known) = view.heard(to).filter(|_| view.is_running(to)) else {
+        let node = view.ctx.name_of(to);
+        return Err(Hold::NotRunning { node });
+    };
+    let promotion = Promotion {
+        to: known.member,
+        in_sync: [to].into(),
+        syncing: [].into(),
+        fence: FenceProof::Nobody,
+        completeness: Completeness::First,
+        evidence: vec![Evidence::NoPrimaryYet],
+        considered: Vec::new(),
+    };
+    let mut change = Change::new(Cause::First, known.member, view.now, Some(request));
+    change.propose(view, promotion, effects);
+    Ok(Stage::Failover(Failover::new(change, Vec::new(), view.now)))
+}
+
+fn resolve(view: &View<'_>, node: Option<NodeRef>) -> Result<Option<NodeId>, Hold> {
+    let find = |node| match view.ctx.state.find_node(&node) {
+        Some(found) => Ok(found.id),
+        None => Err(Hold::NoSuchNode { node }),
+    };
+    node.map(find).transpose()
+}

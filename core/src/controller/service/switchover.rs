@@ -1,0 +1,235 @@
+//! Switchover: moves a primary that works.
+//!
+//! The leader waits until the candidate is close behind the primary. Then the primary holds its writes back
+//! while the candidate catches up. The leader fences the primary, and checks that the candidate has every
+//! write from before the fence. Last, it commits the change. If the budget runs out first, the leader takes
+//! the switchover back and the old primary goes on.
+
+use super::{
+    View, candidates,
+    change::{Change, OpenRequest, Promotion},
+};
+use crate::controller::effects::Effects;
+use crate::decision::{Evidence, Hold, SwitchoverStep};
+use crate::{
+    Cause, Completeness, Considered, FenceProof, Member, Millis, Moment, NodeId, Phase, Position,
+    Presence, Standing,
+};
+
+/// How long a candidate may take to come close behind the primary. Writes go on during that time.
+const APPROACH: Millis = Millis(10_000);
+/// Pause between two surveys of a candidate that is still behind, while writes go on.
+const ASK_AGAIN_AFTER: Millis = Millis(50);
+
+#[derive(Debug, Clone)]
+pub(super) struct Switchover {
+    pub change: Change,
+    pub to: Member,
+    step: Step,
+    /// When the leader began to wait for the candidate, or last gave the primary a new order.
+    since: Moment,
+    /// The leader takes the switchover back at this moment.
+    until: Moment,
+}
+
+/// Each [`SwitchoverStep`], with the position that it waits for.
+#[derive(Debug, Clone)]
+enum Step {
+    Approach(Goal),
+    Quiesce,
+    CatchUp(Goal),
+    Fence,
+    Verify(Goal),
+}
+
+/// A position that the candidate must reach, and the survey that asks the candidate.
+#[derive(Debug, Clone)]
+struct Goal {
+    position: Position,
+    survey_id: u64,
+    asked_at: Moment,
+}
+
+impl Goal {
+    fn new(position: &Position, asked_at: Moment, effects: &mut Effects) -> Self {
+        Self {
+            position: position.clone(),
+            survey_id: effects.next_number(),
+            asked_at,
+        }
+    }
+
+    fn is_reached(&self, view: &View<'_>, candidate: NodeId) -> bool {
+        let answer = view.answer(candidate, self.survey_id);
+        let at = answer.and_then(|answer| answer.position.as_ref());
+        at.is_some_and(|at| at.covers(&self.position))
+    }
+}
+
+impl Switchover {
+    /// Begins a switchover, if there is a candidate.
+    pub fn begin(
+        view: &View<'_>,
+        to: Option<NodeId>,
+        cause: Cause,
+        request: Option<OpenRequest>,
+        effects: &mut Effects,
+    ) -> Result<Self, Hold> {
+        let service = view.name.clone();
+        let Some(primary) = view.assignment.primary else {
+            return Err(Hold::NoPrimaryToMove { service });
+        };
+        if !view.may_grant() {
+            return Err(Hold::NoQuorum);
+        }
+        let sign = view.primary_sign();
+        let Some(sign) = sign.filter(|sign| sign.standing.holds().is_some()) else {
+            let node = view.ctx.name_of(primary.node);
+            return Err(Hold::NotServing { service, node });
+        };
+        let is_stuck = cause == Cause::Stuck;
+        let to = candidates::for_switchover(view, to, is_stuck)?;
+        // A stuck primary takes no writes. There is nothing to wait for.
+        let (step, budget) = match sign.report.position.as_ref().filter(|_| !is_stuck) {
+            Some(at) => (Step::Approach(Goal::new(at, view.now, effects)), APPROACH),
+            None => (Step::Quiesce, view.ctx.automation().switchover),
+        };
+        Ok(Self {
+            change: Change::new(cause, primary, view.now, request),
+            to,
+            step,
+            since: view.now,
+            until: view.now.after(budget),
+        })
+    }
+
+    /// Takes every step that is possible now. A hold takes the switchover back.
+    pub fn advance(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<(), Hold> {
+        self.check(view)?;
+        let (now, to) = (view.now, self.to.node);
+        if matches!(&self.step, Step::Approach(goal) if goal.is_reached(view, to)) {
+            self.quiesce_if_near(view, effects);
+        }
+        if let (Step::Quiesce, Some((Standing::Quiesced(_), at))) = (&self.step, self.reply(view)) {
+            self.change.base = now;
+            self.change.mark(Phase::Detected, now);
+            self.step = Step::CatchUp(Goal::new(at, now, effects));
+            return Ok(());
+        }
+        if matches!(&self.step, Step::CatchUp(goal) if goal.is_reached(view, to)) {
+            (self.step, self.since) = (Step::Fence, now);
+        }
+        if let (Step::Fence, Some((Standing::Idle(_), at))) = (&self.step, self.reply(view)) {
+            self.change.mark(Phase::Fenced, now);
+            self.step = Step::Verify(Goal::new(at, now, effects));
+        }
+        if let Step::Verify(goal) = &self.step
+            && goal.is_reached(view, to)
+        {
+            self.promote(view, goal.position.clone(), effects);
+        } else {
+            self.ask_again(view, effects);
+        }
+        Ok(())
+    }
+
+    /// Whether the switchover can go on.
+    fn check(&self, view: &View<'_>) -> Result<(), Hold> {
+        if view.assignment.primary != Some(self.change.primary) {
+            return Err(Hold::SwitchoverOvertaken);
+        }
+        let (from, to) = (self.change.primary.node, self.to.node);
+        let name = |node| view.ctx.name_of(node);
+        if view.now >= self.until {
+            return Err(Hold::SwitchoverTimedOut {
+                from: name(from),
+                to: name(to),
+                step: self.step(),
+                waited: view.now.since(self.since),
+            });
+        }
+        let primary = view.sign(from);
+        if primary.is_none_or(|sign| sign.presence == Presence::Exited) {
+            return Err(Hold::WentAway { node: name(from) });
+        }
+        if !view.is_running(to) {
+            return Err(Hold::WentAway { node: name(to) });
+        }
+        Ok(())
+    }
+
+    /// Lets the primary hold its writes back, if the candidate has reached its goal quickly.
+    ///
+    /// A replica is in sync when it has received the writes. It may still need seconds to apply them. The
+    /// pause would be too short for that, and the switchover would have stopped writes for nothing.
+    fn quiesce_if_near(&mut self, view: &View<'_>, effects: &mut Effects) {
+        let (now, pause) = (view.now, view.ctx.automation().switchover);
+        let primary = view.sign(self.change.primary.node);
+        if now.since(self.since) <= Millis(pause.0 / 2) {
+            (self.step, self.since, self.until) = (Step::Quiesce, now, now.after(pause));
+        } else if let Some(at) = primary.and_then(|sign| sign.report.position.as_ref()) {
+            (self.step, self.since) = (Step::Approach(Goal::new(at, now, effects)), now);
+        }
+    }
+
+    /// The primary's state and position, if the leader heard them after its latest order.
+    fn reply<'a>(&self, view: &View<'a>) -> Option<(Standing, &'a Position)> {
+        let known = view.heard(self.change.primary.node);
+        let known = known.filter(|known| known.heard_at >= self.since)?;
+        let sign = known.sign(view.name)?;
+        Some((sign.standing, sign.report.position.as_ref()?))
+    }
+
+    /// Starts a new survey if the candidate has answered that it is still behind.
+    fn ask_again(&mut self, view: &View<'_>, effects: &mut Effects) {
+        let (goal, pause) = match &mut self.step {
+            Step::Approach(goal) => (goal, ASK_AGAIN_AFTER),
+            Step::CatchUp(goal) | Step::Verify(goal) => (goal, Millis(0)),
+            Step::Quiesce | Step::Fence => return,
+        };
+        let to = self.to.node;
+        let is_behind = view.answer(to, goal.survey_id).is_some() && !goal.is_reached(view, to);
+        if is_behind && view.now.since(goal.asked_at) >= pause {
+            *goal = Goal::new(&goal.position, view.now, effects);
+        }
+    }
+
+    fn promote(&mut self, view: &View<'_>, position: Position, effects: &mut Effects) {
+        self.change.mark(Phase::Surveyed, view.now);
+        let in_sync = [self.change.primary.node, self.to.node];
+        let others = view.assignment.acknowledgers();
+        let node = view.ctx.name_of(self.change.primary.node);
+        let promotion = Promotion {
+            to: self.to,
+            in_sync: in_sync.into(),
+            syncing: others.filter(|node| !in_sync.contains(node)).collect(),
+            fence: FenceProof::Confirmed,
+            completeness: Completeness::Equal,
+            evidence: vec![Evidence::WritesHeldBack { node }],
+            considered: vec![Considered {
+                node: self.to.node,
+                position: Some(position),
+                passed_over: None,
+            }],
+        };
+        self.change.propose(view, promotion, effects);
+    }
+
+    pub fn step(&self) -> SwitchoverStep {
+        match self.step {
+            Step::Approach(_) => SwitchoverStep::Approach,
+            Step::Quiesce => SwitchoverStep::Quiesce,
+            Step::CatchUp(_) => SwitchoverStep::CatchUp,
+            Step::Fence => SwitchoverStep::Fence,
+            Step::Verify(_) => SwitchoverStep::Verify,
+        }
+    }
+
+    /// The survey that the candidate must answer now.
+    pub fn survey_id(&self) -> Option<u64> {
+        match &self.step {
+            Step::Approach(goal) | Step::CatchUp(goal) | Step::Verify(goal) => Some(goal.survey_id),
+            Step::Quiesce | Step::Fence => None,
+        }
+    }
+}

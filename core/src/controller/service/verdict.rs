@@ -1,0 +1,240 @@
+//! Judges a primary by the evidence. ARCHITECTURE.md has the table of evidence.
+
+use super::{View, candidates, observed::Observed};
+use crate::controller::cluster::MemberState;
+use crate::decision::{Evidence, Hold};
+use crate::{
+    Cause, Completeness, FenceProof, Health, LossPolicy, Member, Moment, Position, Presence, Sign,
+    Standing,
+};
+
+/// The leader's judgement on a primary.
+#[derive(Debug, Clone)]
+pub(super) enum Verdict {
+    /// The primary serves, or is about to.
+    Fine,
+    /// Something may be wrong, but the evidence is not complete.
+    Watching(Hold),
+    /// The agent is silent, but its instance still serves.
+    AgentGrace(Hold),
+    /// The primary is to be replaced.
+    Failed(Failed),
+}
+
+/// Complete evidence that a primary must be replaced.
+#[derive(Debug, Clone)]
+pub(super) struct Failed {
+    pub cause: Cause,
+    /// The primary's last sign of life.
+    pub base: Moment,
+    /// The fence proof, if the evidence itself is one.
+    pub fence: Option<FenceProof>,
+    pub evidence: Vec<Evidence>,
+}
+
+pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Verdict {
+    let Some(primary) = view.assignment.primary else {
+        return Verdict::Fine;
+    };
+    if let Some(verdict) = rebooted(view, primary) {
+        return verdict;
+    }
+    let Some(known) = view.primary().filter(|known| known.is_heard(view.ctx)) else {
+        return silent(view, observed, primary);
+    };
+    let Some(sign) = known.sign(view.name) else {
+        let (service, node) = (view.name.clone(), view.ctx.name_of(primary.node));
+        return Verdict::Watching(Hold::NotReported { service, node });
+    };
+    exited(view, observed, known, sign)
+        .or_else(|| stuck(view, primary, sign))
+        .or_else(|| Some(idle(view, observed.idle_since?, known, sign)))
+        .unwrap_or(Verdict::Fine)
+}
+
+/// The primary's node has joined again as a new incarnation. No process of the old incarnation is left.
+fn rebooted(view: &View<'_>, primary: Member) -> Option<Verdict> {
+    let current = view.ctx.member(primary.node).filter(|it| *it != primary)?;
+    let known = view.heard(primary.node)?;
+    let idle = known.sign(view.name)?.standing.holds().is_none();
+    Some(Verdict::Failed(Failed {
+        cause: Cause::Exited,
+        base: known.heard_at,
+        fence: idle.then_some(FenceProof::Exited),
+        evidence: vec![Evidence::Rebooted {
+            node: view.ctx.name_of(primary.node),
+            incarnation: current.incarnation,
+            primary_in: primary.incarnation,
+        }],
+    }))
+}
+
+/// The primary's agent reports that the process has exited, or was restarted.
+fn exited(
+    view: &View<'_>,
+    observed: &Observed,
+    known: &MemberState,
+    sign: &Sign,
+) -> Option<Verdict> {
+    if sign.standing.holds().is_some() {
+        return None;
+    }
+    let (service, node) = (view.name.clone(), view.ctx.name_of(known.member.node));
+    let evidence = match sign.presence {
+        Presence::Exited if sign.report.health == Health::Failing => {
+            // A new agent process may be a stranger that got in while the node's own agent was silent. So
+            // the leader believes the linked replicas instead, for the length of the agent's grace.
+            let replicas = view.names(view.others().filter(|it| view.is_linked(*it)));
+            if known.is_new(view.ctx) && !replicas.is_empty() {
+                return Some(Verdict::AgentGrace(Hold::StillLinked { node, replicas }));
+            }
+            Evidence::Exited { service, node }
+        }
+        Presence::Exited => Evidence::Restarted { service, node },
+        Presence::Running if lost_acked_data(view, observed, sign) => {
+            Evidence::MayLackWrites { service, node }
+        }
+        Presence::Running | Presence::Unknown => return None,
+    };
+    let elected_at = view.cluster.lease.since;
+    Some(Verdict::Failed(Failed {
+        cause: Cause::Exited,
+        base: known.alive_at(view.name).unwrap_or(elected_at),
+        fence: Some(FenceProof::Exited),
+        evidence: vec![evidence],
+    }))
+}
+
+/// The primary's write makes no progress. If a linked replica still advances, the primary works and only
+/// the probe's own write is stuck.
+fn stuck(view: &View<'_>, primary: Member, sign: &Sign) -> Option<Verdict> {
+    let patience = view.ctx.automation().stuck_after;
+    let advances = |node| {
+        let moved_at = view.heard(node).and_then(|known| known.moved_at(view.name));
+        view.is_linked(node) && moved_at.is_some_and(|at| view.now.since(at) < patience)
+    };
+    if sign.stalled < patience || view.others().any(advances) {
+        return None;
+    }
+    let micros = sign.stalled.0.saturating_mul(1_000);
+    Some(Verdict::Failed(Failed {
+        cause: Cause::Stuck,
+        base: Moment(view.now.0.saturating_sub(micros)),
+        fence: None,
+        evidence: vec![Evidence::Stalled {
+            node: view.ctx.name_of(primary.node),
+            stalled: sign.stalled,
+            remark: sign.report.note.clone(),
+        }],
+    }))
+}
+
+/// The primary is heard but takes no writes. It may be about to take up its role, it may be stuck, or no
+/// grant reaches it.
+fn idle(view: &View<'_>, since: Moment, known: &MemberState, sign: &Sign) -> Verdict {
+    let node = view.ctx.name_of(known.member.node);
+    let (idle, lease) = (view.now.since(since), view.ctx.primary_lease());
+    let (cause, patience) = if view.now.since(known.hears_at) >= lease {
+        (Cause::Deaf, lease)
+    } else if sign.presence == Presence::Running && sign.report.health == Health::Starting {
+        return Verdict::Watching(Hold::Starting { node });
+    } else {
+        (Cause::Stuck, view.ctx.automation().stuck_after.max(lease))
+    };
+    if idle < patience || !matches!(sign.standing, Standing::Idle(_)) {
+        return Verdict::Watching(Hold::Idle { node, idle });
+    }
+    Verdict::Failed(Failed {
+        cause,
+        base: since,
+        fence: Some(FenceProof::Confirmed),
+        evidence: vec![Evidence::Idle { node, idle, cause }],
+    })
+}
+
+/// The leader has not heard the primary's agent within its lease.
+fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Verdict {
+    let (node, leader) = (view.ctx.name_of(primary.node), &view.cluster.lease);
+    if !leader.hears(view.ctx) {
+        return Verdict::Watching(Hold::ServersSilent { node });
+    }
+    let silent = leader.silence(view.ctx, view.primary());
+    if silent < view.ctx.primary_lease() || view.now < observed.leases.until(primary) {
+        return Verdict::Watching(Hold::LeaseMayRun { node, silent });
+    }
+    if view.others().all(|other| view.sign(other).is_none()) {
+        let service = view.name.clone();
+        return Verdict::Watching(Hold::NoOtherAgent { service });
+    }
+    let grace = view.ctx.automation().agent_grace;
+    let within_grace = silent < grace;
+    // The leader decides by the silence without its own stalls, but reports the whole silence.
+    let base = view.primary().map_or(leader.since, |known| known.heard_at);
+    let silent = view.now.since(base);
+    let (replicas, unanswered) = (view.witnesses(true), view.witnesses(false));
+    if !replicas.is_empty() && within_grace {
+        return Verdict::AgentGrace(Hold::AgentSilent {
+            node,
+            silent,
+            replicas,
+            grace,
+        });
+    }
+    let mut evidence = vec![Evidence::Silent { node, silent }];
+    if !unanswered.is_empty() {
+        evidence.push(Evidence::DoesNotAnswer {
+            replicas: unanswered,
+        });
+    }
+    let cause = if replicas.is_empty() {
+        Cause::NodeLost
+    } else {
+        evidence.push(Evidence::Answers { replicas });
+        Cause::AgentLost
+    };
+    Verdict::Failed(Failed {
+        cause,
+        base,
+        fence: Some(FenceProof::LeaseOver { silent }),
+        evidence,
+    })
+}
+
+/// Whether a restarted primary may lack acknowledged writes. If it was chosen because it held all of them,
+/// the restart may have lost some. Where the policy allows loss, a candidate with more is also a sign.
+fn lost_acked_data(view: &View<'_>, observed: &Observed, sign: &Sign) -> bool {
+    let allows_loss = view.policy.loss != LossPolicy::Never;
+    !sign.whole && (was_complete(view) || (allows_loss && others_have_more(view, observed, sign)))
+}
+
+/// Whether a restarted primary must not resume its role. To follow it, its replicas would discard the writes
+/// that it lost. Where the policy allows loss, the primary resumes unless a candidate has more.
+pub(super) fn must_not_resume(view: &View<'_>, observed: &Observed) -> bool {
+    let sign = view.primary_sign();
+    let restarted = sign.filter(|sign| !sign.whole && sign.standing.holds().is_none());
+    restarted.is_some_and(|sign| match view.policy.loss {
+        LossPolicy::Never => was_complete(view),
+        LossPolicy::Bounded(_) | LossPolicy::Available => others_have_more(view, observed, sign),
+    })
+}
+
+/// Whether the primary was chosen because it held every acknowledged write.
+fn was_complete(view: &View<'_>) -> bool {
+    let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch);
+    receipt.is_some_and(|receipt| match receipt.account.completeness {
+        Completeness::Equal | Completeness::Proven { .. } => true,
+        Completeness::First | Completeness::Bounded { .. } | Completeness::Unknown => false,
+    })
+}
+
+/// Whether a candidate has a later position in the service's history than this instance.
+fn others_have_more(view: &View<'_>, observed: &Observed, sign: &Sign) -> bool {
+    let input = candidates::input(view, observed, None, true);
+    let offset = |at: Option<&Position>| {
+        let at = at.filter(|at| Some(&at.history) == input.history.as_ref());
+        at.map(|at| at.offset)
+    };
+    let own = offset(sign.report.position.as_ref());
+    let mut fit = input.candidates.iter().filter(|it| it.unfit.is_none());
+    fit.any(|it| offset(it.position.as_ref()) > own)
+}

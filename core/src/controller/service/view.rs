@@ -1,0 +1,126 @@
+//! Everything that a service reads and cannot change: its records, the cluster and the time.
+
+use crate::controller::{
+    Context,
+    cluster::{Cluster, MemberState},
+};
+use crate::{
+    Assignment, Instance, Member, Moment, NodeId, NodeName, Policy, Presence, PrimaryPolicy, Role,
+    ServiceName, Sign, Surveyed, limits::CONSIDERED_MAX,
+};
+
+/// The surroundings of a service with a primary, during one step.
+pub(in crate::controller) struct View<'a> {
+    pub ctx: Context<'a>,
+    pub now: Moment,
+    pub cluster: &'a Cluster,
+    pub name: &'a ServiceName,
+    pub policy: PrimaryPolicy,
+    pub assignment: &'a Assignment,
+}
+
+impl<'a> View<'a> {
+    /// None if the service does not exist, or its kind has no primary.
+    pub fn of(ctx: Context<'a>, cluster: &'a Cluster, name: &ServiceName) -> Option<Self> {
+        let Policy::Primary(policy) = ctx.state.services().get(name)?.policy else {
+            return None;
+        };
+        let assignment = ctx.state.assignment(name)?;
+        Some(Self {
+            ctx,
+            now: ctx.now,
+            cluster,
+            name: &assignment.service,
+            policy,
+            assignment,
+        })
+    }
+
+    pub fn instance(&self, node: NodeId) -> Option<&Instance> {
+        self.ctx.state.instance(self.name, node).map(AsRef::as_ref)
+    }
+
+    /// The nodes of all instances.
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.ctx.state.instances(self.name).map(|it| it.node)
+    }
+
+    /// The nodes of all instances but the primary. If the primary's node has joined again, it is one of
+    /// them. Its new process may have kept the data, and may be the only candidate.
+    pub fn others(&self) -> impl Iterator<Item = NodeId> {
+        let lives = |it: &Member| self.ctx.member(it.node).is_none_or(|now| now == *it);
+        let primary = self.assignment.primary.filter(lives).map(|it| it.node);
+        self.nodes().filter(move |node| Some(*node) != primary)
+    }
+
+    pub fn primary_node(&self) -> Option<NodeId> {
+        self.assignment.primary.map(|primary| primary.node)
+    }
+
+    /// The assigned primary's member, however long ago the leader heard it.
+    pub fn primary(&self) -> Option<&'a MemberState> {
+        self.cluster.members.member(self.assignment.primary?)
+    }
+
+    /// The assigned primary's latest status, however old.
+    pub fn primary_sign(&self) -> Option<&'a Sign> {
+        self.primary()?.sign(self.name)
+    }
+
+    /// Whether the primary is heard, and says that it serves in the assignment's epoch.
+    pub fn is_confirmed(&self) -> bool {
+        let role = self.primary_sign().and_then(|sign| sign.report.role);
+        role == Some((Role::Primary, self.assignment.epoch))
+            && self.primary().is_some_and(|known| known.is_heard(self.ctx))
+    }
+
+    /// A node's member, if the leader heard it within its lease.
+    pub fn heard(&self, node: NodeId) -> Option<&'a MemberState> {
+        self.cluster.heard(self.ctx, node)
+    }
+
+    /// An instance's status, if the leader heard its node within its lease.
+    pub fn sign(&self, node: NodeId) -> Option<&'a Sign> {
+        self.heard(node)?.sign(self.name)
+    }
+
+    pub fn is_running(&self, node: NodeId) -> bool {
+        self.sign(node).map(|sign| sign.presence) == Some(Presence::Running)
+    }
+
+    pub fn is_linked(&self, node: NodeId) -> bool {
+        self.sign(node).is_some_and(|sign| sign.linked)
+    }
+
+    /// An instance's answer to its latest survey, which may be an earlier one.
+    pub fn latest_answer(&self, node: NodeId) -> Option<&'a Surveyed> {
+        self.sign(node)?.surveyed.as_ref()
+    }
+
+    /// An instance's answer to this survey.
+    pub fn answer(&self, node: NodeId, survey_id: u64) -> Option<&'a Surveyed> {
+        self.latest_answer(node).filter(|it| it.ballot == survey_id)
+    }
+
+    /// The replicas that the primary answers, or those that it does not answer. A receipt may keep the
+    /// list, so its length is bounded.
+    pub fn witnesses(&self, answered: bool) -> Vec<NodeName> {
+        let says =
+            |node: &NodeId| self.sign(*node).and_then(|it| it.sees_primary) == Some(answered);
+        self.names(self.others().filter(says).take(CONSIDERED_MAX))
+    }
+
+    pub fn names(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<NodeName> {
+        nodes.map(|node| self.ctx.name_of(node)).collect()
+    }
+
+    pub fn may_grant(&self) -> bool {
+        self.cluster.lease.may_grant(self.ctx)
+    }
+
+    /// Whether the primary's zone has lost too many nodes at once.
+    pub fn is_storm(&self) -> bool {
+        let primary = self.primary_node();
+        primary.is_some_and(|node| self.cluster.is_storm(self.ctx, node))
+    }
+}

@@ -1,0 +1,101 @@
+//! The reasons that a receipt keeps. They are replicated state, so their numbers never change.
+
+use crate::{
+    Cause, Health, Incarnation, Lifecycle, Millis, NodeName, Note, ServiceName, wording::Unknown,
+};
+use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+/// One observation behind a change of primary. `node` is the old primary.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
+#[rustfmt::skip]
+pub enum Evidence {
+    /// A variant that only a newer server knows.
+    #[n(0)] Unknown(#[n(0)] Unknown),
+    /// The service had no primary.
+    #[n(1)] NoPrimaryYet,
+    /// An operator asked for a failover.
+    #[n(2)] OperatorAsked,
+    /// The primary paused its writes, and the candidate reached its position.
+    #[n(3)] WritesHeldBack { #[n(0)] node: NodeName },
+    /// The node has joined again as a new incarnation.
+    #[n(4)] Rebooted {
+        #[n(0)] node: NodeName,
+        #[n(1)] incarnation: Incarnation,
+        #[n(2)] primary_in: Incarnation,
+    },
+    /// The agent saw the process exit.
+    #[n(5)] Exited { #[n(0)] service: ServiceName, #[n(1)] node: NodeName },
+    /// The agent found a new process.
+    #[n(6)] Restarted { #[n(0)] service: ServiceName, #[n(1)] node: NodeName },
+    /// The process was restarted, and may lack acknowledged writes.
+    #[n(7)] MayLackWrites { #[n(0)] service: ServiceName, #[n(1)] node: NodeName },
+    /// A write has made no progress. `remark` quotes the agent's report.
+    #[n(8)] Stalled { #[n(0)] node: NodeName, #[n(1)] stalled: Millis, #[n(2)] remark: Note },
+    /// The primary is heard, but has taken no writes.
+    #[n(9)] Idle { #[n(0)] node: NodeName, #[n(1)] idle: Millis, #[n(2)] cause: Cause },
+    /// Neither the leader nor a majority of the servers has heard the agent.
+    #[n(10)] Silent { #[n(0)] node: NodeName, #[n(1)] silent: Millis },
+    /// The primary does not answer these replicas.
+    #[n(11)] DoesNotAnswer { #[n(0)] replicas: Vec<NodeName> },
+    /// The primary still answers these replicas.
+    #[n(12)] Answers { #[n(0)] replicas: Vec<NodeName> },
+}
+
+impl From<Unknown> for Evidence {
+    fn from(unknown: Unknown) -> Self {
+        Self::Unknown(unknown)
+    }
+}
+
+/// Why an instance does not become primary.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
+#[rustfmt::skip]
+pub enum PassedOver {
+    /// A variant that only a newer server knows.
+    #[n(0)] Unknown(#[n(0)] Unknown),
+    /// Its node takes no new roles.
+    #[n(1)] NodeNotActive { #[n(0)] lifecycle: Lifecycle },
+    /// An operator has pinned its node down.
+    #[n(2)] PinnedDown { #[n(0)] reason: Note },
+    /// Its preference is 0.
+    #[n(3)] PreferenceZero,
+    /// An operator has paused automation for its node.
+    #[n(4)] Paused { #[n(0)] reason: Note },
+    /// The leader does not hear its agent.
+    #[n(5)] Silent,
+    /// It has pledged to the old primary to refuse promotion.
+    #[n(6)] Pledged,
+    /// Its process has exited.
+    #[n(7)] Exited,
+    /// Its agent cannot tell whether the process runs.
+    #[n(8)] Unobservable,
+    /// It does not serve.
+    #[n(9)] Unhealthy { #[n(0)] health: Health },
+    /// It is not in the in-sync set.
+    #[n(10)] NotInSync,
+    /// Its link to the primary is down.
+    #[n(11)] NotLinked,
+    /// It has not answered the survey.
+    #[n(12)] NoAnswer,
+    /// It was restarted, and may lack writes that it had acknowledged.
+    #[n(13)] Restarted,
+    /// The operator named another node.
+    #[n(14)] NotNamed,
+    /// Its position is behind that of the chosen instance.
+    #[n(15)] Behind { #[n(0)] by: u64 },
+    /// Its position is ahead, but the operator named another node.
+    #[n(16)] AheadButNotNamed { #[n(0)] by: u64 },
+    /// It has as much data, but comes later by zone, preference, load or name.
+    #[n(17)] LessPreferred,
+    /// It has no position in the history of the chosen instance.
+    #[n(18)] OtherHistory,
+}
+
+impl From<Unknown> for PassedOver {
+    fn from(unknown: Unknown) -> Self {
+        Self::Unknown(unknown)
+    }
+}

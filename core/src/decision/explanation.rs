@@ -1,0 +1,101 @@
+//! What `explain` and `what-if` report.
+
+use crate::{
+    Cause, Epoch, Health, LossPolicy, Millis, NodeName, Note, Presence, Standing, wording::Unknown,
+};
+use serde::{Deserialize, Serialize};
+
+/// The change of primary that the leader works on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
+#[rustfmt::skip]
+pub enum Activity {
+    /// A variant that only a newer server knows.
+    Unknown(Unknown),
+    /// The evidence is complete, and a failover is about to begin.
+    FailoverDue { cause: Cause },
+    /// A failover waits for its fence proof.
+    Fencing { cause: Cause },
+    /// A failover waits for the candidates' positions.
+    Surveying { cause: Cause },
+    /// A failover waits until these pledges have expired.
+    AwaitingPledges { cause: Cause, pledges: Vec<Pledge> },
+    /// A failover waits for the log.
+    Committing { cause: Cause },
+    /// A switchover is at this step.
+    Switchover { cause: Cause, to: NodeName, step: SwitchoverStep },
+}
+
+impl From<Unknown> for Activity {
+    fn from(unknown: Unknown) -> Self {
+        Self::Unknown(unknown)
+    }
+}
+
+/// `node` has promised the old primary `to` that it refuses promotion, for `left` more.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pledge {
+    pub node: NodeName,
+    pub to: NodeName,
+    pub left: Millis,
+}
+
+/// The steps of a switchover, in order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SwitchoverStep {
+    /// The leader waits until the candidate is close behind the primary. Writes go on meanwhile.
+    Approach,
+    /// The leader tells the primary to hold its writes back.
+    Quiesce,
+    /// The leader surveys the candidate until it has reached the primary's position.
+    CatchUp,
+    /// The leader tells the primary to take no more writes.
+    Fence,
+    /// The leader surveys the candidate once more: it must have every write from before the fence.
+    Verify,
+}
+
+/// One thing that the leader knows about a service. `silent` is the age of the latest heartbeat.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
+#[rustfmt::skip]
+pub enum Fact {
+    /// A variant that only a newer server knows.
+    Unknown(Unknown),
+    /// The service's policy.
+    Policy { loss: LossPolicy, write_acks: u32 },
+    /// The assigned primary.
+    Primary { node: NodeName, epoch: Epoch },
+    /// The in-sync set.
+    InSync { nodes: Vec<NodeName> },
+    /// The members that are not in sync yet.
+    Syncing { nodes: Vec<NodeName> },
+    /// This leader has never heard the agent of an instance.
+    NeverHeard { node: NodeName },
+    /// An agent's heartbeats leave this service out.
+    NotReported { node: NodeName, silent: Millis },
+    /// An instance's latest status. [`Sign`](crate::Sign) explains the values.
+    Instance {
+        node: NodeName,
+        silent: Millis,
+        presence: Presence,
+        health: Health,
+        standing: Standing,
+        linked: bool,
+        offset: Option<u64>,
+        stalled: Millis,
+        sees_primary: Option<bool>,
+        remark: Note,
+    },
+    /// Whether the leader has a quorum, and whether a majority of the servers relays heartbeats to it.
+    Leader { has_quorum: bool, hears_majority: bool },
+    /// The primary's zone has lost too many nodes at once.
+    Storm,
+}
+
+impl From<Unknown> for Fact {
+    fn from(unknown: Unknown) -> Self {
+        Self::Unknown(unknown)
+    }
+}

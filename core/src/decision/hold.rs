@@ -1,0 +1,246 @@
+//! Holds: why the leader does not act.
+
+use super::{Activity, PassedOver, SwitchoverStep};
+use crate::{
+    Epoch, LossPolicy, Millis, NodeId, NodeName, NodeRef, Note, Reject, Scope, ServiceName,
+    wording::Unknown,
+};
+use serde::{Deserialize, Serialize};
+
+/// A decision not to act, with its reason. `node` is the primary, unless a variant says otherwise.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
+#[rustfmt::skip]
+pub enum Hold {
+    /// A reason that only a newer server knows.
+    Unknown { kind: HoldCode, reason: Unknown },
+    /// Nothing is wrong.
+    Serving,
+    /// The primary serves. If it were lost now, the failover would end in this hold.
+    Unguarded { hold: Box<Hold> },
+    /// The service does not exist, or its kind has no primary.
+    NotThatKind { service: ServiceName },
+    /// The service never had a primary.
+    NoPrimary { service: ServiceName },
+    /// An operator asked for a switchover before the service had a primary.
+    NoPrimaryToMove { service: ServiceName },
+    /// An operator asked for the first primary, but named no node.
+    FirstNotNamed { service: ServiceName },
+    /// The primary has not taken up its role yet.
+    RoleNotTaken,
+    /// The agent's heartbeats leave this service out.
+    NotReported { service: ServiceName, node: NodeName },
+    /// The primary is starting.
+    Starting { node: NodeName },
+    /// The primary takes no writes, but not for long enough to replace it.
+    Idle { node: NodeName, idle: Millis },
+    /// The primary's silence means nothing, because the leader hears no majority of the servers.
+    ServersSilent { node: NodeName },
+    /// The primary is silent, but its lease may still run.
+    LeaseMayRun { node: NodeName, silent: Millis },
+    /// All agents of the service are silent.
+    NoOtherAgent { service: ServiceName },
+    /// A new agent process reports the primary as gone, but these replicas are still linked to it.
+    StillLinked { node: NodeName, replicas: Vec<NodeName> },
+    /// The agent is silent, but the primary answers these replicas. The leader waits for `grace`.
+    AgentSilent { node: NodeName, silent: Millis, replicas: Vec<NodeName>, grace: Millis },
+    /// The lease has expired, but the primary may still have pledges from all members.
+    MayLiveOnPledges { service: ServiceName, node: NodeName },
+    /// No candidate is proven to hold every acknowledged write. A `storm` demands that proof under every
+    /// policy.
+    NotProven { service: ServiceName, gap: Gap, loss: LossPolicy, storm: bool },
+    /// No instance may take over. The list is empty if there is no other instance.
+    NoCandidate { excluded: Vec<Excluded> },
+    /// The node named for a switchover has no replica of the service.
+    NoOtherInstance { service: ServiceName, node: NodeName },
+    /// The named node does not exist.
+    NoSuchNode { node: NodeRef },
+    /// The node named for a failover has no instance of the service.
+    NoInstance { service: ServiceName, node: NodeId },
+    /// The named node may not take over.
+    Unfit { node: NodeName, why: PassedOver },
+    /// The named node is the primary.
+    AlreadyPrimary { node: NodeName },
+    /// The node named as first primary is silent, or its instance does not run.
+    NotRunning { node: NodeName },
+    /// A switchover needs a primary that serves.
+    NotServing { service: ServiceName, node: NodeName },
+    /// No operator has acknowledged the failover to `epoch`. `left` is the rest of the anti-flap window.
+    AntiFlap { service: ServiceName, epoch: Epoch, left: Millis },
+    /// An operator has paused automation.
+    Paused { scope: Scope, reason: Note },
+    /// An operator has pinned the primary's node up.
+    PinnedUp { node: NodeName, reason: Note },
+    /// This leader has not heard from a quorum lately.
+    NoQuorum,
+    /// Another change of primary is under way.
+    Busy { service: ServiceName, activity: Activity },
+    /// Another command changed the primary during the failover.
+    FailoverOvertaken,
+    /// Another command changed the primary during the switchover.
+    SwitchoverOvertaken,
+    /// A step of the switchover took too long.
+    SwitchoverTimedOut { from: NodeName, to: NodeName, step: SwitchoverStep, waited: Millis },
+    /// The primary or the candidate was lost during the switchover.
+    WentAway { node: NodeName },
+    /// This server does not lead.
+    NotLeading,
+    /// The log rejected the change of primary.
+    NotCommitted { reject: Box<Reject> },
+}
+
+impl Hold {
+    /// The kind of reason. Most programs need no more than this.
+    #[must_use]
+    pub fn kind(&self) -> HoldCode {
+        match self {
+            Self::Unknown { kind, .. } => *kind,
+            Self::NotProven { storm: true, .. } => HoldCode::Storm,
+            Self::Serving => HoldCode::Nothing,
+            Self::Unguarded { .. } => HoldCode::Unguarded,
+            Self::NotThatKind { .. } => HoldCode::NotThatKind,
+            Self::NoPrimary { .. } | Self::NoPrimaryToMove { .. } | Self::FirstNotNamed { .. } => {
+                HoldCode::NoPrimary
+            }
+            Self::RoleNotTaken
+            | Self::NotReported { .. }
+            | Self::Starting { .. }
+            | Self::Idle { .. }
+            | Self::ServersSilent { .. }
+            | Self::LeaseMayRun { .. }
+            | Self::NoOtherAgent { .. } => HoldCode::Watching,
+            Self::StillLinked { .. } | Self::AgentSilent { .. } => HoldCode::AgentGrace,
+            Self::MayLiveOnPledges { .. } => HoldCode::NotFenced,
+            Self::NotProven { .. } => HoldCode::NotProven,
+            Self::NoCandidate { .. } | Self::NoOtherInstance { .. } => HoldCode::NoCandidate,
+            Self::NoSuchNode { .. }
+            | Self::NoInstance { .. }
+            | Self::Unfit { .. }
+            | Self::AlreadyPrimary { .. }
+            | Self::NotRunning { .. }
+            | Self::NotServing { .. } => HoldCode::NotThatOne,
+            Self::AntiFlap { .. } => HoldCode::AntiFlap,
+            Self::Paused { .. } => HoldCode::Paused,
+            Self::PinnedUp { .. } => HoldCode::Pinned,
+            Self::NoQuorum => HoldCode::SelfDoubt,
+            Self::Busy { .. } | Self::FailoverOvertaken => HoldCode::Busy,
+            Self::SwitchoverOvertaken | Self::SwitchoverTimedOut { .. } | Self::WentAway { .. } => {
+                HoldCode::Aborted
+            }
+            Self::NotLeading => HoldCode::NotLeading,
+            Self::NotCommitted { .. } => HoldCode::NotCommitted,
+        }
+    }
+}
+
+/// An instance that may not take over.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Excluded {
+    pub node: NodeName,
+    pub why: PassedOver,
+}
+
+/// What the proof of completeness lacks. `best` is the best candidate that may take over.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
+#[rustfmt::skip]
+pub enum Gap {
+    /// The candidates have several histories, and none is known to be the old primary's.
+    HistoriesDiffer { histories: usize, primary_known: bool },
+    /// The policy asks no replica to acknowledge writes.
+    NoWriteAcks,
+    /// Too few of the members that may hold an acknowledged write have answered.
+    TooFewHeard { heard: usize, members: usize, more_than: usize, missing: Vec<Missing> },
+    /// Only the old primary was in sync.
+    OnlyPrimaryInSync,
+    /// No in-sync replica has answered.
+    NoneInSyncHeard { missing: Vec<Missing> },
+    /// `node` has more than the best candidate, but may not take over.
+    AheadButUnfit { node: NodeName, best: NodeName, why: PassedOver },
+    /// No candidate has the old primary's history.
+    HistoryLost { best: NodeName },
+    /// The best candidate was restarted, and has not caught up since.
+    Restarted { best: NodeName },
+}
+
+/// A member whose answer the proof needs. A `restarted` member has answered, but proves nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Missing {
+    pub node: NodeName,
+    pub restarted: bool,
+}
+
+/// The kinds of reason for not acting. The numbers are part of the protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HoldCode {
+    /// Nothing is wrong.
+    Nothing = 1,
+    /// The service does not exist, or its kind has no primary.
+    NotThatKind = 2,
+    /// The service never had a primary.
+    NoPrimary = 3,
+    /// The evidence against the primary is not complete yet.
+    Watching = 4,
+    /// The old primary may still be taking writes.
+    NotFenced = 5,
+    /// The instances heard from do not prove that they hold every acknowledged write.
+    NotProven = 6,
+    /// No instance may take over.
+    NoCandidate = 7,
+    /// The instance that was asked for may not take over.
+    NotThatOne = 8,
+    /// A failover happened a short while ago, and no operator has acknowledged it.
+    AntiFlap = 9,
+    /// Automation is paused.
+    Paused = 10,
+    /// A pin forbids it.
+    Pinned = 11,
+    /// Too many nodes were lost at once, and no candidate is proven complete.
+    Storm = 12,
+    /// This leader has not heard from a quorum lately.
+    SelfDoubt = 13,
+    /// Another change is under way.
+    Busy = 14,
+    /// The leader took the switchover back. The candidate did not catch up in time, or another step failed.
+    Aborted = 15,
+    /// This server does not lead.
+    NotLeading = 16,
+    /// The primary's agent is silent, but its instance still serves.
+    AgentGrace = 17,
+    /// The log rejected the change of primary.
+    NotCommitted = 18,
+    /// The primary serves. If it were lost now, no other instance could take over.
+    Unguarded = 19,
+}
+
+impl HoldCode {
+    /// Every code.
+    pub const ALL: &[Self] = &[
+        Self::Nothing,
+        Self::NotThatKind,
+        Self::NoPrimary,
+        Self::Watching,
+        Self::NotFenced,
+        Self::NotProven,
+        Self::NoCandidate,
+        Self::NotThatOne,
+        Self::AntiFlap,
+        Self::Paused,
+        Self::Pinned,
+        Self::Storm,
+        Self::SelfDoubt,
+        Self::Busy,
+        Self::Aborted,
+        Self::NotLeading,
+        Self::AgentGrace,
+        Self::NotCommitted,
+        Self::Unguarded,
+    ];
+
+    /// The code's number in the protocol.
+    #[must_use]
+    pub fn number(self) -> u32 {
+        self as u32
+    }
+}

@@ -1,0 +1,27 @@
+//! The leader's decisions about primaries, and their reasons, as data. [`wording`](crate::wording) makes the
+//! sentences. In JSON, every length of time is in milliseconds.
+#![allow(missing_docs, reason = "the comment of a variant explains its values")]
+
+mod evidence;
+mod explanation;
+mod hold;
+
+pub use evidence::{Evidence, PassedOver};
+pub use explanation::{Activity, Fact, Pledge, SwitchoverStep};
+pub use hold::{Excluded, Gap, Hold, HoldCode, Missing};
+
+use crate::{Cause, NodeId, ServiceName, copies::ItemName};
+
+/// An event for the leader's log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[rustfmt::skip]
+pub enum Notice {
+    /// A primary has failed, and a failover begins.
+    Failed { service: ServiceName, cause: Cause, evidence: Evidence },
+    /// The leader has decided not to act.
+    Held { hold: Hold },
+    /// A node reports a copy that the leader did not order.
+    UnorderedCopy { node: NodeId, item: ItemName, version: u64 },
+    /// A node reports that an order has failed. `error` quotes the node.
+    OrderFailed { node: NodeId, item: ItemName, version: u64, error: String },
+}

@@ -1,0 +1,265 @@
+//! The sentences of holds.
+
+use super::join;
+use crate::decision::{Excluded, Gap, Hold, HoldCode, Missing, PassedOver, SwitchoverStep};
+use crate::{LossPolicy, NodeName, ServiceName};
+use std::fmt::{self, Display, Formatter};
+
+impl Display for Hold {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.kind(), Why(self))
+    }
+}
+
+impl Hold {
+    /// The sentence without its kind: what is missing, the values that disagree, and what would help.
+    #[must_use]
+    pub fn why(&self) -> String {
+        Why(self).to_string()
+    }
+}
+
+struct Why<'a>(&'a Hold);
+
+#[expect(clippy::too_many_lines, reason = "a table with one row for each hold")]
+impl Display for Why<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Hold::Unknown { reason, .. } => reason.fmt(f),
+            Hold::Serving => write!(f, "the primary is heard and serves"),
+            Hold::Unguarded { hold } => hold.fmt(f),
+            Hold::NotThatKind { service } => {
+                write!(f, "{service} does not exist, or its kind has no primary")
+            }
+            Hold::NoPrimary { service } => {
+                write!(f, "choose one with `tenure failover {service} --to NODE`")
+            }
+            Hold::NoPrimaryToMove { service } => write!(
+                f,
+                "{service} has no primary yet; choose the first one with `tenure failover \
+                 {service} --to NODE`"
+            ),
+            Hold::FirstNotNamed { service } => write!(
+                f,
+                "name the first primary: `tenure failover {service} --to NODE`"
+            ),
+            Hold::RoleNotTaken => {
+                write!(f, "the primary is heard, but has not taken up its role yet")
+            }
+            Hold::NotReported { service, node } => {
+                write!(f, "the agent of {node} does not report {service}")
+            }
+            Hold::Starting { node } => write!(f, "{node} is starting"),
+            Hold::Idle { node, idle } => write!(f, "{node} has not acted as primary for {idle}"),
+            Hold::ServersSilent { node } => {
+                write!(f, "{node} is silent, but so is a majority of the servers")
+            }
+            Hold::LeaseMayRun { node, silent } => write!(
+                f,
+                "{node} has been silent for {silent}, but its lease may still run"
+            ),
+            Hold::NoOtherAgent { service } => write!(
+                f,
+                "no other agent reports {service}: no instance could take over"
+            ),
+            Hold::StillLinked { node, replicas } => write!(
+                f,
+                "a new agent process of {node} says that the instance is gone, but still linked \
+                 to it: {}",
+                join(replicas, ", ")
+            ),
+            Hold::AgentSilent {
+                node,
+                silent,
+                replicas,
+                grace,
+            } => write!(
+                f,
+                "the agent of {node} has been silent for {silent}, but its instance answers {}; \
+                 it is given {grace}",
+                join(replicas, ", ")
+            ),
+            Hold::MayLiveOnPledges { service, node } => write!(
+                f,
+                "the lease of {node} has expired, but {node} may live on pledges: no other \
+                 in-sync member has answered that it pledges nothing; if {node} is off, use \
+                 `tenure failover {service} --fenced`"
+            ),
+            Hold::NotProven {
+                service, gap, loss, ..
+            } => write!(f, "{gap}; {}", advice(service, gap, *loss)),
+            Hold::NoCandidate { excluded } => match excluded.as_slice() {
+                [] => write!(f, "there is no other instance"),
+                all => f.write_str(&join(all, "; ")),
+            },
+            Hold::NoOtherInstance { service, node } => {
+                write!(f, "{node} has no other instance of {service}")
+            }
+            Hold::NoSuchNode { node } => write!(f, "there is no node {node}"),
+            Hold::NoInstance { service, node } => {
+                write!(f, "node {node} has no instance of {service}")
+            }
+            Hold::Unfit { node, why } => {
+                if *why == PassedOver::NoAnswer {
+                    write!(f, "{node} {why}")
+                } else {
+                    write!(f, "{node}: {why}")
+                }
+            }
+            Hold::AlreadyPrimary { node } => write!(f, "{node} is the primary"),
+            Hold::NotRunning { node } => write!(
+                f,
+                "the agent of {node} is silent, or its instance does not run; start them and \
+                 try again"
+            ),
+            Hold::NotServing { service, node } => write!(
+                f,
+                "{node} does not serve as primary now; `tenure failover {service}` replaces it"
+            ),
+            Hold::AntiFlap {
+                service,
+                epoch,
+                left,
+            } => write!(
+                f,
+                "the failover to epoch {epoch} has not been acknowledged; `tenure ack \
+                 {service}` allows another one now, otherwise in {left}"
+            ),
+            Hold::Paused { scope, reason } => {
+                write!(f, "for {scope}: {reason}; resume it, or act by hand")
+            }
+            Hold::PinnedUp { node, reason } => write!(f, "{node} is pinned up: {reason}"),
+            Hold::NoQuorum => write!(f, "this leader has not heard from a quorum lately"),
+            Hold::Busy { service, activity } => {
+                write!(f, "the primary of {service} is being changed: {activity}")
+            }
+            Hold::FailoverOvertaken => write!(f, "the primary was changed meanwhile"),
+            Hold::SwitchoverOvertaken => write!(f, "the primary was changed meanwhile"),
+            Hold::SwitchoverTimedOut {
+                from,
+                to,
+                step,
+                waited,
+            } => write!(
+                f,
+                "{} within {waited}; {from} goes on",
+                missed(*step, from, to)
+            ),
+            Hold::WentAway { node } => write!(f, "{node} went away meanwhile"),
+            Hold::NotLeading => write!(f, "another server leads now, or none does; ask again"),
+            Hold::NotCommitted { reject } => reject.fmt(f),
+        }
+    }
+}
+
+/// What an operator can do if no other instance will complete the proof.
+fn advice(service: &ServiceName, gap: &Gap, loss: LossPolicy) -> String {
+    let first = "look at what there is before you";
+    if matches!(gap, Gap::HistoriesDiffer { .. }) {
+        "compare them, and choose with a policy that allows loss".to_owned()
+    } else if loss == LossPolicy::Never {
+        format!("{first} allow loss by `tenure service update {service} --loss available`")
+    } else {
+        format!("{first} use `tenure failover {service} --accept-loss`")
+    }
+}
+
+fn missed(step: SwitchoverStep, from: &NodeName, to: &NodeName) -> String {
+    match step {
+        SwitchoverStep::Approach => format!("{to} did not come near"),
+        SwitchoverStep::Quiesce => format!("{from} did not hold its writes back"),
+        SwitchoverStep::CatchUp | SwitchoverStep::Verify => format!("{to} did not catch up"),
+        SwitchoverStep::Fence => format!("{from} did not confirm its fence"),
+    }
+}
+
+impl Display for Gap {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::HistoriesDiffer {
+                histories,
+                primary_known,
+            } => write!(
+                f,
+                "{histories} different histories among those heard from, and {}",
+                if *primary_known {
+                    "none is the old primary's"
+                } else {
+                    "the old primary's is not known"
+                }
+            ),
+            Self::NoWriteAcks => write!(
+                f,
+                "write_acks is 0: an acknowledged write may be on the old primary alone"
+            ),
+            Self::TooFewHeard {
+                heard,
+                members,
+                more_than,
+                missing,
+            } => write!(
+                f,
+                "{heard} of {members} who may hold an acknowledged write were heard from, more \
+                 than {more_than} are needed; missing: {}",
+                join(missing, ", ")
+            ),
+            Self::OnlyPrimaryInSync => write!(f, "only the old primary was in sync"),
+            Self::NoneInSyncHeard { missing } => write!(
+                f,
+                "no other in-sync instance was heard from; missing: {}",
+                join(missing, ", ")
+            ),
+            Self::AheadButUnfit { node, best, why } => {
+                write!(f, "{node} is ahead of {best} and cannot take over: {why}")
+            }
+            Self::HistoryLost { best } => write!(
+                f,
+                "no instance heard from has the old primary's history; {best} would come first"
+            ),
+            Self::Restarted { best } => {
+                write!(f, "{best} was restarted, and has not caught up since")
+            }
+        }
+    }
+}
+
+impl Display for Missing {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self.restarted {
+            true => write!(f, "{} (restarted, not caught up since)", self.node),
+            false => self.node.fmt(f),
+        }
+    }
+}
+
+impl Display for Excluded {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.node, self.why)
+    }
+}
+
+impl Display for HoldCode {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Nothing => "nothing to do",
+            Self::NotThatKind => "not a service with a primary",
+            Self::NoPrimary => "no primary was ever chosen",
+            Self::Watching => "watching",
+            Self::NotFenced => "not fenced yet",
+            Self::NotProven => "completeness not proven",
+            Self::NoCandidate => "no candidate",
+            Self::NotThatOne => "that instance cannot take over",
+            Self::AntiFlap => "a failover happened a short while ago",
+            Self::Paused => "automation is paused",
+            Self::Pinned => "pinned",
+            Self::Storm => "too much was lost at once",
+            Self::SelfDoubt => "the leader has no quorum",
+            Self::Busy => "another change is under way",
+            Self::Aborted => "taken back",
+            Self::NotLeading => "this server does not lead",
+            Self::AgentGrace => "the agent may come back",
+            Self::NotCommitted => "not committed",
+            Self::Unguarded => "the primary serves, but no other instance could take over",
+        })
+    }
+}
