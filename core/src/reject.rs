@@ -4,7 +4,7 @@ mod detail;
 
 pub use detail::Detail;
 
-use crate::{Note, Subject};
+use crate::Subject;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -128,19 +128,6 @@ pub struct RejectValues {
     #[n(3)] pub detail: Option<Detail>,
     /// Which command of a batch was rejected, counted from 0.
     #[n(4)] pub step: Option<u64>,
-}
-
-/// Shortens a text to the length of a note, and replaces control characters by spaces.
-pub(crate) fn note(text: &str) -> Note {
-    let clean = |c: char| if c.is_control() { ' ' } else { c };
-    let mut kept = String::new();
-    for c in text.chars().map(clean) {
-        if kept.len().saturating_add(c.len_utf8()) > crate::limits::NOTE_BYTES_MAX {
-            break;
-        }
-        kept.push(c);
-    }
-    Note::new(&kept).unwrap_or_default()
 }
 
 impl Reject {

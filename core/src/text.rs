@@ -80,6 +80,13 @@ impl Note {
         check(text, NOTE_BYTES_MAX).map(|()| Self(text.into()))
     }
 
+    /// Takes any text: replaces control characters by spaces, and cuts the text at 512 bytes.
+    #[must_use]
+    pub fn truncated(text: &str) -> Self {
+        let clean = text.replace(char::is_control, " ");
+        Self(clean[..clean.floor_char_boundary(NOTE_BYTES_MAX)].into())
+    }
+
     /// The remark as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
@@ -249,6 +256,12 @@ impl From<Endpoint> for String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn any_text_is_cut_to_a_valid_note() {
+        assert_eq!(Note::truncated("a\nb").as_str(), "a b");
+        assert_eq!(Note::truncated(&"€".repeat(200)).as_str(), "€".repeat(170));
+    }
 
     #[test]
     fn endpoints_are_host_and_port() {

@@ -28,7 +28,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use tenure_core::agent::{Action, Feat, Observation};
-use tenure_core::{CopyOrder, Endpoint, Held, Note, ServiceName};
+use tenure_core::{CopyOrder, Endpoint, Held, ServiceName};
 
 /// The future of a driver's call. After it was dropped, the driver is ready for the next call.
 pub type Doing<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -116,17 +116,4 @@ pub fn parse(
             "driver = {kind:?} is not known: use \"mysql\", \"redis\", \"command\" or \"peer\""
         ))),
     }
-}
-
-/// Makes a remark of a text: replaces control characters, and cuts the text at the longest length of a
-/// remark.
-fn note(text: &str) -> Note {
-    let mut kept = String::new();
-    for letter in text.chars().map(|c| if c.is_control() { ' ' } else { c }) {
-        if kept.len() + letter.len_utf8() > tenure_core::limits::NOTE_BYTES_MAX {
-            break;
-        }
-        kept.push(letter);
-    }
-    Note::new(&kept).unwrap_or_default()
 }

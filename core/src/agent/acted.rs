@@ -25,7 +25,7 @@ impl Agent {
         match result {
             Ok(feat) => instance.did(next, running.what, running.ballot, feat),
             Err(why) => {
-                instance.seen.note = crate::reject::note(&why);
+                instance.seen.note = crate::Note::truncated(&why);
                 if matches!(running.what, Action::Probe { .. }) {
                     instance.sees_primary = None;
                 }

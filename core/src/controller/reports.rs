@@ -7,8 +7,8 @@ use super::{
     service::View,
 };
 use crate::{
-    Command, Health, Instance, Member, Millis, Moment, NodeId, Report, ServiceName,
-    limits::BATCH_COMMANDS_MAX, reject::note,
+    Command, Health, Instance, Member, Millis, Moment, NodeId, Note, Report, ServiceName,
+    limits::BATCH_COMMANDS_MAX,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -88,7 +88,7 @@ impl Reports {
                 report: Report {
                     health: Health::Unknown,
                     role: None,
-                    note: note("its node is not heard from"),
+                    note: Note::truncated("its node is not heard from"),
                     ..instance.report.clone()
                 },
             };

@@ -6,7 +6,7 @@ use tenure_core::agent::{Observation, Observed};
 use tenure_core::copies::Checksum;
 use tenure_core::{Attributes, Health, Held, Millis, Note, Position, Presence, Rejoin};
 
-use super::super::{Capacity, DriverError, note};
+use super::super::{Capacity, DriverError};
 
 /// The words that a value may be, and what each stands for.
 type Words<T, const N: usize> = [(&'static str, T); N];
@@ -143,7 +143,7 @@ impl Answer {
                 ("diverged", diverged),
             ],
         )?;
-        let tail = note(self.get("tail").unwrap_or_default());
+        let tail = Note::truncated(self.get("tail").unwrap_or_default());
         Ok(rejoin.map(|rejoin| (rejoin, tail)))
     }
 
@@ -239,7 +239,7 @@ impl Answer {
             role: self.role(presence)?,
             position: self.position()?,
             stalled: Millis(self.number("stalled_ms")?.unwrap_or(0)),
-            note: note(self.get("note").unwrap_or_default()),
+            note: Note::truncated(self.get("note").unwrap_or_default()),
             attributes: self.attributes()?,
         };
         Ok((seen, self.number("pid")?))

@@ -75,14 +75,14 @@ mod settings;
 use std::sync::Arc;
 
 use tenure_core::agent::{Action, Feat, Observation, Observed};
-use tenure_core::{Attributes, Health, Millis, Presence};
+use tenure_core::{Attributes, Health, Millis, Note, Presence};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::pid::LocalProcess;
 use super::presence::PresenceTeller;
 use super::run::{CommandSpec, run};
-use super::{ConfigError, CopyStore, Doing, Driver, DriverError, InstanceAt, PresenceWatch, note};
+use super::{ConfigError, CopyStore, Doing, Driver, DriverError, InstanceAt, PresenceWatch};
 use answer::Answer;
 use settings::Settings;
 
@@ -260,7 +260,7 @@ fn unanswered(error: &DriverError) -> Observation {
         role: Observed::Nothing,
         position: None,
         stalled: Millis(0),
-        note: note(&error.to_string()),
+        note: Note::truncated(&error.to_string()),
         attributes: Attributes::default(),
     }
 }

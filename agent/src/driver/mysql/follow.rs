@@ -8,7 +8,6 @@ use tenure_core::agent::Feat;
 use tenure_core::{Endpoint, Epoch, Note, Rejoin};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::super::note;
 use super::connection::{Answers, host_and_port};
 use super::dialect::Dialect;
 use super::errant::ErrantTransactions;
@@ -103,7 +102,8 @@ impl Mysql {
         self.verdict = None;
         self.upkeep.is_misattached = false;
         let lost = matches!(rejoin, Rejoin::Ahead | Rejoin::Diverged);
-        let told: Option<(Rejoin, Note)> = (was_primary || lost).then(|| (rejoin, note(&tail)));
+        let told: Option<(Rejoin, Note)> =
+            (was_primary || lost).then(|| (rejoin, Note::truncated(&tail)));
         Ok(Feat::Follows(told))
     }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use tenure_core::{Endpoint, Epoch, Note, Rejoin};
 
-use super::super::note;
 use super::super::store::OnDiverged;
 use super::dialect::Dialect;
 use super::errant::ErrantTransactions;
@@ -235,7 +234,7 @@ impl Mysql {
     /// late.
     pub(super) fn verdict_to_tell(&mut self) -> Option<(Rejoin, Note)> {
         let verdict = self.verdict.take();
-        verdict.map(|(rejoin, tail)| (rejoin, note(&tail)))
+        verdict.map(|(rejoin, tail)| (rejoin, Note::truncated(&tail)))
     }
 
     /// Marks the instance as a new store, to which notes about the old one do not apply. It is a replica, and

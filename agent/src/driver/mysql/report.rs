@@ -6,7 +6,6 @@ use std::time::Duration;
 use tenure_core::agent::{Observation, Observed};
 use tenure_core::{Attributes, Health, Note, Position, Presence};
 
-use super::super::note;
 use super::Mysql;
 use super::observe::Look;
 use super::status::{Replica, Replication};
@@ -31,7 +30,7 @@ impl Mysql {
         warnings.extend(look.seen.unsafe_settings.iter().cloned());
         warnings.extend(self.upkeep.remarks());
         warnings.extend(self.careless.then(careless));
-        let warning = (!warnings.is_empty()).then(|| note(&warnings.join("; ")));
+        let warning = (!warnings.is_empty()).then(|| Note::truncated(&warnings.join("; ")));
         let mut trouble: Vec<String> = verdict.why.into_iter().collect();
         trouble.extend(self.gap_told());
         trouble.extend(alone.clone());
@@ -65,7 +64,7 @@ impl Mysql {
             role,
             position: self.last_position(),
             stalled: verdict.stalled,
-            note: note(&trouble.join("; ")),
+            note: Note::truncated(&trouble.join("; ")),
             attributes,
         }
     }

@@ -4,11 +4,11 @@ mod check;
 mod settings;
 
 use tenure_core::agent::{Action, Feat, Observation, Observed};
-use tenure_core::{Attributes, Health, Millis, Presence};
+use tenure_core::{Attributes, Health, Millis, Note, Presence};
 use tokio::time::Instant;
 
 use super::presence::PresenceTeller;
-use super::{ConfigError, Doing, Driver, DriverError, InstanceAt, PresenceWatch, note};
+use super::{ConfigError, Doing, Driver, DriverError, InstanceAt, PresenceWatch};
 use check::{Checked, Failed};
 use settings::Settings;
 
@@ -122,7 +122,7 @@ impl Peer {
             role: Observed::Peer,
             position: None,
             stalled: Millis(0),
-            note: note(self.latest.failure.as_deref().unwrap_or_default()),
+            note: Note::truncated(self.latest.failure.as_deref().unwrap_or_default()),
             attributes: Attributes::new(load.into_iter().collect()).unwrap_or_default(),
         }
     }

@@ -7,7 +7,6 @@ use redis::{Pipeline, Value};
 use tenure_core::agent::Feat;
 use tenure_core::{Endpoint, Epoch, Note, Rejoin};
 
-use super::super::note;
 use super::super::store::OnDiverged;
 use super::attach::PrimaryStatus;
 use super::connection::host_and_port;
@@ -72,7 +71,8 @@ impl Redis {
         self.attach(epoch, &primary, &theirs).await?;
         self.supervisor.fence_due = false;
         let lost = matches!(rejoin, Rejoin::Ahead | Rejoin::Diverged);
-        let told: Option<(Rejoin, Note)> = (was_primary || lost).then(|| (rejoin, note(&tail)));
+        let told: Option<(Rejoin, Note)> =
+            (was_primary || lost).then(|| (rejoin, Note::truncated(&tail)));
         Ok(Feat::Follows(told))
     }
 

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use redis::Pipeline;
 use tenure_core::agent::{Observation, Observed};
-use tenure_core::{Attributes, Health, Presence};
+use tenure_core::{Attributes, Health, Note, Presence};
 use tokio::time::Instant;
 
-use super::super::note;
 use super::super::pid::{LocalProcess, has_run_for};
 use super::answer::Answers;
 use super::config_file::Restart;
@@ -236,7 +235,7 @@ impl Redis {
             role: seen.role(self.assigned),
             position: seen.replication.position(self.was_primary()),
             stalled: verdict.stalled,
-            note: note(&said.join("; ")),
+            note: Note::truncated(&said.join("; ")),
             attributes: Attributes::new(attributes.collect()).unwrap_or_default(),
         }
     }

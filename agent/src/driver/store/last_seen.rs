@@ -8,10 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use tenure_core::agent::{Action, Observation, Observed};
-use tenure_core::{Health, Presence, ServiceName};
+use tenure_core::{Health, Note, Presence, ServiceName};
 use tokio::time::Instant;
 
-use super::super::note;
 use super::super::pid::{self, Work};
 use super::{Persisted, StateFile, StoreError};
 
@@ -137,12 +136,18 @@ impl LastSeen {
         };
         if let Some(last) = self.last.as_ref().filter(|_| self.exits == exits) {
             let (role, position) = (last.role, last.position.clone());
-            return Some(Observation::unseen(last.run, role, position, note(&why)));
+            return Some(Observation::unseen(
+                last.run,
+                role,
+                position,
+                Note::truncated(&why),
+            ));
         }
         // After an agent restart the role is unknown here. The core remembers it for this process.
         let known = self.known.latest().filter(|_| exits == 0)?;
         let lives = pid::work(&known.process).is_some();
-        lives.then(|| Observation::unseen(known.run, Observed::Nothing, None, note(&why)))
+        lives
+            .then(|| Observation::unseen(known.run, Observed::Nothing, None, Note::truncated(&why)))
     }
 
     /// Whether the instance does not answer because its process is busy, for example with one long command. A
@@ -171,7 +176,7 @@ pub(in super::super) fn warn(seen: &mut Observation, warning: Option<String>) {
     };
     let said = [warning.as_str(), seen.note.as_str()];
     let said: Vec<&str> = said.into_iter().filter(|it| !it.is_empty()).collect();
-    seen.note = note(&said.join("; "));
+    seen.note = Note::truncated(&said.join("; "));
     if seen.health == Health::Healthy {
         seen.health = Health::Degraded;
     }

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use tenure_core::agent::{Action, Observation};
-use tenure_core::{Endpoint, Epoch, Health, Millis, Position, Presence};
+use tenure_core::{Endpoint, Epoch, Health, Millis, Note, Position, Presence};
 use tokio::time::{Instant, sleep};
 
+use super::super::DriverError;
 use super::super::presence::{PresenceTeller, PresenceWatch};
 use super::super::run::{CommandSpec, run};
 use super::super::start::Starter;
-use super::super::{DriverError, note};
 use super::exit::ExitWatch;
 use super::probe::Probe;
 use super::{Address, Canary, LastSeen, ProcessSettings, StoreError, Writer};
@@ -189,7 +189,7 @@ impl Supervisor {
             health: Health::Failing,
             position: self.position.clone(),
             stalled,
-            note: note(why),
+            note: Note::truncated(why),
             ..Observation::nothing()
         }
     }
