@@ -119,6 +119,12 @@ fn choosing_a_primary() {
                 None,
             ),
         ),
+    ]);
+}
+
+#[test]
+fn choosing_a_primary_that_does_not_exist() {
+    table([
         (
             "no instance there",
             set_primary("safe", 3, 1),
