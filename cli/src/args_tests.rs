@@ -85,7 +85,7 @@ fn all_refused(table: &[(&str, ErrorKind)]) {
 }
 
 #[test]
-fn lines_that_make_no_sense_are_refused() {
+fn invalid_command_lines_are_refused() {
     let table = [
         (
             "tenure",
@@ -193,7 +193,7 @@ fn what_operators_mistype_is_refused() {
 }
 
 #[test]
-fn shared_arguments_stand_anywhere() {
+fn global_arguments_work_in_any_position() {
     for line in [
         "tenure --json --server h:1,h:2 status",
         "tenure status --server h:1 --server h:2 --json",

@@ -224,7 +224,7 @@ mod tests {
     use clap::Parser;
 
     #[test]
-    fn what_is_not_known_is_told_from_what_was_refused() {
+    fn unknown_outcomes_are_distinguished_from_refusals() {
         let refused = |reason| Error::Refused {
             reason,
             detail: "x".to_owned(),
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hold_is_told_as_one() {
+    fn a_hold_is_reported_as_a_hold() {
         let held = Failure::from(Error::Refused {
             reason: Refusal::Held { code: 5 },
             detail: "db-1 may still take writes".to_owned(),

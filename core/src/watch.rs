@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cursor_reads_on_without_gap_or_is_told() {
+    fn a_cursor_reads_without_a_gap_or_gets_compacted() {
         let ring = ring();
         assert_eq!(
             ring.after(Revision(11), 9),

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_kind_or_name_is_named() {
+    fn an_invalid_kind_or_name_is_refused_with_the_field() {
         for kind in [0, -1, 99] {
             let error = parse_filter(&[3, kind], &[]).unwrap_err();
             assert_eq!(error.field, "kinds[1]");

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hold_is_told_by_number_and_sentence() {
+    fn a_hold_carries_its_number_and_sentence() {
         let why = "the primary was changed meanwhile";
         let sent = held(&Hold::SwitchoverOvertaken);
         assert_eq!(sent.detail, "taken back: the primary was changed meanwhile");
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn other_statuses_hold_none() {
+    fn other_statuses_carry_no_refusal() {
         let foreign = RpcStatus {
             code: 14,
             message: String::new(),

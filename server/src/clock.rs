@@ -97,14 +97,14 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_is_as_old_as_it_was_said_to_be() {
+    fn conversion_keeps_the_age_of_a_moment() {
         let mut clock = clock();
         clock.compare(Moment(1_500_000), at(1_000));
         assert_eq!(clock.convert(at(970)), Some(Moment(1_470_000)));
     }
 
     #[test]
-    fn what_was_timed_before_the_machine_slept_is_not_converted() {
+    fn an_instant_from_before_a_suspend_is_not_converted() {
         let mut clock = clock();
         clock.compare(Moment(1_500_000), at(1_000));
         // Three seconds of sleep.
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_was_stopped_between_two_looks_makes_moments_earlier() {
+    fn a_stall_between_two_clock_reads_makes_moments_earlier() {
         let mut clock = clock();
         // The second clock was read 200 ms late, so the comparison changes nothing.
         clock.compare(Moment(1_500_000), at(1_200));

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_lack_of_files_is_waited_out() {
+    fn only_a_lack_of_file_descriptors_is_retried() {
         let mut tried = 0;
         let opened = wait_for_free_file(|| {
             tried += 1;

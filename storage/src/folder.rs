@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_interrupted_creation_leaves_is_taken_over() {
+    fn an_interrupted_creation_is_completed() {
         let temp = tempfile::tempdir().expect("temp");
         fs::create_dir(temp.path().join(LOG)).expect("log");
         fs::write(temp.path().join(IDENTITY.new), b"TENU").expect("torn");

@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_who_listens_on_the_port_is_it() {
+    async fn only_the_process_that_listens_on_the_port_matches() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let own = i32::try_from(std::process::id()).unwrap();

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn only_its_own_whole_identity_is_taken() {
+    fn only_an_intact_and_matching_identity_is_accepted() {
         let place = tempfile::tempdir().unwrap();
         let folder = Folder::open(place.path()).unwrap();
         let read = || Identity::read(&folder, "site-1", "db-1");
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn the_machine_tells_its_boots_apart() {
+    fn the_boot_id_is_stable() {
         let boot = boot_id().unwrap();
         assert_eq!(boot.len(), 36, "{boot}");
         assert_eq!(boot_id().unwrap(), boot);

@@ -89,7 +89,7 @@ mod tests {
     use tenure_core::Cause;
 
     #[test]
-    fn only_failovers_that_nobody_has_noted_are_left() {
+    fn only_unacknowledged_failovers_are_left() {
         let at = |epoch| Receipt {
             epoch: Epoch(epoch),
             ..failover()

@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_can_be_set() {
+    fn every_shown_setting_can_be_set() {
         let other = Automation {
             fast_heartbeat: Millis(50),
             fast_lease: Millis(1_500),
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused_with_a_sentence() {
+    fn invalid_values_are_refused_with_a_sentence() {
         let table = [
             (
                 "fast_lease",

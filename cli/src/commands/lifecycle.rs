@@ -220,7 +220,7 @@ mod tests {
     };
 
     #[test]
-    fn what_has_not_moved_is_told_with_its_reason() {
+    fn a_service_that_did_not_move_is_shown_with_the_reason() {
         let name = |text: &str| ServiceName::new(text).unwrap();
         let hold = Hold::NoCandidate {
             excluded: vec![Excluded {

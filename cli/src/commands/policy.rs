@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused_with_a_sentence() {
+    fn invalid_values_are_refused_with_a_sentence() {
         let table = [
             (
                 Kind::Peers,

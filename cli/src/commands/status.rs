@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_healthy_cluster_is_told_in_one_line() {
+    fn a_healthy_cluster_takes_one_line() {
         let (exit, text) = golden(vec![server(1, true, true), server(2, false, true)], true);
         let wanted = "\
 OK: cluster dev, server 1 leads in term 4, revision 88; 11 nodes, 9 services, 24 instances
@@ -317,7 +317,7 @@ SERVER  API             ROLE      TERM  APPLIED  BEHIND  PID
     }
 
     #[test]
-    fn what_is_wrong_decides_the_exit_code() {
+    fn the_findings_decide_the_exit_code() {
         let (warned, text) = golden(vec![server(1, true, true), server(3, false, false)], true);
         let wanted = "\
 WARNING: cluster dev, server 1 leads in term 4, revision 88; 11 nodes, 9 services, 24 instances

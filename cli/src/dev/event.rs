@@ -270,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lost_leader_is_told_with_the_gap() {
+    fn a_lost_leader_is_reported_with_the_gap() {
         let event = Event::Leads {
             server: 2,
             pid: Some(7),
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_died_is_its_agents_business() {
+    fn a_dead_store_is_left_to_its_agent() {
         let event = Event::Died {
             who: Who::Store(Kind::Redis, "db-1"),
             pid: 7,

@@ -302,7 +302,7 @@ mod tests {
     use crate::dev::event::{Event, Who};
 
     #[test]
-    fn a_long_command_is_one_to_the_shell() {
+    fn a_wrapped_command_is_still_one_shell_command() {
         let command =
             "tenure --server 127.0.0.1:8352,127.0.0.1:8354 set-primary redis-server --to db-2";
         let rows = broken(command, 60);

@@ -148,7 +148,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn the_fixed_ports_are_those_that_are_asked_by_default() {
+    fn the_fixed_ports_match_the_default_servers() {
         let default: Vec<String> = (1..=3)
             .map(|server| Ports::fixed(server).api().to_string())
             .collect();

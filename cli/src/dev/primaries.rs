@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failover_is_told_in_order_and_once() {
+    fn a_failover_is_reported_in_order_and_once() {
         let stores = BTreeMap::from([("db-1", 11), ("db-2", 12)]);
         let mut primaries = Primaries::of(Kind::Redis);
         let begun = primaries.look(&seen(1, 1, 1), &stores, AT);
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_receipt_without_confirmation_is_told_after_a_while() {
+    fn an_unconfirmed_receipt_is_reported_after_a_while() {
         let mut primaries = Primaries::of(Kind::Redis);
         primaries.look(&seen(1, 1, 1), &BTreeMap::new(), AT);
         let mut now = seen(2, 2, 1);
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn trouble_is_told_when_nothing_is_acknowledged_for_a_while_or_something_is_lost() {
+    fn stalled_or_lost_writes_are_reported() {
         let mut primaries = Primaries::of(Kind::Redis);
         let mut seen = Seen::default();
         seen.traffic.last = Some(AT);

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_pasted_is_one_word_to_the_shell() {
+    fn a_quoted_argument_is_one_shell_word() {
         let table = [
             ("target/release/tenure", "target/release/tenure"),
             ("/my programs/tenure", "'/my programs/tenure'"),

@@ -52,7 +52,7 @@ fn died(server: u64) -> Event {
 }
 
 #[test]
-fn a_lost_leader_is_told_once_writes_go_on_and_were_looked_for() {
+fn a_lost_leader_is_reported_once_writes_resume_and_are_checked() {
     let mut view = view();
     assert_eq!(view.look(&seen(1, 3, &[]), ms(100)), []);
     assert_eq!((view.leader, view.leader_pid()), (Some(1), Some(100)));
@@ -91,7 +91,7 @@ fn a_lost_leader_is_told_once_writes_go_on_and_were_looked_for() {
 
 /// Otherwise the view would say nothing of the time without writes.
 #[test]
-fn a_lost_leader_that_leads_again_is_told_too() {
+fn a_lost_leader_that_leads_again_is_reported_too() {
     let mut view = view();
     view.look(&seen(1, 3, &[]), ms(100));
     view.happened(died(1), ms(1_000));
@@ -163,7 +163,7 @@ fn a_silent_leader_is_lost_too() {
 }
 
 #[test]
-fn trouble_of_the_writer_is_told_once() {
+fn trouble_of_the_writer_is_reported_once() {
     let mut view = view();
     let mut now = seen(1, 3, &[]);
     now.written.trouble = Some("no quorum".to_owned());

@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gaps_are_told_from_ordinary_pauses() {
+    fn gaps_are_distinguished_from_ordinary_pauses() {
         let ms = Duration::from_millis;
         let mut written = Written::default();
         assert!(

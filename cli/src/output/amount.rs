@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_are_told_in_units_that_fit() {
+    fn amounts_are_shown_in_fitting_units() {
         let table = [
             (0, "0 B"),
             (1_023, "1023 B"),

@@ -6,7 +6,7 @@ use tenure_garble::{frugally, garbled_text};
 
 proptest! {
     #[test]
-    fn a_topology_is_taken_or_refused_by_name(text in garbled_text(Just(EXAMPLE.to_owned()).boxed())) {
+    fn a_topology_is_accepted_or_refused_with_the_file_name(text in garbled_text(Just(EXAMPLE.to_owned()).boxed())) {
         // The TOML parser needs more memory than the wire decoders. That is safe: the input is an operator's
         // file.
         if let Err(refused) = frugally(64 * text.len(), || parse("topology.toml", &text)) {

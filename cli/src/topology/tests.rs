@@ -32,7 +32,7 @@ fn the_example_has_eleven_nodes_in_four_tiers() {
 }
 
 #[test]
-fn what_is_left_out_has_its_default() {
+fn omitted_keys_have_defaults() {
     let text = "[nodes.a]\n[services.s]\nkind = \"primary\"\nreplicas = 0\n[services.s.instances]\na = \"h:1\"\n";
     let topology = parse("t.toml", text).unwrap();
     let node = topology.nodes.values().next().unwrap();
@@ -180,7 +180,7 @@ fn errors_about_instances_name_what_would_be_right() {
 }
 
 #[test]
-fn what_is_no_toml_is_told_with_its_line() {
+fn invalid_toml_is_reported_with_its_line() {
     let error = parse("t.toml", "[nodes.a]\nzone = \n")
         .unwrap_err()
         .to_string();

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_chosen_of_none_and_the_only_one_always() {
+    fn an_empty_list_gives_no_peer_and_a_single_peer_is_always_chosen() {
         assert!(choose(&[], None, Instant::now(), &mut || 1).is_none());
         let one = [peer(1, "a", 90, 100)];
         assert_eq!(chosen(&one, "a", 10, false), [(1, 10)].into());
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_own_zone_comes_first_as_long_as_somebody_stands_there() {
+    fn the_local_zone_comes_first_while_it_has_a_usable_peer() {
         let ejection = Ejection {
             failures: 1,
             first: Duration::from_secs(60),

@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn what_went_between_the_parts_of_a_snapshot_is_gone() {
+    fn a_record_removed_between_parts_of_a_snapshot_is_gone() {
         let mut cursor = Cursor::default();
         cursor.take(snapshot(7, true, false)).unwrap();
         let gone = vec![v1::Key {
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn portions_of_a_revision_are_told_as_one() {
+    fn parts_of_a_revision_are_delivered_as_one_event() {
         let mut cursor = Cursor::default();
         cursor.take(snapshot(7, true, true)).unwrap();
         assert_eq!(cursor.take(portion(9, 1, true)).unwrap(), None);

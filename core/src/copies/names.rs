@@ -174,7 +174,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn it_finds_and_orders_what_an_ordered_map_does() {
+    fn names_behave_like_an_ordered_map() {
         let (mut slab, mut names) = (Slab::default(), Names::default());
         let mut model: BTreeMap<String, u32> = BTreeMap::new();
         let mut seed = 1_u64;

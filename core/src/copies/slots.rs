@@ -157,7 +157,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn it_holds_what_an_ordered_set_holds() {
+    fn slots_behave_like_an_ordered_set() {
         let (mut set, mut model) = (SlotSet::default(), BTreeSet::new());
         let mut seed = 1_u64;
         for step in 0..40_000_u32 {

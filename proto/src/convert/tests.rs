@@ -95,7 +95,7 @@ fn every_command_comes_back_as_it_was() {
 }
 
 #[test]
-fn what_servers_tell_each_other_has_no_message() {
+fn commands_between_servers_have_no_api_message() {
     let admit = Command::AdmitServer {
         id: ServerId(1),
         raft: endpoint(),

@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn the_level_is_raised_to_what_every_server_has_said_it_understands() {
+    fn the_level_rises_to_the_highest_that_all_servers_support() {
         let levels = |levels: &'static [Option<u32>]| {
             move |id: ServerId| levels[usize::try_from(id.0).unwrap() - 1]
         };

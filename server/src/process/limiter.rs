@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reserve_is_kept_of_any_number_of_files() {
+    fn every_file_limit_keeps_a_reserve() {
         for (files, kept) in [
             (256, 128),
             (1_024, 256),

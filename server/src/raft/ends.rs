@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_was_taken_after_the_answer_keeps_nothing_back() {
+    fn an_append_sent_after_the_answer_holds_nothing_back() {
         let mut ends = of(&[append(Some(4), 5)]);
         assert!(ends.answered());
         ends.taken(&append(Some(5), 5));

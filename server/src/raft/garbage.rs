@@ -102,7 +102,7 @@ proptest! {
     }
 
     #[test]
-    fn an_append_that_is_cut_into_parts_is_still_all_of_it(
+    fn a_split_append_keeps_all_entries(
         lengths in prop::collection::vec(0..40_usize, 0..20),
         most in 0..100_usize,
     ) {

@@ -223,7 +223,7 @@ fn a_crash_at_any_step_of_an_adoption_leaves_the_old_image_or_the_new_one() {
 }
 
 #[test]
-fn what_was_received_in_vain_is_cleared_away() {
+fn an_abandoned_snapshot_is_cleared_away() {
     let place = Place::new();
     let image = place.open();
     let (stage, _) = staged(&image, (1..=200).map(|id| node(id, 5)));
@@ -247,7 +247,7 @@ fn what_was_received_in_vain_is_cleared_away() {
 
 /// The error names the row whose bytes were changed, and what is wrong with them.
 #[test]
-fn rows_that_are_not_what_was_written_are_named() {
+fn corrupt_rows_are_named() {
     let place = Place::new();
     let image = place.open();
     image

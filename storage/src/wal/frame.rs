@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_header_of_another_store_is_none_of_ours() {
+    fn a_batch_header_of_another_store_is_refused() {
         let bytes = BatchHead::of(b"body", 5, 4, seed(1)).encode(seed(1));
         assert!(BatchHead::decode(&bytes, seed(1)).is_some());
         assert!(BatchHead::decode(&bytes, seed(2)).is_none());

@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_goes_when_truncated_after_nothing() {
+    fn truncating_after_none_removes_all_entries() {
         let mut index = filled(&[1, 1], 0);
         index.truncate(None);
         assert_eq!((index.last(), index.sizes()), (None, (0, 0, 0)));

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_older_segments_held_may_be_gone_once_purged_or_replaced() {
+    fn older_segments_may_be_missing_once_purged_or_replaced() {
         let at_10 = Checkpoint {
             last: Some(log_id(1, 10)),
             ..Checkpoint::default()

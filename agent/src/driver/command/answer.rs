@@ -287,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_understood_is_said() {
+    fn an_invalid_answer_is_reported() {
         let table = [
             ("observe", "", "role is missing"),
             ("observe", "role", "\"role\" is not key=value"),

@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_right_is_left_alone() {
+    fn correct_accounts_are_left_alone() {
         let found = [account(PROBE), account(ONE)];
         assert!(statements_for(&found, Admitted::All).is_empty());
         assert!(statements_for(&found, Admitted::AsBefore).is_empty());

@@ -252,7 +252,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_two_are_told_apart() {
+    fn mariadb_and_mysql_are_told_apart() {
         let table = [
             (
                 "10.11.19-MariaDB-0+deb12u1-log",
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_for_nobody_is_none() {
+    fn zero_acknowledgements_turn_semi_sync_off() {
         assert!(
             Dialect::MariaDb
                 .semi_sync(0)

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_read_counts_as_missing_data() {
+    fn an_unreadable_file_counts_as_missing_data() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("m.lacks");
         assert_eq!(read(&path), None);

@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn rubbish_is_nothing() {
+    fn invalid_gtids_are_refused() {
         for text in ["0-1", "0-1-2-3", "a-b-c", "0:1-5"] {
             assert_eq!(Gtids::read(Dialect::MariaDb, text), None, "{text}");
         }
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_has_and_the_other_has_not() {
+    fn gtid_sets_are_compared_and_subtracted() {
         let both = mysql(&format!("{A}:1-10:20,{B}:1"));
         let less = mysql(&format!("{A}:3-4:8-10"));
         assert!(both.has_all_of(&less) && !less.has_all_of(&both));

@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_known_to_change_no_data_is_harmless() {
+    fn only_known_statements_count_as_harmless() {
         let table = [
             ("FLUSH PRIVILEGES", true),
             ("flush  privileges\u{1}\u{2}\u{3}\u{4}", true),

@@ -260,7 +260,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn an_old_primary_beside_its_successor() {
+    fn an_old_primary_is_compared_with_its_successor() {
         let one = |gtids| holding(Dialect::MariaDb, &[(1, "")], gtids, "");
         let two = |gtids| holding(Dialect::MariaDb, &[(1, ""), (2, "0-1-50")], gtids, "");
         let table = [
@@ -340,7 +340,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn sets_name_what_is_errant() {
+    fn gtid_sets_identify_errant_transactions() {
         let a = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
         let b = "4e11fa47-71ca-11e1-9e33-c80aa9429562";
         let own = holding(Dialect::MySql, &[], &format!("{a}:1-50,{b}:1-2"), "");

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_that_could_fall_back_is_told() {
+    fn a_wait_that_could_fall_back_is_reported() {
         let weak = SemiSync {
             enabled: true,
             waits: true,

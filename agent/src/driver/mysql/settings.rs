@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_set_is_sensible() {
+    fn unset_keys_have_defaults() {
         let settings = parse("password = 'a'").unwrap();
         assert_eq!(settings.endpoint.as_str(), "10.0.0.1:3306");
         assert_eq!(settings.login.username, "tenure");

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_cannot_leave_its_literal() {
+    fn a_password_cannot_escape_its_literal() {
         assert_eq!(quoted_secret("a'b\\c"), "'a''b\\\\c'");
     }
 }

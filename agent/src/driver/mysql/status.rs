@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn mysql_names_the_same_otherwise() {
+    fn the_column_names_of_mysql_are_read_too() {
         let a = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
         let row = Row::of(&[
             ("replica_io_running", "Connecting"),

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_stuck_until_it_has_applied_something() {
+    fn a_replica_is_stuck_until_it_applies_something() {
         let stopped = seen("No", "no such table", "0-1-7");
         let stuck = Stuck::after(None, &stopped);
         assert_eq!(
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_applied_is_tried_at_intervals() {
+    fn a_stuck_replica_is_retried_at_intervals() {
         let stopped = seen("No", "no such table", "0-1-7");
         let mut stuck = Stuck::after(None, &stopped).unwrap();
         let now = Instant::now();

@@ -66,7 +66,7 @@ fn connector(port: u16) -> Connector {
 
 proptest! {
     #[test]
-    fn what_an_instance_says_is_read_as_far_as_it_makes_sense(
+    fn garbled_info_is_parsed_as_far_as_possible(
         text in garbled_text(said()),
         other in garbled_text(said()),
     ) {
@@ -86,7 +86,7 @@ proptest! {
     }
 
     #[test]
-    fn a_stream_counts_alike_however_it_is_cut(
+    fn a_stream_counts_the_same_however_it_is_split(
         bytes in garbled(stream()),
         cuts in prop::collection::vec(1..30_usize, 1..20),
     ) {

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn beside_a_successor_and_in_one_history() {
+    fn histories_compare_with_a_successor_and_without_a_promotion() {
         use Rejoin::{Ahead, Behind, Diverged, Identical};
         let promoted = Some(("a", 50));
         assert_all(&[
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn after_promotions_of_its_own_and_of_both() {
+    fn histories_compare_after_promotions_on_one_or_both_sides() {
         use Rejoin::{Ahead, Behind, Diverged};
         let promoted = Some(("a", 50));
         let later = Some(("a", 60));

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_set_is_sensible() {
+    fn unset_keys_have_defaults() {
         let settings = parse("").unwrap();
         assert_eq!(settings.endpoint.as_str(), "10.0.0.1:6379");
         assert_eq!(settings.save_dir, PathBuf::from("/nowhere/tails"));

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_misses_is_not_a_change_however_the_stream_is_cut() {
+    fn pings_and_probes_are_no_changes_however_the_stream_is_split() {
         let stream = [
             command(&["SELECT", "0"]),
             command(&["PING"]),

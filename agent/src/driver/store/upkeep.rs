@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repair_is_told_for_a_minute() {
+    fn a_repair_is_reported_for_a_minute() {
         let mut upkeep = Upkeep::default();
         assert_eq!(upkeep.differing(vec![acks(Some("1"))]), []);
         let wrong = upkeep.differing(vec![acks(Some("0")), acks(Some("1"))]);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_store_refuses_is_told_until_it_is_right() {
+    fn a_refused_setting_is_reported_until_it_is_correct() {
         let mut upkeep = Upkeep::default();
         for _ in 0..2 {
             let wrong = upkeep.differing(vec![acks(None)]);

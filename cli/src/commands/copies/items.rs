@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn each_copy_is_told_with_its_state() {
+    fn each_copy_is_shown_with_its_state() {
         let out = Out {
             json: false,
             width: None,

@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_that_is_well_is_told_in_few_lines() {
+    fn a_healthy_service_takes_few_lines() {
         let wanted = "\
 git-server: 3000 items, 3.0 KiB; none lacks copies
   3000 with 3 fresh
@@ -271,7 +271,7 @@ storage-1  a     ok     100     3000   3000   3.0 KiB  1.0 GiB  1 %";
     }
 
     #[test]
-    fn what_lacks_copies_is_told_with_what_is_done_about_it() {
+    fn missing_copies_are_shown_with_their_repair() {
         let mut status = status();
         status.summary.under_replicated = 8;
         status.summary.missing_bytes = 2_048;

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_compared_is_told() {
+    fn copies_that_were_not_compared_are_reported() {
         let mut verify = VerifyStatus {
             running: false,
             copies: 9,

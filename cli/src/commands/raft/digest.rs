@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn only_states_at_one_entry_are_compared() {
+    fn only_states_at_the_same_entry_are_compared() {
         let silent = || DigestShape {
             error: Some("x".to_owned()),
             ..state(0, "")

@@ -238,7 +238,7 @@ redis-server, epoch 5: db-2, in place of db-1; node lost (2000-02-28T23:59:59Z)
     }
 
     #[test]
-    fn what_a_node_says_cannot_move_the_cursor() {
+    fn text_from_a_node_cannot_move_the_cursor() {
         let mut receipt = failover();
         receipt.service = ServiceName::new("redis-server").unwrap();
         receipt.account.evidence = vec![Evidence::Stalled {

@@ -233,7 +233,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_service_is_served_by_a_primary_that_is_well_and_says_so() {
+    fn a_service_is_served_by_a_healthy_confirmed_primary() {
         let says = |role, epoch| Some((role, Epoch(epoch)));
         let table = [
             (Health::Healthy, says(Role::Primary, 4), true),

@@ -196,7 +196,7 @@ mod tests {
     use tenure_core::{Millis, NodeId, Note, Pause, Revision, Scope, Timestamp};
 
     #[test]
-    fn automation_and_pauses_are_told_in_words() {
+    fn automation_and_pauses_are_described_in_words() {
         let before = Record::Automation(Arc::new(Automation::default()));
         let now = Record::Automation(Arc::new(Automation {
             fast_lease: Millis(2_000),

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_example_has_the_instances_where_they_are() {
+    fn the_example_has_the_real_endpoints_of_the_instances() {
         for kind in [Kind::Redis, Kind::Mysql] {
             has_instances(kind);
         }

@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_goes_on_with_what_it_was_made_for() {
+    fn a_folder_keeps_its_kind_of_store() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("redis");
         std::fs::write(&path, "").unwrap();

@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_is_told_with_how_to_install_it() {
+    fn a_missing_program_is_reported_with_how_to_install_it() {
         let why = Mysql::find(Some(Path::new("/nowhere/mariadbd"))).unwrap_err();
         let text = why.sentence;
         assert!(

@@ -222,7 +222,7 @@ mod tests {
 
     #[test]
     #[expect(clippy::zombie_processes, reason = "the node under test waits for it")]
-    fn a_child_comes_and_goes_and_a_stranger_is_nobody() {
+    fn child_processes_are_tracked_and_strangers_are_ignored() {
         let folder = tempfile::tempdir().unwrap();
         let mut node = Node {
             kind: Kind::Redis,

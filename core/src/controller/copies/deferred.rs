@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn services_that_are_tried_again_and_again_hold_up_a_fifth_at_the_most() {
+    fn repeated_failovers_defer_copies_at_most_a_fifth_of_the_time() {
         let for_ever = looked_at(50_000, |_| true).len();
         assert_eq!(for_ever, 400);
         // Services are tried in turn, with gaps between them.

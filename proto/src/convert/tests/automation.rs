@@ -134,7 +134,7 @@ fn bad_commands_on_automation_are_refused_with_the_field() {
 
 /// A newer server may allow more than this build would set.
 #[test]
-fn settings_that_a_server_tells_are_taken_as_they_are() {
+fn settings_from_a_server_are_accepted_unchanged() {
     let told = v1::Automation {
         fast_lease_ms: 1,
         ..v1::Automation::from(&automation(ControlLoss::Fence))

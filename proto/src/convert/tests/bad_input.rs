@@ -346,7 +346,7 @@ fn a_topology_that_names_something_twice_is_refused() {
 }
 
 #[test]
-fn requests_that_cannot_be_are_refused_with_the_field() {
+fn invalid_requests_are_refused_with_the_field() {
     for ((client, sequence, first_incomplete), field) in [
         ((0, 1, 1), "client"),
         ((1, 0, 0), "sequence"),

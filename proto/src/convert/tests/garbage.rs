@@ -129,7 +129,7 @@ proptest! {
     }
 
     #[test]
-    fn every_no(
+    fn rejects_and_holds(
         reject in any_of::<v1::Reason, Reject>(rejects()),
         hold in any_of::<v1::Hold, Hold>(super::operate::holds()),
     ) {

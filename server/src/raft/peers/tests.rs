@@ -37,7 +37,7 @@ fn answer(feature_level: u32) -> pb::HelloResponse {
 }
 
 #[test]
-fn a_server_that_does_not_understand_what_the_cluster_uses_is_refused() {
+fn a_server_below_the_feature_level_of_the_cluster_is_refused() {
     let (_dir, _folder, peers) = peers(Duration::ZERO);
     let welcome = peers
         .check_answerer(2, &answer(1))

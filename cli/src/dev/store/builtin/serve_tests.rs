@@ -68,7 +68,7 @@ async fn a_replica_acknowledges_takes_over_and_the_old_primary_follows() {
 }
 
 #[tokio::test]
-async fn who_waits_when_the_primary_is_fenced_is_not_told_that_it_is_kept() {
+async fn a_write_that_waits_during_a_fence_is_not_acknowledged() {
     let first = instance().await;
     let mut one = Line::connect(&first).await.unwrap();
     said(&mut one, "PROMOTE 1 0").await;

@@ -37,7 +37,7 @@ fn lacks(gap: Gap, change: Change) {
 }
 
 #[test]
-fn what_is_not_proven_can_be_allowed() {
+fn a_policy_can_allow_an_unproven_failover() {
     let mut told = changed(|it| it.of(4).answered = false);
     told.lossless = true;
     for loss in [LossPolicy::Bounded(1), LossPolicy::Available] {
@@ -77,7 +77,7 @@ fn nobody_may_take_over() {
 }
 
 #[test]
-fn those_heard_from_prove_nothing() {
+fn a_failover_is_held_if_the_answers_prove_nothing() {
     lacks(Gap::NoWriteAcks, |it| it.write_acks = 0);
     lacks(one_too_few(2, "n4", false), |it| it.of(4).answered = false);
     lacks(one_too_few(2, "n3", true), |it| {
