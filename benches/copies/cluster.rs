@@ -1,5 +1,5 @@
-//! Three `tenure server` processes with default settings, and a service that stores copies. While nobody attends for its nodes
-//! nothing is lost, and nothing is repaired.
+//! Three `tenure server` processes with default settings, and a service that stores copies. While
+//! its nodes have no sessions, none is lost and nothing is repaired.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -37,7 +37,8 @@ fn command(kind: v1::command::Kind) -> v1::Command {
     v1::Command { kind: Some(kind) }
 }
 
-/// Nodes in ten zones that have joined, and the service on all of them, which waits so long for a lost node.
+/// Commands that join nodes in ten zones, and put the service on all of them. `grace` is the wait
+/// before a repair.
 fn site(nodes: u64, grace: Option<Duration>) -> Vec<v1::Command> {
     let millis = |grace: Duration| u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
     let copies = v1::CopiesPolicy {
@@ -83,7 +84,7 @@ fn site(nodes: u64, grace: Option<Duration>) -> Vec<v1::Command> {
 }
 
 impl Cluster {
-    /// The servers, as members of a process group, once one of them leads.
+    /// Starts the servers in a process group, and waits for a leader.
     pub async fn start(program: &Path, data: &Path, group: i32) -> Result<Self, BenchError> {
         let launcher = Launcher::new(data, Some(group));
         let (processes, apis) = launcher.servers(program, &[Host::LOOPBACK; SERVERS])?;
@@ -97,12 +98,12 @@ impl Cluster {
         format!("http://{}", self.servers[server].1)
     }
 
-    /// Where all of them answer.
+    /// The API addresses of all servers.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.servers.iter().map(|(_, address)| *address).collect()
     }
 
-    /// Whether all of them run.
+    /// Checks that all servers run.
     pub fn check(&mut self) -> Result<(), BenchError> {
         for (process, _) in &mut self.servers {
             process.check()?;
@@ -135,7 +136,7 @@ impl Cluster {
         Err(late("the election of a leader"))
     }
 
-    /// Makes nodes and service. The grace is that of the service; the default where none is given.
+    /// Creates the nodes and the service. Without `grace`, the service has the default grace.
     pub async fn prepare(&self, nodes: u64, grace: Option<Duration>) -> Result<(), BenchError> {
         let mut admin = self.admin(self.leader().await?)?;
         let batch = v1::Batch {
@@ -153,7 +154,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// A checkpoint of a follower with all items, and its restart from it.
+    /// Measures a follower's checkpoint of all items, and its restart from that checkpoint.
     pub async fn checkpoint_and_restart(&mut self, items: u64) -> Result<(), BenchError> {
         let leader = self.leader().await?;
         let server = (leader + 1) % self.servers.len();
@@ -190,7 +191,7 @@ impl Cluster {
         Err(late("all items at a follower"))
     }
 
-    /// Asks one server about items.
+    /// A client for one server's `Copies` API.
     pub fn copies(&self, server: usize) -> Result<CopiesClient<Channel>, BenchError> {
         Ok(CopiesClient::new(channel(&self.address(server))?))
     }
@@ -200,7 +201,7 @@ impl Cluster {
     }
 }
 
-/// How a server sees the items, by what it has applied.
+/// The status of the items, from one server's local state.
 pub async fn status(
     copies: &mut CopiesClient<Channel>,
 ) -> Result<v1::CopiesStatusResponse, BenchError> {
@@ -215,7 +216,8 @@ pub async fn status(
     Ok(told.into_inner())
 }
 
-/// A call waits no longer than a server lets it; the checkpoint goes on, and the next call waits for the rest of it.
+/// Waits for a checkpoint. If a call times out, the checkpoint continues, and the next call waits
+/// for the rest.
 async fn checkpointed(admin: &mut AdminClient<Channel>) -> Result<(), BenchError> {
     let deadline = Instant::now() + CHECKPOINT;
     loop {

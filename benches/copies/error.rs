@@ -1,4 +1,4 @@
-//! What can end the bench.
+//! Errors that end the bench.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tenure_benches::process::ProcessError;
 
-/// What ends the bench. Everything it started is stopped on the way out, so running it again is safe.
+/// An error that ends the bench. The bench stops all its processes first, so a rerun is safe.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
     #[error(transparent)]

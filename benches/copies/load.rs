@@ -13,14 +13,14 @@ use crate::error::BenchError;
 use crate::say;
 
 pub const SERVICE: &str = "git-server";
-/// Items of one call while they are placed, and of a call that locates.
+/// The number of items in one call that places or locates.
 const PER_CALL: usize = 1_000;
 const LOCATING: usize = 8;
 
 /// How long a call is tried again while nobody leads.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Whether a refusal passes by itself.
+/// Whether a refusal is transient.
 fn passes(status: &tonic::Status) -> bool {
     matches!(
         status.code(),
@@ -128,7 +128,8 @@ async fn write(client: &mut CopiesClient<Channel>, items: &[Item]) -> Result<(),
         items: items.iter().map(report).collect(),
         actor: String::new(),
     };
-    // A report that is repeated is one of who caught up: nothing is counted twice, and a change of leader ends no bench.
+    // Retry, so that a change of leader does not end the bench. A repeated report counts nothing
+    // twice.
     let begun = Instant::now();
     let told = loop {
         match client.report(request.clone()).await {
@@ -166,7 +167,7 @@ where
     while let Some(done) = tasks.join_next().await {
         let (of_client, latencies) = done??;
         count += of_client;
-        // Both have the same bounds.
+        // This cannot fail: both histograms have the same bounds.
         let _same = all.add(latencies);
     }
     Ok((count, all))
@@ -180,7 +181,7 @@ fn histogram() -> Histogram<u64> {
 
 fn note(latencies: &mut Histogram<u64>, since: Instant) {
     let micros = u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX);
-    // It grows as needed.
+    // This cannot fail: the histogram grows as needed.
     let _recorded = latencies.record(micros);
 }
 

@@ -1,6 +1,10 @@
-//! Measures services that store copies: memory and planning in the core alone, then updates, locating, checkpoint and restart
-//! with three `tenure server` processes, and whether repair delays a failover of Redis beside the items. Run it in release on a
-//! quiet machine; everything that is started is stopped again.
+//! Measures services that store copies:
+//!
+//! - memory and planning, in the core alone;
+//! - updates, locating, checkpoint and restart, with three `tenure server` processes;
+//! - whether a repair delays a failover of Redis.
+//!
+//! Run it in release on a quiet machine. The bench stops all processes that it starts.
 
 mod cluster;
 mod error;
@@ -36,7 +40,7 @@ enum Part {
 #[derive(Debug, Parser)]
 #[command(name = "copies")]
 struct Options {
-    /// Items at the most: memory is measured at a hundredth, a tenth and all of them.
+    /// The number of items. Memory is also measured at a hundredth and a tenth of it.
     #[arg(long, default_value_t = 1_000_000)]
     items: u64,
     /// Nodes that hold copies.
@@ -45,8 +49,8 @@ struct Options {
     /// Seconds for each load.
     #[arg(long, default_value_t = 10)]
     seconds: u64,
-    /// The core alone, at this many items, in this process: the bench starts itself anew for each size, since memory that was
-    /// freed would be counted wrongly.
+    /// Measure only the core, with this many items. The bench starts a new process for each size,
+    /// because freed memory would distort the figure.
     #[arg(long, hide = true)]
     measure: Option<u64>,
     /// Only this part.
@@ -55,7 +59,7 @@ struct Options {
     /// Failovers in each of the conditions.
     #[arg(long, default_value_t = 20)]
     rounds: u32,
-    /// How long a node takes for what it is ordered, in the failovers.
+    /// How long a node takes for an order, during the failovers.
     #[arg(long, value_name = "MS", default_value_t = 200)]
     fetch_ms: u64,
     /// The redis-server program: a name looked up in PATH, or a path.
@@ -67,8 +71,8 @@ struct Options {
     /// Where the servers' data go for the time of the bench.
     #[arg(long, default_value = ".")]
     dir: PathBuf,
-    /// Where the agents' state goes in the failovers, beside the servers' data when absent: an agent waits for its disk before
-    /// it answers, and on a node of its own that is not the one that the servers write their log to.
+    /// The folder for the agents' state; by default beside the servers' data. An agent waits for
+    /// its disk before it answers, and a real node does not share the servers' disk.
     #[arg(long, value_name = "DIR")]
     agents_dir: Option<PathBuf>,
     /// Seconds after which the bench is ended.
@@ -95,7 +99,7 @@ fn main() -> ExitCode {
     match start(&options) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // Without a standard error there is nobody left to tell.
+            // If stderr is closed, the error cannot be reported.
             let _unheard = writeln!(std::io::stderr(), "copies: {error}");
             ExitCode::FAILURE
         }

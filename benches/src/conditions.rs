@@ -1,4 +1,4 @@
-//! The conditions under which a figure was seen: without them it says nothing.
+//! The conditions of a measurement, which a reader needs to judge its figures.
 
 use std::fs::File;
 use std::io::{self, Seek as _, SeekFrom, Write as _};

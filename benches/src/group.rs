@@ -6,9 +6,9 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-/// Waits until the bench has gone (its end of the pipe is closed), then kills its own group and removes the
-/// folder, from a session of its own because it is a member of the group. A hang-up is what the kernel sends to a
-/// group that is left alone with a stopped member.
+/// A script that waits until the bench's end of the pipe closes, then kills the group and removes
+/// the folder. It first leaves the group by `setsid`, so that it survives the kill. It ignores
+/// SIGHUP, which the kernel sends to an orphaned group with a stopped member.
 const WATCH: &str = r#"trap '' HUP; cat >/dev/null
 exec setsid sh -c 'kill -s KILL -- "-$1"; exec rm -rf -- "$2"' sh "$$" "$1""#;
 
@@ -20,8 +20,8 @@ pub struct Group {
 }
 
 impl Group {
-    /// Starts the group with the process that watches over the bench. When the bench has ended, whatever is left of
-    /// the group is killed, and `folder` with everything in it is removed.
+    /// Starts the group with its watchdog. After the bench ends, the watchdog kills the group and
+    /// removes `folder`.
     ///
     /// # Errors
     /// `sh` cannot be started; retrying is safe.
@@ -48,7 +48,7 @@ impl Group {
 impl Drop for Group {
     fn drop(&mut self) {
         drop(self.watcher.stdin.take());
-        // It ends by itself, and an error here means that it has done so already.
+        // The watchdog exits by itself. An error means that it has already exited.
         let _already_reaped = self.watcher.wait();
     }
 }
@@ -61,7 +61,7 @@ mod tests {
     use crate::process::Process;
 
     #[test]
-    fn what_is_left_is_killed_and_the_folder_removed() {
+    fn remaining_processes_are_killed_and_the_folder_is_removed() {
         let parent = tempfile::tempdir().expect("a temp folder");
         let folder = parent.path().join("it's data");
         std::fs::create_dir(&folder).expect("created");

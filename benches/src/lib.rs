@@ -1,5 +1,5 @@
-//! What Tenure's benches have in common: servers as child processes that never outlive the bench,
-//! closed-loop load with latency histograms, and the conditions under which a figure was seen.
+//! Code that the benches share: child processes that never outlive the bench, closed-loop load with
+//! latency histograms, and the conditions of a measurement.
 
 pub mod conditions;
 pub mod group;

@@ -1,5 +1,5 @@
-//! Closed-loop load: every client sends its next request when the last one was answered. What is counted is
-//! what completed inside a window that opens after a warm-up.
+//! Closed-loop load: each client sends its next request after the previous answer. Only requests
+//! that complete within a window after the warm-up count.
 
 use std::time::{Duration, Instant};
 
@@ -90,7 +90,7 @@ impl Tally {
         }
     }
 
-    /// Counts clients whose request was never answered; what they saw before is lost with them.
+    /// Counts clients whose request was never answered. Their earlier samples are lost.
     pub fn unanswered<E: std::fmt::Display>(&mut self, clients: usize, error: &E) {
         if clients > 0 {
             self.errors += u64::try_from(clients).unwrap_or(u64::MAX);
@@ -134,7 +134,7 @@ impl Tally {
         self.completed() as f64 / self.window.length().as_secs_f64()
     }
 
-    /// The latency in milliseconds that the share `quantile` (0 to 1) of the requests stayed within.
+    /// The latency at `quantile` (0 to 1), in milliseconds.
     #[must_use]
     pub fn latency_ms(&self, quantile: f64) -> f64 {
         let nanos = self.latencies_ns.value_at_quantile(quantile);
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_completes_outside_the_window_does_not_count() {
+    fn requests_outside_the_window_do_not_count() {
         let ahead = Window::after(Duration::from_secs(3_600), Duration::from_secs(1));
         let mut tally = Tally::new(ahead);
         tally.record(Instant::now(), &Ok::<(), String>(()));

@@ -69,7 +69,7 @@ fn thousands(value: f64) -> String {
     out
 }
 
-/// Columns wide enough for their cells: the first to the left, the others to the right.
+/// Formats a table. The first column is aligned left, the others right.
 #[must_use]
 pub fn table(head: &[String], rows: &[Vec<String>]) -> String {
     let width = |column: usize| {

@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_end_of_its_own_is_told_with_the_output() {
+    async fn an_unexpected_exit_is_reported_with_the_output() {
         let dir = tempfile::tempdir().expect("a temp folder");
         let args = vec!["-c".into(), "echo disk on fire; exit 3".into()];
         let mut process = Process::new("member", Path::new("sh"), args, dir.path().join("log"));

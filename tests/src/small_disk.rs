@@ -1,4 +1,4 @@
-//! A disk that has no room left: a small file system for the data of one process.
+//! A small file system for one process's data, for tests of a full disk.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -12,10 +12,10 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts one of so many MiB; None, with the reason printed, where that is not permitted.
+    /// Mounts `mib` MiB. If that is not permitted, prints the reason and returns None.
     ///
     /// # Panics
-    /// When there can be no folder to mount it on.
+    /// When the mount point cannot be created.
     #[expect(
         clippy::print_stdout,
         reason = "a check that was left out has to be seen"
@@ -42,7 +42,7 @@ impl SmallDisk {
         }
     }
 
-    /// Takes all the room that is left but so many bytes. Gives the file that takes it.
+    /// Fills the disk, except for `left` bytes. Returns the filler file.
     ///
     /// # Panics
     /// When nothing can be written there at all.
@@ -59,7 +59,7 @@ impl SmallDisk {
         path
     }
 
-    /// Makes it so many MiB large.
+    /// Resizes the disk to `mib` MiB.
     ///
     /// # Panics
     /// When that is refused.
@@ -78,11 +78,11 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily, so that a server that a failed test left running does not keep it.
+        // Unmount lazily, because a failed test may have left a server running.
         let unmounted = Command::new("umount").arg("--lazy").arg(&self.at).status();
         assert!(unmounted.is_ok_and(|status| status.success()) || std::thread::panicking());
-        // The cluster's own folder could not be removed while this was mounted in it. Where the cluster is
-        // still there neither is empty, and it removes them itself.
+        // The mount kept the cluster from removing its folder. If the cluster still exists, it
+        // removes the rest itself.
         for emptied in self.at.ancestors().take(2) {
             let _not_empty = fs::remove_dir(emptied);
         }

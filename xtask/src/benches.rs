@@ -15,8 +15,8 @@ pub struct Bench {
 }
 
 impl Bench {
-    /// Builds `tenure` and the bench for release and runs the bench; installs etcd when it is missing, no `--etcd`
-    /// names one, and this is permitted.
+    /// Builds `tenure` and the bench for release, and runs the bench. Installs a missing etcd if
+    /// permitted, unless `--etcd` names one.
     ///
     /// # Errors
     /// When etcd is missing, something does not build, or the bench fails.
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_asked_reaches_the_bench() {
+    fn arguments_reach_the_bench() {
         let arguments = vec!["--rounds".to_owned(), "5".to_owned()];
         let commands = BenchFailover { arguments }.commands();
         let line = commands[1].to_string();

@@ -1,4 +1,4 @@
-//! Every decoder under garbled bytes for as long as asked, where the gate tries a few hundred cases of each.
+//! Fuzzes every decoder for a given time. The gate tries only a few hundred cases of each.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ const PACKAGES: &[&str] = &[
 /// Garbled bytes for every decoder.
 #[derive(Debug, Args)]
 pub struct Fuzz {
-    /// Rounds are begun for so many minutes; there is always one.
+    /// Start new rounds for this many minutes; at least one round runs.
     #[arg(long, default_value_t = 10)]
     minutes: u64,
     /// How many cases each test tries in a round.
@@ -27,11 +27,11 @@ pub struct Fuzz {
 }
 
 impl Fuzz {
-    /// Runs the tests whose names have `garbage` in them, in rounds, each with new cases.
+    /// Runs the tests whose names contain `garbage`, in rounds with new cases.
     ///
     /// # Errors
-    /// When a decoder panics, takes memory that its bytes are not worth, or understands what does not come back as
-    /// it was; the output has the shortest case that was found.
+    /// When a decoder panics, takes too much memory, or accepts a value that does not round-trip.
+    /// The output has the shortest case found.
     pub fn run(&self) -> Result<(), Failure> {
         let until = Instant::now() + Duration::from_secs(60 * self.minutes);
         let mut round = 0;

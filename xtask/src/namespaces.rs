@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-/// What those tests need, tried in a namespace that is gone at once.
+/// The commands that those tests need, for a probe in a temporary namespace.
 const TRIAL: &str =
     "ip link set lo up && ip link add b0 type bridge && ip link add v0 type veth peer name v1";
 

@@ -4,33 +4,32 @@ use clap::Args;
 
 use crate::stage::{Cargo, Failure, timed};
 
-/// How many seeds are tried when nothing else is said.
+/// The default number of seeds.
 const SEEDS: u64 = 10_000;
 
 /// Controllers and agents in the model world, under random faults.
 #[derive(Debug, Args)]
 pub struct Simulate {
-    /// How many seeds, 10,000 unless one is named; each is a run in a world of its own, and as many run at a time
-    /// as there are cores.
+    /// Try this many seeds, one per core at a time. The default is 10,000, or 1 with `--seed`.
     #[arg(long)]
     seeds: Option<u64>,
-    /// New seeds are begun for so many minutes, instead of so many seeds.
+    /// Start new seeds for this many minutes instead.
     #[arg(long)]
     minutes: Option<u64>,
-    /// The first seed; otherwise one that was never tried. With no number of seeds it is the only one.
+    /// Start at this seed instead of a new one. Without a number of seeds, run only this one.
     #[arg(long)]
     seed: Option<u64>,
-    /// Instead, every sequence of so many faults in small worlds, and how many states they reach: 2 takes seconds, 3
-    /// some minutes.
+    /// Try every sequence of this many faults in small worlds instead, and count the states. 2
+    /// takes seconds, 3 some minutes.
     #[arg(long, value_name = "FAULTS")]
     exhaustive: Option<u64>,
     /// How many faults a run has.
     #[arg(long)]
     faults: Option<u64>,
-    /// Of those, only these, as a failure names them: `3,7,9`.
+    /// Keep only these faults, as a failure names them: `3,7,9`.
     #[arg(long)]
     steps: Option<String>,
-    /// Shows each step, what happened in it, and what everybody is and believes after it.
+    /// Show each step, its events, and the state of every node and server after it.
     #[arg(long)]
     trace: bool,
     /// The first step that is shown.
@@ -114,7 +113,7 @@ mod unit {
     }
 
     #[test]
-    fn what_was_asked_reaches_the_test_through_the_environment() {
+    fn options_reach_the_test_through_the_environment() {
         let line = simulate().command().to_string();
         assert!(
             line.starts_with("TENURE_FAULTS_SHRINK=1 TENURE_FAULTS_SEEDS=500 cargo test"),

@@ -12,7 +12,7 @@ use std::process::{Command, Stdio};
 
 use crate::stage::root;
 
-/// Names the folder of another MySQL to the tests.
+/// The variable that points the tests to another MySQL folder.
 const FOLDER_KEY: &str = "TENURE_MYSQL";
 const PACKAGES: [&str; 2] = ["mysql-server-core", "mysql-client-core"];
 const RELEASE: &str = "unstable";
@@ -91,7 +91,7 @@ fn download(apt: &Path) -> Result<Vec<PathBuf>, String> {
     }
     let source = format!("deb {} {RELEASE} main\n", mirror()?);
     fs::write(apt.join("sources.list"), source).map_err(failed)?;
-    // To apt nothing is installed here, so it downloads every library.
+    // With an empty status file, apt downloads every library.
     fs::write(apt.join("status"), "").map_err(failed)?;
     let get = |arguments: &[&str]| {
         let mut get = Command::new("apt-get");
@@ -105,7 +105,7 @@ fn download(apt: &Path) -> Result<Vec<PathBuf>, String> {
             at("State::status", "status"),
             at("Cache", "cache"),
             "APT::Install-Recommends=false".to_owned(),
-            // Its own user may not write here.
+            // apt's sandbox user may not write here.
             "APT::Sandbox::User=".to_owned(),
         ];
         for option in options {
@@ -124,7 +124,7 @@ fn download(apt: &Path) -> Result<Vec<PathBuf>, String> {
         .collect())
 }
 
-/// From where this machine gets Debian's packages.
+/// This machine's Debian mirror.
 fn mirror() -> Result<String, String> {
     let format = "$(REPO_URI) $(ORIGIN) $(LABEL)";
     let targets = run(Command::new("apt-get").args([

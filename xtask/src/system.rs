@@ -38,7 +38,7 @@ mod unit {
     use super::*;
 
     #[test]
-    fn what_was_asked_reaches_the_program() {
+    fn arguments_reach_the_program() {
         let arguments = vec!["--seed".to_owned(), "7".to_owned()];
         let line = SimulateSystem { arguments }.command().to_string();
         assert!(

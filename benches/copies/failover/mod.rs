@@ -1,5 +1,5 @@
-//! Whether repair delays a failover: Redis is failed over beside the items, while the leader has nothing to repair and while it
-//! has the loss of a node repaired, in turns; and before there are items.
+//! Measures whether a repair delays a failover of Redis. The first failovers run without items.
+//! Later ones alternate between no repair and the repair of a lost node.
 
 mod report;
 mod round;
@@ -25,7 +25,7 @@ use crate::error::BenchError;
 use crate::load::{self, SERVICE};
 use crate::say;
 
-/// What is asked for.
+/// The settings of this part.
 pub struct Wanted<'a> {
     pub tenure: &'a Path,
     pub redis_server: &'a Path,
@@ -35,15 +35,15 @@ pub struct Wanted<'a> {
     pub items: u64,
     pub nodes: u64,
     pub rounds: u32,
-    /// How long a node takes for what it is ordered.
+    /// How long a node takes for an order.
     pub fetch: Duration,
 }
 
-/// How far apart the nodes are that are lost in succession, so that they are of other zones.
+/// The distance between the ids of successive lost nodes, so that their zones differ.
 const STRIDE: u64 = 7;
 
 impl Wanted<'_> {
-    /// The conditions that take turns, that without a repair first.
+    /// The conditions that take turns. The first has no repair.
     fn columns(&self) -> Vec<Column> {
         let at_once = Duration::ZERO;
         vec![
@@ -93,7 +93,7 @@ fn folder(below: &Path) -> Result<TempDir, BenchError> {
         .map_err(|source| BenchError::io("create a folder below", below, source))
 }
 
-/// Sees to it that a folder ends with the bench, however that ends.
+/// Ensures that the folder is removed, however the bench ends.
 fn watch_over(folder: &TempDir) -> Result<Group, BenchError> {
     Group::begin(folder.path())
         .map_err(|source| BenchError::io("watch over", folder.path(), source))
@@ -107,7 +107,7 @@ async fn begin(
     group: i32,
 ) -> Result<Scene, BenchError> {
     let cluster = Cluster::start(wanted.tenure, data, group).await?;
-    // A loss is planned for as soon as it is found.
+    // Without a grace, a repair starts as soon as the leader detects a loss.
     cluster.prepare(wanted.nodes, Some(Duration::ZERO)).await?;
     let servers = cluster.addresses();
     let stores = Stores::attend(&servers, SERVICE, wanted.nodes).await?;

@@ -1,4 +1,4 @@
-//! What the failovers showed, by condition: how long they took, how much was planned meanwhile, and where the time went.
+//! The results by condition: failover times, repair work meanwhile, and the time of each phase.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub struct Column {
     pub when: When,
     pub fetch: Duration,
     samples: Vec<Sample>,
-    /// Rounds in which the primary was killed, or was to be.
+    /// The number of attempted rounds.
     rounds: usize,
 }
 
@@ -58,7 +58,7 @@ impl Column {
         cells.chain(values.map(cell)).collect()
     }
 
-    /// Medians of what lay within the failovers.
+    /// The median times of the failovers' phases.
     fn parts(&self) -> Vec<String> {
         let parts = [
             (Phase::Detected, Phase::Surveyed),
@@ -92,7 +92,7 @@ fn row(cells: &[&str]) -> Vec<String> {
     cells.iter().map(|cell| (*cell).to_owned()).collect()
 }
 
-/// The figures. The first column is what the others are compared with.
+/// The report. The first column is the baseline.
 pub fn text(wanted: &Wanted<'_>, columns: &[Column]) -> String {
     let base = columns.first().and_then(|first| median(&first.served()));
     let times: Vec<_> = columns.iter().map(|it| it.times(base)).collect();

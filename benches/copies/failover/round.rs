@@ -1,5 +1,5 @@
-//! One failover: the primary's redis-server is killed while a writer follows it, with a node that holds copies lost at the same
-//! moment or not. What was acknowledged is read back.
+//! One failover: kills the primary's redis-server under a writer, optionally while a holder of
+//! copies is lost. Then reads the acknowledged writes back.
 
 use std::time::Duration;
 
@@ -20,15 +20,15 @@ use crate::error::BenchError;
 /// The write and the pause after it are the defaults of the failover bench.
 const WRITE: Set = Set::replicated(100);
 const PACE: Duration = Duration::from_millis(1);
-/// Acknowledged writes before anything is done.
+/// The number of acknowledged writes before the fault.
 const WARM_UP_ACKS: u64 = 200;
 const WARM_UP_BOUND: Duration = Duration::from_secs(20);
-/// How long before a loss is due the writer begins.
+/// The writer starts this long before the leader should detect the loss.
 const WRITES_BEFORE: Duration = Duration::from_secs(3);
 const FAILOVER_BOUND: Duration = Duration::from_secs(60);
-/// How long the leader may take to find a loss that is due, and to have so much ordered.
+/// The time limit for the leader to detect a loss and send `ORDERS_BEFORE` orders.
 const FOUND_BOUND: Duration = Duration::from_secs(5);
-/// How long all copies may take to be as they should be.
+/// The time limit for the whole repair.
 const REPAIR_BOUND: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(20);
 const POLL_ORDERS: Duration = Duration::from_millis(1);
@@ -40,9 +40,9 @@ const ORDERS_BEFORE: usize = 500;
 pub enum When {
     /// While all nodes are there.
     Quiet,
-    /// When the lease of a node is over: that the leader finds the loss may fall into the failover.
+    /// When a lost node's lease expires, so the leader may detect the loss during the failover.
     Due,
-    /// Amid the repair that follows on a loss.
+    /// During the repair after a loss.
     Amid,
 }
 
@@ -53,26 +53,27 @@ pub struct Sample {
     pub served_ms: f64,
     /// Items that lacked copies when the new primary had served, as the leader says.
     pub lacking_after: u64,
-    /// Orders to fetch an item that reached nodes from the signal until the new primary had served.
+    /// The fetch orders that reached nodes between the signal and the new primary's first write.
     pub orders_within: usize,
     /// When the first of them came, in milliseconds after the signal.
     pub first_order_ms: Option<f64>,
     /// Whether the same server led all the time.
     pub led: bool,
-    /// How the servers account for the failover.
+    /// The timeline in the receipt.
     pub timeline: Vec<(Phase, u64)>,
     pub acknowledged: usize,
-    /// Of these, how many the last primary does not have.
+    /// The number of acknowledged writes that the last primary lacks.
     pub lost: usize,
 }
 
 impl Sample {
-    /// Whether it is a failover under the condition.
+    /// Whether this failover really met the condition.
     pub fn counts(&self, when: When) -> bool {
         self.led
             && match when {
                 When::Quiet => self.lacking_after == 0,
-                // What is over before the loss is found counts too: without it only the slow ones would.
+                // Count failovers that end before the loss is detected. Otherwise only slow ones
+                // would count.
                 When::Due => true,
                 When::Amid => self.lacking_after > 0,
             }
@@ -98,8 +99,9 @@ pub struct Scene {
 }
 
 impl Scene {
-    /// Fails the service over once. `label` is unique in the run; `node` is the one that is lost, if one is to be. None when
-    /// the loss was not found in time, as when another server has come to lead, which waits anew.
+    /// Runs one failover. `label` is unique in the run. `node` is the holder to lose, if the
+    /// condition has a loss. Returns None if the loss is not detected in time, for example after a
+    /// change of leader.
     pub async fn fail_over(
         &mut self,
         when: When,
@@ -148,7 +150,8 @@ impl Scene {
         }))
     }
 
-    /// Silences a node, and waits until shortly before the leader must find that; says when that is due.
+    /// Silences a node, and waits until shortly before the leader must detect that. Returns the
+    /// expected time of detection.
     async fn lose(&self, node: u64) -> Result<Moment, BenchError> {
         let automation = Automation::default();
         let patience = lease::cautious(automation.slow_lease, automation.drift_permille);
@@ -189,7 +192,7 @@ impl Scene {
         status(&mut self.cluster.copies(server)?).await
     }
 
-    /// Waits until all nodes are heard, and no item lacks a copy or has one too many; says who leads.
+    /// Waits until all nodes are heard and every item has exactly its copies. Returns the leader.
     pub async fn whole(&self) -> Result<usize, BenchError> {
         let deadline = Moment::now().plus(REPAIR_BOUND);
         loop {

@@ -1,4 +1,5 @@
-//! Calls of one server by the wire protocol: no retry, no following of the leader, every outcome told apart.
+//! Raw calls to one server. They never retry or follow the leader, and they distinguish every
+//! outcome.
 
 use std::error::Error as _;
 use std::fmt;
@@ -15,14 +16,14 @@ pub const CALL_BOUND: Duration = Duration::from_secs(2);
 const CHANGE_BOUND: Duration = Duration::from_secs(60);
 const CONNECT_BOUND: Duration = Duration::from_secs(1);
 
-/// How a call ended that gave no answer.
+/// Why a call failed.
 #[derive(Debug, Clone)]
 pub enum CallError {
     /// The server was not reached: nothing happened.
     NotSent(String),
     /// The server said no, and why.
     Refused(Box<v1::Refusal>),
-    /// The connection broke, or the answer was no answer of a server of ours. The outcome is unknown.
+    /// The connection broke, or the answer was invalid. The outcome is unknown.
     Broken(String),
     /// No answer came in time. The outcome is unknown.
     NoAnswer(Duration),
@@ -108,7 +109,7 @@ fn never_connected(status: &Status) -> bool {
     false
 }
 
-/// How a read is to be answered.
+/// The consistency of a local read that accepts `max_age`.
 #[must_use]
 pub fn local(max_age: Duration) -> Option<v1::Consistency> {
     let ms = u64::try_from(max_age.as_millis()).unwrap_or(u64::MAX);
@@ -161,7 +162,7 @@ impl Calls {
         }
     }
 
-    /// The same server with another bound for the time that a read or a command may take.
+    /// The same server, with another timeout for reads and commands.
     #[must_use]
     pub fn within(&self, bound: Duration) -> Self {
         Self {

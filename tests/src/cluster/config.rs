@@ -4,14 +4,14 @@ use std::path::Path;
 
 use serde::Serialize;
 
-/// The clocks of consensus, in milliseconds. The default of the server where absent.
+/// The timing of consensus, in milliseconds.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Timing {
-    /// Between two heartbeats of the leader.
+    /// The interval of the leader's heartbeats.
     pub heartbeat_ms: u64,
-    /// The least that a follower waits for a sign of life.
+    /// The shortest election timeout.
     pub election_min_ms: u64,
-    /// The most.
+    /// The longest election timeout.
     pub election_max_ms: u64,
 }
 
@@ -59,7 +59,7 @@ struct File<'a> {
     servers: &'a [Listed],
 }
 
-/// Everything that a server's file says.
+/// The contents of a server's configuration file.
 #[derive(Clone, Debug)]
 pub struct ServerConfig<'a> {
     /// The cluster's name.
@@ -70,7 +70,7 @@ pub struct ServerConfig<'a> {
     pub data_dir: &'a Path,
     /// The servers that form the cluster; empty for one that is added later.
     pub servers: &'a [Listed],
-    /// Clocks.
+    /// The timing; the server's defaults when absent.
     pub timing: Option<Timing>,
     /// Checkpoints.
     pub keeping: Option<Keeping>,

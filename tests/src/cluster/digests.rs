@@ -1,4 +1,4 @@
-//! Whether all servers hold the same.
+//! Checks that all servers have the same state.
 
 use tenure_core::Command;
 use tenure_proto::v1;
@@ -6,8 +6,8 @@ use tenure_proto::v1;
 use super::{Cluster, ClusterError, SETTLE_BOUND, until};
 
 impl Cluster {
-    /// Commits one more entry, waits until every running server has applied it, and compares what they hold at the
-    /// same entry. Nothing else may be written meanwhile. Answers with what they agree on.
+    /// Commits one more entry, waits until every running server has applied it, and compares their
+    /// digests. Nothing else may be written meanwhile. Returns the common digest.
     ///
     /// # Errors
     /// [`ClusterError::Digests`] when they differ, [`ClusterError::TooLate`] when one does not catch up.

@@ -1,4 +1,4 @@
-//! What is done to servers.
+//! Starts, kills and freezes servers.
 
 use super::{Cluster, ClusterError, Doing, SETTLE_BOUND, until};
 use crate::process::ProcessError;
@@ -57,8 +57,7 @@ impl Cluster {
         Ok(self.servers[at].process.terminate()?)
     }
 
-    /// Waits until a server that was asked to end, or that refuses to run, has ended. Answers with its exit code; none
-    /// when a signal ended it.
+    /// Waits until a server exits. Returns its exit code, or None if a signal ended it.
     ///
     /// # Errors
     /// [`ClusterError::TooLate`] when it goes on.
@@ -75,7 +74,7 @@ impl Cluster {
         Ok(code)
     }
 
-    /// Ends a server, running or not, that belongs to the cluster no more.
+    /// Stops a server that was removed from the cluster, if it still runs.
     ///
     /// # Errors
     /// The system refused to end it.
@@ -98,7 +97,7 @@ impl Cluster {
         std::fs::remove_dir_all(data).map_err(ClusterError::file("remove", data))
     }
 
-    /// Whether no server ended by itself.
+    /// Checks that no server exited by itself.
     ///
     /// # Errors
     /// The end of the log of the first that did.
@@ -109,7 +108,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The places of the servers that run.
+    /// The indexes of the running servers.
     #[must_use]
     pub fn running(&self) -> Vec<usize> {
         let places = 0..self.servers.len();

@@ -6,7 +6,7 @@ use tenure_proto::v1;
 use super::{CallError, Cluster, ClusterError, SETTLE_BOUND, until};
 
 impl Cluster {
-    /// Waits until a server leads and every running voter that answers agrees. Answers with its place.
+    /// Waits for a leader on which all running voters that answer agree. Returns its index.
     ///
     /// # Errors
     /// [`ClusterError::TooLate`] with what the servers said last; a server that ended by itself.
@@ -25,10 +25,10 @@ impl Cluster {
         leader
     }
 
-    /// The server that leads now by its own word and that of all running servers; a sentence when they differ.
+    /// The leader on which all running servers agree now.
     ///
     /// # Errors
-    /// What each server said.
+    /// The view of each server, if they differ.
     pub async fn leader(&self) -> Result<usize, String> {
         let mut views = vec![];
         for at in self.running() {
@@ -62,7 +62,7 @@ impl Cluster {
         self.place_of(leader.server).ok_or_else(said)
     }
 
-    /// The place of a server by its id.
+    /// The index of the server with this id.
     #[must_use]
     pub fn place_of(&self, id: u64) -> Option<usize> {
         self.servers
@@ -70,7 +70,7 @@ impl Cluster {
             .rposition(|server| server.listed.id == id)
     }
 
-    /// Commits a command that is harmless to repeat at whoever leads.
+    /// Commits a command through the current leader. The command must be safe to repeat.
     ///
     /// # Errors
     /// [`ClusterError::Failed`] when it was rejected, [`ClusterError::TooLate`] when nobody took it.

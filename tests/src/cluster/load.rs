@@ -1,4 +1,4 @@
-//! Clients that use registers all the time and record what they asked and were told.
+//! Clients that use registers all the time, and record their requests and answers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use super::{Calls, Cluster, ClusterError, SETTLE_BOUND, until};
 use crate::linearizability::{Op, Operation};
 use crate::power_loss::chance::Chance;
 
-/// How long a client waits for a server that may be frozen, so that it goes on at the others.
+/// The timeout after which a client leaves a possibly frozen server for another.
 const PATIENCE: Duration = Duration::from_millis(400);
 
 /// An operation on one of the registers, and the server that was asked.
@@ -21,7 +21,7 @@ pub struct Recorded {
     pub register: usize,
     /// Which server was asked first.
     pub server: usize,
-    /// What was asked and told, in nanoseconds since the load began.
+    /// The request and its answer, timed in nanoseconds since the load began.
     pub operation: Operation,
 }
 
@@ -30,7 +30,7 @@ struct Shared {
     servers: Vec<Calls>,
     registers: Vec<Register>,
     origin: Instant,
-    /// Between two operations of one client: keeps histories short enough to be checked.
+    /// The pause between two operations of one client. It keeps histories short enough to check.
     pause: Duration,
     answered: AtomicU64,
     stop: AtomicBool,
@@ -85,7 +85,7 @@ impl Load {
         self.shared.answered.load(Ordering::Relaxed)
     }
 
-    /// Waits until so many more operations were answered.
+    /// Waits for `more` further answers.
     ///
     /// # Errors
     /// [`ClusterError::TooLate`].
@@ -164,7 +164,7 @@ impl Shared {
         u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// A linearizable read. One that was not answered says nothing.
+    /// A linearizable read. Returns None without an answer.
     async fn read(&self, register: usize, server: usize, known: &mut u64) -> Option<Op> {
         let read = self.registers[register]
             .read(&self.servers[server], None)

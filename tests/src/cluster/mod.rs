@@ -28,7 +28,7 @@ use server::Common;
 /// How long a group may take to elect a leader, or a server to come back, on a machine that is busy.
 pub const SETTLE_BOUND: Duration = Duration::from_secs(30);
 
-/// Set to anything, leaves the folder of a failed test where it is and says where that is.
+/// If this variable is set, a failed test keeps its folder and prints the path.
 pub const KEEP: &str = "TENURE_TEST_KEEP";
 
 /// How a cluster under test is made.
@@ -110,7 +110,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Prepares one more server, which waits to be added to the group. Answers with its place.
+    /// Prepares one more server, which waits to be added to the group. Returns its index.
     ///
     /// # Errors
     /// [`ClusterError`].
@@ -183,7 +183,7 @@ impl Cluster {
         self.dir.path()
     }
 
-    /// Lines of a server's log that hold this text are no reason to fail.
+    /// Allows log lines that contain this text.
     pub fn expect_log(&mut self, text: impl Into<String>) {
         self.expected.push(text.into());
     }
@@ -199,7 +199,7 @@ impl Cluster {
             }
         }
         self.check()?;
-        // The leader last: it would look for a successor among servers that are ending too.
+        // Stop the leader last. Otherwise it would look for a successor among stopping servers.
         let leader = self.leader().await.ok();
         let (last, first): (Vec<usize>, Vec<usize>) = self
             .running()

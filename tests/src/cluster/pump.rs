@@ -1,4 +1,4 @@
-//! Load for its own sake: as many writes as the cluster takes, each harmless to repeat.
+//! Background load: as many writes as the cluster takes, each safe to repeat.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -26,7 +26,7 @@ pub struct Pump {
 }
 
 impl Pump {
-    /// Starts so many writers on the servers that the cluster has now.
+    /// Starts `writers` writers on the cluster's current servers.
     #[must_use]
     pub fn start(cluster: &Cluster, registers: &[Register], writers: usize) -> Self {
         let shared = Arc::new(Shared {
@@ -46,7 +46,7 @@ impl Pump {
         }
     }
 
-    /// Makes servers known that were added meanwhile.
+    /// Tells the writers about servers that were added since.
     pub fn learn(&self, cluster: &Cluster) {
         let mut servers = self
             .shared
@@ -62,13 +62,13 @@ impl Pump {
         self.shared.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Writes so far of which nobody said whether they happened.
+    /// The number of writes with an unknown outcome so far.
     #[must_use]
     pub fn unknown(&self) -> u64 {
         self.shared.unknown.load(Ordering::Relaxed)
     }
 
-    /// Waits until so many more writes were acknowledged.
+    /// Waits for `more` further acknowledged writes.
     ///
     /// # Errors
     /// [`ClusterError::TooLate`] when none comes for long.
@@ -138,7 +138,7 @@ async fn run(shared: Arc<Shared>, writer: usize) {
             .and_then(leads)
             .filter(|leader| *leader != at);
         at = hint.unwrap_or((at + 1) % servers.len());
-        // Servers that are down say so at once: without a pause they would be asked all the time.
+        // A server that is down refuses at once, so this loop would spin without a pause.
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }

@@ -1,5 +1,5 @@
-//! Registers with conditional writes, made of what the cluster stores anyway: an instance's report is the value, its
-//! `modified` revision the version.
+//! Registers with conditional writes, built on instances. An instance's report is the value, and
+//! its `modified` revision is the version.
 
 use tenure_core::{
     Attributes, Command, Endpoint, Health, Incarnation, Member, NodeId, NodeName, NodeRef,
@@ -59,7 +59,7 @@ impl Register {
         }
     }
 
-    /// Writes on condition of a version, through `servers[first]` and whoever it names as leader.
+    /// Sends a conditional write to `servers[first]`, and follows its hint to the leader.
     pub async fn write(
         &self,
         servers: &[Calls],

@@ -8,7 +8,7 @@ use super::config::{Keeping, Listed, ServerConfig, Timing};
 use super::{Calls, ClusterError};
 use crate::process::Process;
 
-/// What a server process is doing, as far as the test made it.
+/// The state into which the test has put a server process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Doing {
     /// It runs.
@@ -19,8 +19,7 @@ pub enum Doing {
     Down,
 }
 
-/// Openraft's words for calls that come in, or are under way, while it is being stopped. It logs them as errors and
-/// they are none.
+/// Messages that openraft logs as errors for calls during its shutdown. They are harmless.
 const WHILE_STOPPING: [&str; 6] = [
     "raft stopped",
     "rx recv error: channel closed",
@@ -35,7 +34,7 @@ const WHILE_STOPPING: [&str; 6] = [
 pub struct Server {
     /// Its id and addresses.
     pub listed: Listed,
-    /// What it does.
+    /// The state of its process.
     pub doing: Doing,
     pub(super) process: Process,
     pub(super) calls: Calls,
@@ -57,7 +56,7 @@ impl Server {
     /// Writes the configuration; starts nothing.
     pub(super) fn prepare(common: &Common<'_>, listed: Listed) -> Result<Self, ClusterError> {
         let mut name = format!("server-{}", listed.id);
-        // An id can be tried a second time, by another server.
+        // A test may reuse an id for another server.
         while common.dir.join(format!("{name}.toml")).exists() {
             name.push_str("-again");
         }
@@ -118,7 +117,7 @@ impl Server {
         self.process.pid()
     }
 
-    /// The lines of its log that tell of trouble, but for those that hold one of `expected`.
+    /// The error lines of the server's log, except those that contain one of `expected`.
     pub(super) fn trouble(&self, expected: &[String]) -> Result<Vec<String>, ClusterError> {
         if !self.log.exists() {
             return Ok(vec![]);

@@ -38,7 +38,7 @@ fn socket_at(host: &Host) -> UdpSocket {
     opened.join().expect("opened")
 }
 
-/// Whether what one sends arrives at the other: seen by what is sent after it from elsewhere.
+/// Whether a datagram from `from` reaches `to`. A later datagram from `other` ends the wait.
 fn arrives(from: &UdpSocket, to: &UdpSocket, other: &UdpSocket) -> bool {
     let target = to.local_addr().expect("bound");
     from.send_to(b"?", target).expect("sent");
@@ -57,7 +57,7 @@ fn arrives(from: &UdpSocket, to: &UdpSocket, other: &UdpSocket) -> bool {
 }
 
 #[test]
-fn what_is_silenced_one_way_is_heard_the_other_way() {
+fn a_one_way_cut_leaves_the_other_direction_open() {
     let dir = tempfile::tempdir().expect("a folder");
     if let Err(why) = permitted().and_then(|_| enter_new(dir.path()).map_err(|it| it.to_string())) {
         println!("not tried, for there are no network namespaces here: {why}");

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_lost_is_told_with_its_time() {
+    fn lost_writes_are_reported_with_their_time() {
         let (begin, trace) = trace(&[0, 100, 200]);
         assert_eq!(trace.account_of(&BTreeSet::new(), begin), None);
         let told = trace

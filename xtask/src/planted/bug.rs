@@ -1,4 +1,4 @@
-//! A planted bug: what it breaks, and which text of the core takes the place of which.
+//! A planted bug: the promise that it breaks, and its replacements in the core's source.
 
 use std::fs;
 use std::path::Path;
@@ -10,25 +10,25 @@ pub struct Bug {
     pub name: String,
     /// The promise that it breaks, and how.
     pub breaks: String,
-    /// What is replaced.
+    /// The replacements.
     pub hunks: Vec<Hunk>,
 }
 
-/// A piece of a source and what it becomes. The old one is an expression, or statements that end with `;`
-/// or `}`; it stands once in its file.
+/// One replacement. The old text is an expression, or statements that end with `;` or `}`. It must
+/// occur exactly once in its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hunk {
-    /// Below the folder of the core.
+    /// The path, relative to the core's folder.
     pub file: String,
-    /// What is there.
+    /// The original text.
     pub old: String,
-    /// What is to be there.
+    /// The replacement.
     pub new: String,
 }
 
 impl Bug {
-    /// Reads a bug: a line `breaks:`, then for each hunk a line `file:`, lines with `-` for what is there,
-    /// and lines with `+` for what takes its place.
+    /// Parses a bug. It starts with a line `breaks:`. Each hunk has a line `file:`, old lines with
+    /// `-`, and new lines with `+`.
     ///
     /// # Errors
     /// A sentence that names the line that is not understood.
@@ -115,7 +115,7 @@ mod unit {
     }
 
     #[test]
-    fn what_is_not_understood_is_named() {
+    fn an_invalid_bug_file_is_refused() {
         for text in ["", "breaks: x\n", "breaks: x\nfile: a\n+y\n", "what\n"] {
             let why = Bug::parse("n", text).unwrap_err();
             assert!(why.starts_with('n'), "{why}");

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::weave::VARIABLE;
 
-/// After which a check that has not ended counts as having found that it hangs.
+/// A check that runs this long hangs, which counts as finding the bug.
 const PATIENCE: Duration = Duration::from_secs(300);
 /// The test that tries random faults; it is told its seeds through the environment.
 const FAULTS: &str = "failover::faults::";
@@ -22,16 +22,16 @@ pub struct Checks {
     integration: PathBuf,
 }
 
-/// What the checks said of one bug.
+/// The results of the checks for one bug.
 #[derive(Debug, Default)]
 pub struct Found {
     /// How many tests of each kind failed.
     pub by: BTreeMap<&'static str, usize>,
-    /// One of them.
+    /// The name of one failed test.
     pub example: Option<String>,
-    /// Of random faults: how many seeds it took; none when no seed found it.
+    /// How many random seeds it took to find the bug. None if no seed found it.
     pub seeds: Option<u64>,
-    /// How many faults of that seed's are enough.
+    /// The number of faults left after shrinking that seed.
     pub faults: Option<usize>,
     /// How long those seeds took.
     pub took: Duration,
@@ -46,10 +46,10 @@ impl Found {
 }
 
 impl Checks {
-    /// Builds the copy in `folder`, with a target folder of its own.
+    /// Builds the copy in `folder`, with its own target folder.
     ///
     /// # Errors
-    /// When it cannot be built: a bug is no program.
+    /// When the build fails, for example because a bug does not compile.
     pub fn build(folder: &Path) -> Result<Self, String> {
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         let output = Command::new(cargo)
@@ -129,7 +129,7 @@ impl Checks {
         command
     }
 
-    /// Runs a program; whether it succeeded in time, and all that it said.
+    /// Runs a program. Returns whether it succeeded in time, and its output.
     fn said(&self, command: &mut Command) -> Result<(bool, String), String> {
         let path = self.folder.join("said.txt");
         let unwritable = |error: std::io::Error| format!("{}: {error}", path.display());
@@ -158,7 +158,7 @@ impl Checks {
     }
 }
 
-/// Where cargo says that the tests of a crate root are.
+/// Finds the test executable of a crate root in cargo's output.
 fn executable(said: &str, of: &str) -> Option<String> {
     let line = said
         .lines()
@@ -200,7 +200,7 @@ fn seed(said: &str) -> Option<u64> {
     digits.parse().ok()
 }
 
-/// How many faults are left of those of that seed.
+/// The number of faults in the replay command.
 fn faults(said: &str) -> Option<usize> {
     let (_, rest) = said.split_once(" --steps ")?;
     Some(rest.split_whitespace().next()?.split(',').count())
@@ -211,7 +211,7 @@ mod unit {
     use super::*;
 
     #[test]
-    fn what_tests_say_is_understood() {
+    fn test_output_is_parsed() {
         let said =
             "test a::b ... ok\ntest c::d ... FAILED\n\nseed 17, step 3\n x --steps 2,3 --trace";
         assert_eq!(failed(said).collect::<Vec<_>>(), ["c::d"]);

@@ -1,5 +1,5 @@
-//! Planted safety bugs: each is put into a copy of the core, and the checks have to find it. One that
-//! nothing finds is a check that is missing.
+//! Planted safety bugs: each goes into a copy of the core, and some check must find it. An
+//! undetected bug means that a check is missing.
 
 pub mod bug;
 pub mod checks;
@@ -17,7 +17,7 @@ use checks::{Checks, Found};
 /// Bugs put into a copy of the core, and which check finds each.
 #[derive(Debug, Args)]
 pub struct Planted {
-    /// Random faults are tried with as many seeds at most.
+    /// Try random faults with at most this many seeds.
     #[arg(long, default_value_t = 400)]
     seeds: u64,
     /// A folder for the copy and its build, kept for the next time; otherwise a temporary one.
@@ -28,11 +28,11 @@ pub struct Planted {
 }
 
 impl Planted {
-    /// Builds the copy with every bug behind a switch, shows that nothing is found while none is active,
-    /// and then which check finds each.
+    /// Builds the copy with every bug behind a switch. Checks that all tests pass with no bug
+    /// active, then shows which check finds each bug.
     ///
     /// # Errors
-    /// When a bug does not apply any more, when the core fails without one, and when nothing finds one.
+    /// When a bug no longer applies, the core fails without a bug, or no check finds a bug.
     pub fn run(&self) -> Result<(), Failure> {
         self.all().map_err(|what| Failure {
             what,

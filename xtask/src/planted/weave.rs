@@ -98,7 +98,7 @@ mod planted {{
     )
 }
 
-/// The manifest of the workspace, of the core alone, built to run fast.
+/// The workspace's manifest, reduced to the core and optimised for speed.
 fn alone(manifest: &str) -> String {
     let kept = manifest
         .lines()
@@ -118,7 +118,7 @@ fn read(path: &Path) -> Result<String, String> {
     fs::read_to_string(path).map_err(|error| format!("{} cannot be read: {error}", path.display()))
 }
 
-/// What is there already is left alone, so that it is not built again.
+/// Writes a file unless it is unchanged, to avoid a rebuild.
 fn write(path: &Path, text: &str) -> Result<(), String> {
     if fs::read_to_string(path).is_ok_and(|known| known == text) {
         return Ok(());
@@ -159,7 +159,7 @@ mod unit {
     }
 
     #[test]
-    fn what_does_not_fit_is_an_error() {
+    fn a_bug_that_does_not_apply_is_an_error() {
         let gone = [bug("gone", "z", "")];
         assert!(weave("a.rs", "x", &gone).unwrap_err().contains("0 times"));
         let twice = [bug("twice", "x", "")];
