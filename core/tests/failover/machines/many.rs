@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tenure_core::{
     ControlLoss, Directive, Endpoint, Epoch, Fellow, Grant, Health, Incarnation, Millis, Moment,
     NodeId, ServerId, ServiceName, Wanted,
-    agent::{Agent, Feat, Input, Observed, Output, Start},
+    agent::{Action, Agent, Feat, Input, Observed, Output, Start},
 };
 
 fn service(at: usize) -> ServiceName {
@@ -154,4 +154,24 @@ fn simultaneous_changes_of_many_instances_share_one_heartbeat() {
         }
     });
     assert_eq!(beats.collect::<Vec<_>>(), [SERVICES]);
+}
+
+/// The input may overtake the tick. The fence must not wait for that tick.
+#[test]
+fn an_input_for_one_instance_fences_another_whose_lease_has_expired() {
+    for late in [1_000, 1_001] {
+        let now = Moment(1_000_000);
+        let (mut agent, mut out) = (agent(2, now), Vec::new());
+        let seen = |at| Input::Observed {
+            service: service(at),
+            seen: running(1, Observed::Fenced),
+        };
+        agent.handle(now, seen(0), &mut out);
+        agent.handle(now, Input::Granted(grant(2, 1, 1)), &mut out);
+        agent.handle(now.after(Millis(999)), Input::Tick, &mut out);
+        out.clear();
+        agent.handle(now.after(Millis(late)), seen(1), &mut out);
+        let first = super::member::acts(&out).remove(0).1;
+        assert_eq!(first, Action::Fence { orderly: false });
+    }
 }
