@@ -2,12 +2,16 @@
 //!
 //! What no test notices needs a test. If a change cannot matter, `core/tests/mutants.txt` says why.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::path::Path;
+mod woven;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::Command;
 
 use clap::Args;
 
+use crate::planted::checks::{QUICK, Search};
+use crate::planted::weave::read;
 use crate::stage::{Cargo, Failure, root, timed};
 
 /// The files that hold the safety rules, below `core/src`.
@@ -15,6 +19,7 @@ pub const RULES: &[&str] = &[
     "agent/acted.rs",
     "agent/granted.rs",
     "agent/instance.rs",
+    "agent/instance/running.rs",
     "agent/mod.rs",
     "agent/news.rs",
     "agent/pledges.rs",
@@ -45,9 +50,6 @@ pub const RULES: &[&str] = &[
 /// The mutants that no test has to notice, each with its reason.
 const ACCEPTED: &str = "core/tests/mutants.txt";
 
-/// Every seed costs time for every mutant. These always are the same.
-const SEEDS: &str = "60";
-
 /// The core's safety rules, changed one expression at a time.
 #[derive(Debug, Args)]
 pub struct Mutants {
@@ -57,19 +59,16 @@ pub struct Mutants {
     /// Only mutants whose name matches this expression
     #[arg(long, value_name = "REGEX")]
     only: Option<String>,
-    /// How many seconds the tests may take for one mutant
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
-    timeout: u32,
-    /// How many mutants are tried at a time
-    #[arg(long, default_value_t = 1)]
-    jobs: u32,
+    /// Keep the copy and its build in this folder, for the next run
+    #[arg(long)]
+    folder: Option<PathBuf>,
     /// Only a part of the mutants, such as 1/8
     #[arg(long, value_name = "K/N")]
     shard: Option<String>,
 }
 
 impl Mutants {
-    /// Runs cargo-mutants in a copy of the repository, and compares what survives with the accepted mutants.
+    /// Runs the quick tests against each mutant, and compares the survivors with the accepted mutants.
     ///
     /// # Errors
     /// When cargo-mutants is missing, a mutant survives without a reason, or a reason is out of date.
@@ -80,80 +79,69 @@ impl Mutants {
                 repeat: "cargo install --locked cargo-mutants".to_owned(),
             });
         }
-        timed("mutants", || self.check())
+        timed("mutants", || {
+            self.check().map_err(|what| Failure {
+                what,
+                repeat: "cargo xtask mutants".to_owned(),
+            })
+        })
     }
 
-    fn check(&self) -> Result<(), Failure> {
-        let place = tempfile::tempdir().map_err(|why| failed(format!("no folder: {why}")))?;
-        let files = self.files()?;
-        let command = self.command(&files, place.path());
-        // It also ends badly when a mutant survives: what it wrote down decides.
-        let ended = command.stage("mutants");
-        let written = place.path().join("mutants.out");
-        let read = |name: &str| fs::read_to_string(written.join(name));
-        let (Ok(missed), Ok(caught)) = (read("missed.txt"), read("caught.txt")) else {
-            return ended;
+    fn check(&self) -> Result<(), String> {
+        let accepted = accepted(&read(&root().join(ACCEPTED))?)?;
+        let temporary = tempfile::tempdir().map_err(|why| format!("no folder: {why}"))?;
+        let folder = self.folder.as_deref().unwrap_or(temporary.path());
+        let mut mutants = woven::parse(&self.list()?, |file| read(&root().join(file)))?;
+        let listed = mutants.len();
+        println!("==> mutants: builds {listed} mutants");
+        let checks = woven::build(folder, &mut mutants)?;
+        let search = Search {
+            kinds: QUICK,
+            seeds: 0,
+            first: true,
         };
-        if caught.is_empty() && missed.is_empty() {
-            return ended;
+        checks.pass(&search)?;
+        let mut survived = BTreeMap::new();
+        for mutant in &mutants {
+            let by = checks.run(mutant.number, &search)?.example;
+            println!("{}: {}", mutant.name, by.as_deref().unwrap_or("SURVIVED"));
+            *survived.entry(name(&mutant.name)).or_default() += usize::from(by.is_none());
         }
-        println!(
-            "caught: {}, survived: {}",
-            caught.lines().count(),
-            missed.lines().count()
-        );
-        let accepted = root().join(ACCEPTED);
-        let accepted = fs::read_to_string(&accepted)
-            .map_err(|why| failed(format!("{} cannot be read: {why}", accepted.display())))?;
-        let verdict = judge(&missed, &caught, &reasons(&accepted).map_err(failed)?);
-        verdict.map_err(|what| Failure {
-            what,
-            repeat: command.to_string(),
-        })
+        let (viable, missed) = (mutants.len(), survived.values().sum::<usize>());
+        println!("listed: {listed}, viable: {viable}, survived: {missed}");
+        judge(
+            &survived,
+            &accepted,
+            self.only.is_none() && self.shard.is_none(),
+        )
     }
 
-    fn files(&self) -> Result<Vec<String>, Failure> {
-        let unknown = self
-            .file
-            .iter()
-            .find(|file| !RULES.contains(&file.as_str()));
-        if let Some(unknown) = unknown {
-            let known = RULES.join(", ");
-            return Err(failed(format!("--file {unknown}: is none of {known}")));
+    /// Asks cargo-mutants for the mutants, each with its diff.
+    fn list(&self) -> Result<String, String> {
+        if let Some(unknown) = self.file.iter().find(|it| !RULES.contains(&it.as_str())) {
+            return Err(format!("--file {unknown}: is none of {}", RULES.join(", ")));
         }
-        let all = || RULES.iter().map(|file| (*file).to_owned()).collect();
-        Ok(if self.file.is_empty() {
-            all()
-        } else {
-            self.file.clone()
-        })
-    }
-
-    fn command(&self, files: &[String], output: &Path) -> Cargo {
-        let mut command = Cargo::new(&["mutants", "--package", "tenure-core", "--no-shuffle"])
-            .arg(format!("--jobs={}", self.jobs))
-            .arg(format!("--timeout={}", self.timeout))
-            .arg(format!("--output={}", output.display()))
-            .arg("--profile=simulate")
-            .env("TENURE_FAULTS_SEED", "1")
-            .env("TENURE_FAULTS_SEEDS", SEEDS);
-        for file in files {
-            command = command.arg(format!("--file=core/src/{file}"));
+        let chosen = |file: &&&str| self.file.is_empty() || self.file.iter().any(|it| it == *file);
+        let files = RULES.iter().filter(chosen);
+        let output = Command::new("cargo")
+            .args([
+                "mutants",
+                "--package=tenure-core",
+                "--list",
+                "--diff",
+                "--colors=never",
+            ])
+            .args(files.map(|file| format!("--file=core/src/{file}")))
+            .args(self.only.iter().map(|only| format!("--re={only}")))
+            .args(self.shard.iter().map(|shard| format!("--shard={shard}")))
+            .current_dir(root())
+            .output()
+            .map_err(|why| format!("cargo cannot be started: {why}"))?;
+        if !output.status.success() || output.stdout.is_empty() {
+            let said = String::from_utf8_lossy(&output.stderr);
+            return Err(format!("cargo-mutants lists no mutant:\n{said}"));
         }
-        if let Some(only) = &self.only {
-            command = command.arg(format!("--re={only}"));
-        }
-        if let Some(shard) = &self.shard {
-            command = command.arg(format!("--shard={shard}"));
-        }
-        command
-    }
-}
-
-fn failed(what: String) -> Failure {
-    Failure {
-        what,
-        repeat: String::new(),
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 }
 
@@ -164,40 +152,40 @@ fn name(line: &str) -> String {
     format!("{file}: {}", change.unwrap_or_default().trim())
 }
 
+/// For each name of a mutant: in how many places it survives.
+type Counts = BTreeMap<String, usize>;
+
 /// Reads the accepted mutants: a line for each, then its reason, indented.
-fn reasons(text: &str) -> Result<BTreeMap<String, String>, String> {
-    let mut reasons: BTreeMap<String, String> = BTreeMap::new();
-    let mut latest = None;
-    for line in text
+fn accepted(text: &str) -> Result<Counts, String> {
+    let mut counts = Counts::new();
+    let lines = text
         .lines()
-        .filter(|it| !it.is_empty() && !it.starts_with('#'))
-    {
-        if let Some(reason) = line.strip_prefix("    ") {
-            let mutant: &String = latest.as_ref().ok_or("a reason stands before any mutant")?;
-            let told = reasons.entry(mutant.clone()).or_default();
-            told.push_str(reason);
-        } else {
-            latest = Some(line.to_owned());
-            reasons.insert(line.to_owned(), String::new());
+        .filter(|it| !it.is_empty() && !it.starts_with('#'));
+    let mut lines = lines.peekable();
+    let is_reason = |line: &&str| line.starts_with("    ");
+    while let Some(mutant) = lines.next() {
+        let reasons = std::iter::from_fn(|| lines.next_if(is_reason)).count();
+        if is_reason(&mutant) || reasons == 0 {
+            return Err(format!("{ACCEPTED}: not a mutant with a reason: {mutant}"));
         }
+        *counts.entry(mutant.to_owned()).or_default() += 1;
     }
-    match reasons.iter().find(|(_, reason)| reason.is_empty()) {
-        Some((mutant, _)) => Err(format!("{ACCEPTED}: no reason for: {mutant}")),
-        None => Ok(reasons),
-    }
+    Ok(counts)
 }
 
-/// Every survivor needs a reason, and no reason may stand for a mutant that a test notices.
-fn judge(missed: &str, caught: &str, reasons: &BTreeMap<String, String>) -> Result<(), String> {
-    let missed: BTreeSet<String> = missed.lines().map(name).collect();
-    let caught: BTreeSet<String> = caught.lines().map(name).collect();
-    let unexplained = missed.iter().filter(|it| !reasons.contains_key(*it));
-    let unexplained = unexplained.map(|it| format!("no test notices: {it}"));
-    let outdated = reasons.keys();
-    let outdated = outdated.filter(|it| caught.contains(*it) && !missed.contains(*it));
-    let outdated =
-        outdated.map(|it| format!("a test notices it, so take it out of {ACCEPTED}: {it}"));
-    let troubles: Vec<String> = unexplained.chain(outdated).collect();
+/// Every survivor needs a reason of its own. A reason needs a survivor, if `whole` files were tried.
+fn judge(survived: &Counts, accepted: &Counts, whole: bool) -> Result<(), String> {
+    let mut troubles = Vec::new();
+    for (name, &places) in survived {
+        let reasons = accepted.get(name).copied().unwrap_or(0);
+        if places > reasons {
+            troubles.push(format!("no quick test notices: {name}"));
+        } else if whole && places < reasons {
+            troubles.push(format!(
+                "a test notices it, so take it out of {ACCEPTED}: {name}"
+            ));
+        }
+    }
     if troubles.is_empty() {
         Ok(())
     } else {
@@ -221,31 +209,27 @@ mod tests {
 
     #[test]
     fn the_accepted_mutants_are_of_these_files_and_have_reasons() {
-        let text = fs::read_to_string(root().join(ACCEPTED)).unwrap();
-        for mutant in reasons(&text).unwrap().keys() {
+        let text = read(&root().join(ACCEPTED)).unwrap();
+        for mutant in accepted(&text).unwrap().keys() {
             let file = mutant
                 .strip_prefix("core/src/")
                 .and_then(|it| it.split(':').next());
             assert!(file.is_some_and(|file| RULES.contains(&file)), "{mutant}");
         }
-        assert!(reasons("core/src/lease.rs: a change\n").is_err());
-        assert!(reasons("    a reason\n").is_err());
+        assert!(accepted("core/src/lease.rs: a change\n").is_err());
+        assert!(accepted("    a reason\n").is_err());
     }
 
     #[test]
     fn a_survivor_needs_a_reason_and_a_reason_a_survivor() {
         let mutant = "core/src/lease.rs: replace cautious -> Millis with Default::default()";
-        let known = reasons(&format!("# all\n{mutant}\n    it is\n    so\n")).unwrap();
-        assert_eq!(judge(MISSED, "", &known), Ok(()));
-        assert!(
-            judge(MISSED, "", &BTreeMap::new())
-                .unwrap_err()
-                .contains(mutant)
-        );
-        assert!(
-            judge("", MISSED, &known)
-                .unwrap_err()
-                .contains("take it out")
-        );
+        let known = accepted(&format!("# all\n{mutant}\n    it is\n    so\n")).unwrap();
+        let judged = |places, known, whole| judge(&[(name(MISSED), places)].into(), known, whole);
+        let none = Counts::new();
+        assert_eq!(judged(1, &known, true), Ok(()));
+        assert!(judged(1, &none, true).unwrap_err().contains(mutant));
+        assert!(judged(2, &known, true).unwrap_err().contains(mutant));
+        assert!(judged(0, &known, true).unwrap_err().contains("take it out"));
+        assert_eq!(judged(0, &known, false), Ok(()));
     }
 }

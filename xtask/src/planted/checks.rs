@@ -1,18 +1,18 @@
-//! The checks of the core, run against one planted bug: which of them find it.
+//! Runs the tests of a woven core against one planted bug or mutant.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use super::weave::VARIABLE;
 
-/// A check that runs this long hangs, which counts as finding the bug.
-const PATIENCE: Duration = Duration::from_secs(300);
-/// The test that tries random faults; it is told its seeds through the environment.
-const FAULTS: &str = "failover::faults::";
+/// The kinds of tests that take a few seconds together, likeliest finder first.
+pub const QUICK: &[&str] = &["unit", "machines", "transcripts", "scenarios", "tables"];
+/// The other kinds of tests.
+pub const SLOW: &[&str] = &["copies", "walk", FAULTS, "exhaustive", "small worlds"];
+const FAULTS: &str = "random faults";
 
 /// The programs that hold all checks of the core.
 #[derive(Debug)]
@@ -20,6 +20,19 @@ pub struct Checks {
     folder: PathBuf,
     unit: PathBuf,
     integration: PathBuf,
+    /// The names of the integration tests.
+    names: Vec<String>,
+}
+
+/// Which checks run.
+#[derive(Debug)]
+pub struct Search<'a> {
+    /// The kinds of tests, in order.
+    pub kinds: &'a [&'static str],
+    /// How many seeds the random faults try.
+    pub seeds: u64,
+    /// Whether the search ends at the first test that fails.
+    pub first: bool,
 }
 
 /// The results of the checks for one bug.
@@ -41,7 +54,7 @@ impl Found {
     /// Whether anything found it.
     #[must_use]
     pub fn is_found(&self) -> bool {
-        !self.by.is_empty() || self.seeds.is_some()
+        !self.by.is_empty()
     }
 }
 
@@ -51,111 +64,136 @@ impl Checks {
     /// # Errors
     /// When the build fails, for example because a bug does not compile.
     pub fn build(folder: &Path) -> Result<Self, String> {
-        let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        let output = Command::new(cargo)
-            .args(["test", "--no-run", "--offline", "--package", "tenure-core"])
-            .current_dir(folder)
-            .env("CARGO_TARGET_DIR", folder.join("target"))
-            .env_remove("CARGO_MANIFEST_DIR")
-            .stdin(Stdio::null())
-            .output()
-            .map_err(|error| format!("cargo cannot be started: {error}"))?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        if !output.status.success() {
-            return Err(format!(
-                "the core with its planted bugs is not built:\n{said}"
-            ));
-        }
+        let said = cargo(folder, &["test", "--no-run"])?;
+        let folder = &folder.canonicalize().map_err(|error| error.to_string())?;
         let program = |of: &str| {
             executable(&said, of)
                 .map(|path| folder.join(path))
                 .ok_or_else(|| format!("cargo did not say where the tests of {of} are:\n{said}"))
         };
+        let integration = program("tests/main.rs")?;
+        let (_, listed) = output(Command::new(&integration).arg("--list"), false)?;
+        let names = listed.lines().filter_map(|it| it.strip_suffix(": test"));
         Ok(Self {
             folder: folder.to_owned(),
             unit: program("src/lib.rs")?,
-            integration: program("tests/main.rs")?,
+            integration,
+            names: names.map(str::to_owned).collect(),
         })
     }
 
-    /// Runs everything against one bug; number 0 is none.
+    /// Runs the checks without a bug. A test that always fails would seem to find every bug.
+    ///
+    /// # Errors
+    /// When a check fails, or cannot be started.
+    pub fn pass(&self, search: &Search<'_>) -> Result<(), String> {
+        let found = self.run(0, search)?;
+        if found.is_found() {
+            return Err(format!(
+                "the core fails its checks without a bug: {found:?}; repair that first"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Runs the checks against the bug with this number.
     ///
     /// # Errors
     /// When a check cannot be started.
-    pub fn run(&self, number: usize, seeds: u64) -> Result<Found, String> {
+    pub fn run(&self, number: usize, search: &Search<'_>) -> Result<Found, String> {
         let mut found = Found::default();
-        let programs = [
-            (&self.unit, Some("unit"), None),
-            (&self.integration, None, Some(FAULTS)),
-        ];
-        for (program, of, skip) in programs {
-            let mut command = self.command(program, number);
-            if let Some(skip) = skip {
-                command.args(["--skip", skip]);
+        for &kind in search.kinds {
+            let mut command = self.command(kind)?;
+            command
+                .env(VARIABLE, number.to_string())
+                .env("TENURE_FAULTS_SHRINK", "1")
+                .env("TENURE_FAULTS_SEED", "1")
+                .env("TENURE_FAULTS_SEEDS", search.seeds.to_string());
+            let began = Instant::now();
+            // The random faults name their seed only at the end of the output.
+            let (passed, said) = output(&mut command, search.first && kind != FAULTS)?;
+            if kind == FAULTS {
+                found.took = began.elapsed();
+                (found.seeds, found.faults) = (seed(&said), faults(&said));
             }
-            let (passed, said) = self.said(&mut command)?;
-            for name in failed(&said) {
-                let kind = of.unwrap_or_else(|| kind(name));
-                *found.by.entry(kind).or_default() += 1;
-                found.example.get_or_insert_with(|| name.to_owned());
+            if !passed {
+                found.by.insert(kind, failed(&said).count().max(1));
+                let example = failed(&said).next().unwrap_or("crashed or hung");
+                found.example.get_or_insert_with(|| example.to_owned());
+                if search.first {
+                    break;
+                }
             }
-            if !passed && failed(&said).next().is_none() {
-                *found.by.entry("ended or hung").or_default() += 1;
-            }
-        }
-        let mut command = self.command(&self.integration, number);
-        command
-            .arg(FAULTS)
-            .arg("--nocapture")
-            .env("TENURE_FAULTS_SHRINK", "1")
-            .env("TENURE_FAULTS_SEED", "1")
-            .env("TENURE_FAULTS_SEEDS", seeds.to_string());
-        let began = Instant::now();
-        let (passed, said) = self.said(&mut command)?;
-        found.took = began.elapsed();
-        if !passed {
-            found.seeds = Some(seed(&said).unwrap_or(seeds));
-            found.faults = faults(&said);
         }
         Ok(found)
     }
 
-    fn command(&self, program: &Path, number: usize) -> Command {
-        let mut command = Command::new(program);
+    /// A bug may loop or allocate without end, so the tests get limits. The time limit counts CPU time:
+    /// a busy machine must not look like a finding.
+    fn command(&self, of: &str) -> Result<Command, String> {
+        let (seconds, kilobytes) = if QUICK.contains(&of) {
+            (15, 2_000_000)
+        } else {
+            (1_800, 16_000_000)
+        };
+        let limited =
+            format!("ulimit -c 0; ulimit -t {seconds}; ulimit -d {kilobytes}; exec \"$@\" 2>&1");
+        let mut command = Command::new("sh");
+        command.args(["-c", &limited, "sh"]);
+        let names: Vec<_> = self.names.iter().filter(|it| kind(it) == of).collect();
+        if of == "unit" {
+            command.arg(&self.unit);
+        } else if names.is_empty() {
+            return Err(format!("no test is of the kind {of}; update {}", file!()));
+        } else {
+            command.arg(&self.integration).arg("--exact").args(names);
+        }
         command
             .arg("--test-threads=1")
-            .current_dir(self.folder.join("core"))
-            .env(VARIABLE, number.to_string());
-        command
+            .current_dir(self.folder.join("core"));
+        Ok(command)
     }
+}
 
-    /// Runs a program. Returns whether it succeeded in time, and its output.
-    fn said(&self, command: &mut Command) -> Result<(bool, String), String> {
-        let path = self.folder.join("said.txt");
-        let unwritable = |error: std::io::Error| format!("{}: {error}", path.display());
-        let file = File::create(&path).map_err(unwritable)?;
-        let both = file.try_clone().map_err(unwritable)?;
-        let mut child = command
-            .stdin(Stdio::null())
-            .stdout(file)
-            .stderr(both)
-            .spawn()
-            .map_err(|error| format!("{command:?} cannot be started: {error}"))?;
-        let began = Instant::now();
-        let passed = loop {
-            match child.try_wait() {
-                Ok(Some(status)) => break status.success(),
-                Ok(None) if began.elapsed() < PATIENCE => sleep(Duration::from_millis(10)),
-                Ok(None) | Err(_) => {
-                    let ended = child.kill().and_then(|()| child.wait());
-                    ended.map_err(|error| format!("{command:?} cannot be ended: {error}"))?;
-                    break false;
-                }
-            }
-        };
-        let said = fs::read(&path).map_err(unwritable)?;
-        Ok((passed, String::from_utf8_lossy(&said).into_owned()))
+/// Runs cargo on the copy in `folder`, and returns its messages.
+///
+/// # Errors
+/// When cargo fails. The error has one line for each error of the compiler.
+pub fn cargo(folder: &Path, arguments: &[&str]) -> Result<String, String> {
+    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
+    let output = Command::new(cargo)
+        .args(arguments)
+        .args([
+            "--offline",
+            "--message-format=short",
+            "--color=never",
+            "--target-dir=target",
+        ])
+        .current_dir(folder)
+        .env_remove("CARGO_MANIFEST_DIR")
+        .output()
+        .map_err(|error| format!("cargo cannot be started: {error}"))?;
+    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    if output.status.success() {
+        return Ok(said);
     }
+    Err(format!("the woven core does not compile:\n{said}"))
+}
+
+/// Runs tests, and returns whether they passed and what they printed. `first` stops them at a failure.
+fn output(command: &mut Command, first: bool) -> Result<(bool, String), String> {
+    let broken = |error| format!("the tests cannot be run: {error}");
+    command.stdin(Stdio::null()).stdout(Stdio::piped());
+    let mut child = command.spawn().map_err(broken)?;
+    let lines = BufReader::new(child.stdout.take().ok_or("the tests have no output")?).lines();
+    let mut said = String::new();
+    for line in lines.map_while(Result::ok) {
+        said.extend([&line, "\n"]);
+        if first && failed(&line).next().is_some() {
+            child.kill().map_err(broken)?;
+        }
+    }
+    Ok((child.wait().map_err(broken)?.success(), said))
 }
 
 /// Finds the test executable of a crate root in cargo's output.
@@ -169,13 +207,8 @@ fn executable(said: &str, of: &str) -> Option<String> {
 
 /// The names of the tests that failed.
 fn failed(said: &str) -> impl Iterator<Item = &str> {
-    let name = |line: &'_ str| -> Option<usize> {
-        let rest = line.strip_prefix("test ")?;
-        rest.ends_with(" ... FAILED")
-            .then(|| rest.len() - " ... FAILED".len())
-    };
     said.lines()
-        .filter_map(move |line| line.get(5..5 + name(line)?))
+        .filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"))
 }
 
 /// What kind of check a test is, by its module.
@@ -183,6 +216,7 @@ fn kind(name: &str) -> &'static str {
     let kinds = [
         ("exhaustive::", "exhaustive"),
         ("failover::exhaustive::", "small worlds"),
+        ("failover::faults::", FAULTS),
         ("walk::", "walk"),
         ("copies::", "copies"),
         ("failover::scenarios::", "scenarios"),

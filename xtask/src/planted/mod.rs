@@ -12,7 +12,7 @@ use clap::Args;
 
 use crate::stage::{Failure, root};
 use bug::Bug;
-use checks::{Checks, Found};
+use checks::{Checks, Found, QUICK, SLOW, Search};
 
 /// Bugs put into a copy of the core, and which check finds each.
 #[derive(Debug, Args)]
@@ -20,6 +20,9 @@ pub struct Planted {
     /// Try random faults with at most this many seeds.
     #[arg(long, default_value_t = 400)]
     seeds: u64,
+    /// Stop at the first test that finds a bug; the quick tests run first.
+    #[arg(long)]
+    first: bool,
     /// A folder for the copy and its build, kept for the next time; otherwise a temporary one.
     #[arg(long)]
     folder: Option<PathBuf>,
@@ -51,19 +54,19 @@ impl Planted {
         println!("==> planted: builds {} bugs", bugs.len());
         let checks = Checks::build(folder)?;
         println!("    in {:.1} s", began.elapsed().as_secs_f64());
-        let sound = checks.run(0, self.seeds)?;
-        if sound.is_found() {
-            return Err(format!(
-                "the core fails its checks without a bug: {sound:?}; repair that first"
-            ));
-        }
+        let search = Search {
+            kinds: &[QUICK, SLOW].concat(),
+            seeds: self.seeds,
+            first: self.first,
+        };
+        checks.pass(&search)?;
         let mut missed = Vec::new();
         println!("{}", heading());
         for (number, bug) in (1..).zip(&bugs) {
             if !self.names.is_empty() && !self.names.contains(&bug.name) {
                 continue;
             }
-            let found = checks.run(number, self.seeds)?;
+            let found = checks.run(number, &search)?;
             println!("{}", row(bug, &found));
             if !found.is_found() {
                 missed.push(format!("{} ({})", bug.name, bug.breaks));
@@ -93,7 +96,7 @@ impl Planted {
 fn heading() -> String {
     format!(
         "{:32} {:>6} {:>7} {:>7}  {}",
-        "bug", "seeds", "faults", "seconds", "other checks that find it"
+        "bug", "seeds", "faults", "seconds", "checks that find it"
     )
 }
 
@@ -109,8 +112,9 @@ fn row(bug: &Bug, found: &Found) -> String {
     let took = found.took.as_secs_f64();
     let faults = found.faults.map_or("-".to_owned(), |it| it.to_string());
     format!(
-        "{:32} {seeds:>6} {faults:>7} {took:>7.2}  {}",
+        "{:32} {seeds:>6} {faults:>7} {took:>7.2}  {}: {}",
         bug.name,
-        by.join(", ")
+        by.join(", "),
+        found.example.as_deref().unwrap_or("not found")
     )
 }

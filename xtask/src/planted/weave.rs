@@ -70,8 +70,21 @@ pub fn copy(root: &Path, folder: &Path, bugs: &[Bug]) -> Result<(), String> {
             return Err(format!("{}: there is no file core/{}", bug.name, hunk.file));
         }
     }
-    for file in &files {
-        let mut text = weave(&file.path, &file.text, bugs)?;
+    copy_with(root, folder, |file| weave(&file.path, &file.text, bugs))
+}
+
+/// Copies the core into `folder`, with the switch and with the text that `woven` gives for each file.
+///
+/// # Errors
+/// Those of `woven`, and those of reading and writing, with the path.
+pub fn copy_with(
+    root: &Path,
+    folder: &Path,
+    woven: impl Fn(&source::SourceFile) -> Result<String, String>,
+) -> Result<(), String> {
+    let core = root.join("core");
+    for file in source::files(&core).map_err(|error| format!("{}: {error}", core.display()))? {
+        let mut text = woven(&file)?;
         if ROOTS.contains(&file.path.as_str()) {
             text.push_str(&module());
         }
@@ -98,11 +111,11 @@ mod planted {{
     )
 }
 
-/// The workspace's manifest, reduced to the core and optimised for speed.
+/// The manifest of a workspace with the core alone. The copy lacks the folder `vendor`.
 fn alone(manifest: &str) -> String {
     let kept = manifest
         .lines()
-        .filter(|line| !line.starts_with("default-members"));
+        .filter(|line| !line.starts_with("default-members") && !line.contains("\"vendor/"));
     let mut lines: Vec<&str> = Vec::new();
     for line in kept {
         lines.push(if line.starts_with("members") {
@@ -111,10 +124,14 @@ fn alone(manifest: &str) -> String {
             line
         });
     }
-    format!("{}\n\n[profile.test]\nopt-level = 2\n", lines.join("\n"))
+    format!("{}\n\n[profile.test]\ndebug = false\n", lines.join("\n"))
 }
 
-fn read(path: &Path) -> Result<String, String> {
+/// Reads a file.
+///
+/// # Errors
+/// A sentence that names the file.
+pub fn read(path: &Path) -> Result<String, String> {
     fs::read_to_string(path).map_err(|error| format!("{} cannot be read: {error}", path.display()))
 }
 
@@ -187,7 +204,7 @@ mod unit {
     #[test]
     fn the_core_stands_alone() {
         let manifest = "[workspace]\nmembers = [\"core\", \"x\"]\ndefault-members = [\"x\"]\n";
-        let alone = alone(manifest);
+        let alone = alone(&format!("{manifest}y = {{ path = \"vendor/y\" }}"));
         assert!(alone.starts_with("[workspace]\nmembers = [\"core\"]\n\n[profile.test]"));
     }
 }
