@@ -68,3 +68,22 @@ impl OutstandingLeases {
         self.until.retain(|_, until| now < *until);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Incarnation, NodeId};
+
+    #[test]
+    fn a_lease_is_over_at_its_end() {
+        let [holder, next] = [1, 2].map(|node| Member {
+            node: NodeId(node),
+            incarnation: Incarnation(1),
+        });
+        let mut leases = OutstandingLeases::inherit(Some(holder), true, Moment(10));
+        assert!(leases.others(next, Moment(9)));
+        assert!(!leases.others(next, Moment(10)));
+        leases.forget_past(Moment(10));
+        assert_eq!(leases.until(holder), Moment(0));
+    }
+}

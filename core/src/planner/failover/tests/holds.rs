@@ -123,3 +123,15 @@ fn the_best_is_not_good_enough() {
         (it.history, it.of(3).position) = (Some("f"), Some(at("g", 5)));
     });
 }
+
+#[test]
+fn the_best_has_restarted_or_lost_the_history() {
+    lacks(Gap::Restarted { best: name("n3") }, |it| {
+        (it.write_acks, it.only, it.of(3).data_intact) = (2, Some(3), false);
+    });
+    lacks(Gap::HistoryLost { best: name("n2") }, |it| {
+        for candidate in &mut it.candidates {
+            candidate.position = None;
+        }
+    });
+}

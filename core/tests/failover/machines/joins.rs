@@ -1,0 +1,73 @@
+//! Which nodes the leader expects to hear, and when another agent may take a node over.
+
+use super::controller::{Bench, beat, idle, member, serving};
+use super::scene::following;
+use crate::failover::world::service;
+use crate::fixture::{self, add_node, join, report};
+use tenure_core::{
+    Command, Millis, Report, ServerId,
+    controller::{Hearing, Input},
+};
+
+fn admits(bench: &mut Bench, command: &Command) -> bool {
+    let (now, wall, state) = (bench.now, bench.wall, &bench.state.state);
+    bench.controller.admit(now, wall, state, command) == Some(Ok(()))
+}
+
+fn hearing_after(bench: &Bench, span: u64) -> Vec<Hearing> {
+    let (now, state) = (bench.now.after(Millis(span)), &bench.state.state);
+    bench
+        .controller
+        .hearing(now, bench.wall, state)
+        .expect("it leads")
+}
+
+/// An agent reports a role. A leader reports an unknown health for a silent agent. An operator does neither.
+#[test]
+fn a_new_leader_protects_a_node_that_had_an_agent() {
+    for (logged, had_agent) in [
+        (vec![], false),
+        (vec![idle().report], false),
+        (vec![following().report], true),
+        (vec![following().report, Report::default()], true),
+    ] {
+        let mut bench = Bench::new();
+        for logged in logged {
+            bench.commit(report(service().as_str(), member(2), None, logged));
+        }
+        assert_eq!(admits(&mut bench, &join(2, 1)), !had_agent);
+        assert_eq!(hearing_after(&bench, 0).len(), usize::from(had_agent));
+    }
+}
+
+#[test]
+fn a_forged_heartbeat_does_not_block_the_first_join() {
+    let mut bench = Bench::new();
+    bench.commit(add_node("n4"));
+    bench.tell(Input::Heartbeat {
+        via: ServerId(1),
+        member: fixture::member(4, 0),
+        beat: beat(7, 1, (0, 0), idle()),
+    });
+    assert!(admits(&mut bench, &join(4, 0)));
+}
+
+#[test]
+fn a_second_agent_is_reported_for_one_minute() {
+    let mut bench = Bench::new();
+    bench.beat(1, beat(7, 1, (5, 1), serving(1)));
+    bench.tell(Input::Doubled(member(1)));
+    assert!(hearing_after(&bench, 59_999)[0].doubled.is_some());
+    assert_eq!(hearing_after(&bench, 60_000)[0].doubled, None);
+}
+
+#[test]
+fn late_heartbeats_of_an_earlier_session_never_get_a_directive() {
+    let mut bench = Bench::new();
+    bench.beat(1, beat(8, 1, (5, 1), serving(1)));
+    bench.pass(400);
+    for sequence in 1..=3 {
+        let grant = bench.answer(1, beat(7, sequence, (5, 1), idle()));
+        assert!(grant.directives.is_empty(), "{grant:?}");
+    }
+}

@@ -1,0 +1,178 @@
+//! Which instance takes over, when it may serve, and what the receipt says.
+
+use super::controller::{idle, member, serving};
+use super::scene::{Scene, exited, following, strict, with};
+use crate::failover::world::{Setup, policy, service};
+use crate::fixture::{id, join, note, report, set_primary};
+use tenure_core::{
+    Command, Health, LossPolicy, Millis, Phase, Presence, Wanted,
+    controller::{Hold, Input, OperatorRequest},
+};
+
+#[test]
+fn only_the_loss_of_a_node_makes_the_leader_avoid_its_zone() {
+    for (is_lost, successor) in [(true, 3), (false, 2)] {
+        let zones = vec!["a", "a", "b"];
+        let mut scene = Scene::steady(&Setup { zones, ..strict() });
+        if is_lost {
+            scene.signs.remove(&1);
+            scene.run(1_020);
+        } else {
+            scene.says(1, exited());
+        }
+        scene.answer(0);
+        assert_eq!(scene.bench.promotions(), [successor]);
+    }
+}
+
+/// Two lost nodes are a storm here. The loss of n3 and n4 counts from 1,020 ms on, for 10 s.
+#[test]
+fn a_failover_that_begins_in_a_storm_loses_nothing() {
+    for (rejoins, exits_after, promotions) in
+        [(false, 11_000, 0), (false, 11_020, 1), (true, 2_000, 1)]
+    {
+        let mut setup = Setup::of(1, 4, policy(LossPolicy::Available));
+        setup.zones = vec!["a"; 4];
+        setup.automation.storm_budget = 1;
+        let mut scene = Scene::steady(&setup);
+        scene.says(4, idle());
+        scene.signs.retain(|node, _| *node <= 2);
+        if rejoins {
+            // The silence of an earlier incarnation is no loss.
+            scene.bench.commit(join(3, 1));
+        }
+        scene.run(exits_after);
+        scene.says(1, exited());
+        scene.run(100);
+        scene.answer(0);
+        assert_eq!(scene.bench.promotions().len(), promotions, "{exits_after}");
+    }
+}
+
+#[test]
+fn a_lossy_failover_waits_a_heartbeat_and_two_ticks_for_a_storm() {
+    let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
+    scene.signs.retain(|node, _| *node == 2);
+    scene.run(1_020);
+    scene.answer(0);
+    scene.run(139);
+    assert!(scene.bench.promotions().is_empty());
+    scene.run(1);
+    assert_eq!(scene.bench.promotions(), [2]);
+}
+
+#[test]
+fn a_pledge_that_outlasts_the_survey_excludes_the_candidate() {
+    let mut scene = Scene::steady(&strict());
+    scene.says(1, exited());
+    scene.answer(5_000);
+    scene.run(1_300);
+    assert!(matches!(scene.after(0), Err(Hold::NoCandidate { .. })));
+}
+
+#[test]
+fn a_new_leader_takes_the_history_only_from_a_report_as_primary() {
+    for (logged, promotions) in [(serving(1), vec![2]), (following(), vec![])] {
+        let mut scene = Scene::elected(&strict());
+        let logged = report(service().as_str(), member(1), None, logged.report);
+        scene.bench.commit(logged);
+        scene.signs.remove(&1);
+        let mut other = following();
+        other.report.position.as_mut().unwrap().history = note("h0");
+        scene.says(3, other);
+        scene.run(1_160);
+        scene.answer(0);
+        assert_eq!(scene.bench.promotions(), promotions);
+    }
+}
+
+#[test]
+fn the_timeline_begins_when_the_primary_was_last_known_to_serve() {
+    for (health, detected) in [(Health::Degraded, 0), (Health::Failing, 400)] {
+        let mut scene = Scene::steady(&strict());
+        scene.says(1, with(serving(1), Presence::Unknown, health));
+        scene.run(400);
+        scene.says(1, exited());
+        scene.answer(0);
+        assert_eq!(scene.account().timeline[&Phase::Detected], Millis(detected));
+    }
+}
+
+#[test]
+fn the_receipt_is_completed_though_the_outcome_overtook_the_state() {
+    let mut scene = Scene::steady(&strict());
+    scene.says(1, exited());
+    scene.answer(0);
+    let mut applied = scene.bench.state.clone();
+    for (proposal, command) in std::mem::take(&mut scene.bench.proposed) {
+        let outcome = Some(applied.commit(command));
+        scene.bench.tell(Input::Outcome { proposal, outcome });
+    }
+    scene.bench.state = applied;
+    scene.says(2, serving(2));
+    let mut proposed = scene.bench.proposed.iter();
+    assert!(proposed.any(|(_, it)| matches!(it, Command::CompleteReceipt { .. })));
+}
+
+/// It may serve already. A directive to stand by would fence it.
+#[test]
+fn the_first_primary_may_serve_before_the_leader_has_the_outcome() {
+    let mut scene = Scene::elected(&strict().unassigned());
+    scene.says(1, idle());
+    scene.ask(OperatorRequest::Failover {
+        service: service(),
+        to: Some(id(1)),
+        accept_loss: false,
+        fenced: false,
+        reason: note(""),
+    });
+    let (_, promotion) = scene.bench.proposed.pop().unwrap();
+    scene.bench.commit(promotion);
+    assert!(matches!(
+        scene.says(1, idle()).wanted,
+        Wanted::Primary { .. }
+    ));
+}
+
+/// Promise 1: an earlier leader may have granted that member a lease.
+#[test]
+fn the_primary_stands_by_while_another_member_claims_the_role() {
+    let mut scene = Scene::elected(&strict());
+    for _ in 0..2 {
+        scene.says(2, serving(1));
+        assert_eq!(scene.says(1, idle()).wanted, Wanted::Standby);
+        scene.says(2, idle());
+        assert_ne!(scene.says(1, idle()).wanted, Wanted::Standby);
+    }
+}
+
+#[test]
+fn a_role_of_an_earlier_epoch_does_not_end_the_wait_for_unknown_leases() {
+    let mut scene = Scene::elected(&strict());
+    scene.bench.commit(set_primary(service().as_str(), 2, 1));
+    scene.signs = [(2, serving(1))].into();
+    scene.run(1_153);
+    assert_eq!(scene.says(2, serving(1)).wanted, Wanted::Standby);
+    scene.run(1);
+    assert_ne!(scene.says(2, serving(1)).wanted, Wanted::Standby);
+}
+
+#[test]
+fn a_switchover_needs_a_quorum_and_passes_over_an_unlinked_replica() {
+    let to = |to| OperatorRequest::Switchover {
+        service: service(),
+        to,
+        reason: note(""),
+    };
+    let mut scene = Scene::steady(&strict());
+    scene.says(2, idle());
+    scene.bench.now = scene.bench.now.after(Millis(140));
+    assert_eq!(scene.ask(to(None)), Some(Hold::NoQuorum));
+    scene.bench.quorum();
+    assert!(matches!(
+        scene.ask(to(Some(id(2)))),
+        Some(Hold::Unfit { .. })
+    ));
+    assert_eq!(scene.ask(to(None)), None);
+    assert!(scene.says(3, following()).survey.is_some());
+}

@@ -1,0 +1,180 @@
+//! When the leader takes a primary for failed, to the millisecond.
+
+use super::controller::{idle, member, position, serving};
+use super::scene::{Scene, exited, following, strict, with};
+use crate::failover::world::Setup;
+use tenure_core::{
+    Cause, FenceProof, Health, LossPolicy, Millis, Presence, ServerId, Sign, Wanted,
+    controller::{Hold, Input},
+    decision::Activity,
+};
+
+/// Checks that a failover becomes due after exactly `span` milliseconds.
+#[track_caller]
+fn is_due_after(scene: &mut Scene, span: u64, cause: Cause) {
+    scene.run(span - 1);
+    assert!(scene.after(0).is_err(), "{:?}", scene.after(0));
+    assert_eq!(scene.after(1), Ok(Activity::FailoverDue { cause }));
+}
+
+#[test]
+fn a_silent_primary_fails_after_its_lease() {
+    let mut scene = Scene::steady(&strict());
+    scene.signs.remove(&1);
+    is_due_after(&mut scene, 1_012, Cause::NodeLost);
+}
+
+#[test]
+fn a_primary_that_answers_its_replicas_fails_after_the_grace_of_its_agent() {
+    let mut scene = Scene::steady(&strict());
+    scene.signs.remove(&1);
+    scene.signs.get_mut(&2).unwrap().sees_primary = Some(true);
+    scene.run(9_999);
+    assert!(matches!(scene.after(0), Err(Hold::AgentSilent { .. })));
+    scene.run(1);
+    assert!(matches!(scene.after(0), Ok(Activity::Surveying { .. })));
+}
+
+#[test]
+fn a_new_leader_waits_for_the_inherited_lease_of_a_silent_primary() {
+    let mut scene = Scene::elected(&strict());
+    scene.signs.remove(&1);
+    // The Raft lease and the lease, with drift and rounding.
+    is_due_after(&mut scene, 1_154, Cause::NodeLost);
+}
+
+#[test]
+fn a_long_stall_of_the_leader_restarts_the_count_of_a_silence() {
+    let mut scene = Scene::steady(&strict());
+    scene.signs.remove(&1);
+    scene.run(900);
+    scene.bench.now = scene.bench.now.after(Millis(1_500));
+    scene.bench.quorum();
+    is_due_after(&mut scene, 1_012, Cause::NodeLost);
+}
+
+#[test]
+fn silence_counts_only_while_more_than_half_of_the_voters_relay() {
+    let mut scene = Scene::elected(&strict());
+    assert!(matches!(scene.after(249), Err(Hold::LeaseMayRun { .. })));
+    assert!(matches!(scene.after(250), Err(Hold::ServersSilent { .. })));
+    scene
+        .bench
+        .tell(Input::Voters((1..=6).map(ServerId).collect()));
+    assert!(matches!(scene.after(0), Err(Hold::ServersSilent { .. })));
+}
+
+#[test]
+fn an_idle_primary_is_stuck_unless_its_process_is_starting() {
+    let idling = |presence, health| {
+        let mut scene = Scene::steady(&strict());
+        scene.says(1, with(idle(), presence, health));
+        scene
+    };
+    let cause = Cause::Stuck;
+    is_due_after(
+        &mut idling(Presence::Running, Health::Healthy),
+        2_000,
+        cause,
+    );
+    is_due_after(
+        &mut idling(Presence::Unknown, Health::Starting),
+        2_000,
+        cause,
+    );
+    let mut scene = idling(Presence::Running, Health::Starting);
+    scene.run(2_100);
+    assert!(matches!(scene.after(0), Err(Hold::Starting { .. })));
+}
+
+/// An idle primary serves no client, so a survey costs nothing.
+#[test]
+fn the_failover_of_an_idle_primary_needs_no_dry_run() {
+    let mut scene = Scene::steady(&strict());
+    scene.signs.remove(&3);
+    scene.says(1, idle());
+    scene.run(2_000);
+    assert!(matches!(scene.after(0), Ok(Activity::Surveying { .. })));
+}
+
+/// The primary's write has stalled, and the replicas have advanced for the last time.
+fn stalled() -> Scene {
+    let mut scene = Scene::steady(&strict());
+    scene.run(20);
+    scene.says(
+        1,
+        Sign {
+            stalled: Millis(2_000),
+            ..serving(1)
+        },
+    );
+    scene
+}
+
+#[test]
+fn a_stuck_primary_gets_one_switchover_and_then_a_failover() {
+    let mut scene = stalled();
+    is_due_after(&mut scene, 2_000, Cause::Stuck);
+    scene.run(1);
+    assert!(matches!(scene.after(0), Ok(Activity::Switchover { .. })));
+    scene.run(1_600);
+    assert!(matches!(scene.after(0), Ok(Activity::Fencing { .. })));
+}
+
+#[test]
+fn a_pause_does_not_use_up_the_switchover_of_a_stuck_primary() {
+    let mut scene = stalled();
+    let end = scene.pause();
+    scene.run(2_100);
+    assert!(matches!(scene.after(0), Err(Hold::Paused { .. })));
+    scene.bench.wall = end;
+    scene.run(500);
+    assert!(matches!(scene.after(0), Ok(Activity::Switchover { .. })));
+}
+
+/// A new agent process on n1 reports `sign`.
+fn succeeded(sign: Sign) -> Scene {
+    let mut scene = Scene::steady(&strict());
+    let (member, session) = (member(1), scene.session);
+    scene.bench.tell(Input::SessionEnded { member, session });
+    scene.session += 1;
+    scene.says(1, sign);
+    scene
+}
+
+#[test]
+fn linked_replicas_outweigh_a_new_agents_report_of_an_exit_for_the_grace() {
+    let mut scene = succeeded(exited());
+    let unlinked = Sign {
+        linked: false,
+        ..following()
+    };
+    assert_eq!(scene.says(3, unlinked).wanted, Wanted::Standby);
+    assert_ne!(scene.says(2, following()).wanted, Wanted::Standby);
+    scene.run(9_999);
+    assert!(matches!(scene.after(0), Err(Hold::StillLinked { .. })));
+    scene.run(1);
+    assert!(matches!(scene.after(0), Ok(Activity::Surveying { .. })));
+}
+
+/// The replicas may be linked to the restarted process.
+#[test]
+fn linked_replicas_do_not_outweigh_a_report_of_a_restart() {
+    let scene = succeeded(with(idle(), Presence::Exited, Health::Healthy));
+    assert!(matches!(scene.after(0), Ok(Activity::Fencing { .. })));
+}
+
+#[test]
+fn a_restarted_primary_fails_at_once_if_a_replica_has_more() {
+    for (offset, fails) in [(99, true), (100, false)] {
+        let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
+        let mut restarted = idle();
+        (restarted.whole, restarted.report.position) = (false, position(offset));
+        scene.says(1, restarted);
+        assert_eq!(scene.after(0).is_ok(), fails, "{offset}");
+        if fails {
+            scene.answer(0);
+            assert_eq!(scene.account().fence, FenceProof::Exited);
+        }
+    }
+}
