@@ -229,3 +229,17 @@ fn assigning_a_copy_again_cancels_its_delete_order() {
         assert_eq!(deletes(&mut bench, node.0), 0, "{node}");
     }
 }
+
+/// The node is back before the leader misses it. Only the id of its folder shows that the data are gone.
+#[test]
+fn the_copies_on_a_replaced_disk_no_longer_count() {
+    let mut bench = Bench::new(20, 600_000);
+    bench.pass(2_000, &[1, 2, 3, 4, 5]);
+    assert_eq!(bench.lacking(), 0);
+    let ledger = bench.state.ledger(&service()).expect("it is there");
+    let held = ledger.items_on(tenure_core::NodeId(1)).len() as u64;
+    assert!(held > 0);
+    bench.folder = 2;
+    bench.pass(2_000, &[1]);
+    assert_eq!(bench.lacking(), held);
+}

@@ -49,6 +49,8 @@ pub struct Bench {
     pub notes: Vec<Notice>,
     /// Whether the other servers are heard.
     pub hears: bool,
+    /// The id of the data folder that the next heartbeats report.
+    pub folder: u64,
 }
 
 impl Bench {
@@ -61,6 +63,7 @@ impl Bench {
             proposed: Vec::new(),
             notes: Vec::new(),
             hears: true,
+            folder: 1,
         };
         bench.commit(Command::AddService {
             name: service(),
@@ -265,7 +268,7 @@ impl Bench {
             surveyed: None,
             returned: None,
             store: Some(StoreSign {
-                folder: 1,
+                folder: self.folder,
                 orders,
                 ..StoreSign::default()
             }),
