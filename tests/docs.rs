@@ -197,3 +197,23 @@ fn a_name_that_points_nowhere_is_found() {
         );
     }
 }
+
+#[test]
+fn the_protocol_page_has_every_refusal_and_only_calls_that_exist() {
+    let page = include_str!("../docs/protocol.md");
+    let files = source::files(&root().join("proto/proto/tenure/v1")).expect("the protocol");
+    let protocol: String = files.into_iter().map(|file| file.text).collect();
+    let reasons = |text: &str| -> BTreeSet<String> {
+        let words = text.split([' ', '`']);
+        let reasons = words.filter(|it| it.starts_with("REASON_") && *it != "REASON_UNSPECIFIED");
+        reasons.map(str::to_owned).collect()
+    };
+    assert_eq!(reasons(page), reasons(&protocol));
+    let words = page.split([' ', '`', '\n']);
+    for (service, call) in words.filter_map(|it| it.strip_prefix("tenure.v1.")?.split_once('/')) {
+        let head = format!("service {service} {{");
+        let calls = protocol.split("\n}").find(|block| block.contains(&head));
+        let exists = calls.is_some_and(|calls| calls.contains(&format!("rpc {call}(")));
+        assert!(exists, "{service}/{call}");
+    }
+}

@@ -14,6 +14,8 @@ mod dev;
 mod exit;
 mod fields;
 mod output;
+#[cfg(test)]
+mod pages_tests;
 mod signals;
 mod topology;
 

@@ -5,7 +5,7 @@
 //! use tenure_client::{Client, Options, core::ServiceName};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let client = Client::connect(["127.0.0.1:7411".to_owned()], Options::default()).await?;
+//! let client = Client::connect(["127.0.0.1:7410".to_owned()], Options::default()).await?;
 //!
 //! // Which instance is primary now, and in which epoch?
 //! let redis = ServiceName::new("redis-server")?;
@@ -91,3 +91,8 @@ fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
         .lock()
         .unwrap_or_else(std::sync::PoisonError::into_inner)
 }
+
+/// Compiles the example in the documentation.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/clients.md")]
+struct ClientsPage;

@@ -4,3 +4,4 @@ mod dev;
 mod exit_codes;
 mod failover;
 mod launch;
+mod site;

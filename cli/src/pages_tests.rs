@@ -1,0 +1,128 @@
+//! The commands, files and keys in the documentation are those that the program takes.
+
+use crate::args::Cli;
+use clap::CommandFactory;
+use serde_json::{Value, json};
+use std::{collections::BTreeMap, fs, path::Path};
+use tenure_core::{Automation, CopiesPolicy, PeersPolicy, PrimaryPolicy};
+
+const REFERENCE: &str = include_str!("../../docs/configuration.md");
+
+fn pages() -> Vec<String> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let docs = fs::read_dir(root.join("docs")).unwrap();
+    docs.map(|entry| entry.unwrap().path())
+        .chain([root.join("README.md"), root.join("ARCHITECTURE.md")])
+        .map(|path| fs::read_to_string(path).unwrap())
+        .collect()
+}
+
+/// The first subcommand or long option in `arguments` that does not exist. Values may be placeholders.
+fn unknown_word<'a>(mut command: &clap::Command, arguments: &'a str) -> Option<&'a str> {
+    let arguments = arguments.split(['#', '|', ';', '>']).next()?;
+    for word in arguments.split_whitespace() {
+        let word = word.trim_matches(['[', ']']);
+        if let Some(long) = word.strip_prefix("--") {
+            if !command
+                .get_arguments()
+                .any(|it| it.get_long() == Some(long))
+            {
+                return Some(word);
+            }
+        } else if command.has_subcommands() && word != "COMMAND" {
+            match command.find_subcommand(word) {
+                Some(below) => command = below,
+                None => return Some(word),
+            }
+        }
+    }
+    None
+}
+
+#[test]
+fn every_command_and_option_on_the_pages_exists() {
+    let mut cli = Cli::command();
+    cli.build();
+    assert_eq!(unknown_word(&cli, "raft shuffle"), Some("shuffle"));
+    assert_eq!(unknown_word(&cli, "drain NODE [--now]"), Some("--now"));
+    let pages = pages().concat().replace("target/release/", "");
+    let pieces = pages.split(['`', '\n']);
+    let lines: Vec<&str> = pieces.filter_map(|it| it.strip_prefix("tenure ")).collect();
+    assert!(lines.len() > 50, "only {} commands", lines.len());
+    for line in lines {
+        assert_eq!(unknown_word(&cli, line), None, "tenure {line}");
+    }
+}
+
+fn server_error(text: &str) -> Option<String> {
+    let parsed = tenure_server::Config::parse(Path::new("server.toml"), text);
+    parsed.err().map(|error| error.to_string())
+}
+
+fn agent_error(text: &str) -> Option<String> {
+    let parsed = tenure_agent::Config::parse(Path::new("agent.toml"), text);
+    parsed.err().map(|error| error.to_string())
+}
+
+#[test]
+fn the_example_file_of_a_server_is_valid() {
+    let page = include_str!("../../docs/servers.md");
+    let (_, block) = page.split_once("```toml\n").unwrap();
+    assert_eq!(server_error(block.split_once("```").unwrap().0), None);
+}
+
+/// The keys in one section of the reference, with their defaults.
+fn documented(heading: &str) -> BTreeMap<String, String> {
+    let mut sections = REFERENCE.split("\n## ");
+    let section = sections.find(|it| it.starts_with(heading)).unwrap();
+    let row = |line: &str| {
+        let cells = line.strip_prefix("| `")?.split(" | ");
+        let mut cells = cells.map(|cell| cell.replace(['`', ','], ""));
+        Some((cells.next()?, cells.next()?))
+    };
+    section.lines().filter_map(row).collect()
+}
+
+/// The keys that a parser takes at the top and in `tables`. Its error for an unknown key lists them.
+fn accepted(error: fn(&str) -> Option<String>, tables: &[&str]) -> Vec<String> {
+    let keys_of = |table: &str| -> Vec<String> {
+        let error = error(&format!("{table}\nno_such_key = 1")).unwrap();
+        let (_, expected) = error.split_once("expected").expect(&error);
+        let keys = expected.split('`').skip(1).step_by(2);
+        keys.map(str::to_owned).collect()
+    };
+    let mut keys = keys_of("");
+    for table in tables {
+        let name = table.trim_matches(['[', ']']);
+        keys.retain(|key| key != name);
+        keys.extend(keys_of(table).iter().map(|key| format!("{name}.{key}")));
+    }
+    keys.sort();
+    keys
+}
+
+#[test]
+fn the_reference_has_every_key_of_servers_and_agents() {
+    let server = accepted(server_error, &["[raft]", "[api]", "[timing]", "[storage]"]);
+    assert_eq!(Vec::from_iter(documented("Server").into_keys()), server);
+    let agent = accepted(agent_error, &["[pledge]", "[[services]]"]);
+    assert_eq!(Vec::from_iter(documented("Agent").into_keys()), agent);
+}
+
+#[test]
+fn the_reference_has_every_replicated_setting_with_its_default() {
+    let defaults = |records: &[Value]| -> BTreeMap<String, String> {
+        let fields = records.iter().flat_map(|it| it.as_object().unwrap());
+        fields
+            .map(|(key, value)| (key.clone(), value.to_string().replace('"', "")))
+            .collect()
+    };
+    let policies = [
+        json!(PrimaryPolicy::default()),
+        json!(PeersPolicy::default()),
+        json!(CopiesPolicy::default()),
+    ];
+    assert_eq!(documented("Policy"), defaults(&policies));
+    let automation = [json!(Automation::default())];
+    assert_eq!(documented("Automation"), defaults(&automation));
+}
