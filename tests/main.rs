@@ -8,6 +8,7 @@ mod client_surface;
 mod copies;
 mod dependencies;
 mod docs;
+mod hygiene;
 mod layering;
 mod linearizable;
 mod many_services;

@@ -1,8 +1,7 @@
 //! The gate: what must pass before a commit, cheapest first.
 
-use crate::hygiene;
 use crate::namespaces;
-use crate::stage::{Cargo, Failure, root, timed};
+use crate::stage::{Cargo, Failure, timed};
 use crate::stores;
 use crate::tools::{self, Need};
 
@@ -24,7 +23,6 @@ pub fn test() -> Result<(), Failure> {
                 ..failure
             })
     })?;
-    timed("hygiene", || hygiene::check(&root()))?;
     timed("lints", || lints().stage("lints"))?;
     timed("doc tests", || doc_tests().stage("doc tests"))?;
     let permitted = namespaces::permitted();
@@ -98,6 +96,7 @@ fn one_cluster_at_a_time() -> Vec<Cargo> {
 #[cfg(test)]
 mod unit {
     use super::*;
+    use crate::stage::root;
 
     #[test]
     fn every_stage_refuses_a_stale_lock_file() {

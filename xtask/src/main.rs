@@ -8,9 +8,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use xtask::stage::Failure;
-use xtask::{
-    benches, coverage, fuzz, gate, hygiene, long, mutants, planted, policy, simulate, system,
-};
+use xtask::{benches, coverage, fuzz, gate, long, mutants, planted, policy, simulate, system};
 
 /// The gate of Tenure, and the checks that take too long for it.
 #[derive(Parser)]
@@ -22,12 +20,10 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Chore {
-    /// The gate: format, hygiene, lints, doc tests, tests. What must pass before a commit.
+    /// The gate: format, lints, doc tests, tests. What must pass before a commit.
     Test,
     /// Formats every crate.
     Fix,
-    /// Left-over markers, files that are too long, unwrap() outside tests.
-    Hygiene,
     /// Servers killed, frozen and restarted under load, for as many rounds as asked.
     Chaos(long::Chaos),
     /// Ordinary acts of operators against real stores: nothing is lost, and no primary moves without need.
@@ -44,7 +40,7 @@ enum Chore {
     BenchFailover(benches::BenchFailover),
     /// Random faults in the model world: more seeds than the gate tries, or one of them again.
     Simulate(simulate::Simulate),
-    /// Which lines and branches of the core its tests reach, by file.
+    /// Which lines of the core its tests reach, by file.
     Coverage(coverage::Coverage),
     /// Garbled bytes for every decoder that reads from a disk, a network or a person, for as long as asked.
     Fuzz(fuzz::Fuzz),
@@ -72,7 +68,6 @@ fn run(chore: Chore) -> Result<(), Failure> {
     match chore {
         Chore::Test => gate::test(),
         Chore::Fix => gate::fix(),
-        Chore::Hygiene => hygiene::check(&xtask::stage::root()),
         Chore::Chaos(chaos) => chaos.run(),
         Chore::Operators(operators) => operators.run(),
         Chore::PowerLoss(power_loss) => power_loss.run(),
