@@ -110,7 +110,7 @@ fn signature_len(rest: &str) -> usize {
 }
 
 fn complaints(path: &str, text: &str) -> Vec<String> {
-    let code = source::without_tests(&source::parts(text).code);
+    let code = source::without_tests(&source::code(text));
     let names = imported(&code);
     let mut found = Vec::new();
     if names.contains("*") {

@@ -257,7 +257,7 @@ fn the_server_uses_openraft_only_in_raft_and_consensus() {
         let home = OPENRAFT_HOMES
             .iter()
             .any(|home| file.path.starts_with(home));
-        let code = source::parts(&file.text).code;
+        let code = source::code(&file.text);
         if !home && words(&code).any(|word| word == "openraft") {
             complaints.push(format!(
                 "{}: openraft belongs in {OPENRAFT_HOMES:?}",
@@ -284,7 +284,7 @@ fn commands_are_interpreted_in_the_core_alone() {
             .into_iter()
             .filter(|file| !passes(&file.path))
         {
-            let code = source::parts(&file.text).code;
+            let code = source::code(&file.text);
             let bare = code.replace(['&', '*'], "");
             let all: Vec<&str> = words(&bare).collect();
             if all.windows(2).any(|pair| pair == ["match", "command"]) {
@@ -301,7 +301,7 @@ fn commands_are_interpreted_in_the_core_alone() {
 #[test]
 fn the_core_denies_what_would_make_it_impure() {
     let lib = std::fs::read_to_string(root().join("core/src/lib.rs")).expect("the core has a root");
-    let code: String = source::parts(&lib).code.split_whitespace().collect();
+    let code: String = source::code(&lib).split_whitespace().collect();
     let denied: BTreeSet<&str> = code
         .split("#![deny(")
         .skip(1)
@@ -332,7 +332,7 @@ fn the_core_denies_what_would_make_it_impure() {
 fn the_core_has_no_async_code_and_no_lint_exceptions() {
     let mut complaints = Vec::new();
     for file in sources("core/src") {
-        let code = source::parts(&file.text).code;
+        let code = source::code(&file.text);
         let all: BTreeSet<&str> = words(&code).collect();
         for word in ["async", "await", "unsafe"] {
             if all.contains(word) {

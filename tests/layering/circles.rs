@@ -45,7 +45,7 @@ fn expand(tree: &str) -> Vec<String> {
 
 /// The paths that a source names, except in its tests.
 fn paths(text: &str) -> Vec<String> {
-    let code = source::without_tests(&source::parts(text).code);
+    let code = source::without_tests(&source::code(text));
     let is_letter = |c: char| c.is_alphanumeric() || c == '_';
     let mut found = Vec::new();
     for (at, word) in code.match_indices("use ") {

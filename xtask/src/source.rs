@@ -4,6 +4,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use rustc_lexer::TokenKind::{BlockComment, LineComment, Literal};
+
 /// A source file of the project.
 #[derive(Debug, Clone)]
 pub struct SourceFile {
@@ -72,84 +74,22 @@ fn is_text(name: &str, folder: &Path) -> bool {
     TEXT_ENDINGS.contains(&ending) || folder.file_name().is_some_and(|folder| folder == ".ci")
 }
 
-/// A Rust source taken apart. Both parts have the shape of the original: what does not
-/// belong to a part is blank, and every line keeps its place.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Parts {
-    /// The code, with the contents of strings blank.
-    pub code: String,
-    /// The comments.
-    pub comments: String,
-}
-
-/// Tells the code of a Rust source from its comments and strings.
-pub fn parts(text: &str) -> Parts {
-    let mut cutter = Cutter {
-        rest: text,
-        parts: Parts {
-            code: String::with_capacity(text.len()),
-            comments: String::new(),
-        },
-    };
-    while !cutter.rest.is_empty() {
-        cutter.step();
-    }
-    cutter.parts
-}
-
-struct Cutter<'a> {
-    rest: &'a str,
-    parts: Parts,
-}
-
-impl Cutter<'_> {
-    fn step(&mut self) {
-        let rest = self.rest;
-        if rest.starts_with("//") {
-            self.comment(rest.find('\n').unwrap_or(rest.len()));
-        } else if rest.starts_with("/*") {
-            self.comment(block_comment_len(rest));
-        } else if let Some(len) = raw_string_len(rest).filter(|_| !self.inside_a_word()) {
-            self.string(len);
-        } else if rest.starts_with('"') {
-            self.string(quoted_len(rest, '"'));
-        } else if let Some(len) = char_literal_len(rest) {
-            self.string(len);
+/// The code of a Rust source. Comments and the contents of strings are blank, and every line keeps its place.
+pub fn code(text: &str) -> String {
+    let mut code = String::with_capacity(text.len());
+    let mut rest = text;
+    for token in rustc_lexer::tokenize(text) {
+        let (piece, after) = rest.split_at(token.len);
+        rest = after;
+        if matches!(token.kind, LineComment | BlockComment { .. }) {
+            code.push_str(&blank(piece));
+        } else if matches!(token.kind, Literal { .. }) && piece.contains(['"', '\'']) {
+            code.push_str(&blank(piece).replacen("  ", "\"\"", 1));
         } else {
-            self.code(rest.chars().next().map_or(rest.len(), char::len_utf8));
+            code.push_str(piece);
         }
     }
-
-    fn inside_a_word(&self) -> bool {
-        self.parts
-            .code
-            .ends_with(|c: char| c.is_alphanumeric() || c == '_')
-    }
-
-    fn take(&mut self, len: usize) -> &str {
-        let (taken, rest) = self.rest.split_at(len);
-        self.rest = rest;
-        taken
-    }
-
-    fn comment(&mut self, len: usize) {
-        let taken = self.take(len).to_owned();
-        self.parts.code.push_str(&blank(&taken));
-        self.parts.comments.push_str(&taken);
-    }
-
-    fn string(&mut self, len: usize) {
-        let taken = blank(self.take(len));
-        self.parts.comments.push_str(&taken);
-        // A stand-in, so that what reads the code sees that a value was here.
-        self.parts.code.push_str(&taken.replacen("  ", "\"\"", 1));
-    }
-
-    fn code(&mut self, len: usize) {
-        let taken = self.take(len).to_owned();
-        self.parts.comments.push_str(&blank(&taken));
-        self.parts.code.push_str(&taken);
-    }
+    code
 }
 
 fn blank(text: &str) -> String {
@@ -158,67 +98,7 @@ fn blank(text: &str) -> String {
         .collect()
 }
 
-fn block_comment_len(text: &str) -> usize {
-    let mut depth = 0_usize;
-    let mut at = 0;
-    while let Some(rest) = text.get(at..).filter(|rest| !rest.is_empty()) {
-        if rest.starts_with("/*") {
-            depth += 1;
-            at += 2;
-        } else if rest.starts_with("*/") {
-            depth = depth.saturating_sub(1);
-            at += 2;
-            if depth == 0 {
-                return at;
-            }
-        } else {
-            at += rest.chars().next().map_or(1, char::len_utf8);
-        }
-    }
-    text.len()
-}
-
-fn raw_string_len(text: &str) -> Option<usize> {
-    let body = ["r", "br", "cr"].iter().find_map(|p| {
-        text.strip_prefix(p)
-            .filter(|rest| rest.starts_with(['"', '#']))
-    })?;
-    let hashes = body.len() - body.trim_start_matches('#').len();
-    let inside = body.get(hashes..)?.strip_prefix('"')?;
-    let close = format!("\"{}", "#".repeat(hashes));
-    let prefix = text.len() - inside.len();
-    Some(
-        inside
-            .find(&close)
-            .map_or(text.len(), |at| prefix + at + close.len()),
-    )
-}
-
-fn quoted_len(text: &str, quote: char) -> usize {
-    let mut escaped = false;
-    for (at, c) in text.char_indices().skip(1) {
-        if escaped {
-            escaped = false;
-        } else if c == '\\' {
-            escaped = true;
-        } else if c == quote {
-            return at + c.len_utf8();
-        }
-    }
-    text.len()
-}
-
-/// The length of a character literal; `None` for a lifetime or anything else.
-fn char_literal_len(text: &str) -> Option<usize> {
-    let mut chars = text.strip_prefix('\'')?.chars();
-    match (chars.next()?, chars.next()) {
-        ('\\', _) => Some(quoted_len(text, '\'')),
-        (c, Some('\'')) => Some(c.len_utf8() + 2),
-        _ => None,
-    }
-}
-
-/// Blanks every item behind `#[cfg(test)]` in code that [`parts`] returned.
+/// Blanks every item behind `#[cfg(test)]` in code that [`code`] returned.
 pub fn without_tests(code: &str) -> String {
     let mut rest = code;
     let mut kept = String::with_capacity(code.len());
@@ -255,32 +135,28 @@ mod unit {
 
     #[test]
     fn strings_and_comments_are_told_from_code() {
-        let parts = parts("let a = \"x // y\"; // note \"q\"\nlet b = 'z'; /* one /* two */ */ c");
-        assert!(!parts.code.contains("x // y"));
-        assert!(parts.code.contains("let b ="));
-        assert!(parts.code.ends_with(" c"));
-        assert!(parts.comments.contains("// note \"q\""));
-        assert!(parts.comments.contains("/* two */"));
-        assert!(!parts.comments.contains("let"));
+        let code = code("let a = \"x // y\"; // note \"q\"\nlet b = 'z'; /* one /* two */ */ c");
+        assert!(!code.contains("x // y"));
+        assert!(code.contains("let b ="));
+        assert!(code.ends_with(" c"));
+        assert!(!code.contains("note") && !code.contains("two"));
     }
 
     #[test]
     fn raw_strings_escapes_and_lifetimes_do_not_confuse() {
         let text = r###"fn f<'a>(x: &'a str) { g(r#"a " // b"#, "\"", '\'', '"'); h() } // end"###;
-        let parts = parts(text);
-        assert!(parts.code.contains("fn f<'a>(x: &'a str)"));
-        assert!(parts.code.contains("h() }"));
-        assert!(!parts.code.contains("// b"));
-        assert_eq!(parts.comments.trim(), "// end");
+        let code = code(text);
+        assert!(code.contains("fn f<'a>(x: &'a str)"));
+        assert!(code.contains("h() }"));
+        assert!(!code.contains("// b"));
     }
 
     #[test]
     fn lines_keep_their_places() {
         let text = "a\n/* b\nc */\n\"d\ne\"\nf // g\nh";
-        let parts = parts(text);
-        assert_eq!(parts.code.lines().count(), text.lines().count());
-        assert_eq!(parts.code.lines().nth(5).map(str::trim), Some("f"));
-        assert_eq!(parts.comments.lines().nth(5).map(str::trim), Some("// g"));
+        let code = code(text);
+        assert_eq!(code.lines().count(), text.lines().count());
+        assert_eq!(code.lines().nth(5).map(str::trim), Some("f"));
     }
 
     #[test]
