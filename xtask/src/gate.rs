@@ -24,6 +24,7 @@ pub fn test() -> Result<(), Failure> {
             })
     })?;
     timed("lints", || lints().stage("lints"))?;
+    timed("build", || build().stage("build"))?;
     timed("doc tests", || doc_tests().stage("doc tests"))?;
     let permitted = namespaces::permitted();
     if let Err(why) = &permitted {
@@ -35,7 +36,13 @@ pub fn test() -> Result<(), Failure> {
         Err(why) => println!("==> less is checked: no MySQL, so its tests are left out: {why}"),
     }
     let tests = tests(nextest_is_there(), permitted.is_ok(), mysql.is_ok());
-    tests.iter().try_for_each(|command| command.stage("tests"))
+    // Without this variable, each test of a cluster asks cargo for the programs.
+    let run = |command: Cargo| {
+        let repeat = command.to_string();
+        let result = command.env("TENURE_BUILT", "1").stage("tests");
+        result.map_err(|failure| Failure { repeat, ..failure })
+    };
+    tests.into_iter().try_for_each(run)
 }
 
 /// Formats every crate.
@@ -56,6 +63,13 @@ fn lints() -> Cargo {
         .arg("--")
         .arg("-D")
         .arg("warnings")
+}
+
+/// Builds the tests and the programs that they start. The later stages compile no crate again.
+fn build() -> Cargo {
+    Cargo::new(&["build", "--workspace", "--locked", "--tests", "--examples"])
+        .arg("--bin=tenure")
+        .arg("--bin=blobstore")
 }
 
 fn doc_tests() -> Cargo {
@@ -106,7 +120,7 @@ mod unit {
             tests(false, true, true),
         ];
         let tests = tests.into_iter().flatten();
-        for command in [lints(), doc_tests()].into_iter().chain(tests) {
+        for command in [lints(), build(), doc_tests()].into_iter().chain(tests) {
             assert!(command.to_string().contains(" --locked"), "{command}");
         }
     }

@@ -207,9 +207,8 @@ fn tests_of(module: &str) -> Cargo {
 }
 
 fn tests_named(start: &str) -> Cargo {
-    Cargo::new(&["test", "--locked", "--package", "tenure-tests"])
-        .arg("--test")
-        .arg("integration")
+    // `--package` would select other features than the gate, and cargo would compile everything again.
+    Cargo::new(&["test", "--locked", "--workspace", "--test", "e2e"])
         .arg(start)
         .arg("--")
         .arg("--nocapture")
@@ -244,10 +243,7 @@ mod tests {
             line.starts_with("TENURE_COPIES_ITEMS=7 cargo test"),
             "{line}"
         );
-        assert!(
-            line.contains("--test integration copies::a_zone --"),
-            "{line}"
-        );
+        assert!(line.contains("--test e2e copies::a_zone --"), "{line}");
     }
 
     #[test]

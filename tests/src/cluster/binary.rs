@@ -8,6 +8,8 @@ use super::ClusterError;
 
 /// Names a program to be tested in place of the one built here, such as the binary of a release.
 pub const PROGRAM: &str = "TENURE_PROGRAM";
+/// The gate sets this variable after it has built the programs.
+const BUILT_BY_THE_GATE: &str = "TENURE_BUILT";
 
 /// The program `tenure` of the profile that this test was built with, or the one that [`PROGRAM`] names. Cargo is
 /// asked once per process, so that no test runs an older build than its own.
@@ -38,6 +40,9 @@ pub fn blobstore() -> Result<PathBuf, ClusterError> {
 }
 
 fn build(name: &str) -> Result<PathBuf, String> {
+    if std::env::var_os(BUILT_BY_THE_GATE).is_some() {
+        return Ok(profile_folder()?.join(name));
+    }
     let folder = profile_folder()?;
     let profile = match folder.file_name().and_then(|name| name.to_str()) {
         Some("debug") | None => "dev",
@@ -45,8 +50,11 @@ fn build(name: &str) -> Result<PathBuf, String> {
     };
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
-    // The features of the dependencies are those of the whole workspace, as in the gate: nothing is built twice.
     command.args(["build", "--locked", "--quiet", "--workspace", "--bin", name]);
+    if profile == "dev" {
+        // Without a test target, cargo selects other features than for this test, and compiles every crate again.
+        command.args(["--test", "e2e"]);
+    }
     command.args(["--profile", profile]);
     command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")));
     // What cargo said about the package of this test is not true of those that are built now.
