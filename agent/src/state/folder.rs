@@ -1,8 +1,8 @@
 //! The agent's folder. Only one agent can use it at a time, and each write replaces a whole file.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
@@ -23,10 +23,7 @@ impl Folder {
     /// # Errors
     /// [`StateError`] if the folder cannot be created, or if another agent uses it.
     pub(crate) fn open(path: &Path) -> Result<Self, StateError> {
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(path)
+        crate::create_private_folder(path)
             .map_err(|why| StateError::disk("make the folder", path, why))?;
         restrict(path)?;
         let lock = path.join("lock");

@@ -263,7 +263,7 @@ fn stands_in(path: &Path) -> Option<Gtids> {
 /// Writes a file durably, because the machine may fail right after.
 pub(super) fn written_down(path: &Path, text: &str) -> std::io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
-    std::fs::create_dir_all(folder)?;
+    crate::create_private_folder(folder)?;
     let mut file = std::fs::File::create(path)?;
     std::io::Write::write_all(&mut file, text.as_bytes())?;
     file.sync_all()?;

@@ -34,7 +34,7 @@ impl Options {
         );
         let path = settings.save_dir.join("backup.cnf");
         let write = || -> io::Result<()> {
-            fs::create_dir_all(&settings.save_dir)?;
+            crate::create_private_folder(&settings.save_dir)?;
             let mut options = fs::File::options();
             let mut file = options
                 .write(true)

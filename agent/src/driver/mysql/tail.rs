@@ -132,7 +132,7 @@ impl<'a> Sink<'a> {
         if let Some(to) = &wanted.to {
             part = to.with_extension("part");
             if let Some(folder) = to.parent() {
-                std::fs::create_dir_all(folder)
+                crate::create_private_folder(folder)
                     .map_err(|error| DriverError::file("cannot create folder", folder, error))?;
             }
             let mut options = File::options();

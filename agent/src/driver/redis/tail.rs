@@ -296,8 +296,7 @@ impl Sink {
             });
         };
         if let Some(folder) = stem.parent() {
-            tokio::fs::create_dir_all(folder)
-                .await
+            crate::create_private_folder(folder)
                 .map_err(|error| DriverError::file("cannot make the folder", folder, error))?;
         }
         let part = ending(stem, "part");

@@ -31,7 +31,7 @@ fn read<M: Persisted>(path: &Path) -> Option<M> {
 fn write<M: Persisted>(memory: &M, path: &Path) -> std::io::Result<()> {
     let fresh = path.with_extension(format!("{}.new", M::ENDING));
     let folder = path.parent().unwrap_or(Path::new("."));
-    std::fs::create_dir_all(folder)?;
+    crate::create_private_folder(folder)?;
     let mut file = File::create(&fresh)?;
     file.write_all(memory.text().as_bytes())?;
     file.sync_all()?;
@@ -104,6 +104,17 @@ mod tests {
 
         fn text(&self) -> String {
             format!("word {}", self.0)
+        }
+    }
+
+    #[test]
+    fn only_the_agents_user_may_enter_new_folders() {
+        use std::os::unix::fs::MetadataExt as _;
+        let folder = tempfile::tempdir().unwrap();
+        write(&Word("a".to_owned()), &folder.path().join("a/b/s.word")).unwrap();
+        for made in ["a", "a/b"] {
+            let mode = folder.path().join(made).metadata().unwrap().mode();
+            assert_eq!(mode & 0o777, 0o700, "{made}");
         }
     }
 
