@@ -155,6 +155,7 @@ impl Startup {
         };
         let (slots, books) = channels.spawn_instances(self.drivers, &mut tasks);
         let link = Sessions::start(&client, member, session, &self.config.cluster);
+        join::watch_stores(&self.config, &client, &mut tasks);
         let problems = join::register(
             &self.config,
             client,

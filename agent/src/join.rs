@@ -1,6 +1,7 @@
 //! Joins the cluster. An agent that was only restarted continues as the same member. After a reboot of the
 //! machine, the node joins with a new incarnation.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use tenure_client::member::{self, InstanceSpec, JoinError, NodeSpec, Problem, Registrar};
@@ -10,6 +11,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::config::Config;
+use crate::driver::prefetch_addresses;
 use crate::error::Error;
 use crate::state::{Folder, Identity};
 
@@ -90,6 +92,16 @@ fn explain(config: &Config, error: JoinError) -> Error {
                 config.state_dir.join("identity").display()
             ))
         }
+    }
+}
+
+/// Starts the task that keeps the addresses of the other Redis and MySQL instances known.
+pub(crate) fn watch_stores(config: &Config, client: &Client, tasks: &mut JoinSet<()>) {
+    let services = config.services.iter();
+    let stores = services.filter(|it| matches!(it.driver.as_str(), "redis" | "mysql"));
+    let names: BTreeSet<_> = stores.map(|it| it.name.clone()).collect();
+    if !names.is_empty() {
+        tasks.spawn(prefetch_addresses(client.clone(), names));
     }
 }
 

@@ -21,6 +21,7 @@ mod store;
 
 pub use error::{ConfigError, DriverError};
 pub use presence::{PresenceTeller, PresenceWatch};
+pub(crate) use store::prefetch_addresses;
 
 use std::future::Future;
 use std::path::PathBuf;

@@ -92,6 +92,16 @@ pub(super) async fn addresses(host: &str, within: Duration) -> Result<Vec<IpAddr
     Ok(addresses)
 }
 
+/// Asks the name server in the background, unless a request is under way. A failure keeps the known addresses.
+pub(super) fn refresh(host: String) {
+    if host.parse::<IpAddr>().is_err() {
+        let name = known(&host);
+        if let Ok(alone) = Arc::clone(&name.asking).try_lock_owned() {
+            tokio::spawn(ask(name, host, alone));
+        }
+    }
+}
+
 async fn ask(name: Arc<Name>, host: String, _alone: OwnedMutexGuard<()>) -> std::io::Result<()> {
     let found = tokio::net::lookup_host((host.as_str(), 0)).await?;
     let found: Vec<IpAddr> = found.map(|address| address.ip()).collect();
@@ -135,6 +145,14 @@ mod tests {
     use super::*;
 
     const LONG: Duration = Duration::from_secs(20);
+
+    #[tokio::test]
+    async fn a_refresh_makes_an_address_known_without_a_connection() {
+        refresh("localhost".to_owned());
+        let name = known("localhost");
+        let _answered = name.asking.lock().await;
+        assert!(name.addresses().iter().any(IpAddr::is_loopback));
+    }
 
     #[tokio::test]
     async fn the_last_address_is_used_while_no_name_server_answers() {
