@@ -11,7 +11,7 @@ use super::site::{ALL, Plan, Site, eventually};
 
 impl Site {
     /// Waits until a query gives one value as wanted.
-    async fn shows(&self, node: u64, query: &str, wanted: &str) {
+    pub async fn shows(&self, node: u64, query: &str, wanted: &str) {
         let what = format!("{query} gives {wanted}");
         self.until(&what, || async {
             let rows: Vec<Option<String>> =

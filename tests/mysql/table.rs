@@ -6,7 +6,7 @@
 
 use testkit::mariadb::dialect::{Dialect, mysql_folder};
 
-use super::{adopt, alone, kills, replicas, returns, setup, switching};
+use super::{adopt, alone, kills, replicas, returns, setup, switching, terms};
 
 /// Whether MySQL is there. `cargo xtask test` leaves its rows out where it is not, and says so.
 #[expect(
@@ -62,6 +62,7 @@ table! {
         alone::a_primary_stopped_while_its_replicas_are_away_confirms_nothing,
     }
     beyond {
+        terms::a_primary_that_lacks_one_acknowledgement_keeps_its_role,
         setup::three_empty_servers_become_a_primary_and_two_replicas_that_acknowledge,
         adopt::a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_nothing,
         kills::a_primary_that_stands_still_is_replaced_and_commits_nothing_when_it_goes_on,

@@ -3,6 +3,7 @@
 use tenure_core::{Command, LossPolicy, Policy, PrimaryPolicy};
 use testkit::failover::moment::Moment;
 use testkit::mariadb::config::OPERATOR;
+use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::writer::prepare;
 
 use super::setup::shown;
@@ -106,5 +107,31 @@ async fn a_serving_primary_switches_to_a_policy_of_no_loss() {
     site.whole().await;
     site.nothing_lost(load).await;
     site.all_alike().await;
+    site.stop().await;
+}
+
+/// Another primary would lack the same replica. MySQL waits for two replicas here, MariaDB for one.
+pub async fn a_primary_that_lacks_one_acknowledgement_keeps_its_role(dialect: Dialect) {
+    let mut site = Site::of_store(dialect).await;
+    let before = site.primary().await;
+    let lost: &[u64] = match dialect {
+        Dialect::MariaDb => &[2, 3],
+        Dialect::MySql => {
+            site.policy(|policy| policy.write_acks = 2).await;
+            let count = "SELECT @@rpl_semi_sync_source_wait_for_replica_count";
+            site.shows(1, count, "2").await;
+            site.whole().await;
+            &[3]
+        }
+    };
+    lost.iter().for_each(|node| site.kill(*node));
+    site.explains("commits wait: too few replicas are attached")
+        .await;
+    lost.iter().for_each(|node| site.start_store(*node));
+    let load = site.load().await;
+    load.acknowledged(50).await;
+    site.whole().await;
+    assert_eq!(site.primary().await, before);
+    site.nothing_lost(load).await;
     site.stop().await;
 }

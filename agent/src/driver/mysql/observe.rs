@@ -249,7 +249,12 @@ impl Mysql {
         let Some(found) = answers.iter().flatten().flatten().next() else {
             return;
         };
-        let wait = probe::wait(found.text("state"), look.seen.semi.clients > 0);
+        let acks = match self.assigned {
+            Some(AssignedRole::Primary { acks }) => acks,
+            Some(AssignedRole::Replica) | None => 0,
+        };
+        let enough = look.seen.semi.clients >= u64::from(acks.max(1));
+        let wait = probe::wait(found.text("state"), enough);
         self.supervisor.probe().waits_for(connection, wait);
     }
 }

@@ -14,8 +14,8 @@ use super::connection::{Connection, Connector, StoreError};
 /// After that another primary might do better, because there are replicas that could take over.
 const REPLICAS_MAY_TAKE: Duration = Duration::from_secs(10);
 
-/// What a commit waits for. `state` is the state of its thread. `attached` says whether replicas are attached
-/// that should acknowledge it.
+/// What a commit waits for. `state` is the state of its thread. `attached` says whether enough replicas are
+/// attached to acknowledge it.
 pub(super) fn wait(state: &str, attached: bool) -> Wait {
     let (why, excused) = match (is_for_replicas(state), attached) {
         (true, true) => (
@@ -24,7 +24,7 @@ pub(super) fn wait(state: &str, attached: bool) -> Wait {
         ),
         // Another primary would wait for the same replicas.
         (true, false) => (
-            "commits wait: no replica acknowledges".to_owned(),
+            "commits wait: too few replicas are attached".to_owned(),
             Duration::MAX,
         ),
         (false, _) => (format!("a commit is not answered: {state}"), Duration::ZERO),

@@ -96,6 +96,14 @@ impl Progress {
         }
     }
 
+    fn note_wait(&mut self, wait: Wait) {
+        // Without this, the whole time without replicas would count as a stall once a replica is back.
+        if wait.excused == Duration::MAX {
+            self.since = Instant::now();
+        }
+        self.waits = Some((wait, Instant::now()));
+    }
+
     /// The verdict for writes that are sent at this interval. `write` is the store's word for a write.
     fn verdict(&self, every: Duration, write: &str) -> ProbeStatus {
         let waited = self.sent.map_or(Duration::ZERO, |sent| sent.elapsed());
@@ -212,7 +220,7 @@ impl Probe {
     pub(in super::super) fn waits_for(&self, connection: u32, wait: Wait) {
         let mut progress = lock(&self.progress);
         if progress.connection == Some(connection) {
-            progress.waits = Some((wait, Instant::now()));
+            progress.note_wait(wait);
         }
     }
 
@@ -341,6 +349,17 @@ mod tests {
         let long_ago = Instant::now().checked_sub(SEEN_FOR).unwrap();
         lock(&progress).waits = Some((waiting(Duration::MAX).0, long_ago));
         assert_eq!(patiently(never(), after, &progress).await, None);
+    }
+
+    #[test]
+    fn time_without_replicas_is_no_stall_when_one_returns() {
+        let mut progress = Progress::begin();
+        progress.since -= Duration::from_secs(60);
+        progress.sent = Some(progress.since);
+        progress.note_wait(waiting(Duration::MAX).0);
+        progress.note_wait(waiting(Duration::from_secs(30)).0);
+        let status = progress.verdict(Duration::from_millis(250), "a write");
+        assert_eq!(status.stalled, Millis(0));
     }
 
     #[test]
