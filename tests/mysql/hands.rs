@@ -5,6 +5,7 @@ use std::process::{Child, Command, Stdio};
 use tenure_core::controller::{Hold, HoldCode};
 use tenure_core::{Endpoint, Epoch};
 use testkit::mariadb::config::OPERATOR;
+use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 
 use super::site::{ALL, Plan, Site, eventually};
@@ -87,15 +88,20 @@ async fn statements_on_replicas_that_change_no_data_stop_no_replication() {
     site.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn settings_tables_and_accounts_are_restored() {
-    let mut site = Site::start().await;
+pub async fn settings_tables_and_accounts_are_restored(dialect: Dialect) {
+    let mut site = Site::of_store(dialect).await;
     let (primary, epoch) = site.primary().await;
-    let settings = [
-        ("sync_binlog", "0", "1"),
-        ("gtid_strict_mode", "0", "1"),
-        ("slave_net_timeout", "60", "5"),
-    ];
+    let settings: &[_] = match dialect {
+        Dialect::MariaDb => &[
+            ("sync_binlog", "0", "1"),
+            ("gtid_strict_mode", "0", "1"),
+            ("slave_net_timeout", "60", "5"),
+        ],
+        Dialect::MySql => &[
+            ("sync_binlog", "0", "1"),
+            ("replica_net_timeout", "60", "5"),
+        ],
+    };
     for node in [primary, primary % 3 + 1] {
         for (name, wrong, right) in settings {
             site.tell(node, &[&format!("SET GLOBAL {name} = {wrong}")])
@@ -130,44 +136,45 @@ impl Site {
         let mut digest = tenure_core::Digest::new();
         digest.update(endpoint.as_str().as_bytes());
         let account = format!("tenure-replica-{digest}");
-        let said = |what: &str| {
-            format!(
-                "SELECT JSON_VALUE(Priv, '$.{what}') FROM mysql.global_priv WHERE User = '{account}'"
-            )
+        let column = |user: &str, [mariadb, mysql]: [&str; 2]| match self.plan.dialect {
+            Dialect::MariaDb => {
+                format!("SELECT {mariadb} FROM mysql.global_priv WHERE User = '{user}'")
+            }
+            Dialect::MySql => format!("SELECT {mysql} FROM mysql.user WHERE User = '{user}'"),
         };
+        let lifetime = [
+            "JSON_VALUE(Priv, '$.password_lifetime')",
+            "password_lifetime",
+        ];
+        let locked = [
+            "JSON_VALUE(Priv, '$.account_locked')",
+            "account_locked = 'Y'",
+        ];
+        let replicates = [
+            "JSON_VALUE(Priv, '$.access') = 524288",
+            "Repl_slave_priv = 'Y'",
+        ];
         let changes = [
-            (
-                format!("DROP USER '{account}'@'%'"),
-                said("password_lifetime"),
-                "0",
-            ),
-            (
-                format!("ALTER USER '{account}'@'%' ACCOUNT LOCK"),
-                said("account_locked"),
-                "0",
-            ),
-            (
-                format!("ALTER USER '{account}'@'%' PASSWORD EXPIRE INTERVAL 1 DAY"),
-                said("password_lifetime"),
-                "0",
-            ),
-            (
-                format!("REVOKE REPLICATION SLAVE ON *.* FROM '{account}'@'%'"),
-                said("access"),
-                "524288",
-            ),
+            ("DROP USER ?", lifetime, "0"),
+            ("ALTER USER ? ACCOUNT LOCK", locked, "0"),
+            ("ALTER USER ? PASSWORD EXPIRE INTERVAL 1 DAY", lifetime, "0"),
+            ("REVOKE REPLICATION SLAVE ON *.* FROM ?", replicates, "1"),
         ];
         for (change, query, right) in changes {
+            let change = change.replace('?', &format!("'{account}'@'%'"));
             self.tell(primary, &["SET SESSION sql_log_bin = 0", &change])
                 .await;
-            self.shows(primary, &query, right).await;
+            self.shows(primary, &column(&account, query), right).await;
         }
         let expire = "ALTER USER 'tenure-probe'@'%' PASSWORD EXPIRE";
         self.tell(primary, &["SET SESSION sql_log_bin = 0", expire])
             .await;
-        let query = "SELECT JSON_VALUE(Priv, '$.password_last_changed') > 0 FROM mysql.global_priv \
-                     WHERE User = 'tenure-probe'";
-        self.shows(primary, query, "1").await;
+        let valid = [
+            "JSON_VALUE(Priv, '$.password_last_changed') > 0",
+            "password_expired = 'N'",
+        ];
+        self.shows(primary, &column("tenure-probe", valid), "1")
+            .await;
     }
 }
 
@@ -206,19 +213,19 @@ async fn a_replica_whose_filter_leaves_transactions_out_is_named_and_never_takes
 }
 
 /// An event runs at the primary alone, also after a failover and once the old primary is back.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn scheduled_events_move_with_the_primary() {
+pub async fn scheduled_events_move_with_the_primary(dialect: Dialect) {
     let plan = Plan {
+        dialect,
         mariadbd: "event-scheduler = ON",
         ..Plan::default()
     };
     let mut site = Site::of(plan).await;
-    for node in ALL {
-        let grant = "GRANT EVENT, SET USER ON *.* TO 'tenure'@'%'";
-        site.tell(node, &["SET SESSION sql_log_bin = 0", grant])
-            .await;
-    }
     let (primary, _) = site.primary().await;
+    let grant = match dialect {
+        Dialect::MariaDb => "GRANT EVENT, SET USER ON *.* TO 'tenure'@'%'",
+        Dialect::MySql => "GRANT SET_ANY_DEFINER ON *.* TO 'tenure'@'%'",
+    };
+    site.tell(primary, &[grant]).await;
     site.tell(
         primary,
         &[
@@ -240,7 +247,8 @@ async fn scheduled_events_move_with_the_primary() {
     site.shows(next, &ran, "1").await;
     site.start_store(primary);
     site.whole().await;
-    let on = "SELECT GROUP_CONCAT(name) FROM mysql.event WHERE status = 'ENABLED'";
+    let on =
+        "SELECT GROUP_CONCAT(event_name) FROM information_schema.EVENTS WHERE status = 'ENABLED'";
     site.shows(next, on, "tick").await;
     site.shows(primary, on, "").await;
     site.stop().await;

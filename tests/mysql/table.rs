@@ -6,7 +6,7 @@
 
 use testkit::mariadb::dialect::{Dialect, mysql_folder};
 
-use super::{adopt, alone, kills, replicas, returns, setup, switching, terms};
+use super::{adopt, alone, hands, kills, replicas, returns, setup, switching, terms};
 
 /// Whether MySQL is there. `cargo xtask test` leaves its rows out where it is not, and says so.
 #[expect(
@@ -57,11 +57,13 @@ macro_rules! table {
 
 table! {
     in_gate {
+        hands::settings_tables_and_accounts_are_restored,
         kills::a_killed_primary_is_replaced_and_nothing_committed_is_lost,
         returns::an_old_primary_that_packs_its_transactions_saves_them_as_well,
         alone::a_primary_stopped_while_its_replicas_are_away_confirms_nothing,
     }
     beyond {
+        hands::scheduled_events_move_with_the_primary,
         terms::a_primary_that_lacks_one_acknowledgement_keeps_its_role,
         setup::three_empty_servers_become_a_primary_and_two_replicas_that_acknowledge,
         adopt::a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_nothing,

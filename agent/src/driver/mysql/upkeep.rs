@@ -71,8 +71,7 @@ fn reading(dialect: Dialect) -> String {
         Dialect::MySql => {
             format!(
                 "{events}; SELECT @@replica_net_timeout AS net_timeout; \
-                 SELECT HEARTBEAT_INTERVAL AS value \
-                 FROM performance_schema.replication_connection_configuration"
+                 SELECT Heartbeat AS value FROM mysql.slave_master_info"
             )
         }
     }
@@ -81,7 +80,7 @@ fn reading(dialect: Dialect) -> String {
 /// Whether the primary sends the replica a heartbeat each second.
 fn hears_each_second(answers: &Answers) -> bool {
     let row = answers.get(3).and_then(|rows| rows.first());
-    row.is_none_or(|row| row.text("value").trim_end_matches('0') == "1.")
+    row.is_none_or(|row| matches!(row.text("value"), "1" | "1.000"))
 }
 
 /// The setting by which an operator keeps schemas out of the binary log.
@@ -267,6 +266,7 @@ mod tests {
     fn another_heartbeat_is_seen() {
         let answers = |value| vec![vec![], vec![], vec![], vec![Row::of(&[("value", value)])]];
         assert!(hears_each_second(&answers("1.000")) && hears_each_second(&vec![]));
+        assert!(hears_each_second(&answers("1")) && !hears_each_second(&answers("10")));
         assert!(!hears_each_second(&answers("30.000")));
     }
 }
