@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tenure_core::{Epoch, Note};
 use testkit::mariadb::config::OPERATOR;
+use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 use testkit::power_loss::chance::Chance;
 use testkit::seeded::Seeded;
@@ -27,7 +28,7 @@ enum Act {
     ExpireAccounts,
     /// Settings that the agent relies on are set to something else.
     ChangeSettings,
-    /// `STOP SLAVE` at a replica.
+    /// `STOP REPLICA` at a replica.
     StopReplication,
     /// `SET GLOBAL read_only = 0` at a replica.
     OpenReplica,
@@ -80,7 +81,7 @@ impl Act {
                     .await;
             }
             Self::ChangeSettings => site.change_settings(primary, replica).await,
-            Self::StopReplication => site.tell(replica, &["STOP SLAVE"]).await,
+            Self::StopReplication => site.tell(replica, &["STOP REPLICA"]).await,
             Self::OpenReplica => site.tell(replica, &["SET GLOBAL read_only = 0"]).await,
             Self::DropProgress => site.tell(primary, &["DROP TABLE tenure.progress"]).await,
             Self::KillSessions => site.kill_sessions(primary).await,
@@ -126,12 +127,15 @@ impl Site {
     }
 
     async fn change_settings(&self, primary: u64, replica: u64) {
-        let weaker = "SET GLOBAL rpl_semi_sync_master_timeout = 100";
-        self.tell(primary, &[weaker, "SET GLOBAL slave_net_timeout = 3600"])
-            .await;
-        let deaf = "SET GLOBAL rpl_semi_sync_slave_enabled = 0";
-        self.tell(replica, &[deaf, "SET GLOBAL slave_net_timeout = 3600"])
-            .await;
+        let (timeout, side) = match self.plan.dialect {
+            Dialect::MariaDb => ("rpl_semi_sync_master_timeout", "slave"),
+            Dialect::MySql => ("rpl_semi_sync_source_timeout", "replica"),
+        };
+        let patient = format!("SET GLOBAL {side}_net_timeout = 3600");
+        let weaker = format!("SET GLOBAL {timeout} = 100");
+        self.tell(primary, &[&weaker, &patient]).await;
+        let silent = format!("SET GLOBAL rpl_semi_sync_{side}_enabled = 0");
+        self.tell(replica, &[&silent, &patient]).await;
     }
 
     async fn kill_sessions(&self, node: u64) {
@@ -148,15 +152,14 @@ impl Site {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ordinary_acts_of_operators_lose_nothing_and_move_nothing_without_need() {
-    let run = Seeded::from_env(
-        "TENURE_OPERATORS",
-        IN_GATE,
-        "cargo xtask operators --only mysql",
-    );
+pub async fn ordinary_acts_lose_nothing_and_move_nothing_without_need(dialect: Dialect) {
+    let repeat = match dialect {
+        Dialect::MariaDb => "cargo xtask operators --only mariadb",
+        Dialect::MySql => "cargo xtask operators --only mysql",
+    };
+    let run = Seeded::from_env("TENURE_OPERATORS", IN_GATE, repeat);
     let mut chance = Chance::new(run.seed);
-    let mut site = Site::start().await;
+    let mut site = Site::of_store(dialect).await;
     let load = site.load().await;
     load.acknowledged(200).await;
     for step in 1..=run.steps {
@@ -188,10 +191,14 @@ async fn settled(site: &mut Site, load: &Load, act: Act, epoch: Epoch) {
             .into_iter()
             .filter(|node| site.address(*node) != primary)
         {
-            let query = "SHOW STATUS LIKE 'Slave_running'";
-            let runs = link::shown(site.address(node), OPERATOR, query).await;
-            if runs.ok()? != "ON" {
-                return None;
+            let rows = link::ask(site.address(node), OPERATOR, "SHOW REPLICA STATUS").await;
+            let row: mysql_async::Row = rows.ok()?.pop()?;
+            for thread in ["IO", "SQL"] {
+                let state =
+                    |side| row.get::<String, _>(format!("{side}_{thread}_Running").as_str());
+                state("Slave")
+                    .or(state("Replica"))
+                    .filter(|it| it == "Yes")?;
             }
         }
         Some(())

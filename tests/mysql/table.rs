@@ -6,7 +6,7 @@
 
 use testkit::mariadb::dialect::{Dialect, mysql_folder};
 
-use super::{adopt, alone, hands, kills, replicas, returns, setup, switching, terms};
+use super::{adopt, alone, hands, kills, operators, replicas, returns, setup, switching, terms};
 
 /// Whether MySQL is there. `cargo xtask test` leaves its rows out where it is not, and says so.
 #[expect(
@@ -63,6 +63,7 @@ table! {
         alone::a_primary_stopped_while_its_replicas_are_away_confirms_nothing,
     }
     beyond {
+        operators::ordinary_acts_lose_nothing_and_move_nothing_without_need,
         hands::scheduled_events_move_with_the_primary,
         terms::a_primary_that_lacks_one_acknowledgement_keeps_its_role,
         setup::three_empty_servers_become_a_primary_and_two_replicas_that_acknowledge,

@@ -52,7 +52,7 @@ pub struct Operators {
     /// Repeats the run that printed this seed.
     #[arg(long)]
     seed: Option<u64>,
-    /// Leaves the other store out.
+    /// Run on this store only
     #[arg(long, value_name = "STORE")]
     only: Option<Store>,
 }
@@ -61,6 +61,7 @@ pub struct Operators {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Store {
     Redis,
+    Mariadb,
     Mysql,
 }
 
@@ -71,8 +72,12 @@ impl Operators {
     /// When an acknowledged write is lost, or the primary moved without need; the output names the seed.
     pub fn run(&self) -> Result<(), Failure> {
         tools::ensure(Need::Tests)?;
-        for store in [Store::Redis, Store::Mysql] {
+        for store in [Store::Redis, Store::Mariadb, Store::Mysql] {
             if self.only.is_none_or(|only| only == store) {
+                if store == Store::Mysql {
+                    let repeat = "cargo xtask operators --only mysql".to_owned();
+                    stores::mysql().map_err(|what| Failure { what, repeat })?;
+                }
                 timed("operators", || self.command(store).stage("operators"))?;
             }
         }
@@ -80,11 +85,12 @@ impl Operators {
     }
 
     fn command(&self, store: Store) -> Cargo {
-        let module = match store {
-            Store::Redis => "redis::operators",
-            Store::Mysql => "mysql::operators",
+        let name = match store {
+            Store::Redis => "redis::operators::",
+            Store::Mariadb => "on_mariadb::ordinary_acts",
+            Store::Mysql => "on_mysql_beyond_the_gate::ordinary_acts",
         };
-        let command = tests_of(module).env("TENURE_OPERATORS_STEPS", self.steps.to_string());
+        let command = tests_named(name).env("TENURE_OPERATORS_STEPS", self.steps.to_string());
         match self.seed {
             Some(seed) => command.env("TENURE_OPERATORS_SEED", seed.to_string()),
             None => command,
