@@ -9,7 +9,10 @@ use super::{
 use crate::controller::{TICK, effects::Effects};
 use crate::decision::{Evidence, Hold};
 use crate::planner::failover::{FailoverDecision, FailoverInput, choose};
-use crate::{Cause, FenceProof, Moment, NodeId, Phase, Presence};
+use crate::{Cause, FenceProof, Millis, Moment, NodeId, Phase, Presence};
+
+/// How long a survey waits for an answer without which no instance can take over.
+const NEEDED_ANSWER_WITHIN: Millis = Millis(3_000);
 
 #[derive(Debug, Clone)]
 pub(super) struct Failover {
@@ -61,6 +64,11 @@ impl Failover {
             since: view.now,
         });
         if !survey.is_over(view, fence) {
+            return Ok(());
+        }
+        // After a hold the replicas try to follow the dead primary again, which delays their next answer too.
+        // Without this wait, a slow replica would miss every survey.
+        if survey.expects_late_answer(view) && self.decide(view, observed, survey).is_err() {
             return Ok(());
         }
         self.change.mark(Phase::Surveyed, view.now);
@@ -194,6 +202,15 @@ impl Survey {
             patience = patience.plus(view.ctx.with_drift(automation.longest_lease()));
         }
         (complete && !is_pledged) || view.now.since(self.since) >= patience
+    }
+
+    /// Whether a healthy instance has not answered yet, and may still do so.
+    fn expects_late_answer(self, view: &View<'_>) -> bool {
+        let is_late = |node| {
+            let healthy = view.sign(node).is_some_and(|it| it.report.health.serves());
+            healthy && view.is_running(node) && view.answer(node, self.id).is_none()
+        };
+        view.now.since(self.since) < NEEDED_ANSWER_WITHIN && view.others().any(is_late)
     }
 
     /// An expired lease alone does not stop a primary that has pledges from all other members. So another

@@ -126,7 +126,7 @@ fn the_leader_waits_out_the_lease_of_a_silent_old_primary() {
     }
 }
 
-fn request(bench: &mut Bench) -> Vec<Output> {
+pub fn request(bench: &mut Bench) -> Vec<Output> {
     let request = OperatorRequest::Failover {
         service: service(),
         to: None,
@@ -138,13 +138,13 @@ fn request(bench: &mut Bench) -> Vec<Output> {
 }
 
 /// The ballot that a node is asked to answer.
-fn ballot(bench: &mut Bench, node: u64, sequence: u64) -> Option<u64> {
+pub fn ballot(bench: &mut Bench, node: u64, sequence: u64) -> Option<u64> {
     let grant = bench.answer(node, beat(7, sequence, (5, 1), idle()));
     told(&grant).0.survey
 }
 
 /// A bench whose leader hears all three.
-fn heard() -> Bench {
+pub fn heard() -> Bench {
     heard_by(Bench::new())
 }
 

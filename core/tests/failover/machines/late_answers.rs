@@ -1,0 +1,27 @@
+//! A replica answers the survey late, because its driver still waits for the dead primary.
+
+use super::controller::{answering, beat, idle};
+use super::leader::{ballot, heard, request};
+
+#[test]
+fn the_leader_waits_three_seconds_for_an_answer_that_the_proof_needs() {
+    for (heartbeats, promoted) in [(5, &[2][..]), (29, &[2]), (30, &[])] {
+        let mut bench = heard();
+        request(&mut bench);
+        bench.beat(1, beat(7, 2, (5, 2), idle()));
+        let asked = ballot(&mut bench, 2, 2).unwrap();
+        for sequence in 3..3 + heartbeats {
+            bench.beat(1, beat(7, sequence, (5, 2), idle()));
+            bench.beat(2, beat(7, sequence, (5, 2), answering(asked, 0)));
+            bench.beat(3, beat(7, sequence, (5, 2), idle()));
+            bench.pass(100);
+        }
+        assert!(bench.promotions().is_empty());
+        bench.beat(3, beat(7, 99, (5, 2), answering(asked, 0)));
+        assert_eq!(
+            bench.promotions(),
+            promoted,
+            "after {heartbeats} heartbeats"
+        );
+    }
+}
