@@ -27,7 +27,7 @@ impl Display for Why<'_> {
         match self.0 {
             Hold::Unknown { reason, .. } => reason.fmt(f),
             Hold::Serving => write!(f, "the primary is heard and serves"),
-            Hold::Unguarded { hold } => hold.fmt(f),
+            Hold::Unguarded { hold } => unguarded(hold, f),
             Hold::NotThatKind { service } => {
                 write!(f, "{service} does not exist, or its kind has no primary")
             }
@@ -152,9 +152,17 @@ impl Display for Why<'_> {
     }
 }
 
+/// Leaves out the advice to allow loss, which would be wrong while the primary serves.
+fn unguarded(hold: &Hold, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    if let Hold::NotProven { gap, .. } = hold {
+        return write!(f, "{}: {gap}", hold.kind());
+    }
+    write!(f, "{hold}")
+}
+
 /// What an operator can do if no other instance will complete the proof.
 fn advice(service: &ServiceName, gap: &Gap, loss: LossPolicy) -> String {
-    let first = "look at what there is before you";
+    let first = "check the data before you";
     if matches!(gap, Gap::HistoriesDiffer { .. }) {
         "compare them, and choose with a policy that allows loss".to_owned()
     } else if loss == LossPolicy::Never {
