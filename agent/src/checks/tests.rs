@@ -184,7 +184,7 @@ async fn a_primary_that_refuses_its_agents_login_is_sent_traffic() {
 }
 
 #[tokio::test]
-async fn what_was_seen_long_ago_counts_for_nothing() {
+async fn a_stale_observation_does_not_count() {
     let long_ago = Moment(clock::now().0 - 651_000);
     let writable = seen(Observed::Writable, Health::Healthy, "");
     let (at, serving) = serving(context(Some(shared(&[("a", writable)], long_ago)))).await;
@@ -214,7 +214,7 @@ async fn the_status_tells_what_is_known() {
 }
 
 #[tokio::test]
-async fn before_it_has_joined_nothing_is_up() {
+async fn all_checks_fail_before_the_agent_has_joined() {
     let (at, serving) = serving(context(None)).await;
     let (status, line) = get(at, "/primary/a").await;
     assert_eq!((status, line.contains("not joined")), (503, true));
@@ -224,7 +224,7 @@ async fn before_it_has_joined_nothing_is_up() {
 }
 
 #[tokio::test]
-async fn those_who_say_nothing_hold_nobody_up() {
+async fn silent_connections_do_not_block_checks() {
     let writable = seen(Observed::Writable, Health::Healthy, "");
     let (at, serving) = serving(context(Some(shared(&[("a", writable)], clock::now())))).await;
     let mut silent = Vec::new();

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_exit_is_told_although_the_process_is_back() {
+    async fn an_exit_is_reported_although_the_process_is_back() {
         let teller = PresenceTeller::new();
         let mut watch = teller.watch();
         for presence in [Presence::Running, Presence::Exited, Presence::Running] {

@@ -68,7 +68,7 @@ async fn an_action_that_hangs_is_given_up_for_a_fence() {
 }
 
 #[tokio::test]
-async fn a_look_that_hangs_holds_no_fence_up() {
+async fn a_hanging_observation_does_not_delay_a_fence() {
     let mut rig = Rig::start(Setup::default());
     rig.beat(|sign| sign.presence == Presence::Running).await;
     rig.promoted(LEASE, primary(Epoch(1))).await;
@@ -81,7 +81,7 @@ async fn a_look_that_hangs_holds_no_fence_up() {
 }
 
 #[tokio::test]
-async fn an_exit_is_told_at_once_whatever_is_under_way() {
+async fn an_exit_is_reported_at_once_during_any_action() {
     let mut rig = Rig::start(Setup::default());
     rig.beat(|sign| sign.presence == Presence::Running).await;
     rig.promoted(Millis(60_000), primary(Epoch(1))).await;
@@ -94,7 +94,7 @@ async fn an_exit_is_told_at_once_whatever_is_under_way() {
 }
 
 #[tokio::test]
-async fn what_an_earlier_process_held_goes_on() {
+async fn a_restarted_agent_keeps_the_saved_lease() {
     let held = KeptService {
         epoch: Epoch(3),
         holds: Some(Epoch(3)),
@@ -154,7 +154,7 @@ async fn another_agent_is_answered() {
 }
 
 #[tokio::test]
-async fn a_primary_asks_for_pledges_when_no_leader_speaks() {
+async fn a_primary_asks_for_pledges_when_no_grant_arrives() {
     let mut questions = pledge::serve("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let there = Endpoint::new(&questions.address().to_string()).unwrap();
     let mut rig = Rig::start(Setup::default());
@@ -182,7 +182,7 @@ async fn a_primary_asks_for_pledges_when_no_leader_speaks() {
 }
 
 #[tokio::test]
-async fn roles_are_handed_over_before_the_node_is_left() {
+async fn roles_are_handed_over_before_the_node_leaves() {
     let mut rig = Rig::start(Setup::default());
     rig.beat(|sign| sign.presence == Presence::Running).await;
     rig.promoted(Millis(60_000), primary(Epoch(1))).await;
@@ -195,7 +195,7 @@ async fn roles_are_handed_over_before_the_node_is_left() {
 }
 
 #[tokio::test]
-async fn a_full_disk_keeps_it_from_promising_but_not_from_fencing() {
+async fn a_full_disk_prevents_pledges_but_not_fences() {
     let questions = pledge::serve("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let there = Endpoint::new(&questions.address().to_string()).unwrap();
     let mut rig = Rig::start(Setup {
@@ -223,7 +223,7 @@ async fn a_full_disk_keeps_it_from_promising_but_not_from_fencing() {
 }
 
 #[tokio::test]
-async fn a_full_disk_stops_no_primary_that_is_granted_to() {
+async fn a_full_disk_stops_no_primary_that_gets_grants() {
     let mut rig = Rig::start(Setup::default());
     rig.beat(|sign| sign.presence == Presence::Running).await;
     rig.promoted(LEASE, primary(Epoch(1))).await;
@@ -242,7 +242,7 @@ async fn a_full_disk_stops_no_primary_that_is_granted_to() {
 }
 
 #[tokio::test]
-async fn an_order_that_is_overtaken_by_the_clock_is_not_begun() {
+async fn an_order_does_not_start_after_its_lease_expired() {
     let rig = Rig::start(Setup::default());
     let why = rig.order(Moment(1), 1).await.unwrap_err();
     assert!(why.contains("lease expired"), "{why}");
@@ -251,7 +251,7 @@ async fn an_order_that_is_overtaken_by_the_clock_is_not_begun() {
 }
 
 #[tokio::test]
-async fn an_order_for_a_process_that_is_no_more_is_not_begun() {
+async fn an_order_does_not_start_after_the_process_restarted() {
     let rig = Rig::start(Setup::default());
     let late = clock::now().after(Millis(60_000));
     let why = rig.order(late, 2).await.unwrap_err();

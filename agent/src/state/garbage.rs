@@ -107,7 +107,7 @@ proptest! {
     })]
 
     #[test]
-    fn of_what_was_kept_the_latest_that_is_whole_is_believed(
+    fn the_latest_intact_record_is_used(
         one in kept(),
         other in kept(),
         edits in proptest::collection::vec(tenure_garble::edit(), 0..3),

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_must_pledge_and_time_counts_from_the_question() {
+    fn all_members_must_pledge_and_time_counts_from_the_request() {
         let mut pledges = Pledges::default();
         pledges.ask(7, Moment(5_000), LASTING, both());
         pledges.answered(7, NodeId(1), true);
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_takes_longer_than_a_heartbeat_counts_from_its_own_question() {
+    fn a_slow_answer_counts_from_its_own_request() {
         let mut pledges = Pledges::default();
         for round in 0..4 {
             let sent = Moment(round * 100_000);
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_new_has_to_pledge_too_and_whoever_left_need_not() {
+    fn a_new_member_must_pledge_and_a_removed_one_need_not() {
         let mut pledges = Pledges::default();
         pledges.ask(1, Moment(0), LASTING, [NodeId(1)].into());
         pledges.answered(1, NodeId(1), true);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn rounds_that_can_come_to_nothing_are_given_up() {
+    fn rounds_that_cannot_succeed_are_dropped() {
         let mut pledges = Pledges::default();
         for round in 0..1_000 {
             pledges.ask(round, Moment(round), LASTING, both());

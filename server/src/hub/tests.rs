@@ -44,7 +44,7 @@ fn taken(hub: &HeartbeatHub) -> Vec<(ServerId, Option<u64>)> {
 }
 
 #[tokio::test]
-async fn the_latest_beat_of_each_way_comes_before_relay_alive() {
+async fn the_latest_beat_of_each_route_comes_before_relay_alive() {
     let hub = HeartbeatHub::new(OWN);
     hub.beat(member(1), beat(1));
     assert!(!hub.heard.ready().await, "closed, and ready");
@@ -60,7 +60,7 @@ async fn the_latest_beat_of_each_way_comes_before_relay_alive() {
 }
 
 #[tokio::test]
-async fn a_follower_that_dials_anew_carries_from_then_on() {
+async fn grants_use_the_newest_connection_of_a_follower() {
     let hub = HeartbeatHub::new(OWN);
     hub.grant(OTHER, member(1), grant(1));
     let first = hub.open_grants(OTHER);

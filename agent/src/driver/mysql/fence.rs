@@ -301,7 +301,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicas_and_agents_are_nobodys_to_end() {
+    fn a_fence_spares_the_connections_of_replicas_and_agents() {
         for whose in [Whose::Writers, Whose::Clients] {
             let text = listing(whose, "tenure");
             assert!(

@@ -339,7 +339,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_logs_that_are_gone_have_all_data_copied() {
+    fn only_purged_logs_cause_a_full_copy() {
         let gone = [
             "Got fatal error 1236 from master when reading data from binary log: 'Could not find GTID state \
              requested by slave in any binlog files. Probably the slave state is too old and required \

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_another_could_do_better_is_stuck() {
+    fn only_faults_that_a_failover_would_fix_count_as_stuck() {
         for code in [3, 1021, 1114, 1205] {
             assert!(matches!(classify(code, "x"), Outcome::Stuck(_)), "{code}");
         }
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn both_dialects_wait_for_replicas_in_words_of_their_own() {
+    fn the_semi_sync_wait_is_recognised_in_both_dialects() {
         for state in [
             "Waiting for semi-sync ACK from slave",
             "Waiting for semi-sync ACK from replica",

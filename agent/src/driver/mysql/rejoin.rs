@@ -307,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_says_how_far_it_goes() {
+    fn the_position_of_a_copy_is_read_from_its_files() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(copied_up_to(folder.path()), None);
         let path = folder.path().join("xtrabackup_binlog_info");

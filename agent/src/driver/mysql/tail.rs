@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_beyond_the_fork_is_copied_as_it_stands() {
+    fn events_after_the_fork_are_copied_unchanged() {
         let folder = tempfile::tempdir().unwrap();
         let own = [gtid(0, 1, 3), query("", "BEGIN"), table("tenure")];
         let change = [
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn signs_of_life_alone_are_not_worth_a_file() {
+    fn probe_writes_alone_are_not_saved() {
         let folder = tempfile::tempdir().unwrap();
         let events = [gtid(0, 1, 1), table("app"), gtid(0, 2, 2), table("tenure")];
         let logs = vec![log(folder.path(), "log.1", &events)];
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_log_is_named() {
+    fn a_file_that_is_no_binary_log_is_named() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log.1");
         std::fs::write(&path, b"rubbish").unwrap();

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn another_heartbeat_is_seen() {
+    fn a_changed_heartbeat_period_is_seen() {
         let answers = |value| vec![vec![], vec![], vec![], vec![Row::of(&[("value", value)])]];
         assert!(hears_each_second(&answers("1.000")) && hears_each_second(&vec![]));
         assert!(hears_each_second(&answers("1")) && !hears_each_second(&answers("10")));

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_rises_and_falls_by_checks_in_a_row() {
+    fn health_rises_and_falls_after_consecutive_checks() {
         let mut hysteresis = Hysteresis::default();
         let mut feed = |checks: &str| -> Vec<Health> {
             let count = |check| {
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn load_is_told_in_steps() {
+    fn load_is_rounded_to_steps() {
         let told: Vec<u64> = [0, 4, 5, 37, 99, 5_000].map(in_steps).to_vec();
         assert_eq!(told, [0, 0, 10, 40, 100, 1_000]);
     }

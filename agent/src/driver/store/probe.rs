@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn an_excused_wait_is_a_standstill_only_after_its_time() {
+    fn an_excused_wait_counts_as_a_stall_only_after_its_limit() {
         let status = |excused, waited| {
             let began = Instant::now().checked_sub(Duration::from_secs(waited));
             let mut progress = Progress::begin();

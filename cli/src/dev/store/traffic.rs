@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_is_told_with_its_gap_and_pauses_are_not_moves() {
+    fn a_move_is_reported_with_its_gap_and_pauses_are_not_moves() {
         let ms = Duration::from_millis;
         let mut traffic = Traffic::default();
         traffic.acknowledge(ms(5_000), &primary(1, 1), 0);

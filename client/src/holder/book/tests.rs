@@ -30,7 +30,7 @@ const HELD: Held = Held {
 };
 
 #[test]
-fn an_order_is_handed_out_once_and_told_until_it_is_wanted_no_more() {
+fn an_order_is_handed_out_once_and_reported_until_withdrawn() {
     let book = Arc::new(OrderBook::new(7));
     book.take(vec![order("a", 1), order("b", 1)]);
     let first = next(&book).unwrap();
@@ -58,7 +58,7 @@ fn an_order_is_handed_out_once_and_told_until_it_is_wanted_no_more() {
 }
 
 #[test]
-fn an_order_that_failed_is_tried_again_when_it_is_ordered_otherwise_or_anew() {
+fn a_failed_order_is_retried_when_it_changes_or_is_issued_again() {
     let book = Arc::new(OrderBook::new(7));
     book.take(vec![order("a", 1)]);
     drop(next(&book).unwrap());
@@ -79,7 +79,7 @@ fn an_order_that_failed_is_tried_again_when_it_is_ordered_otherwise_or_anew() {
 }
 
 #[test]
-fn what_an_earlier_attempt_says_is_not_taken_for_a_later_one() {
+fn the_result_of_an_earlier_attempt_does_not_count_for_a_later_one() {
     let book = Arc::new(OrderBook::new(7));
     book.take(vec![order("a", 1)]);
     let early = next(&book).unwrap();
@@ -92,7 +92,7 @@ fn what_an_earlier_attempt_says_is_not_taken_for_a_later_one() {
 }
 
 #[test]
-fn an_order_that_was_taken_back_before_anybody_saw_it_is_never_handed_out() {
+fn an_order_withdrawn_early_is_never_handed_out() {
     let book = Arc::new(OrderBook::new(7));
     for version in 1..1_000 {
         book.take(vec![order("a", version)]);

@@ -255,7 +255,7 @@ pub(super) fn pledge() -> PledgeRequest {
 }
 
 #[test]
-fn what_members_and_leaders_say_comes_back_as_it_was() {
+fn session_messages_round_trip() {
     for sign in signs() {
         assert_eq!(
             there_and_back::<v1::Sign, _>(&sign).as_ref(),

@@ -197,7 +197,7 @@ fn data_come_first_where_loss_is_allowed() {
 }
 
 #[test]
-fn whoever_has_as_much_is_in_sync_with_it() {
+fn replicas_at_the_chosen_position_stay_in_sync() {
     let choice = changed(|it| {
         it.of(3).position = Some(at("h", 99));
         it.of(4).unfit = Some(FAILING);
@@ -210,7 +210,7 @@ fn whoever_has_as_much_is_in_sync_with_it() {
 
 /// The receipt says why each candidate was passed over, in the order of preference.
 #[test]
-fn everybody_is_told_why() {
+fn every_candidate_gets_a_verdict() {
     let told = changed(|it| {
         it.loss = LossPolicy::Available;
         it.candidates.extend([5, 6, 7, 8].map(candidate));
@@ -308,7 +308,7 @@ fn policies_that_allow_loss_say_how_much() {
 /// A restarted candidate proves nothing, even if it is ahead. If the others prove that they have
 /// everything, the writes that it has more were never acknowledged.
 #[test]
-fn who_was_started_anew_proves_nothing_and_hinders_nothing() {
+fn a_restarted_replica_proves_nothing_and_blocks_nothing() {
     let told = changed(|it| {
         it.write_acks = 2;
         it.of(2).data_intact = false;
