@@ -1,5 +1,5 @@
-//! The core alone: what an item takes in memory, what the loss of a node costs, and how long the leader's machine is busy at a
-//! time while it plans the repair, which is what a failover that comes then waits at the most.
+//! Measures the core alone: memory per item, the cost of a lost node, and the controller's longest
+//! step during a repair. That step is the longest that a failover would wait.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -138,7 +138,7 @@ fn item(of: u64) -> ItemName {
     ItemName::new(&text).unwrap_or_else(|why| unreachable!("{why}"))
 }
 
-/// Bytes of this process that lie in memory.
+/// The resident memory of this process, in bytes.
 fn resident() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -151,7 +151,7 @@ fn resident() -> u64 {
 
 /// Measures one size in this process.
 pub fn measure(items: u64, nodes: u64) {
-    // Code and allocator come into memory before it is looked at.
+    // Warm up, so that code and allocator are resident before the measurement.
     World::new(nodes).fill(PER_ENTRY);
     let mut world = World::new(nodes);
     let (before, begun) = (resident(), Instant::now());
@@ -182,7 +182,7 @@ pub fn measure(items: u64, nodes: u64) {
     ));
 }
 
-/// One plan that looks at everything, as no leader makes it.
+/// Times one plan without limits, which a real leader never makes.
 fn whole_plan(world: &World) {
     let Some(ledger) = world.state.ledger(&service()) else {
         return;
@@ -211,7 +211,7 @@ fn member(node: NodeId) -> Member {
     }
 }
 
-/// The leader's machine, told by hand.
+/// A controller whose inputs the bench supplies.
 struct Bench {
     controller: Controller,
     now: Moment,
@@ -239,7 +239,7 @@ impl Bench {
         bench
     }
 
-    /// What it wants done, and how long it took to say so.
+    /// Gives the controller an input. Returns its outputs and the time taken.
     fn step(&mut self, world: &World, input: Input) -> (Vec<Output>, Duration) {
         let mut out = Vec::new();
         let begun = Instant::now();
@@ -248,7 +248,8 @@ impl Bench {
         (out, begun.elapsed())
     }
 
-    /// Lets ten seconds pass, in which everybody beats but those who are gone. The longest step counts.
+    /// Simulates ten seconds with heartbeats from all nodes except `gone`. Returns the longest
+    /// step.
     fn watch(&mut self, world: &mut World, gone: &[NodeId]) -> Duration {
         let mut longest = Duration::ZERO;
         for tick in 0..TICKS {
@@ -314,7 +315,7 @@ impl Bench {
     }
 }
 
-/// What a node that is well says of itself as a holder of copies.
+/// The sign of a healthy holder.
 pub fn holder(service: ServiceName, store: StoreSign) -> Sign {
     Sign {
         service,

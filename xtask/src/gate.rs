@@ -76,7 +76,8 @@ fn doc_tests() -> Cargo {
     Cargo::new(&["test", "--doc", "--workspace", "--locked", "--quiet"])
 }
 
-/// What needs network namespaces or MySQL counts as skipped where these are not there; without nextest it says so itself.
+/// The test commands. With nextest, tests that lack namespaces or MySQL are skipped. Without it,
+/// those tests report the skip themselves.
 fn tests(nextest: bool, namespaces: bool, mysql: bool) -> Vec<Cargo> {
     if !nextest {
         return one_cluster_at_a_time();
@@ -126,7 +127,7 @@ mod unit {
     }
 
     #[test]
-    fn what_needs_namespaces_is_left_out_where_there_are_none() {
+    fn namespace_tests_are_skipped_without_namespaces() {
         let line = |namespaces| tests(true, namespaces, true)[0].to_string();
         assert!(!line(true).contains("namespaces"));
         assert!(line(false).contains("test(/^namespaces::/)"));

@@ -1,5 +1,5 @@
-//! The checks that take too long for the gate. The gate runs a short version of the first
-//! two; here the same tests run with more work, told through the environment.
+//! The checks that take too long for the gate. They run the gate's tests with more work, set
+//! through environment variables.
 
 use clap::Args;
 
@@ -20,8 +20,8 @@ pub struct Chaos {
 }
 
 impl Chaos {
-    /// Runs `tests/chaos.rs` with `TENURE_CHAOS_ROUNDS` and `TENURE_CHAOS_SEED`, and, unless a seed
-    /// asks for one run again, `tests/membership.rs` with a server that is away for 100,000 entries.
+    /// Runs `tests/chaos.rs` with `TENURE_CHAOS_ROUNDS` and `TENURE_CHAOS_SEED`. Without a seed,
+    /// also runs `tests/membership.rs` with a server that is away for 100,000 entries.
     ///
     /// # Errors
     /// When a round fails; its output names the seed.
@@ -195,8 +195,8 @@ impl Copies {
     /// Runs `tests/copies.rs` with `TENURE_COPIES_ITEMS`.
     ///
     /// # Errors
-    /// When an item is not at three fresh copies in the end, one of them is not what was acknowledged, or a reader was
-    /// told otherwise meanwhile.
+    /// When an item ends without three fresh copies, a copy lacks an acknowledged write, or a
+    /// reader got wrong data.
     pub fn run(&self) -> Result<(), Failure> {
         timed("copies", || self.command().stage("copies"))
     }

@@ -1,6 +1,8 @@
-//! Mutants of the core's safety rules: cargo-mutants changes one expression at a time, and a test has to fail.
+//! Mutants of the core's safety rules: cargo-mutants changes one expression at a time, and a test
+//! has to fail.
 //!
-//! What no test notices needs a test. If a change cannot matter, `core/tests/mutants.txt` says why.
+//! A surviving mutant needs a new test. If a change cannot matter, `core/tests/mutants.txt` says
+//! why.
 
 mod woven;
 
@@ -147,7 +149,7 @@ impl Mutants {
     }
 }
 
-/// A mutant without its place: lines move with every change of a file.
+/// A mutant's name without line and column, which change with every edit.
 fn name(line: &str) -> String {
     let mut parts = line.splitn(4, ':');
     let (file, change) = (parts.next().unwrap_or_default(), parts.nth(2));

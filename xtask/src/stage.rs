@@ -100,7 +100,7 @@ impl Cargo {
             .args(&self.arguments)
             .current_dir(root())
             .stdin(Stdio::null());
-        // What cargo told us about this package is not true of the packages that it builds now.
+        // Cargo's variables for xtask are wrong for the packages built now.
         for (name, _) in std::env::vars_os() {
             if name.to_str().is_some_and(is_about_this_package) {
                 command.env_remove(&name);

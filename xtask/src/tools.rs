@@ -71,7 +71,8 @@ pub const TOOLS: &[Tool] = &[
     },
 ];
 
-/// Installs what `need` lacks, when this is root and apt-get is there. What it could do without is only named.
+/// Installs the missing programs for `need`, if this is root and apt-get exists. A missing optional
+/// program is only reported.
 ///
 /// # Errors
 /// When something is missing and could not be installed: names each and its package.
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named_with_its_package() {
+    fn a_missing_program_is_named_with_its_package() {
         let mut tools = TOOLS.iter();
         let tool = tools.find(|tool| tool.binary == "etcd");
         let tool = tool.expect("the table has an entry for etcd");

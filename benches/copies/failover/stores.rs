@@ -1,5 +1,5 @@
-//! The nodes that hold the copies, as the servers hear them: each holds its sessions, beats, and says of whatever it is ordered
-//! that it is done, after as long as was set. No data are moved. One can be silenced.
+//! Fake holders of copies. Each keeps its sessions, sends heartbeats, and reports every order as
+//! done after a set delay. No data move. The bench can silence a holder.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,24 +21,24 @@ use crate::error::BenchError;
 use crate::machine::holder;
 
 const SESSION: u64 = 1;
-/// What a node beats in until it is told how often to.
+/// The heartbeat interval until a grant sets one.
 const FIRST_TEMPO: Duration = Duration::from_secs(1);
 
-/// What a node is to do.
+/// A command to a fake holder.
 enum Told {
-    /// Beat once more, answer when, and be silent from then on.
+    /// Send one more heartbeat, reply with its time, then stay silent.
     Silence(oneshot::Sender<Moment>),
     Speak,
 }
 
-/// All of them. They run on a thread of their own, so that a writer beside them is not kept waiting.
+/// All fake holders. They run on their own thread, so that they do not delay the writer.
 pub struct Stores {
     runtime: Option<Runtime>,
     all: BTreeMap<u64, mpsc::Sender<Told>>,
     fetches: Fetches,
 }
 
-/// When each order to fetch an item came, and how many milliseconds a node takes for what it is ordered.
+/// The arrival time of each fetch order, and the time that an order takes.
 #[derive(Clone, Default)]
 struct Fetches {
     at: Arc<Mutex<Vec<Moment>>>,
@@ -66,7 +66,7 @@ impl Drop for Stores {
 }
 
 impl Stores {
-    /// The nodes 1 to `nodes` of a service, in their first lives.
+    /// Starts the holders 1 to `nodes` of a service, in their first incarnations.
     pub async fn attend(
         servers: &[SocketAddr],
         service: &str,
@@ -97,7 +97,7 @@ impl Stores {
             };
             runtime.spawn(async move {
                 let store = Store::new(&client, service, node, fetches);
-                // In the course of a second, as nodes do that were started at any time.
+                // Spread the starts over one second, as with real nodes.
                 tokio::time::sleep(FIRST_TEMPO.mul_f64(spread(node))).await;
                 store.run(told).await;
             });
@@ -106,14 +106,14 @@ impl Stores {
         Ok(stores)
     }
 
-    /// Lets a node beat a last time; says when.
+    /// Silences a node, and returns the time of its last heartbeat.
     pub async fn silence(&self, node: u64) -> Result<Moment, BenchError> {
         let (answer, answered) = oneshot::channel();
         self.tell(node, Told::Silence(answer)).await?;
         answered.await.map_err(|_| BenchError::Gone(node))
     }
 
-    /// Lets it go on, with all that it has.
+    /// Lets a silenced node resume, with all its copies.
     pub async fn speak(&self, node: u64) -> Result<(), BenchError> {
         self.tell(node, Told::Speak).await
     }
@@ -123,26 +123,26 @@ impl Stores {
         store.send(what).await.map_err(|_| BenchError::Gone(node))
     }
 
-    /// How many orders to fetch came since they were asked for last.
+    /// The number of fetch orders since the last call of `fetches`.
     pub fn fetched(&self) -> usize {
         let all = self.fetches.at.lock();
         all.unwrap_or_else(PoisonError::into_inner).len()
     }
 
-    /// When orders to fetch came since this was asked last.
+    /// Takes the arrival times of the fetch orders since the last call.
     pub fn fetches(&self) -> Vec<Moment> {
         let all = self.fetches.at.lock();
         std::mem::take(&mut all.unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// How long nodes take from now on for what they are ordered.
+    /// Sets how long an order takes from now on.
     pub fn take(&self, time: Duration) {
         let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         self.fetches.taking_ms.store(millis, Ordering::Relaxed);
     }
 }
 
-/// A share of a whole.
+/// A fraction from 0 to 1 for each node.
 fn spread(node: u64) -> f64 {
     let hundredth = u32::try_from(node % 100).unwrap_or_default();
     f64::from(hundredth) / 100.0
@@ -155,10 +155,10 @@ struct Store {
     sequence: u64,
     /// Term and number of the latest grant.
     heard: (u64, u64),
-    /// What is ordered, and when that will be done.
+    /// The current orders, each with its completion time.
     orders: Vec<(CopyOrder, Instant)>,
     tempo: Duration,
-    /// When it last beat.
+    /// The time of the latest heartbeat.
     told: Instant,
     speaks: bool,
     fetches: Fetches,
@@ -194,7 +194,7 @@ impl Store {
                     Some(Told::Silence(answer)) => {
                         self.beat();
                         self.speaks = false;
-                        // Nobody waits for it any more when the bench is over.
+                        // The receiver is gone once the bench has ended.
                         let _unheard = answer.send(Moment::now());
                     }
                     Some(Told::Speak) => {
@@ -217,7 +217,7 @@ impl Store {
         }
     }
 
-    /// Takes a grant in; true when it orders something else than the one before. A node that is cut off hears none.
+    /// Handles a grant, and returns whether the orders changed. A silenced node ignores grants.
     fn take(&mut self, grant: Grant) -> bool {
         let of = (grant.term, grant.number);
         if !self.speaks || grant.member != self.member || of <= self.heard {
@@ -244,7 +244,7 @@ impl Store {
         others
     }
 
-    /// When the next of the orders is done of which that was not told.
+    /// The next completion time that is not reported yet.
     fn next_done(&self) -> Option<Instant> {
         let all = self.orders.iter().map(|(_, done)| *done);
         all.filter(|done| *done > self.told).min()
@@ -278,7 +278,7 @@ impl Store {
     }
 }
 
-/// Says how it stands with an order.
+/// The progress report for an order.
 fn report((order, done): &(CopyOrder, Instant), now: Instant) -> OrderReport {
     let held = Held {
         version: order.version,

@@ -1,4 +1,4 @@
-//! The program under test, built from the sources as they are now.
+//! Builds the program under test from the current sources.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -57,7 +57,7 @@ fn build(name: &str) -> Result<PathBuf, String> {
     }
     command.args(["--profile", profile]);
     command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")));
-    // What cargo said about the package of this test is not true of those that are built now.
+    // Cargo's variables for this test's package are wrong for the packages built now.
     for (name, _value) in std::env::vars_os() {
         if name.to_str().is_some_and(is_about_a_package) {
             command.env_remove(&name);
