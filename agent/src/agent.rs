@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use tenure_client::pledge::{self, PledgeListener};
 use tenure_client::{Client, Options, OrderBook, Sessions};
-use tenure_core::agent::{Agent, Input, Kept, Start};
+use tenure_core::agent::{Agent, Input, PersistentState, Start};
 use tenure_core::{Automation, Endpoint, Incarnation, Member, Millis, ServiceName};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -176,7 +176,7 @@ impl Startup {
         self.member.send_replace(Some(member));
         let effects = Effects {
             slots,
-            writer: StateWriter::start(move |kept: &Kept| file.write(kept))
+            writer: StateWriter::start(move |kept: &PersistentState| file.write(kept))
                 .map_err(Error::system)?,
             kept: initial,
             answer,
@@ -263,7 +263,7 @@ fn start(
     session: u64,
     agent: Option<Endpoint>,
     services: Vec<ServiceName>,
-    kept: Option<Kept>,
+    kept: Option<PersistentState>,
 ) -> Start {
     let identity = &membership.identity;
     // A node that has joined for the first time cannot have promised anything yet.
@@ -280,7 +280,7 @@ fn start(
         session,
         agent,
         services,
-        kept: kept.or_else(|| is_new.then(Kept::default)),
+        kept: kept.or_else(|| is_new.then(PersistentState::default)),
         heartbeat: Automation::default().fast_heartbeat,
         lease,
     }

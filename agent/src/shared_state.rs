@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
-use tenure_core::agent::{Agent, Feat, Input, Observation, Output};
+use tenure_core::agent::{ActionResult, Agent, Input, Observation, Output};
 use tenure_core::{Moment, ServiceName};
 
 use crate::lock;
@@ -78,7 +78,7 @@ impl Inner {
         }
     }
 
-    fn acted(&mut self, service: &ServiceName, result: &Result<Feat, String>) {
+    fn acted(&mut self, service: &ServiceName, result: &Result<ActionResult, String>) {
         if let Some(known) = self.seen.get_mut(service) {
             known.failure = result.as_ref().err().cloned();
         }

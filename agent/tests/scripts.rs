@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tenure_agent::driver::{Driver, InstanceAt, parse};
-use tenure_core::agent::{Action, Feat, Observed};
+use tenure_core::agent::{Action, ActionResult, Observed};
 use tenure_core::copies::{Checksum, ItemName};
 use tenure_core::{
     CopyOrder, Endpoint, Epoch, Health, Held, Millis, NodeId, OrderKind, Presence, Rejoin,
@@ -132,8 +132,10 @@ async fn the_program_fetches_and_drops_copies_and_reports_free_space() {
 #[tokio::test]
 async fn every_verb_gets_its_variables_and_its_answer_is_parsed() {
     let mut store = store(STORE, "");
-    let at = |feat| match feat {
-        Ok(Feat::At(Some(position)) | Feat::Permits(Some(position))) => position.offset,
+    let at = |action_result| match action_result {
+        Ok(ActionResult::At(Some(position)) | ActionResult::Permits(Some(position))) => {
+            position.offset
+        }
         other => panic!("{other:?}"),
     };
     let promote = Action::Promote {
@@ -141,7 +143,7 @@ async fn every_verb_gets_its_variables_and_its_answer_is_parsed() {
         write_acks: 1,
         strict: true,
     };
-    assert_eq!(store.driver.act(promote).await, Ok(Feat::Done));
+    assert_eq!(store.driver.act(promote).await, Ok(ActionResult::Done));
     let facts = "promote\nTENURE_ENDPOINT=10.0.0.1:7000\nTENURE_EPOCH=7\nTENURE_SERVICE=store\n\
                  TENURE_STRICT=1\nTENURE_WRITE_ACKS=1\n";
     assert_eq!(store.told("promote"), facts);
@@ -166,7 +168,10 @@ async fn every_verb_gets_its_variables_and_its_answer_is_parsed() {
     let lasting = Millis(250);
     assert_eq!(at(store.driver.act(Action::Quiesce { lasting }).await), 42);
     assert!(store.told("quiesce").contains("TENURE_LASTING_MS=250\n"));
-    assert_eq!(store.driver.act(Action::Resume).await, Ok(Feat::Done));
+    assert_eq!(
+        store.driver.act(Action::Resume).await,
+        Ok(ActionResult::Done)
+    );
     assert_eq!(
         at(store.driver.act(Action::Fence { orderly: true }).await),
         42
@@ -177,7 +182,8 @@ async fn every_verb_gets_its_variables_and_its_answer_is_parsed() {
         epoch: Epoch(8),
         primary: endpoint(),
     };
-    let Ok(Feat::Follows(Some((Rejoin::Behind, tail)))) = store.driver.act(follow).await else {
+    let Ok(ActionResult::Follows(Some((Rejoin::Behind, tail)))) = store.driver.act(follow).await
+    else {
         panic!("it follows");
     };
     assert_eq!(tail.as_str(), "nothing");
@@ -191,7 +197,7 @@ async fn every_verb_gets_its_variables_and_its_answer_is_parsed() {
     let primary = endpoint();
     assert_eq!(
         store.driver.act(Action::Probe { primary }).await,
-        Ok(Feat::Sees(true))
+        Ok(ActionResult::Sees(true))
     );
 }
 
@@ -306,7 +312,10 @@ async fn an_observation_is_refreshed_when_it_is_old_or_after_an_action() {
     store.driver.observe().await;
     store.driver.observe().await;
     assert_eq!(runs(), 1);
-    assert_eq!(store.driver.act(Action::Resume).await, Ok(Feat::Done));
+    assert_eq!(
+        store.driver.act(Action::Resume).await,
+        Ok(ActionResult::Done)
+    );
     store.driver.observe().await;
     assert_eq!(runs(), 3);
 }

@@ -8,9 +8,9 @@ use tenure_core::controller::{Controller, Input, Output, Site};
 use tenure_core::copies::repair::{Limits, plan};
 use tenure_core::copies::{Attempts, Checksum, CopiesCommand, ItemName, Placing, Reported};
 use tenure_core::{
-    Attributes, Command, CopiesPolicy, Endpoint, Envelope, Epoch, Health, Heartbeat, Incarnation,
-    LogIndex, Member, Millis, Moment, NodeId, NodeName, NodeRef, Note, Outcome, Policy, Presence,
-    Report, ServerId, ServiceName, Sign, Standing, State, StoreSign, Timestamp, Zone,
+    Attributes, Command, CopiesPolicy, Endpoint, Envelope, Epoch, Health, Heartbeat, HolderStatus,
+    Incarnation, InstanceStatus, LogIndex, Member, Millis, Moment, NodeId, NodeName, NodeRef, Note,
+    Outcome, Policy, Presence, PrimaryState, Report, ServerId, ServiceName, State, Timestamp, Zone,
 };
 
 use crate::say;
@@ -293,19 +293,19 @@ impl Bench {
     }
 
     fn beat(&self, node: NodeId) -> Input {
-        let store = StoreSign {
+        let store = HolderStatus {
             folder: 1,
             free: Some(1 << 40),
-            ..StoreSign::default()
+            ..HolderStatus::default()
         };
-        let sign = holder(service(), store);
+        let status = holder(service(), store);
         let beat = Heartbeat {
             session: 1,
             sequence: self.sequence,
             heard: (0, 0),
             agent: None,
             leaving: false,
-            signs: vec![sign],
+            statuses: vec![status],
         };
         Input::Heartbeat {
             via: ServerId(1),
@@ -316,18 +316,18 @@ impl Bench {
 }
 
 /// The sign of a healthy holder.
-pub fn holder(service: ServiceName, store: StoreSign) -> Sign {
-    Sign {
+pub fn holder(service: ServiceName, store: HolderStatus) -> InstanceStatus {
+    InstanceStatus {
         service,
         report: Report {
             health: Health::Healthy,
             ..Report::default()
         },
         presence: Presence::Running,
-        standing: Standing::Idle(Epoch(0)),
+        primary_state: PrimaryState::Idle(Epoch(0)),
         permits: Vec::new(),
         linked: false,
-        whole: true,
+        data_intact: true,
         stalled: Millis(0),
         sees_primary: None,
         surveyed: None,

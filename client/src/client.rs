@@ -1,8 +1,8 @@
 //! The client: a handle that is cheap to clone.
 
 use crate::{
-    Admin, Balance, BalanceOptions, Copies, Discovery, Error, Follow, Options, ServerAddress,
-    Watch, servers::Server, shared::Shared,
+    Admin, Balance, BalanceOptions, Copies, Discovery, Error, Options, PrimaryWatcher,
+    ServerAddress, Watch, servers::Server, shared::Shared,
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use std::sync::Arc;
@@ -93,8 +93,8 @@ impl Client {
     /// # Errors
     /// [`Error::Deadline`] or [`Error::Unreachable`] when no server answers within the deadline; a retry is
     /// safe. A service that does not exist is no error: it has no primary.
-    pub async fn follow(&self, service: ServiceName) -> Result<Follow, Error> {
-        Follow::begin(self.shared.clone(), service).await
+    pub async fn follow(&self, service: ServiceName) -> Result<PrimaryWatcher, Error> {
+        PrimaryWatcher::begin(self.shared.clone(), service).await
     }
 
     /// Spreads requests over the peers of a service. Returns after the first answer of a server.

@@ -71,7 +71,7 @@ pub use client::Client;
 pub use copies::Copies;
 pub use discovery::{Consistency, Discovery, Header, Listed, Resolved};
 pub use error::{Error, Held, Refusal, ServerAddress};
-pub use follow::{Follow, Primacy, Primary};
+pub use follow::{Primacy, Primary, PrimaryWatcher};
 pub use holder::{Holder, HolderError, HolderOptions, Order, OrderBook};
 pub use options::Options;
 pub use session::{SessionState, SessionStates, Sessions};

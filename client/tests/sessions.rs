@@ -8,8 +8,8 @@ use fake::{Cluster, Watched, id, refusing, session::granting, until};
 use std::{collections::BTreeSet, time::Duration};
 use tenure_client::{Client, Options, Sessions, pledge};
 use tenure_core::{
-    ControlLoss, Endpoint, Epoch, Grant, Health, Heartbeat, Incarnation, Member, Millis, NodeId,
-    Note, PledgeRequest, Presence, Report, ServerId, ServiceName, Sign, Standing,
+    ControlLoss, Endpoint, Epoch, Grant, Health, Heartbeat, Incarnation, InstanceStatus, Member,
+    Millis, NodeId, Note, PledgeRequest, Presence, PrimaryState, Report, ServerId, ServiceName,
 };
 use tenure_proto::v1::{self, watch_response::Kind};
 use tonic::Status;
@@ -40,7 +40,7 @@ async fn sessions(cluster: &Cluster) -> Sessions {
 }
 
 fn beat(sequence: u64) -> Heartbeat {
-    let sign = Sign {
+    let status = InstanceStatus {
         service: ServiceName::new("redis").unwrap(),
         report: Report {
             health: Health::Healthy,
@@ -48,10 +48,10 @@ fn beat(sequence: u64) -> Heartbeat {
             ..Report::default()
         },
         presence: Presence::Running,
-        standing: Standing::Idle(Epoch(0)),
+        primary_state: PrimaryState::Idle(Epoch(0)),
         permits: vec![],
         linked: false,
-        whole: true,
+        data_intact: true,
         stalled: Millis(0),
         sees_primary: None,
         surveyed: None,
@@ -64,7 +64,7 @@ fn beat(sequence: u64) -> Heartbeat {
         heard: (0, 0),
         agent: None,
         leaving: false,
-        signs: vec![sign],
+        statuses: vec![status],
     }
 }
 

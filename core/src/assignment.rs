@@ -54,7 +54,7 @@ impl Assignment {
 
     /// The same members, with only the primary in sync. Writes that were acknowledged under other rules
     /// must reach the others first.
-    pub(crate) fn stated_anew(&self) -> Self {
+    pub(crate) fn restated(&self) -> Self {
         let primary = self.primary.map(|primary| primary.node);
         Self {
             in_sync: primary.into_iter().collect(),

@@ -71,7 +71,7 @@ pub use id::{ClientId, Epoch, Incarnation, LogIndex, Loss, Member, NodeId, Revis
 pub use instance::{Health, Instance, Position, Report, Role};
 pub use name::{NameError, NodeName, ServiceName, Zone};
 pub use node::{Lifecycle, Node, NodeRef};
-pub use orders::{CopyOrder, Held, OrderKind, OrderProgress, OrderReport, Source, StoreSign};
+pub use orders::{CopyOrder, Held, HolderStatus, OrderKind, OrderProgress, OrderReport, Source};
 pub use outcome::{Applied, Created, Done, Outcome};
 pub use pause::{Pause, Scope};
 pub use pin::{Pin, PinKind};
@@ -85,8 +85,8 @@ pub use reject::{Detail, Reject, RejectCode, RejectValues};
 pub use server::{ServerRecord, ServerStatus};
 pub use service::Service;
 pub use session::{
-    Directive, Fellow, Grant, Heartbeat, PledgeRequest, Presence, Rejoin, Returned, Sign, Standing,
-    Surveyed, Wanted,
+    Directive, Grant, Heartbeat, InstanceStatus, PledgeRequest, Pledger, Presence, PrimaryState,
+    Rejoin, Returned, Surveyed, Wanted,
 };
 pub use settings::Settings;
 pub use state::State;

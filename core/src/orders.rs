@@ -88,7 +88,7 @@ pub struct Held {
 
 /// The report of a holder of copies on itself.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct StoreSign {
+pub struct HolderStatus {
     /// The id of its data. A new id means that all old data are gone. 0 if unknown.
     pub folder: u64,
     /// Bytes free for copies.
@@ -101,7 +101,7 @@ pub struct StoreSign {
     pub orders: Vec<OrderReport>,
 }
 
-impl StoreSign {
+impl HolderStatus {
     /// The part of a report that is worth a heartbeat at once. It lacks the progress of transfers, the
     /// free space and the load.
     pub(crate) fn essence(&self) -> Self {

@@ -5,8 +5,8 @@
 //! to the log.
 
 use crate::{
-    ControlLoss, CopyOrder, Endpoint, Epoch, Incarnation, Member, Millis, NodeId, Note, Position,
-    Report, ServerId, ServiceName, StoreSign,
+    ControlLoss, CopyOrder, Endpoint, Epoch, HolderStatus, Incarnation, Member, Millis, NodeId,
+    Note, Position, Report, ServerId, ServiceName,
 };
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -28,12 +28,12 @@ pub struct Heartbeat {
     /// Whether the node is about to stop, and its roles should move to other nodes first.
     pub leaving: bool,
     /// The report on each of its instances.
-    pub signs: Vec<Sign>,
+    pub statuses: Vec<InstanceStatus>,
 }
 
 /// A member's report on one of its instances.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sign {
+pub struct InstanceStatus {
     /// The service.
     pub service: ServiceName,
     /// Its health, its role and its position.
@@ -41,14 +41,14 @@ pub struct Sign {
     /// Whether its process exists.
     pub presence: Presence,
     /// Whether the member may be taking writes.
-    pub standing: Standing,
+    pub primary_state: PrimaryState,
     /// As primary: the members whose acknowledgements count. All others were detached.
     pub permits: Vec<NodeId>,
     /// As replica: whether the link to its assigned primary is up.
     pub linked: bool,
     /// Whether it still has everything that it ever acknowledged as replica. After a restart of its
     /// process this is false until it is linked again.
-    pub whole: bool,
+    pub data_intact: bool,
     /// As primary: how long a real write has made no progress. 0 while writes make progress.
     pub stalled: Millis,
     /// As replica, if the leader asks for it: whether the primary answers.
@@ -58,7 +58,7 @@ pub struct Sign {
     /// The result of following another primary after having been one.
     pub returned: Option<Returned>,
     /// As holder of copies: the report on itself.
-    pub store: Option<StoreSign>,
+    pub store: Option<HolderStatus>,
 }
 
 /// Whether an instance's process exists.
@@ -77,7 +77,7 @@ pub enum Presence {
 /// Whether a member may be taking the writes of one service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Standing {
+pub enum PrimaryState {
     /// It takes no writes. In this epoch or an earlier one, only a grant that answers this heartbeat or a
     /// later one can change that.
     Idle(Epoch),
@@ -87,7 +87,7 @@ pub enum Standing {
     Quiesced(Epoch),
 }
 
-impl Standing {
+impl PrimaryState {
     /// The epoch in which the member may be taking writes, if any.
     #[must_use]
     pub fn holds(self) -> Option<Epoch> {
@@ -102,7 +102,7 @@ impl Standing {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Surveyed {
     /// The number of the survey.
-    pub ballot: u64,
+    pub survey_id: u64,
     /// The position of the instance. None if it has no data.
     pub position: Option<Position>,
     /// How long its pledge to refuse promotion still lasts. 0 without a pledge.
@@ -199,7 +199,7 @@ pub enum Wanted {
         /// Whether the primary must refuse to acknowledge a write that fewer replicas have.
         strict: bool,
         /// The members that may acknowledge according to the log. They could be promoted in its place.
-        members: BTreeMap<NodeId, Fellow>,
+        members: BTreeMap<NodeId, Pledger>,
         /// The members among them that the primary must detach. The log may leave them out only after
         /// that.
         detached: BTreeSet<NodeId>,
@@ -217,9 +217,9 @@ pub enum Wanted {
     Peer,
 }
 
-/// Another member of a service, as a primary needs to know it.
+/// A member that could be promoted in the primary's place. The primary asks it for pledges.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fellow {
+pub struct Pledger {
     /// The incarnation of its node.
     pub incarnation: Incarnation,
     /// Where its instance is reached.

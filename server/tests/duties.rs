@@ -56,9 +56,9 @@ async fn only_expired_pauses_are_removed() {
     let node = Scope::Node(tenure_core::NodeId(1));
     cluster.write("a").await;
     let over = pause(Scope::Cluster, Some(Timestamp(1)));
-    let standing = pause(node.clone(), Some(Timestamp(u64::MAX)));
+    let primary_state = pause(node.clone(), Some(Timestamp(u64::MAX)));
     let reader = cluster.consensus(1).reader();
-    for command in [over, standing] {
+    for command in [over, primary_state] {
         let set = cluster.consensus(1).propose(payload(command)).await;
         assert!(matches!(set, Ok(Outcome::Done(_))), "{set:?}");
     }

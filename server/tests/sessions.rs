@@ -59,16 +59,16 @@ async fn an_invalid_hello_is_refused_with_the_reason() {
 async fn an_invalid_heartbeat_ends_the_session_with_the_reason() {
     let cluster = Cluster::formed(1).await;
     let api = api(&cluster, 1);
-    let nonsense = v1::Sign {
+    let nonsense = v1::InstanceStatus {
         service: "No Name".into(),
-        ..v1::Sign::default()
+        ..v1::InstanceStatus::default()
     };
     let nonsense = v1::Heartbeat {
-        signs: vec![nonsense],
+        statuses: vec![nonsense],
         ..beat(7, 1)
     };
     for (wrong, says) in [
-        (nonsense, "beat.signs[0].service"),
+        (nonsense, "beat.statuses[0].service"),
         (beat(8, 1), "beat.session: is 8, and the hello says 7"),
     ] {
         let (mut session, _) = Session::welcomed(&api, hello(1, 7)).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use tenure_agent::{Handle, Launch};
-use tenure_client::{Client, Follow, Options, Primary};
+use tenure_client::{Client, Options, Primary, PrimaryWatcher};
 use tenure_core::{Endpoint, Policy, PrimaryPolicy, ServiceName};
 use testkit::failover::network::Host;
 pub use testkit::site::config::CLUSTER;
@@ -92,7 +92,7 @@ impl Site {
     }
 
     /// Follows the primary, once there is one that serves and that has replicas enough.
-    pub async fn settled(&self) -> (Follow, Primary) {
+    pub async fn settled(&self) -> (PrimaryWatcher, Primary) {
         let follow = eventually("somebody tells who is primary", async || {
             self.client.follow(service()).await.ok()
         });

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use tenure_agent::driver::{Doing, Driver, DriverError, PresenceTeller, PresenceWatch};
-use tenure_core::agent::{Action, Feat, Observation, Observed};
+use tenure_agent::driver::{Driver, DriverError, DriverFuture, PresenceSender, PresenceWatch};
+use tenure_core::agent::{Action, ActionResult, Observation, Observed};
 use tenure_core::{Endpoint, Health, Note, Position, Presence};
 
 /// What one store holds and does.
@@ -25,7 +25,7 @@ pub struct Store {
 #[derive(Clone, Default)]
 pub struct World {
     stores: Arc<Mutex<BTreeMap<Endpoint, Store>>>,
-    tellers: Arc<Mutex<BTreeMap<Endpoint, PresenceTeller>>>,
+    tellers: Arc<Mutex<BTreeMap<Endpoint, PresenceSender>>>,
 }
 
 /// Why a write was not acknowledged.
@@ -112,7 +112,7 @@ impl World {
 struct Tongue {
     world: World,
     at: Endpoint,
-    teller: PresenceTeller,
+    teller: PresenceSender,
 }
 
 fn position(store: &Store) -> Option<Position> {
@@ -123,7 +123,7 @@ fn position(store: &Store) -> Option<Position> {
 }
 
 impl Driver for Tongue {
-    fn observe(&mut self) -> Doing<'_, Observation> {
+    fn observe(&mut self) -> DriverFuture<'_, Observation> {
         Box::pin(async {
             let stores = self.world.lock();
             let Some(store) = stores.get(&self.at) else {
@@ -150,11 +150,11 @@ impl Driver for Tongue {
         })
     }
 
-    fn act(&mut self, action: Action) -> Doing<'_, Result<Feat, DriverError>> {
+    fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
         Box::pin(async move {
             let mut stores = self.world.lock();
             if let Action::Probe { primary } = &action {
-                return Ok(Feat::Sees(stores.contains_key(primary)));
+                return Ok(ActionResult::Sees(stores.contains_key(primary)));
             }
             let mut source = None;
             if let Action::Follow { primary, .. } = &action {
@@ -176,7 +176,7 @@ impl Driver for Tongue {
     }
 }
 
-fn obey(store: &mut Store, action: Action, source: Option<Vec<u64>>) -> Feat {
+fn obey(store: &mut Store, action: Action, source: Option<Vec<u64>>) -> ActionResult {
     match action {
         Action::Promote {
             write_acks, strict, ..
@@ -185,7 +185,7 @@ fn obey(store: &mut Store, action: Action, source: Option<Vec<u64>>) -> Feat {
             store.writable = true;
             store.paused = false;
             store.write_acks = if strict { write_acks } else { 0 };
-            Feat::Done
+            ActionResult::Done
         }
         Action::Follow { primary, .. } => {
             store.writable = false;
@@ -194,30 +194,30 @@ fn obey(store: &mut Store, action: Action, source: Option<Vec<u64>>) -> Feat {
             if let Some(data) = source {
                 store.data = data;
             }
-            Feat::Follows(None)
+            ActionResult::Follows(None)
         }
         Action::Fence { .. } => {
             store.writable = false;
             store.paused = false;
-            Feat::At(position(store))
+            ActionResult::At(position(store))
         }
         Action::Detach => {
             store.follows = None;
-            Feat::At(position(store))
+            ActionResult::At(position(store))
         }
         Action::Quiesce { .. } => {
             store.paused = true;
-            Feat::At(position(store))
+            ActionResult::At(position(store))
         }
         Action::Resume => {
             store.paused = false;
-            Feat::Done
+            ActionResult::Done
         }
         Action::Permit { members } => {
             store.permitted = Some(members.into_values().collect());
-            Feat::Permits(position(store))
+            ActionResult::Permits(position(store))
         }
-        Action::Measure => Feat::At(position(store)),
-        Action::Probe { .. } => Feat::Done,
+        Action::Measure => ActionResult::At(position(store)),
+        Action::Probe { .. } => ActionResult::Done,
     }
 }

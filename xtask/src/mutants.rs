@@ -18,14 +18,14 @@ use crate::stage::{Cargo, Failure, root, timed};
 
 /// The files that hold the safety rules, below `core/src`.
 pub const RULES: &[&str] = &[
-    "agent/acted.rs",
-    "agent/granted.rs",
+    "agent/action_result.rs",
+    "agent/grant.rs",
     "agent/instance.rs",
     "agent/instance/running.rs",
     "agent/mod.rs",
-    "agent/news.rs",
+    "agent/changes.rs",
     "agent/pledges.rs",
-    "agent/shown.rs",
+    "agent/observation.rs",
     "apply/failover.rs",
     "assignment.rs",
     "controller/cluster/hearing.rs",

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::agent::{Agent, Input, Kept, KeptService, Observation, Observed, Start};
+use tenure_core::agent::{
+    Agent, Input, Observation, Observed, PersistentService, PersistentState, Start,
+};
 use tenure_core::{
     Attributes, Epoch, Health, Incarnation, Moment, NodeId, Note, Presence, ServiceName,
 };
@@ -36,19 +38,19 @@ fn follows(linked: bool) -> Observation {
 /// An agent's state machine that is primary of `a` and `b` in epoch 4, and the observations of these
 /// services.
 fn shared(observations: &[(&str, Observation)], at: Moment) -> Arc<SharedState> {
-    let held = KeptService {
+    let held = PersistentService {
         epoch: Epoch(4),
         holds: Some(Epoch(4)),
         held: Some(Epoch(4)),
         run: 1,
-        whole: true,
+        data_intact: true,
         leased_until: clock::now().after(Millis(60_000)),
-        ..KeptService::default()
+        ..PersistentService::default()
     };
     let services: Vec<ServiceName> = ["a", "b", "c", "d", "e", "f"].map(name).into();
-    let kept = Kept {
+    let kept = PersistentState {
         services: [(name("a"), held), (name("b"), held)].into(),
-        ..Kept::default()
+        ..PersistentState::default()
     };
     let start = Start {
         member: member(),

@@ -20,7 +20,7 @@ mod start;
 mod store;
 
 pub use error::{ConfigError, DriverError};
-pub use presence::{PresenceTeller, PresenceWatch};
+pub use presence::{PresenceSender, PresenceWatch};
 pub(crate) use store::prefetch_addresses;
 
 use std::future::Future;
@@ -28,24 +28,24 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use tenure_core::agent::{Action, Feat, Observation};
+use tenure_core::agent::{Action, ActionResult, Observation};
 use tenure_core::{CopyOrder, Endpoint, Held, ServiceName};
 
 /// The future of a driver's call. After it was dropped, the driver is ready for the next call.
-pub type Doing<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub type DriverFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Controls one instance of a kind of store.
 pub trait Driver: Send {
     /// Looks at the instance. Returns within a bounded time. If the instance does not answer, the observation
     /// says so.
-    fn observe(&mut self) -> Doing<'_, Observation>;
+    fn observe(&mut self) -> DriverFuture<'_, Observation>;
 
-    /// Carries out an action. Returns within a bounded time. [`Feat`] says which result belongs to which
+    /// Carries out an action. Returns within a bounded time. [`ActionResult`] says which result belongs to which
     /// action.
     ///
     /// # Errors
     /// [`DriverError`]. A retry is always safe. [`DriverError::retry_helps`] says whether it can help.
-    fn act(&mut self, action: Action) -> Doing<'_, Result<Feat, DriverError>>;
+    fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>>;
 
     /// The interface for copies of items. None if the instance holds no copies. The agent calls this once.
     fn copy_store(&mut self) -> Option<Arc<dyn CopyStore>> {
@@ -67,13 +67,13 @@ pub trait CopyStore: Send + Sync {
     ///
     /// # Errors
     /// [`DriverError`]. A retry is safe. The leader repeats the order, maybe with another source.
-    fn carry_out(&self, order: CopyOrder) -> Doing<'_, Result<Option<Held>, DriverError>>;
+    fn carry_out(&self, order: CopyOrder) -> DriverFuture<'_, Result<Option<Held>, DriverError>>;
 
     /// Measures the space for copies, and the load.
     ///
     /// # Errors
     /// [`DriverError`]. A retry is safe.
-    fn capacity(&self) -> Doing<'_, Result<Capacity, DriverError>>;
+    fn capacity(&self) -> DriverFuture<'_, Result<Capacity, DriverError>>;
 }
 
 /// The space that an instance has for copies, and its load.

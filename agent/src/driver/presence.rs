@@ -22,17 +22,17 @@ pub struct PresenceWatch {
 
 /// The driver's end of the watch.
 #[derive(Debug, Clone)]
-pub struct PresenceTeller {
+pub struct PresenceSender {
     said: watch::Sender<ProcessState>,
 }
 
-impl Default for PresenceTeller {
+impl Default for PresenceSender {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl PresenceTeller {
+impl PresenceSender {
     /// Makes a teller that has reported nothing yet.
     #[must_use]
     pub fn new() -> Self {
@@ -116,7 +116,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_exit_is_reported_although_the_process_is_back() {
-        let teller = PresenceTeller::new();
+        let teller = PresenceSender::new();
         let mut watch = teller.watch();
         for presence in [Presence::Running, Presence::Exited, Presence::Running] {
             teller.say(presence);

@@ -8,7 +8,7 @@ pub(crate) use slot::{Order, Slot};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::agent::{Feat, Observation, Observed};
+use tenure_core::agent::{ActionResult, Observation, Observed};
 use tenure_core::{Health, Millis, Note, Presence, ServiceName};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
@@ -30,7 +30,7 @@ pub(crate) enum InstanceEvent {
     /// The result of an order.
     Done {
         action: u64,
-        result: Result<Feat, String>,
+        result: Result<ActionResult, String>,
     },
 }
 
@@ -203,10 +203,12 @@ impl Instance {
                 Ended::Exited => return,
             };
             match &result {
-                Ok(Feat::Sees(_) | Feat::Permits(_)) => {
+                Ok(ActionResult::Sees(_) | ActionResult::Permits(_)) => {
                     tracing::debug!(%service, what = name, took_us, "done");
                 }
-                Ok(feat) => tracing::info!(%service, what = name, took_us, ?feat, "done"),
+                Ok(action_result) => {
+                    tracing::info!(%service, what = name, took_us, ?action_result, "done")
+                }
                 Err(why) => tracing::warn!(%service, what = name, took_us, %why, "not done"),
             }
             let result = result.map_err(|why| why.to_string());

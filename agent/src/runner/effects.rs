@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_client::pledge::PledgeSender;
-use tenure_core::agent::{Action, Input, Kept, KeptService, Output};
+use tenure_core::agent::{Action, Input, Output, PersistentService, PersistentState};
 use tenure_core::{Endpoint, Moment, NodeId, PledgeRequest, ServiceName};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -31,7 +31,7 @@ pub(crate) struct Effects {
     pub(crate) slots: BTreeMap<ServiceName, Arc<Slot>>,
     pub(crate) writer: StateWriter,
     /// The latest state. At first the one that the state machine was started with.
-    pub(crate) kept: Kept,
+    pub(crate) kept: PersistentState,
     /// Takes the answers of other agents.
     pub(crate) answer: mpsc::Sender<Input>,
     /// The order books of the instances that hold copies of items.
@@ -83,7 +83,7 @@ impl EffectRunner {
     pub(crate) fn sort(&mut self, out: Vec<Output>) -> Vec<Output> {
         let mut ready = self.released();
         for output in out {
-            if let Output::Keep(kept) = output {
+            if let Output::Persist(kept) = output {
                 self.keep(kept);
             } else if self.behind {
                 ready.extend(self.hold(output));
@@ -107,7 +107,7 @@ impl EffectRunner {
 
     /// Saves the state. No output waits for a save that only makes leases longer. If that save is lost, a
     /// restarted agent stops the primary earlier, which is safe.
-    fn keep(&mut self, kept: Kept) {
+    fn keep(&mut self, kept: PersistentState) {
         let only_leases_grew = only_leases_grew(&self.effects.kept, &kept);
         self.effects.kept = kept.clone();
         let number = self.effects.writer.keep(kept);
@@ -136,13 +136,15 @@ impl EffectRunner {
                     return Some(output);
                 }
             }
-            Output::Beat(_) => self.held.retain(|held| !matches!(held, Output::Beat(_))),
+            Output::Heartbeat(_) => self
+                .held
+                .retain(|held| !matches!(held, Output::Heartbeat(_))),
             // The agent refuses the pledge, because a restarted agent would not know of it.
             Output::AnswerPledge { ask, .. } => {
                 let pledged = false;
                 return Some(Output::AnswerPledge { ask, pledged });
             }
-            Output::AskPledge { .. } | Output::Keep(_) | Output::Orders { .. } => {
+            Output::AskPledge { .. } | Output::Persist(_) | Output::Orders { .. } => {
                 return Some(output);
             }
             Output::Left => {}
@@ -173,7 +175,7 @@ impl EffectRunner {
                     book.take(orders);
                 }
             }
-            Output::Keep(_) | Output::Beat(_) | Output::AnswerPledge { .. } => {}
+            Output::Persist(_) | Output::Heartbeat(_) | Output::AnswerPledge { .. } => {}
         }
     }
 
@@ -241,21 +243,21 @@ impl EffectRunner {
 }
 
 /// Until when the instance may take writes, by the latest state.
-fn authority(kept: Option<&KeptService>) -> Moment {
+fn authority(kept: Option<&PersistentService>) -> Moment {
     kept.map_or(Moment(0), |kept| kept.leased_until)
 }
 
 /// Whether the later state differs only in longer leases.
-fn only_leases_grew(earlier: &Kept, later: &Kept) -> bool {
+fn only_leases_grew(earlier: &PersistentState, later: &PersistentState) -> bool {
     earlier.services.len() == later.services.len()
-        && earlier.electors == later.electors
+        && earlier.pledgers == later.pledgers
         && earlier.rules == later.rules
         && earlier.services.iter().all(|(name, before)| {
             later.services.get(name).is_some_and(|after| {
                 let leased_until = before.leased_until;
                 after.leased_until >= leased_until
                     && *before
-                        == KeptService {
+                        == PersistentService {
                             leased_until,
                             ..*after
                         }

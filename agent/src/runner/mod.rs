@@ -64,7 +64,7 @@ enum Event {
     Granted(Grant),
     PledgeHandler(IncomingPledge),
     Answered(Input),
-    Kept,
+    Persisted,
     Wished(Control),
     Rang,
 }
@@ -160,7 +160,7 @@ impl<L: Link> Runner<L> {
             Some(grant) = parts.link.grant() => Event::Granted(grant),
             Some(question) = asked => Event::PledgeHandler(question),
             Some(answer) = parts.answers.recv() => Event::Answered(answer),
-            () = parts.effect_runner.kept() => Event::Kept,
+            () = parts.effect_runner.kept() => Event::Persisted,
             control = parts.controls.recv() => Event::Wished(control.unwrap_or(Control::Stop)),
         })
     }
@@ -180,7 +180,7 @@ impl<L: Link> Runner<L> {
             }
             Event::Answered(input) => input,
             Event::Wished(Control::Leave) => Input::Leave,
-            Event::Kept => return self.flush(),
+            Event::Persisted => return self.flush(),
             Event::Wished(Control::Stop) | Event::Rang => return,
         };
         self.feed(clock::now(), input);
@@ -223,7 +223,7 @@ impl<L: Link> Runner<L> {
     fn carry_out(&mut self, ready: Vec<Output>) {
         for output in ready {
             match output {
-                Output::Beat(beat) => self.parts.link.beat(beat),
+                Output::Heartbeat(beat) => self.parts.link.beat(beat),
                 Output::AnswerPledge { ask, pledged } => {
                     if let Some(question) = self.asked.remove(&ask) {
                         question.answer(pledged);
@@ -232,7 +232,7 @@ impl<L: Link> Runner<L> {
                 Output::Act { .. }
                 | Output::AskPledge { .. }
                 | Output::Left
-                | Output::Keep(_)
+                | Output::Persist(_)
                 | Output::Orders { .. } => {
                     self.parts.effect_runner.carry_out(output);
                 }

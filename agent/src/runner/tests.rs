@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use rig::{Rig, Setup, member, primary, replica, service};
 use tenure_client::pledge::{self, PledgeSender};
-use tenure_core::agent::{Action, Kept, KeptService, Observed};
+use tenure_core::agent::{Action, Observed, PersistentService, PersistentState};
 use tenure_core::{
-    ControlLoss, Endpoint, Epoch, Millis, Moment, NodeId, PledgeRequest, Presence, Role, Standing,
+    ControlLoss, Endpoint, Epoch, Millis, Moment, NodeId, PledgeRequest, Presence, PrimaryState,
+    Role,
 };
 
 use crate::clock;
@@ -20,10 +21,12 @@ const BOUND: Duration = Duration::from_secs(30);
 #[tokio::test]
 async fn a_primary_is_promoted_by_a_grant_and_fenced_when_it_ends() {
     let mut rig = Rig::start(Setup::default());
-    let idle = rig.beat(|sign| sign.presence == Presence::Running).await;
-    assert_eq!(idle.standing, Standing::Idle(Epoch(0)));
+    let idle = rig
+        .beat(|status| status.presence == Presence::Running)
+        .await;
+    assert_eq!(idle.primary_state, PrimaryState::Idle(Epoch(0)));
     rig.grant(LEASE, primary(Epoch(1)));
-    let holds = |kept: &KeptService| kept.holds == Some(Epoch(1));
+    let holds = |kept: &PersistentService| kept.holds == Some(Epoch(1));
     rig.acts(|action| {
         matches!(
             action,
@@ -38,16 +41,16 @@ async fn a_primary_is_promoted_by_a_grant_and_fenced_when_it_ends() {
         rig.kept_when_promoted().is_some_and(|kept| holds(&kept)),
         "what it holds is kept before it holds it"
     );
-    let serves = rig.beat(|sign| sign.report.role.is_some()).await;
+    let serves = rig.beat(|status| status.report.role.is_some()).await;
     assert_eq!(serves.report.role, Some((Role::Primary, Epoch(1))));
-    assert_eq!(serves.standing, Standing::Primary(Epoch(1)));
+    assert_eq!(serves.primary_state, PrimaryState::Primary(Epoch(1)));
     // No server sends grants any more.
     rig.acts(|action| matches!(action, Action::Fence { .. }))
         .await;
     let fenced = rig
-        .beat(|sign| matches!(sign.standing, Standing::Idle(_)))
+        .beat(|status| matches!(status.primary_state, PrimaryState::Idle(_)))
         .await;
-    assert_eq!(fenced.standing, Standing::Idle(Epoch(1)));
+    assert_eq!(fenced.primary_state, PrimaryState::Idle(Epoch(1)));
     assert_eq!(rig.store().role, Observed::Fenced);
     rig.stop().await;
 }
@@ -55,14 +58,15 @@ async fn a_primary_is_promoted_by_a_grant_and_fenced_when_it_ends() {
 #[tokio::test]
 async fn an_action_that_hangs_is_given_up_for_a_fence() {
     let mut rig = Rig::start(Setup::default());
-    rig.beat(|sign| sign.presence == Presence::Running).await;
+    rig.beat(|status| status.presence == Presence::Running)
+        .await;
     rig.hang(|action| matches!(action, Action::Promote { .. }));
     rig.grant(LEASE, primary(Epoch(1)));
     rig.acts(|action| matches!(action, Action::Promote { .. }))
         .await;
     rig.acts(|action| matches!(action, Action::Fence { .. }))
         .await;
-    rig.beat(|sign| sign.standing == Standing::Idle(Epoch(1)))
+    rig.beat(|status| status.primary_state == PrimaryState::Idle(Epoch(1)))
         .await;
     rig.stop().await;
 }
@@ -70,12 +74,13 @@ async fn an_action_that_hangs_is_given_up_for_a_fence() {
 #[tokio::test]
 async fn a_hanging_observation_does_not_delay_a_fence() {
     let mut rig = Rig::start(Setup::default());
-    rig.beat(|sign| sign.presence == Presence::Running).await;
+    rig.beat(|status| status.presence == Presence::Running)
+        .await;
     rig.promoted(LEASE, primary(Epoch(1))).await;
     rig.hang_looks();
     rig.acts(|action| matches!(action, Action::Fence { .. }))
         .await;
-    rig.beat(|sign| sign.standing == Standing::Idle(Epoch(1)))
+    rig.beat(|status| status.primary_state == PrimaryState::Idle(Epoch(1)))
         .await;
     rig.stop().await;
 }
@@ -83,37 +88,40 @@ async fn a_hanging_observation_does_not_delay_a_fence() {
 #[tokio::test]
 async fn an_exit_is_reported_at_once_during_any_action() {
     let mut rig = Rig::start(Setup::default());
-    rig.beat(|sign| sign.presence == Presence::Running).await;
+    rig.beat(|status| status.presence == Presence::Running)
+        .await;
     rig.promoted(Millis(60_000), primary(Epoch(1))).await;
     rig.hang_looks();
     rig.exit();
-    let gone = rig.beat(|sign| sign.presence == Presence::Exited).await;
-    assert_eq!(gone.standing, Standing::Idle(Epoch(1)));
+    let gone = rig.beat(|status| status.presence == Presence::Exited).await;
+    assert_eq!(gone.primary_state, PrimaryState::Idle(Epoch(1)));
     assert_eq!(gone.report.role, None);
     rig.stop().await;
 }
 
 #[tokio::test]
 async fn a_restarted_agent_keeps_the_saved_lease() {
-    let held = KeptService {
+    let held = PersistentService {
         epoch: Epoch(3),
         holds: Some(Epoch(3)),
         held: Some(Epoch(3)),
         run: 1,
-        whole: true,
+        data_intact: true,
         leased_until: clock::now().after(Millis(60_000)),
-        ..KeptService::default()
+        ..PersistentService::default()
     };
-    let kept = Kept {
+    let kept = PersistentState {
         services: [(service(), held)].into(),
-        ..Kept::default()
+        ..PersistentState::default()
     };
     let mut rig = Rig::start(Setup {
         kept,
         ..Setup::default()
     });
-    let goes_on = rig.beat(|sign| sign.presence == Presence::Running).await;
-    assert_eq!(goes_on.standing, Standing::Primary(Epoch(3)));
+    let goes_on = rig
+        .beat(|status| status.presence == Presence::Running)
+        .await;
+    assert_eq!(goes_on.primary_state, PrimaryState::Primary(Epoch(3)));
     assert_eq!(rig.actions(), [], "the service was not touched");
     rig.stop().await;
 }
@@ -126,7 +134,8 @@ async fn another_agent_is_answered() {
         questions: Some(questions),
         ..Setup::default()
     });
-    rig.beat(|sign| sign.presence == Presence::Running).await;
+    rig.beat(|status| status.presence == Presence::Running)
+        .await;
     let asker = PledgeSender::new();
     let request = |epoch| PledgeRequest {
         service: service(),
@@ -158,10 +167,11 @@ async fn a_primary_asks_for_pledges_when_no_grant_arrives() {
     let mut questions = pledge::serve("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let there = Endpoint::new(&questions.address().to_string()).unwrap();
     let mut rig = Rig::start(Setup::default());
-    rig.beat(|sign| sign.presence == Presence::Running).await;
+    rig.beat(|status| status.presence == Presence::Running)
+        .await;
     rig.control_loss = ControlLoss::Pledge;
     let mut directive = primary(Epoch(1));
-    rig::with_fellow(&mut directive, NodeId(2), &there);
+    rig::with_pledger(&mut directive, NodeId(2), &there);
     rig.promoted(LEASE, directive).await;
     let pledging = tokio::spawn(async move {
         while let Some(question) = questions.next().await {
@@ -184,7 +194,8 @@ async fn a_primary_asks_for_pledges_when_no_grant_arrives() {
 #[tokio::test]
 async fn roles_are_handed_over_before_the_node_leaves() {
     let mut rig = Rig::start(Setup::default());
-    rig.beat(|sign| sign.presence == Presence::Running).await;
+    rig.beat(|status| status.presence == Presence::Running)
+        .await;
     rig.promoted(Millis(60_000), primary(Epoch(1))).await;
     rig.leave().await;
     rig.leaving_beat().await;
@@ -225,14 +236,15 @@ async fn a_full_disk_prevents_pledges_but_not_fences() {
 #[tokio::test]
 async fn a_full_disk_stops_no_primary_that_gets_grants() {
     let mut rig = Rig::start(Setup::default());
-    rig.beat(|sign| sign.presence == Presence::Running).await;
+    rig.beat(|status| status.presence == Presence::Running)
+        .await;
     rig.promoted(LEASE, primary(Epoch(1))).await;
     rig.fill_disk();
     let late = clock::now().after(Millis(LEASE.0 * 3));
     while clock::now() < late {
         rig.grant(LEASE, primary(Epoch(1)));
-        let sign = rig.beat(|_| true).await;
-        assert_eq!(sign.standing, Standing::Primary(Epoch(1)));
+        let status = rig.beat(|_| true).await;
+        assert_eq!(status.primary_state, PrimaryState::Primary(Epoch(1)));
     }
     assert!(rig.trouble().is_some_and(|why| why.contains("full")));
     rig.acts(|action| matches!(action, Action::Fence { .. }))

@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate};
 use tenure_core::NodeId;
-use tenure_core::agent::Kept;
+use tenure_core::agent::PersistentState;
 
 use super::envelope::{self, Kind, Unsealed};
-use super::record::{ELECTORS_MAX, Record};
+use super::record::{PLEDGERS_MAX, Record};
 use super::{Folder, StateError};
 
 const FILE: &str = "kept";
@@ -27,10 +27,10 @@ const KIND: Kind = Kind {
 };
 
 /// The most bytes that one service takes, with its name twice and all numbers at their longest. Then the most
-/// bytes of one elector, and of the rest of a record.
+/// bytes of one pledger, and of the rest of a record.
 const SERVICE_BYTES: u64 = 640;
-const ELECTOR_BYTES: u64 = 320;
-const REST_BYTES: u64 = 512 + ELECTORS_MAX as u64 * ELECTOR_BYTES;
+const PLEDGER_BYTES: u64 = 320;
+const REST_BYTES: u64 = 512 + PLEDGERS_MAX as u64 * PLEDGER_BYTES;
 /// Each place begins at a multiple of this, so that the two never share a page.
 const PAGE: u64 = 4_096;
 
@@ -58,7 +58,7 @@ impl StateFile {
         boot: &str,
         node: NodeId,
         services: usize,
-    ) -> Result<(Self, Option<Kept>), StateError> {
+    ) -> Result<(Self, Option<PersistentState>), StateError> {
         let path = folder.file(FILE);
         let latest = match folder.read(FILE)? {
             Some(bytes) => latest(&path, &bytes)?,
@@ -68,7 +68,7 @@ impl StateFile {
         let known = latest.as_ref().map_or(0, |stored| stored.services.len());
         let kept = latest
             .filter(|stored| stored.boot == boot && stored.node == node)
-            .map(Record::into_kept);
+            .map(Record::into_state);
         let count = u64::try_from(services.max(known)).unwrap_or(u64::MAX);
         let bytes = count.saturating_mul(SERVICE_BYTES) + REST_BYTES;
         let place = bytes.next_multiple_of(PAGE);
@@ -85,7 +85,7 @@ impl StateFile {
         Ok((file, kept))
     }
 
-    fn record(&self, kept: &Kept) -> Result<Vec<u8>, StateError> {
+    fn record(&self, kept: &PersistentState) -> Result<Vec<u8>, StateError> {
         let stored = Record::of(kept, self.sequence, &self.boot, self.node);
         let bytes = envelope::seal(KIND, &stored);
         let bytes = bytes.map_err(|why| StateError::disk("write", &self.path, why))?;
@@ -101,7 +101,7 @@ impl StateFile {
     ///
     /// # Errors
     /// [`StateError::Disk`]. A retry is safe.
-    pub(crate) fn write(&mut self, kept: &Kept) -> Result<(), StateError> {
+    pub(crate) fn write(&mut self, kept: &PersistentState) -> Result<(), StateError> {
         let bytes = self.record(kept)?;
         let at = (self.sequence % 2) * self.place;
         let written = self.file.write_all_at(&bytes, at);
@@ -163,16 +163,16 @@ fn latest(path: &Path, bytes: &[u8]) -> Result<Option<Record>, StateError> {
 mod tests {
     use super::*;
     use std::collections::BTreeMap;
-    use tenure_core::agent::{KeptRules, KeptService};
+    use tenure_core::agent::{PersistentRules, PersistentService};
     use tenure_core::{ControlLoss, Endpoint, Epoch, Millis, Moment, ServiceName};
 
-    fn kept(epoch: u64, names: &[&str]) -> Kept {
-        let service = KeptService {
+    fn kept(epoch: u64, names: &[&str]) -> PersistentState {
+        let service = PersistentService {
             epoch: Epoch(epoch),
             holds: Some(Epoch(epoch)),
             held: Some(Epoch(epoch)),
             run: epoch,
-            whole: true,
+            data_intact: true,
             leased_until: Moment(epoch * 1_000),
             pledged_until: Moment(7),
             surveyed: Epoch(1),
@@ -180,21 +180,21 @@ mod tests {
             holder: None,
         };
         let services = names.iter();
-        Kept {
+        PersistentState {
             services: services
                 .map(|name| (ServiceName::new(name).unwrap(), service))
                 .collect(),
-            ..Kept::default()
+            ..PersistentState::default()
         }
     }
 
-    fn open(folder: &Folder, services: usize) -> (StateFile, Option<Kept>) {
+    fn open(folder: &Folder, services: usize) -> (StateFile, Option<PersistentState>) {
         StateFile::open(folder, "boot", NodeId(3), services).unwrap()
     }
 
-    /// State with electors and rules.
-    fn kept_by_rules() -> Kept {
-        let rules = KeptRules {
+    /// State with pledgers and rules.
+    fn kept_by_rules() -> PersistentState {
+        let rules = PersistentRules {
             lease: Millis(1_000),
             heartbeat: Millis(100),
             drift_permille: 10,
@@ -202,15 +202,15 @@ mod tests {
         };
         let there = Endpoint::new("b:7").unwrap();
         let whom = [(NodeId(2), there)].into();
-        Kept {
-            electors: [(ServiceName::new("a").unwrap(), whom)].into(),
+        PersistentState {
+            pledgers: [(ServiceName::new("a").unwrap(), whom)].into(),
             rules: Some(rules),
             ..kept(4, &["a"])
         }
     }
 
     const SERVICES: &str = "\"services\":{\"a\":{\"epoch\":4,\"holds\":4,\"held\":4,\"run\":4,\
-        \"whole\":true,\"leased_until\":4000,\"pledged_until\":7,\"surveyed\":1}}";
+        \"data_intact\":true,\"leased_until\":4000,\"pledged_until\":7,\"surveyed\":1}}";
 
     #[test]
     fn the_terms_of_a_promotion_are_kept_where_they_are_known() {
@@ -248,7 +248,7 @@ mod tests {
         let end = place.iter().rposition(|byte| *byte != 0).unwrap();
         let body = format!(
             "{{\"sequence\":1,\"boot\":\"boot\",\"node\":3,{SERVICES},\
-             \"electors\":{{\"a\":{{\"2\":\"b:7\"}}}},\"rules\":{{\"lease\":1000,\"heartbeat\":100,\
+             \"pledgers\":{{\"a\":{{\"2\":\"b:7\"}}}},\"rules\":{{\"lease\":1000,\"heartbeat\":100,\
              \"drift_permille\":10,\"control_loss\":\"pledge\"}}}}"
         );
         assert_eq!(place[..10].escape_ascii().to_string(), "TENUREAK\\x02\\x00");
@@ -284,16 +284,16 @@ mod tests {
         let whom = |count: u64| {
             let whom = (1..=count)
                 .map(|node| (NodeId(u64::MAX - node), Endpoint::new(&long(node)).unwrap()));
-            Kept {
-                electors: [(ServiceName::new("a").unwrap(), whom.collect())].into(),
+            PersistentState {
+                pledgers: [(ServiceName::new("a").unwrap(), whom.collect())].into(),
                 ..kept_by_rules()
             }
         };
         file.write(&whom(128)).unwrap();
         assert_eq!(open(&folder, 1).1, Some(whom(128)));
         file.write(&whom(129)).unwrap();
-        let without = Kept {
-            electors: BTreeMap::new(),
+        let without = PersistentState {
+            pledgers: BTreeMap::new(),
             ..kept_by_rules()
         };
         assert_eq!(open(&folder, 1).1, Some(without));

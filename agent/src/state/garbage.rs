@@ -3,7 +3,7 @@
 use std::fs;
 
 use proptest::prelude::*;
-use tenure_core::agent::{Kept, KeptRules, KeptService};
+use tenure_core::agent::{PersistentRules, PersistentService, PersistentState};
 use tenure_core::{
     ControlLoss, Endpoint, Epoch, Incarnation, Member, Millis, Moment, NodeId, ServiceName,
 };
@@ -24,7 +24,7 @@ fn identity() -> Identity {
     }
 }
 
-fn kept() -> impl Strategy<Value = Kept> {
+fn kept() -> impl Strategy<Value = PersistentState> {
     let epochs = || proptest::option::of(any::<u64>().prop_map(Epoch));
     let terms = proptest::option::of(any::<(u32, bool)>());
     let service = (
@@ -33,36 +33,37 @@ fn kept() -> impl Strategy<Value = Kept> {
         epochs(),
         terms,
     );
-    let service =
-        service.prop_map(
-            |((epoch, run, whole, [a, b, c]), holds, held, terms)| KeptService {
-                epoch: Epoch(epoch),
-                holds,
-                held,
-                run,
-                whole,
-                leased_until: Moment(a),
-                pledged_until: Moment(b),
-                surveyed: Epoch(c),
-                terms,
-                holder: holds.map(|Epoch(any)| Member {
-                    node: NodeId(any),
-                    incarnation: Incarnation(any),
-                }),
-            },
-        );
+    let service = service.prop_map(
+        |((epoch, run, data_intact, [a, b, c]), holds, held, terms)| PersistentService {
+            epoch: Epoch(epoch),
+            holds,
+            held,
+            run,
+            data_intact,
+            leased_until: Moment(a),
+            pledged_until: Moment(b),
+            surveyed: Epoch(c),
+            terms,
+            holder: holds.map(|Epoch(any)| Member {
+                node: NodeId(any),
+                incarnation: Incarnation(any),
+            }),
+        },
+    );
     let name = "[a-z]{1,9}".prop_map(|name| ServiceName::new(&name).expect("it is well-formed"));
     let rules = any::<(u64, u64, u32, bool)>();
-    let rules = rules.prop_map(|(lease, heartbeat, drift_permille, pledge)| KeptRules {
-        lease: Millis(lease),
-        heartbeat: Millis(heartbeat),
-        drift_permille,
-        control_loss: if pledge {
-            ControlLoss::Pledge
-        } else {
-            ControlLoss::Fence
+    let rules = rules.prop_map(
+        |(lease, heartbeat, drift_permille, pledge)| PersistentRules {
+            lease: Millis(lease),
+            heartbeat: Millis(heartbeat),
+            drift_permille,
+            control_loss: if pledge {
+                ControlLoss::Pledge
+            } else {
+                ControlLoss::Fence
+            },
         },
-    });
+    );
     let whom = proptest::collection::btree_map(
         any::<u64>().prop_map(NodeId),
         (1..u16::MAX)
@@ -70,17 +71,17 @@ fn kept() -> impl Strategy<Value = Kept> {
         0..4,
     );
     let services = proptest::collection::btree_map(name.clone(), service, 0..4);
-    let electors = proptest::collection::btree_map(name, whom, 0..3);
-    let all = (services, electors, proptest::option::of(rules));
-    all.prop_map(|(services, electors, rules)| Kept {
+    let pledgers = proptest::collection::btree_map(name, whom, 0..3);
+    let all = (services, pledgers, proptest::option::of(rules));
+    all.prop_map(|(services, pledgers, rules)| PersistentState {
         services,
-        electors,
+        pledgers,
         rules,
     })
 }
 
 /// The bytes of a file to which an agent has written two records.
-fn file_of(records: [&Kept; 2]) -> (tempfile::TempDir, Folder, Vec<u8>) {
+fn file_of(records: [&PersistentState; 2]) -> (tempfile::TempDir, Folder, Vec<u8>) {
     let place = tempfile::tempdir().expect("it is well-formed");
     let folder = Folder::open(place.path()).expect("it is well-formed");
     let (mut file, _) = StateFile::open(&folder, "boot", NodeId(3), 4).expect("it is well-formed");
@@ -167,13 +168,13 @@ proptest! {
         });
         match read {
             Ok(Unsealed::Complete(stored)) => {
-                let kept = stored.into_kept();
+                let kept = stored.into_state();
                 let again = envelope::seal(KIND, &Record::of(&kept, 7, "boot", NodeId(3))).expect("it is well-formed");
                 let read = envelope::unseal::<Record>("kept".as_ref(), KIND, &again);
                 let Ok(Unsealed::Complete(stored)) = read else {
                     panic!("{read:?}");
                 };
-                prop_assert_eq!(stored.into_kept(), kept);
+                prop_assert_eq!(stored.into_state(), kept);
             }
             Ok(Unsealed::Blank) => prop_assert!(bytes.iter().all(|byte| *byte == 0)),
             Err(StateError::Damaged { .. }) => {}

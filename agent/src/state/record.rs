@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tenure_core::agent::{Kept, KeptRules, KeptService};
+use tenure_core::agent::{PersistentRules, PersistentService, PersistentState};
 use tenure_core::{Endpoint, NodeId, ServiceName};
 
-/// The most electors that a record holds, for all services together. An elector is a member that could be
-/// promoted, and so has to pledge. If the electors of a service do not fit, a restarted agent does not ask
+/// The most pledgers that a record holds, for all services together. A pledger is a member that could be
+/// promoted, and so has to pledge. If the pledgers of a service do not fit, a restarted agent does not ask
 /// them.
-pub(super) const ELECTORS_MAX: usize = 128;
+pub(super) const PLEDGERS_MAX: usize = 128;
 
 /// One record. A change of its fields, or of the core's types in it, needs a new format version.
 #[derive(Debug, Serialize, Deserialize)]
@@ -19,16 +19,16 @@ pub(super) struct Record {
     /// The boot of the machine that the moments belong to.
     pub(super) boot: String,
     pub(super) node: NodeId,
-    pub(super) services: BTreeMap<ServiceName, KeptService>,
-    electors: BTreeMap<ServiceName, BTreeMap<NodeId, Endpoint>>,
-    rules: Option<KeptRules>,
+    pub(super) services: BTreeMap<ServiceName, PersistentService>,
+    pledgers: BTreeMap<ServiceName, BTreeMap<NodeId, Endpoint>>,
+    rules: Option<PersistentRules>,
 }
 
 impl Record {
-    pub(super) fn of(kept: &Kept, sequence: u64, boot: &str, node: NodeId) -> Self {
-        let mut room = ELECTORS_MAX;
-        let electors = kept.electors.iter();
-        let electors = electors.filter(|(_, whom)| match room.checked_sub(whom.len()) {
+    pub(super) fn of(kept: &PersistentState, sequence: u64, boot: &str, node: NodeId) -> Self {
+        let mut room = PLEDGERS_MAX;
+        let pledgers = kept.pledgers.iter();
+        let pledgers = pledgers.filter(|(_, whom)| match room.checked_sub(whom.len()) {
             Some(left) => {
                 room = left;
                 true
@@ -40,17 +40,17 @@ impl Record {
             boot: boot.to_owned(),
             node,
             services: kept.services.clone(),
-            electors: electors
+            pledgers: pledgers
                 .map(|(name, whom)| (name.clone(), whom.clone()))
                 .collect(),
             rules: kept.rules,
         }
     }
 
-    pub(super) fn into_kept(self) -> Kept {
-        Kept {
+    pub(super) fn into_state(self) -> PersistentState {
+        PersistentState {
             services: self.services,
-            electors: self.electors,
+            pledgers: self.pledgers,
             rules: self.rules,
         }
     }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use tenure_core::agent::Kept;
+use tenure_core::agent::PersistentState;
 use tokio::sync::watch;
 
 use super::StateError;
@@ -16,9 +16,12 @@ use crate::lock;
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// Writes the state so that a later agent process finds it.
-pub(crate) trait Write: FnMut(&Kept) -> Result<(), StateError> + Send + 'static {}
+pub(crate) trait Write:
+    FnMut(&PersistentState) -> Result<(), StateError> + Send + 'static
+{
+}
 
-impl<F: FnMut(&Kept) -> Result<(), StateError> + Send + 'static> Write for F {}
+impl<F: FnMut(&PersistentState) -> Result<(), StateError> + Send + 'static> Write for F {}
 
 /// Takes the states that the thread has to save.
 #[derive(Debug)]
@@ -41,7 +44,7 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Queue {
     /// The latest state, if it is not written yet. It replaces all earlier ones.
-    wanted: Option<(u64, Kept)>,
+    wanted: Option<(u64, PersistentState)>,
     written: u64,
     trouble: Option<String>,
     closed: bool,
@@ -78,7 +81,7 @@ impl StateWriter {
     }
 
     /// Hands over a state to save, and returns its number. It replaces a state that is not written yet.
-    pub(crate) fn keep(&mut self, kept: Kept) -> u64 {
+    pub(crate) fn keep(&mut self, kept: PersistentState) -> u64 {
         self.handed += 1;
         self.shared.queue().wanted = Some((self.handed, kept));
         self.shared.put.notify_one();
@@ -155,7 +158,7 @@ fn work(mut write: impl Write, shared: &Shared, tell: &watch::Sender<u64>) {
 }
 
 /// Waits for the next state to write. None once the [`StateWriter`] is dropped.
-fn next(shared: &Shared) -> Option<(u64, Kept)> {
+fn next(shared: &Shared) -> Option<(u64, PersistentState)> {
     let queue = shared.queue();
     let idle = |queue: &mut Queue| queue.wanted.is_none() && !queue.closed;
     let queue = shared.put.wait_while(queue, idle);
@@ -166,22 +169,22 @@ fn next(shared: &Shared) -> Option<(u64, Kept)> {
 mod tests {
     use super::*;
     use crate::state::{Folder, StateFile};
-    use tenure_core::agent::KeptService;
+    use tenure_core::agent::PersistentService;
     use tenure_core::{Epoch, NodeId, ServiceName};
 
-    fn kept(epoch: u64) -> Kept {
-        let service = KeptService {
+    fn kept(epoch: u64) -> PersistentState {
+        let service = PersistentService {
             epoch: Epoch(epoch),
-            ..KeptService::default()
+            ..PersistentService::default()
         };
-        Kept {
+        PersistentState {
             services: [(ServiceName::new("a").unwrap(), service)].into(),
-            ..Kept::default()
+            ..PersistentState::default()
         }
     }
 
     fn writer(mut file: StateFile) -> StateWriter {
-        StateWriter::start(move |kept: &Kept| file.write(kept)).unwrap()
+        StateWriter::start(move |kept: &PersistentState| file.write(kept)).unwrap()
     }
 
     #[tokio::test]
@@ -215,11 +218,14 @@ mod tests {
         let mut writer = writer(file);
         let huge = (0..400).map(|at| {
             let name = format!("{}-{at:03}", "n".repeat(59));
-            (ServiceName::new(&name).unwrap(), KeptService::default())
+            (
+                ServiceName::new(&name).unwrap(),
+                PersistentService::default(),
+            )
         });
-        let huge = Kept {
+        let huge = PersistentState {
             services: huge.collect(),
-            ..Kept::default()
+            ..PersistentState::default()
         };
         let number = writer.keep(huge);
         assert!(!writer.is_kept(number, Duration::from_secs(30)));

@@ -241,8 +241,11 @@ async fn a_failed_start_is_reported() {
 async fn fencing_an_exited_process_succeeds() {
     let (mut server, mut driver, _) = running().await;
     server.kill();
-    let feat = driver.act(FENCE).await;
-    assert_eq!(feat, Ok(tenure_core::agent::Feat::At(None)));
+    let action_result = driver.act(FENCE).await;
+    assert_eq!(
+        action_result,
+        Ok(tenure_core::agent::ActionResult::At(None))
+    );
 }
 
 #[tokio::test]

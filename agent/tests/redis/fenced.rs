@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use tenure_core::agent::{Action, Feat, Observed};
+use tenure_core::agent::{Action, ActionResult, Observed};
 use tenure_core::{Epoch, Millis};
 
 use super::client::{Client, Reply};
@@ -31,7 +31,7 @@ async fn writes_acknowledged_after_waking(early: bool) -> (usize, usize) {
         write_acks: 1,
         strict: true,
     };
-    assert_eq!(drivers[0].act(strict).await, Ok(Feat::Done));
+    assert_eq!(drivers[0].act(strict).await, Ok(ActionResult::Done));
     let mut clients: Vec<Client> = (0..50).map(|_| servers[0].client()).collect();
     servers[0].freeze();
     let send = |clients: &mut Vec<Client>| {
@@ -148,8 +148,8 @@ async fn a_fenced_primary_accepts_no_new_replica_and_reports_none() {
     // The primary and its replica resume where they stopped.
     lead(&mut *drivers[0], 2, &servers).await;
     assert!(servers[0].client().ask(&["SET", "a", "1"]).is("OK"));
-    let feat = drivers[1].act(following(2, &servers[0])).await;
-    assert_eq!(feat, Ok(Feat::Follows(None)));
+    let action_result = drivers[1].act(following(2, &servers[0])).await;
+    assert_eq!(action_result, Ok(ActionResult::Follows(None)));
     assert!(
         servers[1]
             .log()
@@ -203,7 +203,7 @@ async fn an_unresponsive_instance_is_killed_only_if_allowed() {
     } = Group::start(1, &deadly).await;
     drivers[0].observe().await;
     servers[0].freeze();
-    assert_eq!(drivers[0].act(FENCE).await, Ok(Feat::At(None)));
+    assert_eq!(drivers[0].act(FENCE).await, Ok(ActionResult::At(None)));
     assert!(servers[0].ends_within(BOUND));
 }
 
@@ -222,7 +222,7 @@ async fn the_stop_command_is_tried_before_a_kill() {
     driver.observe().await;
     servers[0].freeze();
     // The process is the test's child: its port is closed as soon as it is killed.
-    assert_eq!(driver.act(FENCE).await, Ok(Feat::At(None)));
+    assert_eq!(driver.act(FENCE).await, Ok(ActionResult::At(None)));
     assert!(servers[0].path().join("stopped").exists());
 }
 

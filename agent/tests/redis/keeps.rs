@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tenure_agent::driver::Driver;
-use tenure_core::agent::{Action, Feat, Observation, Observed};
+use tenure_core::agent::{Action, ActionResult, Observation, Observed};
 use tenure_core::{Epoch, Health};
 
 use super::client::Reply;
@@ -36,7 +36,7 @@ async fn settings_that_an_operator_changed_are_restored_and_named() {
         write_acks: 1,
         strict: true,
     };
-    assert_eq!(drivers[0].act(strict).await, Ok(Feat::Done));
+    assert_eq!(drivers[0].act(strict).await, Ok(ActionResult::Done));
     let port = servers[1].port.to_string();
     let changes = [
         (0, "min-replicas-to-write", "0", "1"),
@@ -84,8 +84,12 @@ async fn accounts_that_were_deleted_are_made_again() {
         assert_eq!(accounts(&servers[0]), before);
         let down = |seen: &Observation| seen.role == Observed::Following { linked: false };
         see(&mut *drivers[1], "the broken link", down).await;
-        let feat = drivers[1].act(following(1, &servers[0])).await;
-        assert_eq!(feat, Ok(Feat::Follows(None)), "round {round}");
+        let action_result = drivers[1].act(following(1, &servers[0])).await;
+        assert_eq!(
+            action_result,
+            Ok(ActionResult::Follows(None)),
+            "round {round}"
+        );
         see_linked(&mut *drivers[1]).await;
     }
 }
@@ -164,8 +168,11 @@ async fn replicas_that_were_attached_by_hand_stay_attached() {
     }
     lead(&mut *drivers[0], 1, &servers).await;
     for driver in &mut drivers[1..] {
-        let feat = driver.act(following(1, &servers[0])).await;
-        assert!(matches!(feat, Ok(Feat::Follows(_))), "{feat:?}");
+        let action_result = driver.act(following(1, &servers[0])).await;
+        assert!(
+            matches!(action_result, Ok(ActionResult::Follows(_))),
+            "{action_result:?}"
+        );
         see_linked(&mut **driver).await;
     }
     let lost = || servers[0].log().matches("Connection with replica").count();

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tenure_core::Millis;
-use tenure_core::agent::{Action, Feat};
+use tenure_core::agent::{Action, ActionResult};
 
 use super::setup::{FENCE, Group, PLAIN, following, lead, position, promote, see_linked};
 
@@ -68,12 +68,12 @@ async fn times() {
         let all = super::setup::permission(&servers);
         position(permit.take(drivers[new].act(all)).await);
         for index in (0..3).filter(|index| *index != new) {
-            let feat = follow.take(async {
-                let feat = drivers[index].act(following(epoch, &servers[new])).await;
+            let action_result = follow.take(async {
+                let action_result = drivers[index].act(following(epoch, &servers[new])).await;
                 see_linked(&mut *drivers[index]).await;
-                feat
+                action_result
             });
-            assert!(matches!(feat.await, Ok(Feat::Follows(_))));
+            assert!(matches!(action_result.await, Ok(ActionResult::Follows(_))));
         }
         old = new;
     }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tenure_agent::driver::Driver;
 use tenure_core::Health;
-use tenure_core::agent::{Action, Feat, Observation};
+use tenure_core::agent::{Action, ActionResult, Observation};
 
 use super::server::Server;
 use super::setup::{
@@ -44,8 +44,11 @@ async fn a_former_member_is_kept_out_and_acknowledges_nothing() {
         servers,
         mut drivers,
     } = Group::start(3, PLAIN).await;
-    let feat = drivers[0].act(permission([&servers[2]])).await;
-    assert!(matches!(feat, Ok(Feat::Permits(Some(_)))), "{feat:?}");
+    let action_result = drivers[0].act(permission([&servers[2]])).await;
+    assert!(
+        matches!(action_result, Ok(ActionResult::Permits(Some(_)))),
+        "{action_result:?}"
+    );
     // The replica retries. So does its agent, which has no new directive.
     let refused = |server: &Server| server.log().matches("Unable to AUTH to MASTER").count();
     let until = Instant::now() + BOUND;
@@ -61,8 +64,8 @@ async fn a_former_member_is_kept_out_and_acknowledges_nothing() {
     servers[2].thaw();
     // Once permitted again, the replica resumes where it stopped.
     position(drivers[0].act(permission(&servers)).await);
-    let feat = drivers[1].act(following(1, &servers[0])).await;
-    assert_eq!(feat, Ok(Feat::Follows(None)));
+    let action_result = drivers[1].act(following(1, &servers[0])).await;
+    assert_eq!(action_result, Ok(ActionResult::Follows(None)));
     see_linked(&mut *drivers[1]).await;
     assert!(
         servers[1]
@@ -79,7 +82,7 @@ async fn a_stranger_comes(
 ) -> Observation {
     let permitted = drivers[0].act(permission(servers)).await;
     assert!(
-        matches!(permitted, Ok(Feat::Permits(Some(_)))),
+        matches!(permitted, Ok(ActionResult::Permits(Some(_)))),
         "{permitted:?}"
     );
     let port = servers[0].port.to_string();
@@ -159,7 +162,10 @@ async fn a_replica_that_follows_before_it_is_let_in_is_linked_soon_after() {
         }
         position(first.act(permission([&early])).await);
     });
-    assert!(matches!(followed, Ok(Feat::Follows(_))), "{followed:?}");
+    assert!(
+        matches!(followed, Ok(ActionResult::Follows(_))),
+        "{followed:?}"
+    );
     see_linked(&mut *own).await;
 }
 
@@ -172,5 +178,5 @@ async fn a_replica_refuses_the_permit_action() {
     let refused = drivers[1].act(permission(&servers)).await.unwrap_err();
     assert!(refused.to_string().contains("it is a replica"), "{refused}");
     lead(&mut *drivers[1], 2, &servers).await;
-    assert_eq!(drivers[0].act(Action::Resume).await, Ok(Feat::Done));
+    assert_eq!(drivers[0].act(Action::Resume).await, Ok(ActionResult::Done));
 }

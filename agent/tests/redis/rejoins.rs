@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use tenure_agent::driver::{Driver, DriverError};
 use tenure_core::Rejoin;
-use tenure_core::agent::{Action, Feat, Observed};
+use tenure_core::agent::{Action, ActionResult, Observed};
 
 use super::server::Server;
 use super::setup::{FENCE, Group, PLAIN, following, permission, position, see_linked};
@@ -57,13 +57,13 @@ impl Pair {
         position(self.other.act(permission([&self.old])).await);
     }
 
-    pub async fn follow(&mut self) -> Result<Feat, DriverError> {
+    pub async fn follow(&mut self) -> Result<ActionResult, DriverError> {
         self.driver.act(following(2, &self.new)).await
     }
 
     async fn follows(&mut self) -> (Rejoin, String) {
         match self.follow().await {
-            Ok(Feat::Follows(Some((rejoin, note)))) => (rejoin, note.to_string()),
+            Ok(ActionResult::Follows(Some((rejoin, note)))) => (rejoin, note.to_string()),
             other => panic!("expected a verdict, found {other:?}"),
         }
     }

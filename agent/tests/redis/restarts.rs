@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tenure_agent::driver::Driver;
 use tenure_core::Health;
-use tenure_core::agent::{Action, Feat, Observation};
+use tenure_core::agent::{Action, ActionResult, Observation};
 
 use super::server::Server;
 use super::setup::{
@@ -65,7 +65,7 @@ async fn an_empty_primary_without_its_agent_empties_no_replica_after_its_file_wa
     let probe = Action::Probe {
         primary: endpoint(&servers[0]),
     };
-    assert_eq!(drivers[0].act(probe).await, Ok(Feat::Sees(false)));
+    assert_eq!(drivers[0].act(probe).await, Ok(ActionResult::Sees(false)));
     for _ in 0..3 {
         let why = follows_no_more(&mut *drivers[0], &servers[0]).await;
         assert!(why.contains("no agent has let this instance in"), "{why}");
@@ -80,8 +80,11 @@ async fn an_empty_primary_without_its_agent_empties_no_replica_after_its_file_wa
     primary.observe().await;
     promote(&mut *primary, 1).await;
     assert!(primary.act(permission(&servers)).await.is_ok());
-    let feat = drivers[0].act(following(1, &servers[0])).await;
-    assert!(matches!(feat, Ok(Feat::Follows(_))), "{feat:?}");
+    let action_result = drivers[0].act(following(1, &servers[0])).await;
+    assert!(
+        matches!(action_result, Ok(ActionResult::Follows(_))),
+        "{action_result:?}"
+    );
     see_linked(&mut *drivers[0]).await;
 }
 
@@ -117,8 +120,11 @@ async fn with_a_shared_login_a_restarted_primary_with_less_data_is_not_followed(
     assert!(why.contains("was restarted and has less"), "{why}");
     assert!(servers[1].client().ask(&["GET", "a"]).is("1"));
     // A new epoch is a new decision of the leader, so the replica follows.
-    let feat = drivers[1].act(following(2, &servers[0])).await;
-    assert!(matches!(feat, Ok(Feat::Follows(_))), "{feat:?}");
+    let action_result = drivers[1].act(following(2, &servers[0])).await;
+    assert!(
+        matches!(action_result, Ok(ActionResult::Follows(_))),
+        "{action_result:?}"
+    );
 }
 
 #[tokio::test]
@@ -134,8 +140,8 @@ async fn the_agent_of_a_replica_repairs_a_link_without_the_agent_of_the_primary(
         assert_eq!(killed.number(), 1);
         let down = |seen: &Observation| seen.note.as_str().contains("is down");
         see(&mut *drivers[0], "the broken link", down).await;
-        let feat = drivers[0].act(following(1, &servers[0])).await;
-        assert_eq!(feat, Ok(Feat::Follows(None)));
+        let action_result = drivers[0].act(following(1, &servers[0])).await;
+        assert_eq!(action_result, Ok(ActionResult::Follows(None)));
         see_linked(&mut *drivers[0]).await;
         let log = servers[1].log();
         let resumed = log.matches("Successful partial resynchronization").count();

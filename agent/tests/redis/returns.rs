@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use tenure_core::agent::{Action, Feat, Observed};
+use tenure_core::agent::{Action, ActionResult, Observed};
 use tenure_core::{Health, Rejoin};
 
 use super::rejoins::{Pair, fed, quiet, replayed, saved, set};
@@ -30,8 +30,8 @@ async fn a_replica_that_was_restarted_is_not_saved() {
         drivers[1].observe().await.role,
         Observed::Following { linked: false }
     );
-    let feat = drivers[1].act(following(1, &servers[0])).await;
-    assert_eq!(feat, Ok(Feat::Follows(None)));
+    let action_result = drivers[1].act(following(1, &servers[0])).await;
+    assert_eq!(action_result, Ok(ActionResult::Follows(None)));
     see_linked(&mut *drivers[1]).await;
     assert!(saved(&servers[1]).is_empty());
 }
@@ -51,9 +51,9 @@ async fn a_replica_that_has_more_than_the_one_promoted_is_saved_too() {
     let mut client = servers[1].client();
     assert!(client.ask(&["REPLICAOF", "NO", "ONE"]).is("OK"));
     position(drivers[1].act(permission(&servers)).await);
-    let feat = drivers[2].act(following(2, &servers[1])).await;
-    let Ok(Feat::Follows(Some((Rejoin::Ahead, note)))) = feat else {
-        panic!("{feat:?}");
+    let action_result = drivers[2].act(following(2, &servers[1])).await;
+    let Ok(ActionResult::Follows(Some((Rejoin::Ahead, note)))) = action_result else {
+        panic!("{action_result:?}");
     };
     assert!(note.as_str().contains("2 changes"), "{note}");
     let files = saved(&servers[2]);
@@ -83,8 +83,11 @@ async fn a_replica_that_waits_for_a_full_resync_is_starting() {
     let mut own = driver(&late, &settings);
     let until = Instant::now() + BOUND;
     loop {
-        let feat = own.act(following(1, &servers[0])).await;
-        assert!(matches!(feat, Ok(Feat::Follows(_))), "{feat:?}");
+        let action_result = own.act(following(1, &servers[0])).await;
+        assert!(
+            matches!(action_result, Ok(ActionResult::Follows(_))),
+            "{action_result:?}"
+        );
         let seen = own.observe().await;
         assert_eq!(seen.role, Observed::Following { linked: false });
         if seen.health == Health::Starting {
@@ -114,9 +117,9 @@ async fn a_tail_for_an_unknown_database_is_not_replayed_into_another() {
     pair.part().await;
     assert!(client.ask(&["SET", "only", "here"]).is("OK"));
     pair.promote_by_hand().await;
-    let feat = pair.follow().await;
-    let Ok(Feat::Follows(Some((Rejoin::Ahead, note)))) = feat else {
-        panic!("{feat:?}");
+    let action_result = pair.follow().await;
+    let Ok(ActionResult::Follows(Some((Rejoin::Ahead, note)))) = action_result else {
+        panic!("{action_result:?}");
     };
     assert!(note.as_str().ends_with(".unknown-database.resp"), "{note}");
     let files = saved(&pair.old);
@@ -159,7 +162,7 @@ async fn under_the_hold_setting_a_diverged_instance_stays_fenced_and_says_what_t
             .is("OK")
     );
     see_linked(&mut *pair.driver).await;
-    assert!(matches!(pair.follow().await, Ok(Feat::Follows(_))));
+    assert!(matches!(pair.follow().await, Ok(ActionResult::Follows(_))));
 }
 
 #[tokio::test]
@@ -185,17 +188,20 @@ async fn a_fence_can_interrupt_the_wait_for_a_long_save() {
     );
     position(pair.driver.act(FENCE).await);
     let until = Instant::now() + BOUND;
-    let feat = loop {
+    let action_result = loop {
         match pair.follow().await {
-            Ok(feat) => break feat,
+            Ok(action_result) => break action_result,
             Err(error) => assert!(error.to_string().contains("under way"), "{error}"),
         }
         assert!(Instant::now() < until);
         tokio::time::sleep(Duration::from_millis(20)).await;
     };
     assert!(
-        matches!(feat, Feat::Follows(Some((Rejoin::Ahead, _)))),
-        "{feat:?}"
+        matches!(
+            action_result,
+            ActionResult::Follows(Some((Rejoin::Ahead, _)))
+        ),
+        "{action_result:?}"
     );
     assert_eq!(saved(&pair.old).len(), 1);
     // The fence drops all replica connections, including the one for the save. So the save
@@ -230,10 +236,13 @@ async fn an_unmanaged_instance_is_saved_before_it_is_overwritten() {
     )
     .await;
     let mut own = driver(&old, &quiet(""));
-    let feat = own.act(following(1, &new)).await;
+    let action_result = own.act(following(1, &new)).await;
     assert!(
-        matches!(feat, Ok(Feat::Follows(Some((Rejoin::Diverged, _))))),
-        "{feat:?}"
+        matches!(
+            action_result,
+            Ok(ActionResult::Follows(Some((Rejoin::Diverged, _))))
+        ),
+        "{action_result:?}"
     );
     assert_eq!(saved(&old).len(), 1);
 }

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use tenure_core::agent::{Action, Feat, Observed};
+use tenure_core::agent::{Action, ActionResult, Observed};
 use tenure_core::{Endpoint, Health, Presence};
 
 use super::server::Server;
@@ -44,7 +44,7 @@ async fn promotion_follows_the_policy_and_may_be_repeated() {
         write_acks: 2,
         strict: true,
     };
-    assert_eq!(drivers[0].act(strict).await, Ok(Feat::Done));
+    assert_eq!(drivers[0].act(strict).await, Ok(ActionResult::Done));
     assert!(
         client
             .ask(&["SET", "a", "1"])
@@ -86,7 +86,7 @@ async fn a_restarted_instance_is_not_promoted_or_measured_before_it_is_observed(
     // After an observation, the agent knows of the restart.
     let seen = driver.observe().await.role;
     assert_eq!(seen, Observed::Following { linked: false });
-    assert_eq!(driver.act(promotion(2)).await, Ok(Feat::Done));
+    assert_eq!(driver.act(promotion(2)).await, Ok(ActionResult::Done));
 }
 
 #[tokio::test]
@@ -121,9 +121,9 @@ async fn detached_replicas_keep_their_position_and_one_resumes_from_the_other() 
     lead(&mut *drivers[1], 2, &servers).await;
     took.push(("promote", now.elapsed()));
     let now = Instant::now();
-    let feat = drivers[2].act(following(2, &servers[1])).await;
+    let action_result = drivers[2].act(following(2, &servers[1])).await;
     took.push(("follow until linked", now.elapsed()));
-    assert_eq!(feat, Ok(Feat::Follows(None)));
+    assert_eq!(action_result, Ok(ActionResult::Follows(None)));
     see_linked(&mut *drivers[2]).await;
     let log = servers[2].log();
     let resumed = log.matches("Successful partial resynchronization").count();
@@ -157,8 +157,8 @@ async fn a_repeated_follow_does_not_disturb_the_replica() {
     };
     let before = link(&servers[1]);
     for _ in 0..3 {
-        let feat = drivers[1].act(following(1, &servers[0])).await;
-        assert_eq!(feat, Ok(Feat::Follows(None)));
+        let action_result = drivers[1].act(following(1, &servers[0])).await;
+        assert_eq!(action_result, Ok(ActionResult::Follows(None)));
     }
     assert_eq!(link(&servers[1]), before);
 }
@@ -177,8 +177,8 @@ async fn following_an_unpromoted_instance_fails_and_may_be_retried() {
         "{refused}"
     );
     lead(&mut *drivers[1], 2, &servers).await;
-    let feat = drivers[2].act(following(2, &servers[1])).await;
-    assert_eq!(feat, Ok(Feat::Follows(None)));
+    let action_result = drivers[2].act(following(2, &servers[1])).await;
+    assert_eq!(action_result, Ok(ActionResult::Follows(None)));
     see_linked(&mut *drivers[2]).await;
 }
 
@@ -202,15 +202,15 @@ async fn a_probe_needs_an_answer_from_the_process_itself() {
     let probe = || Action::Probe {
         primary: endpoint(&primary),
     };
-    assert_eq!(driver.act(probe()).await, Ok(Feat::Sees(true)));
+    assert_eq!(driver.act(probe()).await, Ok(ActionResult::Sees(true)));
     primary.freeze();
-    assert_eq!(driver.act(probe()).await, Ok(Feat::Sees(false)));
+    assert_eq!(driver.act(probe()).await, Ok(ActionResult::Sees(false)));
     primary.thaw();
-    assert_eq!(driver.act(probe()).await, Ok(Feat::Sees(true)));
+    assert_eq!(driver.act(probe()).await, Ok(ActionResult::Sees(true)));
     let nobody = Action::Probe {
         primary: Endpoint::new("127.0.0.1:1").unwrap(),
     };
-    assert_eq!(driver.act(nobody).await, Ok(Feat::Sees(false)));
+    assert_eq!(driver.act(nobody).await, Ok(ActionResult::Sees(false)));
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tenure_agent::driver::{Driver, InstanceAt, parse};
-use tenure_core::agent::{Action, Feat, Observed};
+use tenure_core::agent::{Action, ActionResult, Observed};
 use tenure_core::{Endpoint, Health, Millis, Presence, Rejoin, ServiceName};
 
 use super::server::{Server, free_port};
@@ -69,13 +69,14 @@ async fn the_rights_in_the_documentation_are_enough() {
     let _detached = drivers[0].act(members).await;
     position(drivers[1].act(Action::Detach).await);
     position(drivers[0].act(Action::Quiesce { lasting: Millis(1) }).await);
-    assert_eq!(drivers[0].act(Action::Resume).await, Ok(Feat::Done));
+    assert_eq!(drivers[0].act(Action::Resume).await, Ok(ActionResult::Done));
     assert!(servers[0].client().ask(&["SET", "only", "here"]).is("OK"));
     position(drivers[0].act(FENCE).await);
     lead(&mut *drivers[1], 2, &servers).await;
-    let feat = drivers[0].act(following(2, &servers[1])).await;
-    let Ok(Feat::Follows(Some((Rejoin::Ahead | Rejoin::Diverged, note)))) = feat else {
-        panic!("{feat:?}");
+    let action_result = drivers[0].act(following(2, &servers[1])).await;
+    let Ok(ActionResult::Follows(Some((Rejoin::Ahead | Rejoin::Diverged, note)))) = action_result
+    else {
+        panic!("{action_result:?}");
     };
     assert!(note.as_str().contains("1 changes"), "{note}");
     see_linked(&mut *drivers[0]).await;
@@ -175,7 +176,7 @@ async fn everything_goes_over_tls_the_tail_too() {
     };
     assert!(matches!(
         second.act(follow(1, &old_at)).await,
-        Ok(Feat::Follows(_))
+        Ok(ActionResult::Follows(_))
     ));
     see_linked(&mut *second).await;
     let mut client = old.client();
@@ -186,16 +187,16 @@ async fn everything_goes_over_tls_the_tail_too() {
     position(first.act(FENCE).await);
     promote(&mut *second, 2).await;
     position(second.act(permit(&old_at)).await);
-    let feat = first.act(follow(2, &new_at)).await;
-    let Ok(Feat::Follows(Some((_, note)))) = feat else {
-        panic!("{feat:?}");
+    let action_result = first.act(follow(2, &new_at)).await;
+    let Ok(ActionResult::Follows(Some((_, note)))) = action_result else {
+        panic!("{action_result:?}");
     };
     assert!(note.as_str().contains("1 changes"), "{note}");
     let seen = see_linked(&mut *first).await;
     assert_eq!(seen.role, Observed::Following { linked: true });
     assert_eq!(
         second.act(Action::Probe { primary: new_at }).await,
-        Ok(Feat::Sees(true))
+        Ok(ActionResult::Sees(true))
     );
 }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tenure_agent::driver::{Driver, DriverError, InstanceAt, parse};
-use tenure_core::agent::{Action, Feat, Observation, Observed};
+use tenure_core::agent::{Action, ActionResult, Observation, Observed};
 use tenure_core::{Endpoint, Epoch, NodeId, Position, ServiceName};
 
 use super::server::Server;
@@ -30,8 +30,8 @@ pub fn driver(server: &Server, settings: &str) -> Box<dyn Driver> {
 }
 
 pub async fn promote(driver: &mut dyn Driver, epoch: u64) {
-    let feat = driver.act(promotion(epoch)).await;
-    assert_eq!(feat, Ok(Feat::Done));
+    let action_result = driver.act(promotion(epoch)).await;
+    assert_eq!(action_result, Ok(ActionResult::Done));
 }
 
 /// Lets these servers acknowledge, and nobody else.
@@ -63,9 +63,9 @@ pub fn following(epoch: u64, primary: &Server) -> Action {
     }
 }
 
-pub fn position(feat: Result<Feat, DriverError>) -> Position {
-    match feat {
-        Ok(Feat::At(Some(position)) | Feat::Permits(Some(position))) => position,
+pub fn position(action_result: Result<ActionResult, DriverError>) -> Position {
+    match action_result {
+        Ok(ActionResult::At(Some(position)) | ActionResult::Permits(Some(position))) => position,
         other => panic!("expected a position, found {other:?}"),
     }
 }
@@ -115,10 +115,13 @@ impl Group {
         let mut group = Self { servers, drivers };
         lead(&mut *group.drivers[0], 1, &group.servers).await;
         for index in 1..group.servers.len() {
-            let feat = group.drivers[index]
+            let action_result = group.drivers[index]
                 .act(following(1, &group.servers[0]))
                 .await;
-            assert!(matches!(feat, Ok(Feat::Follows(_))), "{feat:?}");
+            assert!(
+                matches!(action_result, Ok(ActionResult::Follows(_))),
+                "{action_result:?}"
+            );
             see_linked(&mut *group.drivers[index]).await;
         }
         // A link counts as up before data flow, so wait for a write.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use tenure_core::agent::{Action, Feat, Observed};
+use tenure_core::agent::{Action, ActionResult, Observed};
 use tenure_core::{Millis, Position};
 
 use super::client::{Client, Reply};
@@ -29,7 +29,7 @@ async fn writers_wait_while_held_back_and_readers_do_not() {
     assert_eq!(position(drivers[0].act(Action::Measure).await), at);
     let seen = drivers[0].observe().await;
     assert_eq!(seen.stalled, Millis(0), "held back on purpose: {seen:?}");
-    assert_eq!(drivers[0].act(Action::Resume).await, Ok(Feat::Done));
+    assert_eq!(drivers[0].act(Action::Resume).await, Ok(ActionResult::Done));
     assert!(writer.answer().is("OK"));
     let short = Action::Quiesce {
         lasting: Millis(30),
@@ -80,8 +80,11 @@ async fn blocked_writers_of_a_demoted_primary_get_an_error_and_write_nothing() {
     // Fence first, as the agent does when the primary's authority ends.
     assert_eq!(position(drivers[0].act(ORDERLY).await), at);
     lead(&mut *drivers[1], 2, &servers).await;
-    let feat = drivers[0].act(following(2, &servers[1])).await;
-    assert!(matches!(feat, Ok(Feat::Follows(Some(_)))), "{feat:?}");
+    let action_result = drivers[0].act(following(2, &servers[1])).await;
+    assert!(
+        matches!(action_result, Ok(ActionResult::Follows(Some(_)))),
+        "{action_result:?}"
+    );
     for client in &mut blocked {
         let told = client.answer();
         assert!(told.error().starts_with("NOREPLICAS"), "{told:?}");
@@ -148,8 +151,11 @@ async fn a_handover_under_load_loses_nothing_and_leaves_nothing_in_doubt() {
     lead(&mut *drivers[1], 2, &servers).await;
     let promoted = began.elapsed();
     for index in [0, 2] {
-        let feat = drivers[index].act(following(2, &servers[1])).await;
-        assert!(matches!(feat, Ok(Feat::Follows(_))), "{feat:?}");
+        let action_result = drivers[index].act(following(2, &servers[1])).await;
+        assert!(
+            matches!(action_result, Ok(ActionResult::Follows(_))),
+            "{action_result:?}"
+        );
     }
     println!(
         "quiesce {quiesced:?}, candidate equal {caught_up:?} later, promoted {promoted:?} after it \

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tenure_client::core::{
-    CopyOrder, Grant, Heartbeat, Held, Incarnation, Member, NodeId, OrderKind, OrderProgress,
-    OrderReport, ServiceName, Sign, StoreSign,
+    CopyOrder, Grant, Heartbeat, Held, HolderStatus, Incarnation, InstanceStatus, Member, NodeId,
+    OrderKind, OrderProgress, OrderReport, ServiceName,
 };
 use tenure_client::{Client, Options, Sessions};
 use testkit::failover::moment::Moment;
@@ -262,12 +262,12 @@ impl Store {
             heard: self.heard,
             agent: None,
             leaving: false,
-            signs: vec![self.sign()],
+            statuses: vec![self.status()],
         });
     }
 
-    fn sign(&self) -> Sign {
-        let store = StoreSign {
+    fn status(&self) -> InstanceStatus {
+        let store = HolderStatus {
             folder: self.member.node.0,
             free: Some(1 << 50),
             total: Some(1 << 51),

@@ -59,19 +59,19 @@ impl Primacy {
 /// It watches in the background until it is dropped, and moves to another server when the watched one fails.
 /// It never returns an older state than before.
 #[derive(Debug)]
-pub struct Follow {
+pub struct PrimaryWatcher {
     primacy: watch::Receiver<Primacy>,
     ended: watch::Receiver<Option<Error>>,
     task: JoinHandle<()>,
 }
 
-impl Drop for Follow {
+impl Drop for PrimaryWatcher {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Follow {
+impl PrimaryWatcher {
     pub(crate) async fn begin(shared: Arc<Shared>, service: ServiceName) -> Result<Self, Error> {
         let filter = Filter {
             kinds: [RecordKind::Assignment, RecordKind::Instance].into(),
@@ -93,9 +93,9 @@ impl Follow {
 
     /// The primary that has confirmed that it takes writes in the current epoch. None while the role moves,
     /// when there is no primary, and when the service does not exist. Hold writes back then, and wait with
-    /// [`Follow::changed`] or [`Follow::serving`].
+    /// [`PrimaryWatcher::changed`] or [`PrimaryWatcher::serving`].
     ///
-    /// Without agents, the instances of a service never confirm. Use [`Follow::assigned`] there.
+    /// Without agents, the instances of a service never confirm. Use [`PrimaryWatcher::assigned`] there.
     #[must_use]
     pub fn current(&self) -> Option<Primary> {
         self.primacy.borrow().serves().cloned()
@@ -128,7 +128,7 @@ impl Follow {
     /// Waits for a primary that takes writes, and returns it. You may drop the future and call again.
     ///
     /// # Errors
-    /// As for [`Follow::changed`].
+    /// As for [`PrimaryWatcher::changed`].
     pub async fn serving(&mut self) -> Result<Primary, Error> {
         let serves = self.primacy.wait_for(|now| now.serves().is_some()).await;
         let serves = serves.ok().and_then(|now| now.serves().cloned());

@@ -7,7 +7,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 use tenure_core::{
-    CopyOrder, Health, Note, OrderKind, OrderProgress, OrderReport, StoreSign, copies::ItemName,
+    CopyOrder, Health, HolderStatus, Note, OrderKind, OrderProgress, OrderReport, copies::ItemName,
 };
 use tokio::sync::{Notify, watch};
 
@@ -32,7 +32,7 @@ struct BookState {
     /// The orders that the process has not taken yet, oldest first.
     waiting: VecDeque<(OrderName, u64)>,
     next_serial: u64,
-    sign: StoreSign,
+    status: HolderStatus,
     health: Health,
     note: Note,
     /// Whether a report has changed since the last call of [`OrderBook::news`].
@@ -73,16 +73,16 @@ impl OrderBook {
     /// A book without orders. `folder` identifies the data of the holder; 0 means unknown.
     #[must_use]
     pub fn new(folder: u64) -> Self {
-        let sign = StoreSign {
+        let status = HolderStatus {
             folder,
-            ..StoreSign::default()
+            ..HolderStatus::default()
         };
         Self {
             state: Mutex::new(BookState {
                 orders: BTreeMap::new(),
                 waiting: VecDeque::new(),
                 next_serial: 1,
-                sign,
+                status,
                 health: Health::Healthy,
                 note: Note::default(),
                 news: true,
@@ -195,21 +195,21 @@ impl OrderBook {
     /// Sets the number that identifies the data: see [`OrderBook::new`].
     pub fn set_folder(&self, folder: u64) {
         let mut state = self.lock();
-        state.sign.folder = folder;
+        state.status.folder = folder;
         state.news = true;
     }
 
     /// Reports the free and the total space for copies, in bytes.
     pub fn set_space(&self, free: u64, total: u64) {
         let mut state = self.lock();
-        (state.sign.free, state.sign.total) = (Some(free), Some(total));
+        (state.status.free, state.status.total) = (Some(free), Some(total));
         state.news = true;
     }
 
     /// Reports the load of the holder, in thousandths of its capacity.
     pub fn set_load(&self, permille: u32) {
         let mut state = self.lock();
-        state.sign.load = permille;
+        state.status.load = permille;
         state.news = true;
     }
 
@@ -232,7 +232,7 @@ impl OrderBook {
     }
 
     /// The report about the holder and its orders. None if nothing has changed since the last call.
-    pub fn news(&self) -> Option<StoreSign> {
+    pub fn news(&self) -> Option<HolderStatus> {
         let mut state = self.lock();
         if !std::mem::take(&mut state.news) {
             return None;
@@ -243,11 +243,11 @@ impl OrderBook {
             version: name.2,
             progress: entry.progress.clone(),
         };
-        let sign = StoreSign {
+        let status = HolderStatus {
             orders: state.orders.iter().map(report).collect(),
-            ..state.sign.clone()
+            ..state.status.clone()
         };
-        Some(sign)
+        Some(status)
     }
 }
 

@@ -8,8 +8,8 @@ use std::{
     time::{Duration, Instant},
 };
 use tenure_core::{
-    Automation, Health, Member, Millis, Moment, Note, Presence, ServiceName, StoreSign,
-    agent::{Agent, Input, Kept, Observation, Observed, Output, Start},
+    Automation, Health, HolderStatus, Member, Millis, Moment, Note, Presence, ServiceName,
+    agent::{Agent, Input, Observation, Observed, Output, PersistentState, Start},
 };
 
 /// Minimum time between two ticks. An overdue tick could otherwise cause a busy loop.
@@ -38,7 +38,7 @@ impl Runner {
             session,
             agent: None,
             services: vec![service.clone()],
-            kept: Some(Kept::default()),
+            kept: Some(PersistentState::default()),
             heartbeat: Automation::default().fast_heartbeat,
             lease: Millis(0),
         };
@@ -87,7 +87,7 @@ impl Runner {
         }
     }
 
-    fn stored(&self, store: StoreSign) -> Input {
+    fn stored(&self, store: HolderStatus) -> Input {
         let service = self.service.clone();
         Input::Stored { service, store }
     }
@@ -108,12 +108,12 @@ impl Runner {
         self.machine.handle(self.now(), input, &mut out);
         for output in out {
             match output {
-                Output::Beat(beat) => self.sessions.beat(beat),
+                Output::Heartbeat(beat) => self.sessions.beat(beat),
                 Output::Orders { orders, .. } => self.book.take(orders),
                 Output::Act { .. }
                 | Output::AskPledge { .. }
                 | Output::AnswerPledge { .. }
-                | Output::Keep(_)
+                | Output::Persist(_)
                 | Output::Left => {}
             }
         }

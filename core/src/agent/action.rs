@@ -68,7 +68,7 @@ pub enum Action {
 
 /// The result of a successful action.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Feat {
+pub enum ActionResult {
     /// The action was done.
     Done,
     /// The position of the instance after [`Action::Measure`], [`Action::Detach`], [`Action::Quiesce`] or

@@ -2,10 +2,10 @@
 
 mod running;
 
-use super::{Action, KeptService, Observation, Observed, pledges::Pledges};
+use super::{Action, Observation, Observed, PersistentService, pledges::Pledges};
 use crate::{
-    CopyOrder, Directive, Endpoint, Epoch, Health, Member, Millis, Moment, NodeId, Presence,
-    Returned, Standing, StoreSign, Surveyed, Wanted,
+    CopyOrder, Directive, Endpoint, Epoch, Health, HolderStatus, Member, Millis, Moment, NodeId,
+    Presence, PrimaryState, Returned, Surveyed, Wanted,
 };
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ pub(super) struct Instance {
     /// What the latest grant wants of the instance.
     pub(super) directive: Option<Directive>,
     pub(super) seen: Observation,
-    pub(super) standing: Standing,
+    pub(super) primary_state: PrimaryState,
     /// The latest heartbeat that reports the instance as idle, or the next one if it will. A grant that
     /// answers an earlier heartbeat is void: the leader may have promoted another instance since.
     pub(super) idle_since: u64,
@@ -39,7 +39,7 @@ pub(super) struct Instance {
     pub(super) adopted_until: Moment,
     /// The members that could be promoted in its place, and where their agents are asked for pledges.
     /// None if they are unknown, or if one of them cannot be asked.
-    pub(super) electors: Option<BTreeMap<NodeId, Endpoint>>,
+    pub(super) pledgers: Option<BTreeMap<NodeId, Endpoint>>,
     /// Where the agents of those members were reached last.
     pub(super) agents: BTreeMap<Member, Endpoint>,
     /// The pledges of other members, which also allow the instance to take writes.
@@ -84,27 +84,27 @@ pub(super) struct Instance {
     /// The process that the driver saw last.
     pub(super) run: u64,
     /// Whether the instance still has every write that it ever acknowledged.
-    pub(super) whole: bool,
+    pub(super) data_intact: bool,
     /// The latest report of the instance as a holder of copies.
-    pub(super) store: Option<StoreSign>,
+    pub(super) store: Option<HolderStatus>,
     /// The latest orders for the holder of copies.
     pub(super) orders: Vec<CopyOrder>,
 }
 
 impl Instance {
-    pub(super) fn new(kept: KeptService) -> Self {
+    pub(super) fn new(kept: PersistentService) -> Self {
         Self {
             epoch: kept.epoch,
             directive: None,
             seen: Observation::nothing(),
-            standing: match kept.holds {
-                Some(epoch) => Standing::Primary(epoch),
-                None => Standing::Idle(kept.epoch),
+            primary_state: match kept.holds {
+                Some(epoch) => PrimaryState::Primary(epoch),
+                None => PrimaryState::Idle(kept.epoch),
             },
             idle_since: 0,
             leased_until: kept.leased_until,
             adopted_until: Moment(0),
-            electors: None,
+            pledgers: None,
             agents: BTreeMap::new(),
             pledges: Pledges::default(),
             pledged_until: kept.pledged_until,
@@ -129,19 +129,19 @@ impl Instance {
             told_at: Moment(0),
             held: kept.held,
             run: kept.run,
-            whole: kept.whole,
+            data_intact: kept.data_intact,
             store: None,
             orders: Vec::new(),
         }
     }
 
-    pub(super) fn kept(&self) -> KeptService {
-        KeptService {
+    pub(super) fn kept(&self) -> PersistentService {
+        PersistentService {
             epoch: self.epoch,
-            holds: self.standing.holds(),
+            holds: self.primary_state.holds(),
             held: self.held,
             run: self.run,
-            whole: self.whole,
+            data_intact: self.data_intact,
             leased_until: self.authority_until(),
             pledged_until: self.pledged_until,
             surveyed: self.refuses,
@@ -158,7 +158,7 @@ impl Instance {
     /// The epoch in which the instance may take writes now. Promise 1: no two agents may believe this at
     /// once.
     pub(super) fn primary_by(&self, now: Moment) -> Option<Epoch> {
-        let epoch = self.standing.holds()?;
+        let epoch = self.primary_state.holds()?;
         (now < self.authority_until() && self.is_wanted_primary()).then_some(epoch)
     }
 
@@ -172,8 +172,8 @@ impl Instance {
 
     /// The instance takes no more writes. The heartbeat `next` is the first one to report this.
     pub(super) fn let_go(&mut self, next: u64) {
-        if self.standing.holds().is_some() {
-            self.standing = Standing::Idle(self.epoch);
+        if self.primary_state.holds().is_some() {
+            self.primary_state = PrimaryState::Idle(self.epoch);
             self.idle_since = next;
         }
         self.leased_until = Moment(0);
@@ -187,13 +187,13 @@ impl Instance {
     /// never primary, or its process exited, or a later epoch has begun.
     pub(super) fn has_handed_over(&self) -> bool {
         let later = self.held.is_none_or(|held| held < self.epoch);
-        self.standing.holds().is_none() && (later || self.seen.presence == Presence::Exited)
+        self.primary_state.holds().is_none() && (later || self.seen.presence == Presence::Exited)
     }
 
     /// Notes that a heartbeat was sent. If it reported the instance as idle, earlier grants are void from
     /// now on. The leader may promote another instance because of this report.
     pub(super) fn said(&mut self, sequence: u64) {
-        if self.standing.holds().is_none() {
+        if self.primary_state.holds().is_none() {
             self.idle_since = sequence;
             self.leased_until = Moment(0);
         }
@@ -203,7 +203,7 @@ impl Instance {
     /// action. Every other action waits.
     pub(super) fn next(&self, now: Moment) -> Option<Action> {
         if self.must_fence(now) {
-            let orderly = matches!(self.standing, Standing::Quiesced(_));
+            let orderly = matches!(self.primary_state, PrimaryState::Quiesced(_));
             let due = !self.is_fencing() && now >= self.not_before;
             return due.then_some(Action::Fence { orderly });
         }
@@ -222,9 +222,9 @@ impl Instance {
     /// Whether the instance may be taking writes without authority. An instance that no leader ever named
     /// is not fenced.
     fn must_fence(&self, now: Moment) -> bool {
-        match self.standing {
-            Standing::Primary(_) | Standing::Quiesced(_) => self.primary_by(now).is_none(),
-            Standing::Idle(_) => {
+        match self.primary_state {
+            PrimaryState::Primary(_) | PrimaryState::Quiesced(_) => self.primary_by(now).is_none(),
+            PrimaryState::Idle(_) => {
                 let writable = self.epoch > Epoch(0) && self.seen.role == Observed::Writable;
                 (writable && !self.is_adopted(now)) || self.is_promoting()
             }
@@ -244,7 +244,8 @@ impl Instance {
         let (write_acks, strict) = (*write_acks, *strict);
         // Promise 3: after a change of the policy, the primary would go on with the old terms. So the
         // agent promotes the instance again with the new ones.
-        let steady = directive.quiesce.is_none() && matches!(self.standing, Standing::Primary(_));
+        let steady =
+            directive.quiesce.is_none() && matches!(self.primary_state, PrimaryState::Primary(_));
         let other = self.terms != Some((write_acks, strict));
         if self.promoted != Some(directive.epoch) || (steady && other) {
             let epoch = directive.epoch;
@@ -255,14 +256,14 @@ impl Instance {
             });
         }
         if let Some(lasting) = directive.quiesce {
-            return matches!(self.standing, Standing::Primary(_))
+            return matches!(self.primary_state, PrimaryState::Primary(_))
                 .then_some(Action::Quiesce { lasting });
         }
-        if matches!(self.standing, Standing::Quiesced(_)) {
+        if matches!(self.primary_state, PrimaryState::Quiesced(_)) {
             return Some(Action::Resume);
         }
         let members = members.iter().filter(|(node, _)| !detached.contains(node));
-        let members = members.map(|(node, fellow)| (*node, fellow.instance.clone()));
+        let members = members.map(|(node, pledger)| (*node, pledger.instance.clone()));
         let members: BTreeMap<NodeId, Endpoint> = members.collect();
         (members != self.permits).then_some(Action::Permit { members })
     }
@@ -274,12 +275,12 @@ impl Instance {
             && now >= self.pledged_until
             && self.seen.presence == Presence::Running
             && self.seen.health != Health::Starting
-            && !self.is_bereft()
+            && !self.has_lost_acked_data()
     }
 
     /// Whether the primary of this epoch restarted and may have lost acknowledged writes, which the
     /// policy forbids.
-    pub(super) fn is_bereft(&self) -> bool {
+    pub(super) fn has_lost_acked_data(&self) -> bool {
         let strict = self
             .directive
             .as_ref()
@@ -287,7 +288,7 @@ impl Instance {
                 Wanted::Primary { strict, .. } => strict,
                 Wanted::Replica { .. } | Wanted::Standby | Wanted::Peer => true,
             });
-        strict && !self.whole && self.held == Some(self.epoch)
+        strict && !self.data_intact && self.held == Some(self.epoch)
     }
 
     fn as_replica(&self, now: Moment, directive: &Directive, primary: NodeId) -> Option<Action> {
@@ -304,8 +305,16 @@ impl Instance {
             let (epoch, primary) = (directive.epoch, endpoint.clone());
             return Some(Action::Follow { epoch, primary });
         }
-        let answered = |ballot| self.surveyed.as_ref().is_some_and(|it| it.ballot == ballot);
-        if directive.survey.is_some_and(|ballot| !answered(ballot)) && !self.unseen {
+        let answered = |survey_id| {
+            self.surveyed
+                .as_ref()
+                .is_some_and(|it| it.survey_id == survey_id)
+        };
+        if directive
+            .survey
+            .is_some_and(|survey_id| !answered(survey_id))
+            && !self.unseen
+        {
             return Some(Action::Measure);
         }
         if directive.probe && now.since(self.probed_at) >= PROBE_EVERY {
@@ -324,9 +333,9 @@ impl Instance {
             return Some(Action::Fence { orderly: false });
         }
         match directive.survey {
-            Some(ballot) => {
+            Some(survey_id) => {
                 let answered = self.surveyed.as_ref();
-                let answered = answered.is_some_and(|surveyed| surveyed.ballot == ballot);
+                let answered = answered.is_some_and(|surveyed| surveyed.survey_id == survey_id);
                 // The driver may have discarded data to attach the instance. Only a look shows that. Without
                 // it, the answer would count writes that the instance has lost.
                 (!answered && !self.unseen).then_some(Action::Detach)
@@ -339,10 +348,10 @@ impl Instance {
 
     /// Handles the passing of time. An instance takes writes again by itself when its quiesce ends.
     pub(super) fn pass(&mut self, now: Moment) {
-        if let Standing::Quiesced(epoch) = self.standing
+        if let PrimaryState::Quiesced(epoch) = self.primary_state
             && now >= self.quiesced_until
         {
-            self.standing = Standing::Primary(epoch);
+            self.primary_state = PrimaryState::Primary(epoch);
         }
         for over in [&mut self.not_before, &mut self.adopted_until] {
             *over = if now >= *over { Moment(0) } else { *over };
@@ -356,7 +365,7 @@ impl Instance {
 
     /// When the agent must look at the instance again, even if nothing happens.
     pub(super) fn due(&self) -> Option<Moment> {
-        let holds = self.standing.holds().filter(|_| !self.is_fencing());
+        let holds = self.primary_state.holds().filter(|_| !self.is_fencing());
         let ends = holds.map(|_| self.authority_until().max(self.not_before));
         let waits = [self.not_before, self.adopted_until].into_iter();
         let waits = waits.filter(|until| *until > Moment(0));

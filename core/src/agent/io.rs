@@ -1,9 +1,9 @@
 //! The inputs and the outputs of the agent's state machine.
 
-use super::{Action, Feat, Observation};
+use super::{Action, ActionResult, Observation};
 use crate::{
-    ControlLoss, CopyOrder, Endpoint, Epoch, Grant, Heartbeat, Member, Millis, Moment, NodeId,
-    PledgeRequest, ServiceName, StoreSign,
+    ControlLoss, CopyOrder, Endpoint, Epoch, Grant, Heartbeat, HolderStatus, Member, Millis,
+    Moment, NodeId, PledgeRequest, ServiceName,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ pub enum Input {
         /// The service.
         service: ServiceName,
         /// The report.
-        store: StoreSign,
+        store: HolderStatus,
     },
     /// A driver finished an action.
     Acted {
@@ -36,7 +36,7 @@ pub enum Input {
         /// The number of the action in [`Output::Act`].
         action: u64,
         /// The result, or the driver's sentence on why the action failed.
-        result: Result<Feat, String>,
+        result: Result<ActionResult, String>,
     },
     /// Another agent asks for a pledge.
     PledgeAsked {
@@ -64,7 +64,7 @@ pub enum Input {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
     /// Send a heartbeat to every server.
-    Beat(Heartbeat),
+    Heartbeat(Heartbeat),
     /// Start an action of a driver. It replaces an action for the same instance that has not begun. A
     /// fence also replaces an action that is running.
     Act {
@@ -103,7 +103,7 @@ pub enum Output {
     },
     /// Save this state for the next agent process in the same boot of the machine. Finish the save before
     /// you carry out any later output. Otherwise a restarted agent could break a pledge.
-    Keep(Kept),
+    Persist(PersistentState),
     /// The node holds no role any more. This follows [`Input::Leave`].
     Left,
 }
@@ -111,19 +111,19 @@ pub enum Output {
 /// The state that outlives the agent's process. It is valid within one boot of the machine, because all
 /// its moments are of one clock.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Kept {
+pub struct PersistentState {
     /// The state of each service.
-    pub services: BTreeMap<ServiceName, KeptService>,
+    pub services: BTreeMap<ServiceName, PersistentService>,
     /// For each service whose primary is here: the members that could be promoted in its place, and where
     /// their agents are asked for pledges. Missing if one of them cannot be asked.
-    pub electors: BTreeMap<ServiceName, BTreeMap<NodeId, Endpoint>>,
+    pub pledgers: BTreeMap<ServiceName, BTreeMap<NodeId, Endpoint>>,
     /// The rules of the latest grant. None if there was no grant.
-    pub rules: Option<KeptRules>,
+    pub rules: Option<PersistentRules>,
 }
 
 /// The rules of the latest grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptRules {
+pub struct PersistentRules {
     /// How long a grant or a pledge holds.
     pub lease: Millis,
     /// The interval between heartbeats.
@@ -136,7 +136,7 @@ pub struct KeptRules {
 
 /// The state of one service that outlives the agent's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct KeptService {
+pub struct PersistentService {
     /// The latest epoch that the agent has heard of.
     pub epoch: Epoch,
     /// The epoch in which the instance may be taking writes, if any.
@@ -146,7 +146,7 @@ pub struct KeptService {
     /// The process that the driver saw last.
     pub run: u64,
     /// Whether that process still has every write that the instance ever acknowledged.
-    pub whole: bool,
+    pub data_intact: bool,
     /// Until when the instance may take writes.
     pub leased_until: Moment,
     /// Until when the instance refuses promotion, because it pledged to another primary.
@@ -175,7 +175,7 @@ pub struct Start {
     /// The services that have an instance on this node.
     pub services: Vec<ServiceName>,
     /// The state that an earlier agent process saved since the machine booted. None if there is none.
-    pub kept: Option<Kept>,
+    pub kept: Option<PersistentState>,
     /// The interval between heartbeats until a leader sets one.
     pub heartbeat: Millis,
     /// The longest lease that this member can have had before the machine booted.

@@ -6,21 +6,23 @@
 //! [`Agent::next_tick`] is due. After a stall, call it before you do anything else: a lease may have
 //! expired.
 
-mod acted;
 mod action;
-mod granted;
+mod action_result;
+mod changes;
+mod grant;
 mod instance;
 mod io;
-mod news;
+mod observation;
 mod pledges;
-mod shown;
 
-pub use action::{Action, Feat, Observation, Observed};
-pub use io::{Input, Kept, KeptRules, KeptService, Output, Start};
+pub use action::{Action, ActionResult, Observation, Observed};
+pub use io::{Input, Output, PersistentRules, PersistentService, PersistentState, Start};
 
-use crate::{ControlLoss, Epoch, Millis, Moment, PledgeRequest, ServiceName, Sign, lease};
+use crate::{
+    ControlLoss, Epoch, InstanceStatus, Millis, Moment, PledgeRequest, ServiceName, lease,
+};
+use changes::{Due, within};
 use instance::Instance;
-use news::{Due, within};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The node's half of the failover protocol.
@@ -34,12 +36,12 @@ pub struct Agent {
     sent: VecDeque<(u64, Moment)>,
     next_beat: Moment,
     /// The reports of the latest heartbeat, as far as a change of them needs another heartbeat at once.
-    told: BTreeMap<ServiceName, Sign>,
+    told: BTreeMap<ServiceName, InstanceStatus>,
     /// Whether a report changed, so that a heartbeat is due at once.
     has_news: bool,
     /// When the agent must look at each instance again, earliest first.
     due: Due,
-    kept: Kept,
+    kept: PersistentState,
     heard: (u64, u64),
     lease: Millis,
     heartbeat: Millis,
@@ -61,7 +63,7 @@ impl Agent {
     pub fn new(start: Start, now: Moment) -> Self {
         let mut kept = start.kept.clone().unwrap_or_default();
         kept.services.retain(|it, _| start.services.contains(it));
-        kept.electors.retain(|it, _| start.services.contains(it));
+        kept.pledgers.retain(|it, _| start.services.contains(it));
         let quarantine = match start.kept {
             Some(_) => Moment(0),
             None => now.after(lease::cautious(start.lease, 100)),
@@ -69,13 +71,13 @@ impl Agent {
         let instance = |service: &ServiceName| {
             let known = kept.services.get(service).copied().unwrap_or_default();
             let mut instance = Instance::new(known);
-            // The saved electors are complete. The leader counts a new member only after this agent has
+            // The saved pledgers are complete. The leader counts a new member only after this agent has
             // reported the grant that names it. The agent saves the grant before it reports it.
-            instance.electors = kept.electors.get(service).cloned();
+            instance.pledgers = kept.pledgers.get(service).cloned();
             instance.pledged_until = instance.pledged_until.max(quarantine);
             (service.clone(), instance)
         };
-        let rules = kept.rules.unwrap_or(KeptRules {
+        let rules = kept.rules.unwrap_or(PersistentRules {
             lease: start.lease,
             heartbeat: start.heartbeat,
             drift_permille: 0,
@@ -142,7 +144,7 @@ impl Agent {
         if keeps {
             // The save comes first. Otherwise a restarted agent could forget a pledge or a role that it
             // has reported.
-            out.push(Output::Keep(self.kept.clone()));
+            out.push(Output::Persist(self.kept.clone()));
         }
         out.append(&mut done);
     }
@@ -217,7 +219,7 @@ impl Agent {
             && instance.holder == Some(request.holder)
             && instance.epoch == request.epoch
             && instance.refuses < request.epoch
-            && instance.standing.holds().is_none()
+            && instance.primary_state.holds().is_none()
             && request.lasting <= self.lease;
         if may {
             let until = lease::granter_until(now, request.lasting, drift);
@@ -244,14 +246,14 @@ impl Agent {
             if granted || asked_lately || instance.pledges.until > now.after(half) {
                 continue;
             }
-            let Some(electors) = instance.electors.clone() else {
+            let Some(pledgers) = instance.pledgers.clone() else {
                 continue;
             };
             let request = self.next_id;
             self.next_id = self.next_id.saturating_add(1);
-            let nodes = electors.keys().copied().collect();
+            let nodes = pledgers.keys().copied().collect();
             instance.pledges.ask(request, now, lasting, nodes);
-            done.extend(electors.into_iter().map(|(node, agent)| Output::AskPledge {
+            done.extend(pledgers.into_iter().map(|(node, agent)| Output::AskPledge {
                 request,
                 node,
                 agent,

@@ -17,7 +17,7 @@ pub(super) struct Pledges {
     /// Until when each node has pledged.
     given: BTreeMap<NodeId, Moment>,
     /// The nodes that must pledge: those asked in the latest round.
-    electors: BTreeSet<NodeId>,
+    pledgers: BTreeSet<NodeId>,
     asked_at: Option<Moment>,
 }
 
@@ -36,7 +36,7 @@ impl Pledges {
         request: u64,
         now: Moment,
         lasting: Millis,
-        electors: BTreeSet<NodeId>,
+        pledgers: BTreeSet<NodeId>,
     ) {
         self.asked_at = Some(now);
         self.rounds.retain(|round| round.until > now);
@@ -44,15 +44,15 @@ impl Pledges {
             self.rounds.pop_front();
         }
         let until = lease::holder_until(now, lasting);
-        if electors.is_empty() {
+        if pledgers.is_empty() {
             self.until = self.until.max(until);
         }
-        self.given.retain(|node, _| electors.contains(node));
-        self.electors.clone_from(&electors);
+        self.given.retain(|node, _| pledgers.contains(node));
+        self.pledgers.clone_from(&pledgers);
         self.rounds.push_back(Round {
             request,
             until,
-            missing: electors,
+            missing: pledgers,
         });
     }
 
@@ -62,7 +62,7 @@ impl Pledges {
         let Some(round) = rounds.find(|round| round.request == request) else {
             return;
         };
-        if !round.missing.remove(&from) || !pledged || !self.electors.contains(&from) {
+        if !round.missing.remove(&from) || !pledged || !self.pledgers.contains(&from) {
             return;
         }
         let given = self.given.entry(from).or_insert(round.until);
@@ -83,7 +83,7 @@ impl Pledges {
     /// Once every node has pledged, the primary may take writes until the first pledge ends.
     fn count(&mut self) {
         let all: Option<Vec<Moment>> = self
-            .electors
+            .pledgers
             .iter()
             .map(|node| self.given.get(node).copied())
             .collect();

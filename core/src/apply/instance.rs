@@ -163,7 +163,7 @@ fn take_report(
 /// once they have caught up.
 fn leave_members(change: &mut Change<'_>, now: &Assignment, node: NodeId) {
     let mut next = if change.state.is_kept_by_agents(&now.service) {
-        now.stated_anew()
+        now.restated()
     } else {
         now.clone()
     };

@@ -72,7 +72,7 @@ fn update(
     check(name, &policy)?;
     if policy != now.policy {
         if acks_of(&policy) > acks_of(&now.policy) {
-            state_members_anew(change, name);
+            restate_members(change, name);
         }
         let next = Service {
             policy,
@@ -93,14 +93,14 @@ fn acks_of(policy: &Policy) -> u32 {
 
 /// Handles a higher `write_acks`. Promise 3: older writes may be on fewer replicas than the new number
 /// says. So only the primary stays in sync, and the others count again once they have caught up.
-fn state_members_anew(change: &mut Change<'_>, name: &ServiceName) {
+fn restate_members(change: &mut Change<'_>, name: &ServiceName) {
     let Some(now) = change.state.assignment(name).cloned() else {
         return;
     };
     if now.primary.is_some() && change.state.is_kept_by_agents(name) {
         let next = Assignment {
             modified: change.revision,
-            ..now.stated_anew()
+            ..now.restated()
         };
         change.put(Record::Assignment(Arc::new(next)));
     }

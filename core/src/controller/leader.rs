@@ -92,7 +92,7 @@ impl LeaderState {
     }
 
     fn on_heartbeat(&mut self, ctx: Context<'_>, via: ServerId, member: Member, beat: Heartbeat) {
-        let mut services: Vec<_> = beat.signs.iter().map(|it| it.service.clone()).collect();
+        let mut services: Vec<_> = beat.statuses.iter().map(|it| it.service.clone()).collect();
         let (session, sequence) = (beat.session, beat.sequence);
         match self.cluster.on_heartbeat(ctx, via, member, beat) {
             Taken::News => {}

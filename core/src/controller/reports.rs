@@ -41,22 +41,22 @@ impl Reports {
         }
         let member = known.member;
         let mut due = Vec::new();
-        for sign in &known.beat.signs {
-            let Some(now) = ctx.state.instance(&sign.service, member.node) else {
+        for status in &known.beat.statuses {
+            let Some(now) = ctx.state.instance(&status.service, member.node) else {
                 continue;
             };
             let key = key_of(now);
             let last = self.proposed_at.get(&key);
             let rested = last.is_none_or(|at| ctx.now.since(*at) >= LOAD_EVERY);
-            let differs = is_transition(now, member, &sign.report)
-                || (rested && now.report.attributes != sign.report.attributes);
+            let differs = is_transition(now, member, &status.report)
+                || (rested && now.report.attributes != status.report.attributes);
             if differs && !self.proposed.contains(&key) {
                 self.proposed_at.insert(key.clone(), ctx.now);
                 let command = Command::ReportInstance {
-                    service: sign.service.clone(),
+                    service: status.service.clone(),
                     member,
                     expected: None,
-                    report: sign.report.clone(),
+                    report: status.report.clone(),
                 };
                 due.push((key, command));
             }
@@ -122,19 +122,19 @@ impl Reports {
 
     /// Notes in the receipt how the old primary has come back.
     fn report_return(&mut self, ctx: Context<'_>, known: &MemberState, effects: &mut Effects) {
-        for sign in &known.beat.signs {
-            let Some(returned) = &sign.returned else {
+        for status in &known.beat.statuses {
+            let Some(returned) = &status.returned else {
                 continue;
             };
-            let receipt = ctx.state.receipt(&sign.service, returned.epoch);
+            let receipt = ctx.state.receipt(&status.service, returned.epoch);
             let open = receipt.filter(|receipt| receipt.returned.is_none());
             let from = open.and_then(|receipt| receipt.from).map(|from| from.node);
-            if from == Some(known.member.node) && self.returning.insert(sign.service.clone()) {
+            if from == Some(known.member.node) && self.returning.insert(status.service.clone()) {
                 let command = Command::NoteReturn {
-                    service: sign.service.clone(),
+                    service: status.service.clone(),
                     returned: returned.clone(),
                 };
-                effects.propose(Proposal::Receipt(sign.service.clone()), command);
+                effects.propose(Proposal::Receipt(status.service.clone()), command);
             }
         }
     }

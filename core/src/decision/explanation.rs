@@ -1,7 +1,8 @@
 //! What `explain` and `what-if` report.
 
 use crate::{
-    Cause, Epoch, Health, LossPolicy, Millis, NodeName, Note, Presence, Standing, wording::Unknown,
+    Cause, Epoch, Health, LossPolicy, Millis, NodeName, Note, Presence, PrimaryState,
+    wording::Unknown,
 };
 use serde::{Deserialize, Serialize};
 
@@ -75,13 +76,13 @@ pub enum Fact {
     NeverHeard { node: NodeName },
     /// An agent's heartbeats leave this service out.
     NotReported { node: NodeName, silent: Millis },
-    /// An instance's latest status. [`Sign`](crate::Sign) explains the values.
+    /// An instance's latest status. [`InstanceStatus`](crate::Sign) explains the values.
     Instance {
         node: NodeName,
         silent: Millis,
         presence: Presence,
         health: Health,
-        standing: Standing,
+        primary_state: PrimaryState,
         linked: bool,
         offset: Option<u64>,
         stalled: Millis,

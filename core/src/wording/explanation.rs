@@ -2,7 +2,7 @@
 
 use super::{aside, join};
 use crate::decision::{Activity, Fact, Notice, Pledge, SwitchoverStep};
-use crate::{Millis, Presence, Standing};
+use crate::{Millis, Presence, PrimaryState};
 use std::fmt::{self, Display, Formatter};
 
 impl Display for Activity {
@@ -74,14 +74,14 @@ impl Display for Fact {
                 silent,
                 presence,
                 health,
-                standing,
+                primary_state,
                 linked,
                 offset,
                 stalled,
                 sees_primary,
                 remark,
             } => {
-                let (process, role) = (process(*presence), role(*standing, *linked));
+                let (process, role) = (process(*presence), role(*primary_state, *linked));
                 write!(f, "{node}: heard {silent} ago, {process}, {health}, {role}")?;
                 progress(f, *offset, *stalled, *sees_primary)?;
                 f.write_str(&aside(remark))
@@ -106,12 +106,12 @@ fn process(presence: Presence) -> &'static str {
     }
 }
 
-fn role(standing: Standing, linked: bool) -> String {
-    match standing {
-        Standing::Primary(epoch) => format!("primary by epoch {epoch}"),
-        Standing::Quiesced(epoch) => format!("primary by epoch {epoch}, writes held back"),
-        Standing::Idle(_) if linked => "following".to_owned(),
-        Standing::Idle(_) => "takes no writes".to_owned(),
+fn role(primary_state: PrimaryState, linked: bool) -> String {
+    match primary_state {
+        PrimaryState::Primary(epoch) => format!("primary by epoch {epoch}"),
+        PrimaryState::Quiesced(epoch) => format!("primary by epoch {epoch}, writes held back"),
+        PrimaryState::Idle(_) if linked => "following".to_owned(),
+        PrimaryState::Idle(_) => "takes no writes".to_owned(),
     }
 }
 

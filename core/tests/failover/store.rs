@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use tenure_core::{
     Epoch, Health, Millis, Moment, NodeId, Note, Position, Presence, Rejoin,
-    agent::{Action, Feat, Observation, Observed},
+    agent::{Action, ActionResult, Observation, Observed},
 };
 
 /// The state of a store's process.
@@ -192,7 +192,12 @@ impl Store {
     }
 
     /// Carries an action out; None when a frozen process answers nothing.
-    pub fn act(&mut self, now: Moment, what: &Action, next: u64) -> Option<Result<Feat, String>> {
+    pub fn act(
+        &mut self,
+        now: Moment,
+        what: &Action,
+        next: u64,
+    ) -> Option<Result<ActionResult, String>> {
         match self.process {
             Process::Frozen => return None,
             Process::Gone => return Some(Err("no process".to_owned())),
@@ -206,7 +211,7 @@ impl Store {
         Some(Ok(match what {
             Action::Promote { epoch, .. } => {
                 self.promote(*epoch, next);
-                Feat::Done
+                ActionResult::Done
             }
             Action::Fence { orderly } => {
                 self.fenced = true;
@@ -214,25 +219,25 @@ impl Store {
                     self.permits = Some(Vec::new());
                     self.cut_off();
                 }
-                Feat::At(at)
+                ActionResult::At(at)
             }
             Action::Detach => {
                 (self.follows, self.linked) = (None, false);
-                Feat::At(at)
+                ActionResult::At(at)
             }
             Action::Quiesce { lasting } => {
                 self.quiesced_until = now.after(*lasting);
-                Feat::At(at)
+                ActionResult::At(at)
             }
             Action::Resume => {
                 self.quiesced_until = Moment(0);
-                Feat::Done
+                ActionResult::Done
             }
             Action::Permit { members } => {
                 self.permits = Some(members.keys().copied().collect());
-                Feat::Permits(at)
+                ActionResult::Permits(at)
             }
-            Action::Measure => Feat::At(at),
+            Action::Measure => ActionResult::At(at),
             Action::Follow { .. } | Action::Probe { .. } => {
                 unreachable!("the world sees to what concerns two stores")
             }

@@ -12,7 +12,7 @@ use super::{
 use crate::{ParseError, v1};
 use std::collections::BTreeMap;
 use tenure_core::{
-    Directive, Epoch, Fellow, Grant, Incarnation, Member, Millis, NodeId, PledgeRequest, Wanted,
+    Directive, Epoch, Grant, Incarnation, Member, Millis, NodeId, PledgeRequest, Pledger, Wanted,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
 };
 
@@ -120,21 +120,21 @@ fn primary(wire: v1::directive::Primary) -> Result<Wanted, ParseError> {
 }
 
 /// Refuses a node that comes twice.
-fn members(wire: Vec<v1::directive::Fellow>) -> Result<BTreeMap<NodeId, Fellow>, ParseError> {
+fn members(wire: Vec<v1::directive::Pledger>) -> Result<BTreeMap<NodeId, Pledger>, ParseError> {
     let parsed = field::list("members", wire, IN_SYNC_MAX, |place, wire| {
-        fellow(&wire).map_err(|error| error.within(place))
+        pledger(&wire).map_err(|error| error.within(place))
     })?;
     field::distinct("members", parsed.iter().map(|(node, _)| node))?;
     Ok(parsed.into_iter().collect())
 }
 
-fn fellow(wire: &v1::directive::Fellow) -> Result<(NodeId, Fellow), ParseError> {
-    let fellow = Fellow {
+fn pledger(wire: &v1::directive::Pledger) -> Result<(NodeId, Pledger), ParseError> {
+    let pledger = Pledger {
         incarnation: Incarnation(wire.incarnation),
         instance: field::endpoint("instance", &wire.instance)?,
         agent: field::optional_endpoint("agent", &wire.agent)?,
     };
-    Ok((node_id("node", wire.node)?, fellow))
+    Ok((node_id("node", wire.node)?, pledger))
 }
 
 fn replica(wire: &v1::directive::Replica) -> Result<Wanted, ParseError> {
@@ -155,7 +155,7 @@ fn wanted_to_wire(wanted: &Wanted) -> v1::directive::Wanted {
         } => Kind::Primary(Primary {
             write_acks: *write_acks,
             strict: *strict,
-            members: members.iter().map(fellow_to_wire).collect(),
+            members: members.iter().map(pledger_to_wire).collect(),
             detached: nodes_to_wire(detached),
         }),
         Wanted::Replica { primary, endpoint } => Kind::Replica(Replica {
@@ -167,12 +167,12 @@ fn wanted_to_wire(wanted: &Wanted) -> v1::directive::Wanted {
     }
 }
 
-fn fellow_to_wire((node, fellow): (&NodeId, &Fellow)) -> v1::directive::Fellow {
-    v1::directive::Fellow {
+fn pledger_to_wire((node, pledger): (&NodeId, &Pledger)) -> v1::directive::Pledger {
+    v1::directive::Pledger {
         node: node.0,
-        incarnation: fellow.incarnation.0,
-        instance: fellow.instance.as_str().to_owned(),
-        agent: field::optional_endpoint_to_wire(fellow.agent.as_ref()),
+        incarnation: pledger.incarnation.0,
+        instance: pledger.instance.as_str().to_owned(),
+        agent: field::optional_endpoint_to_wire(pledger.agent.as_ref()),
     }
 }
 

@@ -3,7 +3,7 @@
 use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use tenure_core::{
-    Epoch, Heartbeat, Millis, Presence, Rejoin, Returned, Sign, Standing, Surveyed,
+    Epoch, Heartbeat, InstanceStatus, Millis, Presence, PrimaryState, Rejoin, Returned, Surveyed,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
 };
 
@@ -11,15 +11,16 @@ impl TryFrom<v1::Heartbeat> for Heartbeat {
     type Error = ParseError;
 
     fn try_from(wire: v1::Heartbeat) -> Result<Self, ParseError> {
-        let signs: Vec<Sign> = field::messages("signs", wire.signs, SERVICES_MAX)?;
-        field::distinct("signs", signs.iter().map(|sign| &sign.service))?;
+        let statuses: Vec<InstanceStatus> =
+            field::messages("statuses", wire.statuses, SERVICES_MAX)?;
+        field::distinct("statuses", statuses.iter().map(|status| &status.service))?;
         Ok(Self {
             session: wire.session,
             sequence: wire.sequence,
             heard: (wire.heard_term, wire.heard_number),
             agent: field::optional_endpoint("agent", &wire.agent)?,
             leaving: wire.leaving,
-            signs,
+            statuses,
         })
     }
 }
@@ -34,7 +35,7 @@ impl From<&Heartbeat> for v1::Heartbeat {
             heard_number,
             agent: field::optional_endpoint_to_wire(beat.agent.as_ref()),
             leaving: beat.leaving,
-            signs: beat.signs.iter().map(Into::into).collect(),
+            statuses: beat.statuses.iter().map(Into::into).collect(),
         }
     }
 }
@@ -58,11 +59,11 @@ impl From<Presence> for v1::Presence {
     }
 }
 
-impl TryFrom<v1::Standing> for Standing {
+impl TryFrom<v1::PrimaryState> for PrimaryState {
     type Error = ParseError;
 
-    fn try_from(wire: v1::Standing) -> Result<Self, ParseError> {
-        use v1::standing::Kind;
+    fn try_from(wire: v1::PrimaryState) -> Result<Self, ParseError> {
+        use v1::primary_state::Kind;
         Ok(match wire.kind.ok_or_else(field::no_kind)? {
             Kind::Idle(epoch) => Self::Idle(Epoch(epoch)),
             Kind::Primary(epoch) => Self::Primary(Epoch(epoch)),
@@ -71,30 +72,30 @@ impl TryFrom<v1::Standing> for Standing {
     }
 }
 
-impl From<Standing> for v1::Standing {
-    fn from(standing: Standing) -> Self {
-        use v1::standing::Kind;
-        let kind = match standing {
-            Standing::Idle(epoch) => Kind::Idle(epoch.0),
-            Standing::Primary(epoch) => Kind::Primary(epoch.0),
-            Standing::Quiesced(epoch) => Kind::Quiesced(epoch.0),
+impl From<PrimaryState> for v1::PrimaryState {
+    fn from(primary_state: PrimaryState) -> Self {
+        use v1::primary_state::Kind;
+        let kind = match primary_state {
+            PrimaryState::Idle(epoch) => Kind::Idle(epoch.0),
+            PrimaryState::Primary(epoch) => Kind::Primary(epoch.0),
+            PrimaryState::Quiesced(epoch) => Kind::Quiesced(epoch.0),
         };
         Self { kind: Some(kind) }
     }
 }
 
-impl TryFrom<v1::Sign> for Sign {
+impl TryFrom<v1::InstanceStatus> for InstanceStatus {
     type Error = ParseError;
 
-    fn try_from(wire: v1::Sign) -> Result<Self, ParseError> {
+    fn try_from(wire: v1::InstanceStatus) -> Result<Self, ParseError> {
         Ok(Self {
             service: field::service_name("service", &wire.service)?,
             report: field::message("report", wire.report)?,
             presence: presence("presence", wire.presence)?,
-            standing: field::message("standing", wire.standing)?,
+            primary_state: field::message("primary_state", wire.primary_state)?,
             permits: field::list("permits", wire.permits, IN_SYNC_MAX, node_id)?,
             linked: wire.linked,
-            whole: wire.whole,
+            data_intact: wire.data_intact,
             stalled: Millis(wire.stalled_ms),
             sees_primary: wire.sees_primary,
             surveyed: field::optional("surveyed", wire.surveyed)?,
@@ -104,21 +105,21 @@ impl TryFrom<v1::Sign> for Sign {
     }
 }
 
-impl From<&Sign> for v1::Sign {
-    fn from(sign: &Sign) -> Self {
+impl From<&InstanceStatus> for v1::InstanceStatus {
+    fn from(status: &InstanceStatus) -> Self {
         Self {
-            service: sign.service.as_str().to_owned(),
-            report: Some((&sign.report).into()),
-            presence: v1::Presence::from(sign.presence).into(),
-            standing: Some(sign.standing.into()),
-            permits: sign.permits.iter().map(|node| node.0).collect(),
-            linked: sign.linked,
-            whole: sign.whole,
-            stalled_ms: sign.stalled.0,
-            sees_primary: sign.sees_primary,
-            surveyed: sign.surveyed.as_ref().map(Into::into),
-            returned: sign.returned.as_ref().map(Into::into),
-            store: sign.store.as_ref().map(Into::into),
+            service: status.service.as_str().to_owned(),
+            report: Some((&status.report).into()),
+            presence: v1::Presence::from(status.presence).into(),
+            primary_state: Some(status.primary_state.into()),
+            permits: status.permits.iter().map(|node| node.0).collect(),
+            linked: status.linked,
+            data_intact: status.data_intact,
+            stalled_ms: status.stalled.0,
+            sees_primary: status.sees_primary,
+            surveyed: status.surveyed.as_ref().map(Into::into),
+            returned: status.returned.as_ref().map(Into::into),
+            store: status.store.as_ref().map(Into::into),
         }
     }
 }
@@ -128,7 +129,7 @@ impl TryFrom<v1::Surveyed> for Surveyed {
 
     fn try_from(wire: v1::Surveyed) -> Result<Self, ParseError> {
         Ok(Self {
-            ballot: wire.ballot,
+            survey_id: wire.survey_id,
             position: field::optional("position", wire.position)?,
             pledged: Millis(wire.pledged_ms),
         })
@@ -138,7 +139,7 @@ impl TryFrom<v1::Surveyed> for Surveyed {
 impl From<&Surveyed> for v1::Surveyed {
     fn from(surveyed: &Surveyed) -> Self {
         Self {
-            ballot: surveyed.ballot,
+            survey_id: surveyed.survey_id,
             position: surveyed.position.as_ref().map(Into::into),
             pledged_ms: surveyed.pledged.0,
         }

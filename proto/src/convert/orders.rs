@@ -3,7 +3,7 @@
 use super::{field, node::node_id};
 use crate::{ParseError, copies::checksum_to_wire, v1};
 use tenure_core::{
-    CopyOrder, Held, OrderKind, OrderProgress, OrderReport, Source, StoreSign,
+    CopyOrder, Held, HolderStatus, OrderKind, OrderProgress, OrderReport, Source,
     copies::{Checksum, ItemName},
     limits::{ORDER_REPORTS_MAX, ORDER_WHY_BYTES_MAX, ORDERS_PER_GRANT_MAX},
 };
@@ -86,10 +86,10 @@ impl From<&CopyOrder> for v1::CopyOrder {
     }
 }
 
-impl TryFrom<v1::StoreSign> for StoreSign {
+impl TryFrom<v1::HolderStatus> for HolderStatus {
     type Error = ParseError;
 
-    fn try_from(wire: v1::StoreSign) -> Result<Self, ParseError> {
+    fn try_from(wire: v1::HolderStatus) -> Result<Self, ParseError> {
         Ok(Self {
             folder: wire.folder,
             free: wire.free_bytes,
@@ -100,8 +100,8 @@ impl TryFrom<v1::StoreSign> for StoreSign {
     }
 }
 
-impl From<&StoreSign> for v1::StoreSign {
-    fn from(store: &StoreSign) -> Self {
+impl From<&HolderStatus> for v1::HolderStatus {
+    fn from(store: &HolderStatus) -> Self {
         Self {
             folder: store.folder,
             free_bytes: store.free,

@@ -7,10 +7,10 @@ pub struct RelayUp {
     /// Unchanged heartbeats of members, each a tenure.v1.Heartbeat. An empty list means that the relay works,
     /// but there was no heartbeat lately.
     #[prost(message, repeated, tag = "2")]
-    pub beats: ::prost::alloc::vec::Vec<RelayedBeat>,
+    pub beats: ::prost::alloc::vec::Vec<RelayedHeartbeat>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RelayedBeat {
+pub struct RelayedHeartbeat {
     #[prost(uint64, tag = "1")]
     pub node: u64,
     #[prost(uint64, tag = "2")]

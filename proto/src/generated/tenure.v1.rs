@@ -3868,15 +3868,15 @@ pub struct Heartbeat {
     #[prost(bool, tag = "6")]
     pub leaving: bool,
     #[prost(message, repeated, tag = "7")]
-    pub signs: ::prost::alloc::vec::Vec<Sign>,
+    pub statuses: ::prost::alloc::vec::Vec<InstanceStatus>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Standing {
-    #[prost(oneof = "standing::Kind", tags = "1, 2, 3")]
-    pub kind: ::core::option::Option<standing::Kind>,
+pub struct PrimaryState {
+    #[prost(oneof = "primary_state::Kind", tags = "1, 2, 3")]
+    pub kind: ::core::option::Option<primary_state::Kind>,
 }
-/// Nested message and enum types in `Standing`.
-pub mod standing {
+/// Nested message and enum types in `PrimaryState`.
+pub mod primary_state {
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Kind {
         /// The instance takes no writes in this epoch or an earlier one.
@@ -3892,7 +3892,7 @@ pub mod standing {
 }
 /// The report of a member about one of its instances.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Sign {
+pub struct InstanceStatus {
     #[prost(string, tag = "1")]
     pub service: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
@@ -3900,7 +3900,7 @@ pub struct Sign {
     #[prost(enumeration = "Presence", tag = "3")]
     pub presence: i32,
     #[prost(message, optional, tag = "4")]
-    pub standing: ::core::option::Option<Standing>,
+    pub primary_state: ::core::option::Option<PrimaryState>,
     /// Only for a primary: the replicas whose acknowledgements count.
     #[prost(uint64, repeated, tag = "5")]
     pub permits: ::prost::alloc::vec::Vec<u64>,
@@ -3919,14 +3919,14 @@ pub struct Sign {
     pub returned: ::core::option::Option<Returned>,
     /// Whether the instance still has every write that it has acknowledged as replica.
     #[prost(bool, tag = "11")]
-    pub whole: bool,
+    pub data_intact: bool,
     /// Only for a holder of copies of items.
     #[prost(message, optional, tag = "12")]
-    pub store: ::core::option::Option<StoreSign>,
+    pub store: ::core::option::Option<HolderStatus>,
 }
 /// The report of a holder of copies about itself and its orders.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct StoreSign {
+pub struct HolderStatus {
     /// Identifies its data. If the number changes, the leader treats all its copies as lost. 0 means unknown.
     #[prost(uint64, tag = "1")]
     pub folder: u64,
@@ -3989,7 +3989,7 @@ pub mod order_report {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Surveyed {
     #[prost(uint64, tag = "1")]
-    pub ballot: u64,
+    pub survey_id: u64,
     #[prost(message, optional, tag = "2")]
     pub position: ::core::option::Option<Position>,
     #[prost(uint64, tag = "3")]
@@ -4047,7 +4047,7 @@ pub struct Directive {
 /// Nested message and enum types in `Directive`.
 pub mod directive {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-    pub struct Fellow {
+    pub struct Pledger {
         #[prost(uint64, tag = "1")]
         pub node: u64,
         #[prost(string, tag = "2")]
@@ -4064,7 +4064,7 @@ pub mod directive {
         #[prost(bool, tag = "2")]
         pub strict: bool,
         #[prost(message, repeated, tag = "3")]
-        pub members: ::prost::alloc::vec::Vec<Fellow>,
+        pub members: ::prost::alloc::vec::Vec<Pledger>,
         /// The members that the primary must detach.
         #[prost(uint64, repeated, tag = "4")]
         pub detached: ::prost::alloc::vec::Vec<u64>,

@@ -41,13 +41,13 @@ pub(crate) struct DiskReports(Mutex<BTreeMap<ServiceName, BTreeMap<NodeId, DiskR
 impl DiskReports {
     /// Takes the reports from a member's heartbeat.
     pub(crate) fn hear(&self, node: NodeId, beat: &Heartbeat) {
-        if beat.signs.iter().all(|sign| sign.store.is_none()) {
+        if beat.statuses.iter().all(|status| status.store.is_none()) {
             return;
         }
         let at = Instant::now();
         let mut all = lock(&self.0);
-        for sign in &beat.signs {
-            if let Some(store) = &sign.store {
+        for status in &beat.statuses {
+            if let Some(store) = &status.store {
                 let (free, total, load) = (store.free, store.total, store.load);
                 let report = DiskReport {
                     at,
@@ -55,7 +55,7 @@ impl DiskReports {
                     total,
                     load,
                 };
-                let of = all.entry(sign.service.clone()).or_default();
+                let of = all.entry(status.service.clone()).or_default();
                 of.insert(node, report);
             }
         }

@@ -18,7 +18,7 @@ fn beat(sequence: u64) -> Heartbeat {
         heard: (0, 0),
         agent: None,
         leaving: false,
-        signs: Vec::new(),
+        statuses: Vec::new(),
     }
 }
 

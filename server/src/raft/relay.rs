@@ -81,7 +81,7 @@ async fn hear(peers: &Peers, hub: &HeartbeatHub, from: ServerId, mut ups: Stream
     }
 }
 
-fn heard(beat: pb::RelayedBeat) -> Result<(Member, Heartbeat), String> {
+fn heard(beat: pb::RelayedHeartbeat) -> Result<(Member, Heartbeat), String> {
     let member = v1::Member {
         node: beat.node,
         incarnation: beat.incarnation,
@@ -234,7 +234,7 @@ async fn open(
 /// All heartbeats since the last message.
 fn up(hub: &HeartbeatHub) -> pb::RelayUp {
     let beats = hub.outbox.take().into_iter();
-    let beats = beats.map(|(member, beat)| pb::RelayedBeat {
+    let beats = beats.map(|(member, beat)| pb::RelayedHeartbeat {
         node: member.node.0,
         incarnation: member.incarnation.0,
         beat: v1::Heartbeat::from(&beat).encode_to_vec().into(),

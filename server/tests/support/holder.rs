@@ -6,7 +6,7 @@ use super::site::{SERVICE, sum};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tenure_proto::v1::{self, order_report, standing};
+use tenure_proto::v1::{self, order_report, primary_state};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -50,7 +50,7 @@ impl Holder {
     async fn run(mut self, mut member: Member, ways: watch::Receiver<Way>) {
         while ways.has_changed().is_ok() {
             let way = *ways.borrow();
-            member.signs = vec![self.sign(way)];
+            member.statuses = vec![self.status(way)];
             member.beat().await;
             for (_, grant) in member.heard_within(Duration::from_millis(20)).await {
                 self.take(member.node, way, grant);
@@ -112,13 +112,13 @@ impl Holder {
         }
     }
 
-    fn sign(&self, way: Way) -> v1::Sign {
+    fn status(&self, way: Way) -> v1::InstanceStatus {
         let (presence, health) = if way.runs {
             (v1::Presence::Running, v1::Health::Healthy)
         } else {
             (v1::Presence::Exited, v1::Health::Failing)
         };
-        v1::Sign {
+        v1::InstanceStatus {
             service: SERVICE.into(),
             report: Some(v1::Report {
                 health: health.into(),
@@ -126,17 +126,17 @@ impl Holder {
                 ..v1::Report::default()
             }),
             presence: presence.into(),
-            standing: Some(v1::Standing {
-                kind: Some(standing::Kind::Idle(0)),
+            primary_state: Some(v1::PrimaryState {
+                kind: Some(primary_state::Kind::Idle(0)),
             }),
-            store: Some(v1::StoreSign {
+            store: Some(v1::HolderStatus {
                 folder: way.folder,
                 free_bytes: Some(1 << 30),
                 total_bytes: Some(1 << 31),
                 load_permille: 10,
                 orders: self.reports.clone(),
             }),
-            ..v1::Sign::default()
+            ..v1::InstanceStatus::default()
         }
     }
 }

@@ -106,7 +106,7 @@ pub struct Member {
     sequence: u64,
     sessions: BTreeMap<u64, Session>,
     /// The signs of the member's instances.
-    pub signs: Vec<v1::Sign>,
+    pub statuses: Vec<v1::InstanceStatus>,
     /// The latest grant that it heard.
     heard: (u64, u64),
 }
@@ -155,7 +155,7 @@ impl Member {
             node,
             sequence: 0,
             sessions,
-            signs: Vec::new(),
+            statuses: Vec::new(),
             heard: (0, 0),
         }
     }
@@ -176,7 +176,7 @@ impl Member {
         let beat = v1::Heartbeat {
             heard_term,
             heard_number,
-            signs: self.signs.clone(),
+            statuses: self.statuses.clone(),
             ..beat(self.session, self.sequence)
         };
         for session in self.sessions.values() {

@@ -3,7 +3,7 @@
 
 use super::member::Member;
 use std::time::Duration;
-use tenure_proto::v1::{self, directive::Wanted, standing};
+use tenure_proto::v1::{self, directive::Wanted, primary_state};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -39,7 +39,7 @@ impl Instance {
     async fn run(mut self, mut member: Member, fated: watch::Receiver<Fate>) {
         while fated.has_changed().is_ok() {
             let fate = *fated.borrow();
-            member.signs = vec![self.sign(fate)];
+            member.statuses = vec![self.status(fate)];
             member.beat().await;
             for (_, grant) in member.heard_within(Duration::from_millis(20)).await {
                 self.take(grant);
@@ -62,12 +62,14 @@ impl Instance {
         }
     }
 
-    fn sign(&self, fate: Fate) -> v1::Sign {
+    fn status(&self, fate: Fate) -> v1::InstanceStatus {
         let wanted = self.wanted.as_ref().filter(|_| fate == Fate::Runs);
-        let (standing, role) = match wanted {
-            Some(Wanted::Primary(_)) => (standing::Kind::Primary(self.epoch), v1::Role::Primary),
-            Some(Wanted::Replica(_)) => (standing::Kind::Idle(self.epoch), v1::Role::Replica),
-            _ => (standing::Kind::Idle(self.epoch), v1::Role::Unspecified),
+        let (primary_state, role) = match wanted {
+            Some(Wanted::Primary(_)) => {
+                (primary_state::Kind::Primary(self.epoch), v1::Role::Primary)
+            }
+            Some(Wanted::Replica(_)) => (primary_state::Kind::Idle(self.epoch), v1::Role::Replica),
+            _ => (primary_state::Kind::Idle(self.epoch), v1::Role::Unspecified),
         };
         let permits = match wanted {
             Some(Wanted::Primary(primary)) => primary.members.iter().map(|it| it.node).collect(),
@@ -86,7 +88,7 @@ impl Instance {
         } else {
             self.epoch
         };
-        v1::Sign {
+        v1::InstanceStatus {
             service: self.service.clone(),
             report: Some(v1::Report {
                 health: health.into(),
@@ -96,18 +98,18 @@ impl Instance {
                 ..v1::Report::default()
             }),
             presence: presence.into(),
-            standing: Some(v1::Standing {
-                kind: Some(standing),
+            primary_state: Some(v1::PrimaryState {
+                kind: Some(primary_state),
             }),
             permits,
             linked: role == v1::Role::Replica,
-            whole: true,
-            surveyed: self.survey.map(|ballot| v1::Surveyed {
-                ballot,
+            data_intact: true,
+            surveyed: self.survey.map(|survey_id| v1::Surveyed {
+                survey_id,
                 position: Some(position),
                 pledged_ms: 0,
             }),
-            ..v1::Sign::default()
+            ..v1::InstanceStatus::default()
         }
     }
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tenure_client::core::ServiceName;
-use tenure_client::{Client, Error, Follow};
+use tenure_client::{Client, Error, PrimaryWatcher};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
@@ -67,12 +67,12 @@ impl Follower {
     }
 }
 
-fn address_of(follow: &Follow) -> Option<SocketAddr> {
+fn address_of(follow: &PrimaryWatcher) -> Option<SocketAddr> {
     follow.current()?.endpoint.as_str().parse().ok()
 }
 
 /// Publishes each change until the watch ends.
-async fn pass_on(mut follow: Follow, teller: watch::Sender<Named>) {
+async fn pass_on(mut follow: PrimaryWatcher, teller: watch::Sender<Named>) {
     while follow.changed().await.is_ok() {
         tell(&teller, address_of(&follow));
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tenure_agent::{Handle, Launch};
-use tenure_client::{Client, Follow, Resolved};
+use tenure_client::{Client, PrimaryWatcher, Resolved};
 use tenure_core::controller::{Explanation, Hold};
 use tenure_core::{Attributes, Command, Epoch, NodeId, NodeRef, Receipt, ServiceName};
 use tenure_server::{Config, Running, Server};
@@ -102,7 +102,7 @@ pub struct Site<S> {
     /// A client of all servers.
     pub client: Client,
     service: ServiceName,
-    follow: Follow,
+    follow: PrimaryWatcher,
     wait: Wait,
     /// Holds all files. It is the last field, so it outlives the processes.
     pub folder: TempDir,

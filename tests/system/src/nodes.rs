@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tenure_agent::driver::{Doing, Driver, DriverError, PresenceTeller, PresenceWatch};
+use tenure_agent::driver::{Driver, DriverError, DriverFuture, PresenceSender, PresenceWatch};
 use tenure_agent::{Config, Launch};
-use tenure_core::agent::{Action, Feat, Observation};
+use tenure_core::agent::{Action, ActionResult, Observation};
 use tenure_core::{LossPolicy, Millis, Policy, Presence, PrimaryPolicy, ServiceName};
 
 use crate::servers::{SERVERS, api};
@@ -80,12 +80,12 @@ pub async fn attend(config: Config, stores: Stores, node: usize) -> turmoil::Res
 struct Model {
     stores: Stores,
     node: usize,
-    teller: PresenceTeller,
+    teller: PresenceSender,
 }
 
 impl Model {
     fn new(stores: Stores, node: usize) -> Self {
-        let teller = PresenceTeller::new();
+        let teller = PresenceSender::new();
         teller.say(Presence::Running);
         lock(&stores).tell_by(node, teller.clone());
         Self {
@@ -97,11 +97,11 @@ impl Model {
 }
 
 impl Driver for Model {
-    fn observe(&mut self) -> Doing<'_, Observation> {
+    fn observe(&mut self) -> DriverFuture<'_, Observation> {
         Box::pin(async { lock(&self.stores).observe(self.node) })
     }
 
-    fn act(&mut self, action: Action) -> Doing<'_, Result<Feat, DriverError>> {
+    fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
         Box::pin(async move {
             tokio::time::sleep(ACTS_WITHIN).await;
             let done = lock(&self.stores).act(self.node, &action);

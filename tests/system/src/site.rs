@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use tenure_agent::driver::PresenceTeller;
-use tenure_core::agent::{Action, Feat, Observation};
+use tenure_agent::driver::PresenceSender;
+use tenure_core::agent::{Action, ActionResult, Observation};
 use tenure_core::{Epoch, Moment, NodeId, Note, Presence};
 
 use crate::kernel;
@@ -28,7 +28,7 @@ struct Ack {
 /// The stores, and what became of them.
 pub struct Site {
     stores: Vec<Store>,
-    tellers: Vec<Option<PresenceTeller>>,
+    tellers: Vec<Option<PresenceSender>>,
     apart: Apart,
     histories: u64,
     writes: u64,
@@ -72,7 +72,7 @@ impl Site {
     }
 
     /// Registers the channel that tells an agent of its store's exit.
-    pub fn tell_by(&mut self, node: usize, teller: PresenceTeller) {
+    pub fn tell_by(&mut self, node: usize, teller: PresenceSender) {
         if self.stores[node].process == Process::Gone {
             teller.say(Presence::Exited);
         }
@@ -134,7 +134,7 @@ impl Site {
     }
 
     /// Runs an action on a store.
-    pub fn act(&mut self, node: usize, action: &Action) -> Result<Feat, String> {
+    pub fn act(&mut self, node: usize, action: &Action) -> Result<ActionResult, String> {
         let silent = || format!("the store of {} does not answer", host(node));
         self.histories += 1;
         let history = self.histories;
@@ -143,7 +143,7 @@ impl Site {
                 let sees = node_at(primary.as_str()).is_some_and(|other| {
                     self.talk(node, other) && self.stores[other].process == Process::Running
                 });
-                return Ok(Feat::Sees(sees));
+                return Ok(ActionResult::Sees(sees));
             }
             Action::Follow { primary, .. } => return self.follow(node, primary.as_str()),
             Action::Detach => self.last_word(node),
@@ -183,7 +183,7 @@ impl Site {
         Ok(done)
     }
 
-    fn follow(&mut self, node: usize, primary: &str) -> Result<Feat, String> {
+    fn follow(&mut self, node: usize, primary: &str) -> Result<ActionResult, String> {
         let other = node_at(primary).ok_or_else(|| format!("{primary} is no store"))?;
         if self.stores[node].process != Process::Running {
             return Err("no process".to_owned());
@@ -196,7 +196,7 @@ impl Site {
             )
         });
         self.stores[node].follow(id(other));
-        Ok(Feat::Follows(rejoin))
+        Ok(ActionResult::Follows(rejoin))
     }
 
     /// Promises 1 and 3: no other node has the epoch, and the store has every acknowledged write.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tenure_core::{CopyOrder, Held, OrderKind};
 
-use super::super::{Capacity, CopyStore, Doing, DriverError};
+use super::super::{Capacity, CopyStore, DriverError, DriverFuture};
 use super::Program;
 use super::answer::Answer;
 
@@ -64,11 +64,11 @@ fn capacity(answer: &Answer) -> Result<Capacity, DriverError> {
 }
 
 impl CopyStore for Copies {
-    fn carry_out(&self, order: CopyOrder) -> Doing<'_, Result<Option<Held>, DriverError>> {
+    fn carry_out(&self, order: CopyOrder) -> DriverFuture<'_, Result<Option<Held>, DriverError>> {
         Box::pin(self.done(order))
     }
 
-    fn capacity(&self) -> Doing<'_, Result<Capacity, DriverError>> {
+    fn capacity(&self) -> DriverFuture<'_, Result<Capacity, DriverError>> {
         Box::pin(self.look())
     }
 }

@@ -74,15 +74,15 @@ mod settings;
 
 use std::sync::Arc;
 
-use tenure_core::agent::{Action, Feat, Observation, Observed};
+use tenure_core::agent::{Action, ActionResult, Observation, Observed};
 use tenure_core::{Attributes, Health, Millis, Note, Presence};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::pid::LocalProcess;
-use super::presence::PresenceTeller;
+use super::presence::PresenceSender;
 use super::run::{CommandSpec, run};
-use super::{ConfigError, CopyStore, Doing, Driver, DriverError, InstanceAt, PresenceWatch};
+use super::{ConfigError, CopyStore, Driver, DriverError, DriverFuture, InstanceAt, PresenceWatch};
 use answer::Answer;
 use settings::Settings;
 
@@ -97,7 +97,7 @@ struct Program {
 /// The driver of an instance that an operator's program manages.
 pub(super) struct Command {
     program: Arc<Program>,
-    presence: PresenceTeller,
+    presence: PresenceSender,
     watched: Option<Watched>,
     /// The latest observation, and its time. An action clears it.
     seen: Option<(Instant, Observation)>,
@@ -192,7 +192,7 @@ impl Command {
         let settings = Settings::parse(table)?;
         Ok(Self {
             program: Arc::new(Program { instance, settings }),
-            presence: PresenceTeller::new(),
+            presence: PresenceSender::new(),
             watched: None,
             seen: None,
         })
@@ -235,18 +235,18 @@ impl Command {
         });
     }
 
-    async fn carry_out(&mut self, action: Action) -> Result<Feat, DriverError> {
+    async fn carry_out(&mut self, action: Action) -> Result<ActionResult, DriverError> {
         self.seen = None;
         let (verb, facts) = verb(&action);
         let answer = self.program.ask(verb, facts).await?;
         match action {
-            Action::Promote { .. } | Action::Resume => Ok(Feat::Done),
-            Action::Follow { .. } => Ok(Feat::Follows(answer.rejoin()?)),
+            Action::Promote { .. } | Action::Resume => Ok(ActionResult::Done),
+            Action::Follow { .. } => Ok(ActionResult::Follows(answer.rejoin()?)),
             Action::Fence { .. } | Action::Detach | Action::Quiesce { .. } | Action::Measure => {
-                Ok(Feat::At(answer.position()?))
+                Ok(ActionResult::At(answer.position()?))
             }
-            Action::Permit { .. } => Ok(Feat::Permits(answer.position()?)),
-            Action::Probe { .. } => Ok(Feat::Sees(answer.sees()?)),
+            Action::Permit { .. } => Ok(ActionResult::Permits(answer.position()?)),
+            Action::Probe { .. } => Ok(ActionResult::Sees(answer.sees()?)),
         }
     }
 }
@@ -266,11 +266,11 @@ fn unanswered(error: &DriverError) -> Observation {
 }
 
 impl Driver for Command {
-    fn observe(&mut self) -> Doing<'_, Observation> {
+    fn observe(&mut self) -> DriverFuture<'_, Observation> {
         Box::pin(self.look())
     }
 
-    fn act(&mut self, action: Action) -> Doing<'_, Result<Feat, DriverError>> {
+    fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
         Box::pin(self.carry_out(action))
     }
 

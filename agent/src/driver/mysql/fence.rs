@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use tenure_core::agent::Feat;
+use tenure_core::agent::ActionResult;
 use tokio::time::{Instant, sleep};
 
 use super::super::store::FenceFailure;
@@ -122,7 +122,7 @@ async fn end_waits(conn: &mut Connection, agent: &str) {
 impl Mysql {
     /// Fences the instance, and checks its state afterwards. An orderly fence, during a switchover, keeps the
     /// replicas attached. Any other fence detaches them. No commit waits for their acknowledgement by then.
-    pub(super) async fn fence(&mut self, orderly: bool) -> Result<Feat, DriverError> {
+    pub(super) async fn fence(&mut self, orderly: bool) -> Result<ActionResult, DriverError> {
         self.permits = None;
         let failed = match self.fence_by_statement(orderly).await {
             Ok(own) => {
@@ -130,11 +130,11 @@ impl Mysql {
                 self.supervisor.probe().turn(None);
                 self.supervisor.fence_due = false;
                 let lineage = self.lineage().await?;
-                return Ok(Feat::At(self.position(&own, &lineage)));
+                return Ok(ActionResult::At(self.position(&own, &lineage)));
             }
             Err(FenceFailure::Gone) => {
                 self.supervisor.probe().turn(None);
-                return Ok(Feat::At(None));
+                return Ok(ActionResult::At(None));
             }
             Err(FenceFailure::Error(error)) => error,
         };
@@ -142,7 +142,7 @@ impl Mysql {
         // nothing, so the agent kills MySQL first. `stop` then keeps a service manager from restarting it.
         let kill_first = self.dialect != Some(Dialect::MariaDb);
         self.supervisor.last_resort(failed, kill_first).await?;
-        Ok(Feat::At(None))
+        Ok(ActionResult::At(None))
     }
 
     async fn fence_by_statement(&mut self, orderly: bool) -> Result<Replication, FenceFailure> {

@@ -4,7 +4,7 @@
 //! The server discards its relay log when it changes its primary, but the replica has acknowledged what is in
 //! there. So the replica first applies it, or the agent checks that the new primary has it.
 
-use tenure_core::agent::Feat;
+use tenure_core::agent::ActionResult;
 use tenure_core::{Endpoint, Epoch, Note, Rejoin};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -56,7 +56,7 @@ impl Mysql {
         &mut self,
         epoch: Epoch,
         primary: Endpoint,
-    ) -> Result<Feat, DriverError> {
+    ) -> Result<ActionResult, DriverError> {
         let followed = self.follow_now(epoch, primary).await;
         if matches!(followed, Err(DriverError::TimedOut { .. })) {
             // A timeout mostly means that a client holds a lock. Clients of a replica have no writes to lose.
@@ -68,7 +68,11 @@ impl Mysql {
         followed
     }
 
-    async fn follow_now(&mut self, epoch: Epoch, primary: Endpoint) -> Result<Feat, DriverError> {
+    async fn follow_now(
+        &mut self,
+        epoch: Epoch,
+        primary: Endpoint,
+    ) -> Result<ActionResult, DriverError> {
         self.supervisor.probe().turn(None);
         self.permits = None;
         self.copy_goes_on(COPY_PATIENCE).await?;
@@ -81,7 +85,7 @@ impl Mysql {
         self.has_everything(dialect, replica, &primary).await?;
         if self.is_at_it(&own, &primary) && !self.is_apart(dialect, &primary).await? {
             self.go_on(dialect, &own, &primary).await?;
-            return Ok(Feat::Follows(self.verdict_to_tell()));
+            return Ok(ActionResult::Follows(self.verdict_to_tell()));
         }
         let assigned = self.assigned;
         let was_primary = assigned.is_some_and(AssignedRole::is_primary);
@@ -104,7 +108,7 @@ impl Mysql {
         let lost = matches!(rejoin, Rejoin::Ahead | Rejoin::Diverged);
         let told: Option<(Rejoin, Note)> =
             (was_primary || lost).then(|| (rejoin, Note::truncated(&tail)));
-        Ok(Feat::Follows(told))
+        Ok(ActionResult::Follows(told))
     }
 
     /// Whether the instance already follows this primary, by its own account.

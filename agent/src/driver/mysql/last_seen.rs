@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure_core::Presence;
-use tenure_core::agent::{Action, Feat, Observation};
+use tenure_core::agent::{Action, ActionResult, Observation};
 
 use super::super::store::{by_address, warn};
 use super::{DriverError, Mysql};
@@ -39,7 +39,7 @@ impl Mysql {
         }
     }
 
-    pub(super) async fn perform(&mut self, action: Action) -> Result<Feat, DriverError> {
+    pub(super) async fn perform(&mut self, action: Action) -> Result<ActionResult, DriverError> {
         let action = by_address(action, self.settings.connect_within).await;
         let done = self.carry_out(action.clone()).await;
         if done.is_ok() {

@@ -67,12 +67,12 @@ mod upkeep;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tenure_core::agent::{Action, Feat, Observation};
+use tenure_core::agent::{Action, ActionResult, Observation};
 use tenure_core::{Endpoint, Epoch, ServiceName};
 use tokio::time::Instant;
 
 use super::store::{LastSeen, StateFile, Supervisor, TailSaver};
-use super::{ConfigError, Doing, Driver, DriverError, InstanceAt, PresenceWatch};
+use super::{ConfigError, Driver, DriverError, DriverFuture, InstanceAt, PresenceWatch};
 use ack_waits::AckWaits;
 use action_connection::ActionConnection;
 use adopt::Adoption;
@@ -297,7 +297,7 @@ impl Mysql {
         self.assigned.is_some_and(AssignedRole::is_primary)
     }
 
-    async fn carry_out(&mut self, action: Action) -> Result<Feat, DriverError> {
+    async fn carry_out(&mut self, action: Action) -> Result<ActionResult, DriverError> {
         self.supervisor.action_begins(&action);
         match action {
             Action::Promote {
@@ -317,17 +317,17 @@ impl Mysql {
             Action::Resume => self.resume().await,
             Action::Permit { members } => self.permit(members.values()).await,
             Action::Measure => self.measure().await,
-            Action::Probe { primary } => Ok(Feat::Sees(self.sees(&primary).await)),
+            Action::Probe { primary } => Ok(ActionResult::Sees(self.sees(&primary).await)),
         }
     }
 }
 
 impl Driver for Mysql {
-    fn observe(&mut self) -> Doing<'_, Observation> {
+    fn observe(&mut self) -> DriverFuture<'_, Observation> {
         Box::pin(self.observe_instance())
     }
 
-    fn act(&mut self, action: Action) -> Doing<'_, Result<Feat, DriverError>> {
+    fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
         Box::pin(self.perform(action))
     }
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use tenure_core::Millis;
-use tenure_core::agent::Feat;
+use tenure_core::agent::ActionResult;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
@@ -45,7 +45,7 @@ impl Pause {
 }
 
 impl Mysql {
-    pub(super) async fn quiesce(&mut self, lasting: Millis) -> Result<Feat, DriverError> {
+    pub(super) async fn quiesce(&mut self, lasting: Millis) -> Result<ActionResult, DriverError> {
         let (dialect, own) = self.is_as_seen().await?;
         if own.replica.is_some() && !self.was_primary() {
             return Err(DriverError::Refused {
@@ -56,7 +56,7 @@ impl Mysql {
         self.hold_writes(Duration::from_millis(lasting.0)).await?;
         let own = self.replication(dialect).await?;
         let lineage = self.lineage().await?;
-        Ok(Feat::At(self.position(&own, &lineage)))
+        Ok(ActionResult::At(self.position(&own, &lineage)))
     }
 
     /// Holds writes back for `lasting` at most.
@@ -82,7 +82,7 @@ impl Mysql {
         Ok(())
     }
 
-    pub(super) async fn resume(&mut self) -> Result<Feat, DriverError> {
+    pub(super) async fn resume(&mut self) -> Result<ActionResult, DriverError> {
         if let Some(pause) = self.pause.take()
             && let Some(mut conn) = pause.take().await
         {
@@ -92,7 +92,7 @@ impl Mysql {
         }
         self.supervisor.quiesced_until = None;
         self.supervisor.probe().forgive();
-        Ok(Feat::Done)
+        Ok(ActionResult::Done)
     }
 
     /// Turns a pause into a fence. The instance becomes read-only while the lock is held, so no write comes

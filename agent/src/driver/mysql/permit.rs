@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use tenure_core::Endpoint;
-use tenure_core::agent::Feat;
+use tenure_core::agent::ActionResult;
 use tokio::time::{Instant, sleep};
 
 use super::accounts::Admitted;
@@ -51,7 +51,7 @@ impl Mysql {
     pub(super) async fn permit(
         &mut self,
         members: impl Iterator<Item = &Endpoint>,
-    ) -> Result<Feat, DriverError> {
+    ) -> Result<ActionResult, DriverError> {
         let (dialect, own) = self.is_as_seen().await?;
         if own.replica.is_some() && !self.was_primary() {
             return Err(DriverError::Refused {
@@ -82,7 +82,7 @@ impl Mysql {
         self.waits_for_replicas(dialect).await?;
         let own = self.replication(dialect).await?;
         let lineage = self.lineage().await?;
-        Ok(Feat::Permits(self.position(&own, &lineage)))
+        Ok(ActionResult::Permits(self.position(&own, &lineage)))
     }
 
     /// Ends the connections of replicas that are not permitted, and names them.

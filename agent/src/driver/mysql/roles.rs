@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_core::agent::Feat;
+use tenure_core::agent::ActionResult;
 use tenure_core::{Endpoint, Epoch, Position};
 use tokio::time::{Instant, timeout};
 
@@ -28,7 +28,11 @@ impl Mysql {
     ///
     /// In this order no client's write is acknowledged by fewer replicas than asked for. The agent's own
     /// write comes before the wait, because no replica can acknowledge it yet.
-    pub(super) async fn promote(&mut self, epoch: Epoch, acks: u32) -> Result<Feat, DriverError> {
+    pub(super) async fn promote(
+        &mut self,
+        epoch: Epoch,
+        acks: u32,
+    ) -> Result<ActionResult, DriverError> {
         let (dialect, own) = self.is_as_seen().await?;
         if dialect == Dialect::MariaDb && acks > 1 {
             // The leader would count on more acknowledgements than commits wait for. So take no writes.
@@ -88,7 +92,7 @@ impl Mysql {
         self.epoch = epoch;
         self.supervisor.fence_due = false;
         self.supervisor.probe().turn(Some(epoch));
-        Ok(Feat::Done)
+        Ok(ActionResult::Done)
     }
 
     /// Stops replication, and lets the agent write without a wait for replicas. Clients still cannot write.
@@ -272,7 +276,7 @@ impl Mysql {
         beyond.then(|| lineage::position(source.epoch, &all))?
     }
 
-    pub(super) async fn detach(&mut self) -> Result<Feat, DriverError> {
+    pub(super) async fn detach(&mut self) -> Result<ActionResult, DriverError> {
         let (dialect, own) = self.is_as_seen().await?;
         // A primary receives nothing, so there is nothing to stop.
         if own.replica.is_some() && !self.was_primary() {
@@ -282,15 +286,15 @@ impl Mysql {
     }
 
     /// The position of a candidate that must serve at once: transactions that are not applied do not count.
-    pub(super) async fn measure(&mut self) -> Result<Feat, DriverError> {
+    pub(super) async fn measure(&mut self) -> Result<ActionResult, DriverError> {
         let (dialect, own) = self.is_as_seen().await?;
         let own = self.applied_soon(dialect, own).await?;
         let lineage = self.lineage().await?;
-        Ok(Feat::At(lineage.position(&own.done)))
+        Ok(ActionResult::At(lineage.position(&own.done)))
     }
 
     /// The position, after a short wait for the instance to apply what it received.
-    async fn at(&mut self, dialect: Dialect) -> Result<Feat, DriverError> {
+    async fn at(&mut self, dialect: Dialect) -> Result<ActionResult, DriverError> {
         let own = self.replication(dialect).await?;
         let own = self.applied_soon(dialect, own).await?;
         let lineage = self.lineage().await?;
@@ -301,7 +305,7 @@ impl Mysql {
                     own.lag()
                 ),
             }),
-            position => Ok(Feat::At(position)),
+            position => Ok(ActionResult::At(position)),
         }
     }
 

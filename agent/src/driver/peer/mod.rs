@@ -3,12 +3,12 @@
 mod check;
 mod settings;
 
-use tenure_core::agent::{Action, Feat, Observation, Observed};
+use tenure_core::agent::{Action, ActionResult, Observation, Observed};
 use tenure_core::{Attributes, Health, Millis, Note, Presence};
 use tokio::time::Instant;
 
-use super::presence::PresenceTeller;
-use super::{ConfigError, Doing, Driver, DriverError, InstanceAt, PresenceWatch};
+use super::presence::PresenceSender;
+use super::{ConfigError, Driver, DriverError, DriverFuture, InstanceAt, PresenceWatch};
 use check::{Checked, Failed};
 use settings::Settings;
 
@@ -19,7 +19,7 @@ const LOAD_MAX: u64 = 1_000;
 /// The driver of one peer.
 pub(super) struct Peer {
     settings: Settings,
-    presence: PresenceTeller,
+    presence: PresenceSender,
     hysteresis: Hysteresis,
     due: Instant,
     latest: LatestCheck,
@@ -73,7 +73,7 @@ impl Peer {
     pub(super) fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
         Ok(Self {
             settings: Settings::parse(&instance, table)?,
-            presence: PresenceTeller::new(),
+            presence: PresenceSender::new(),
             hysteresis: Hysteresis::default(),
             due: Instant::now(),
             latest: LatestCheck::default(),
@@ -129,11 +129,11 @@ impl Peer {
 }
 
 impl Driver for Peer {
-    fn observe(&mut self) -> Doing<'_, Observation> {
+    fn observe(&mut self) -> DriverFuture<'_, Observation> {
         Box::pin(self.look())
     }
 
-    fn act(&mut self, _: Action) -> Doing<'_, Result<Feat, DriverError>> {
+    fn act(&mut self, _: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
         Box::pin(std::future::ready(Err(DriverError::Unsupported {
             driver: "peer",
             why: "has no role: it cannot be promoted or fenced, and follows no primary",

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use redis::Pipeline;
-use tenure_core::agent::Feat;
+use tenure_core::agent::ActionResult;
 use tokio::time::{Instant, sleep};
 
 use super::super::store::FenceFailure;
@@ -62,7 +62,7 @@ impl Redis {
     }
 
     /// Fences the instance, and proves it by the settings that the instance shows afterwards.
-    pub(super) async fn fence(&mut self, orderly: bool) -> Result<Feat, DriverError> {
+    pub(super) async fn fence(&mut self, orderly: bool) -> Result<ActionResult, DriverError> {
         self.supervisor.probe().turn(None);
         (self.permits, self.acks) = (None, None);
         let mut told = self.fence_by_command(orderly).await;
@@ -73,12 +73,12 @@ impl Redis {
             told = self.fence_by_command(orderly).await;
         }
         let failed = match told {
-            Ok(own) => return Ok(Feat::At(own.position(self.was_primary()))),
-            Err(FenceFailure::Gone) => return Ok(Feat::At(None)),
+            Ok(own) => return Ok(ActionResult::At(own.position(self.was_primary()))),
+            Err(FenceFailure::Gone) => return Ok(ActionResult::At(None)),
             Err(FenceFailure::Error(error)) => error,
         };
         self.supervisor.last_resort(failed, false).await?;
-        Ok(Feat::At(None))
+        Ok(ActionResult::At(None))
     }
 
     async fn fence_by_command(&mut self, orderly: bool) -> Result<Replication, FenceFailure> {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use redis::{Pipeline, Value};
-use tenure_core::agent::Feat;
+use tenure_core::agent::ActionResult;
 use tenure_core::{Endpoint, Epoch, Note, Rejoin};
 
 use super::super::store::OnDiverged;
@@ -39,7 +39,7 @@ impl Redis {
         &mut self,
         epoch: Epoch,
         primary: Endpoint,
-    ) -> Result<Feat, DriverError> {
+    ) -> Result<ActionResult, DriverError> {
         self.supervisor.probe().turn(None);
         (self.permits, self.acks) = (None, None);
         let own = self.stand_still().await?;
@@ -53,7 +53,7 @@ impl Redis {
             if upstream.is_some_and(Upstream::is_down) {
                 self.ask_whether_it_waits(&primary).await;
             }
-            return Ok(Feat::Follows(None));
+            return Ok(ActionResult::Follows(None));
         }
         let assigned = self.assigned;
         let was_primary = match assigned {
@@ -73,7 +73,7 @@ impl Redis {
         let lost = matches!(rejoin, Rejoin::Ahead | Rejoin::Diverged);
         let told: Option<(Rejoin, Note)> =
             (was_primary || lost).then(|| (rejoin, Note::truncated(&tail)));
-        Ok(Feat::Follows(told))
+        Ok(ActionResult::Follows(told))
     }
 
     /// Makes the instance refuse every write, then reads its replication state and counts its keys.

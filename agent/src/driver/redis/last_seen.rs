@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use redis::{Pipeline, Value};
-use tenure_core::agent::{Action, Feat, Observation};
+use tenure_core::agent::{Action, ActionResult, Observation};
 use tenure_core::{Millis, Presence};
 use tokio::time::Instant;
 
@@ -47,7 +47,7 @@ impl Redis {
         seen
     }
 
-    pub(super) async fn perform(&mut self, action: Action) -> Result<Feat, DriverError> {
+    pub(super) async fn perform(&mut self, action: Action) -> Result<ActionResult, DriverError> {
         let within = self.settings.connect_within;
         let action = match self.settings.tls.is_some() {
             // With TLS, the host name stays: the certificate may contain the name and not the address.

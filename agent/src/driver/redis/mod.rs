@@ -57,12 +57,12 @@ mod upkeep;
 use std::sync::Arc;
 
 use redis::Pipeline;
-use tenure_core::agent::{Action, Feat, Observation};
+use tenure_core::agent::{Action, ActionResult, Observation};
 use tenure_core::{Endpoint, Epoch, ServiceName};
 use tokio::time::Instant;
 
 use super::store::{ConnectionLimit, LastSeen, StateFile, Supervisor, TailSaver, Upkeep};
-use super::{ConfigError, Doing, Driver, DriverError, InstanceAt, PresenceWatch};
+use super::{ConfigError, Driver, DriverError, DriverFuture, InstanceAt, PresenceWatch};
 use action_connection::ActionConnection;
 use answer::Answers;
 use attach::Followed;
@@ -220,7 +220,7 @@ impl Redis {
         self.assigned == Some(AssignedRole::Primary)
     }
 
-    async fn carry_out(&mut self, action: Action) -> Result<Feat, DriverError> {
+    async fn carry_out(&mut self, action: Action) -> Result<ActionResult, DriverError> {
         self.supervisor.action_begins(&action);
         match action {
             Action::Promote {
@@ -238,17 +238,17 @@ impl Redis {
             Action::Resume => self.resume().await,
             Action::Permit { members } => self.permit(members.values()).await,
             Action::Measure => self.measure().await,
-            Action::Probe { primary } => Ok(Feat::Sees(self.sees(&primary).await)),
+            Action::Probe { primary } => Ok(ActionResult::Sees(self.sees(&primary).await)),
         }
     }
 }
 
 impl Driver for Redis {
-    fn observe(&mut self) -> Doing<'_, Observation> {
+    fn observe(&mut self) -> DriverFuture<'_, Observation> {
         Box::pin(self.observe_instance())
     }
 
-    fn act(&mut self, action: Action) -> Doing<'_, Result<Feat, DriverError>> {
+    fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
         Box::pin(self.perform(action))
     }
 

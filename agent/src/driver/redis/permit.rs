@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use redis::Pipeline;
-use tenure_core::agent::Feat;
+use tenure_core::agent::ActionResult;
 use tenure_core::{Endpoint, Epoch};
 use tokio::time::Instant;
 
@@ -72,7 +72,7 @@ impl Redis {
     pub(super) async fn permit(
         &mut self,
         members: impl Iterator<Item = &Endpoint>,
-    ) -> Result<Feat, DriverError> {
+    ) -> Result<ActionResult, DriverError> {
         let permits: Permits = members.map(host_and_port).collect();
         if self.run.is_none() {
             self.is_as_seen().await?;
@@ -92,7 +92,9 @@ impl Redis {
             let nobody = pipe.is_empty() && strangers.is_empty();
             if nobody || (self.epoch == FIRST && round.has_members_alone(&permits)) {
                 self.connections_at = Some(Instant::now());
-                return Ok(Feat::Permits(round.own.position(self.was_primary())));
+                return Ok(ActionResult::Permits(
+                    round.own.position(self.was_primary()),
+                ));
             }
             // The next round shows whether this has worked.
             self.send(&["detaching replicas"], &pipe).await?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use redis::{Pipeline, Value};
-use tenure_core::agent::Feat;
+use tenure_core::agent::ActionResult;
 use tenure_core::{Endpoint, Epoch, Millis};
 use tokio::time::{Instant, timeout};
 
@@ -23,7 +23,11 @@ pub(super) fn replication(answers: &Answers, index: usize) -> Result<Replication
 
 impl Redis {
     /// Makes the instance a primary that takes writes. Nothing is left to do when this returns.
-    pub(super) async fn promote(&mut self, epoch: Epoch, acks: u32) -> Result<Feat, DriverError> {
+    pub(super) async fn promote(
+        &mut self,
+        epoch: Epoch,
+        acks: u32,
+    ) -> Result<ActionResult, DriverError> {
         const WORDS: &[&str] = &[
             "CONFIG SET min-replicas-max-lag",
             "CONFIG SET min-replicas-to-write",
@@ -57,7 +61,7 @@ impl Redis {
         self.supervisor.fence_due = false;
         self.supervisor.quiesced_until = None;
         self.supervisor.probe().turn(Some(epoch));
-        Ok(Feat::Done)
+        Ok(ActionResult::Done)
     }
 
     /// Sets how many replicas a write needs, and how recently Redis must have heard from them. Without the
@@ -71,25 +75,25 @@ impl Redis {
         set("min-replicas-to-write", acks);
     }
 
-    pub(super) async fn detach(&mut self) -> Result<Feat, DriverError> {
+    pub(super) async fn detach(&mut self) -> Result<ActionResult, DriverError> {
         const WORDS: &[&str] = &["REPLICAOF nowhere", "INFO replication"];
         let own = self.is_as_seen().await?;
         // A primary has no link to cut. As a replica of nowhere it would look like a replica, whose data may
         // be discarded.
         if own.upstream.is_none() {
-            return Ok(Feat::At(own.position(self.was_primary())));
+            return Ok(ActionResult::At(own.position(self.was_primary())));
         }
         let mut pipe = Pipeline::new();
         pipe.cmd("REPLICAOF").arg(NOWHERE.0).arg(NOWHERE.1);
         pipe.cmd("INFO").arg("replication");
         let answers = self.send_to_same_process(WORDS, &pipe).await?;
         answers.all_done()?;
-        Ok(Feat::At(
+        Ok(ActionResult::At(
             replication(&answers, 1)?.position(self.was_primary()),
         ))
     }
 
-    pub(super) async fn quiesce(&mut self, lasting: Millis) -> Result<Feat, DriverError> {
+    pub(super) async fn quiesce(&mut self, lasting: Millis) -> Result<ActionResult, DriverError> {
         const WORDS: &[&str] = &["CLIENT PAUSE", "INFO replication"];
         let mut pipe = Pipeline::new();
         pipe.cmd("CLIENT").arg("PAUSE").arg(lasting.0).arg("WRITE");
@@ -107,21 +111,21 @@ impl Redis {
                 answer: "it is a replica".to_owned(),
             });
         }
-        Ok(Feat::At(own.position(self.was_primary())))
+        Ok(ActionResult::At(own.position(self.was_primary())))
     }
 
-    pub(super) async fn resume(&mut self) -> Result<Feat, DriverError> {
+    pub(super) async fn resume(&mut self) -> Result<ActionResult, DriverError> {
         let mut pipe = Pipeline::new();
         pipe.cmd("CLIENT").arg("UNPAUSE");
         self.send(&["CLIENT UNPAUSE"], &pipe).await?.all_done()?;
         self.supervisor.quiesced_until = None;
         self.supervisor.probe().forgive();
-        Ok(Feat::Done)
+        Ok(ActionResult::Done)
     }
 
-    pub(super) async fn measure(&mut self) -> Result<Feat, DriverError> {
+    pub(super) async fn measure(&mut self) -> Result<ActionResult, DriverError> {
         let own = self.is_as_seen().await?;
-        Ok(Feat::At(own.position(self.was_primary())))
+        Ok(ActionResult::At(own.position(self.was_primary())))
     }
 
     /// Fails if the instance was restarted since the last look. Otherwise returns its replication state.

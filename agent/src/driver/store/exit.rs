@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::super::pid::LocalProcess;
-use super::super::presence::PresenceTeller;
+use super::super::presence::PresenceSender;
 use super::StoreError;
 
 /// The pause between attempts to reach a process that has exited: at first, and later.
@@ -54,7 +54,7 @@ impl Drop for ExitWatch {
 }
 
 impl ExitWatch {
-    pub(in super::super) fn start(canary: impl Canary, teller: PresenceTeller) -> Self {
+    pub(in super::super) fn start(canary: impl Canary, teller: PresenceSender) -> Self {
         let process = KnownProcess::new(None);
         let watching = tokio::spawn(watch_over(canary, teller, process.clone()));
         Self { watching, process }
@@ -70,7 +70,7 @@ impl ExitWatch {
     }
 }
 
-async fn watch_over<C: Canary>(canary: C, teller: PresenceTeller, process: KnownProcess) {
+async fn watch_over<C: Canary>(canary: C, teller: PresenceSender, process: KnownProcess) {
     let mut last_seen = Instant::now();
     let mut followed_up = 0;
     loop {
@@ -121,7 +121,7 @@ async fn until_it_ends<C: Canary>(mut conn: C::Connection, process: &KnownProces
 }
 
 /// Pauses, and reports an exit of the process at once.
-async fn rest(process: &KnownProcess, teller: &PresenceTeller, pause: Duration) {
+async fn rest(process: &KnownProcess, teller: &PresenceSender, pause: Duration) {
     tokio::select! {
         () = sleep(pause) => {}
         () = gone(process) => teller.say(Presence::Exited),

@@ -8,7 +8,7 @@ use tenure_core::{Endpoint, Epoch, Health, Millis, Note, Position, Presence};
 use tokio::time::{Instant, sleep};
 
 use super::super::DriverError;
-use super::super::presence::{PresenceTeller, PresenceWatch};
+use super::super::presence::{PresenceSender, PresenceWatch};
 use super::super::run::{CommandSpec, run};
 use super::super::start::Starter;
 use super::exit::ExitWatch;
@@ -40,10 +40,10 @@ pub(in super::super) struct Supervisor {
     endpoint: Endpoint,
     connect_within: Duration,
     settings: ProcessSettings,
-    presence: PresenceTeller,
+    presence: PresenceSender,
     /// The tasks need a tokio runtime, so their first use starts them.
     tasks: Option<BackgroundTasks>,
-    start_tasks: Box<dyn Fn(PresenceTeller) -> BackgroundTasks + Send + Sync>,
+    start_tasks: Box<dyn Fn(PresenceSender) -> BackgroundTasks + Send + Sync>,
     starter: Starter,
     last_seen: LastSeen,
     /// Whether the agent has ever sent this instance a command. The driver changes no instance before that.
@@ -69,7 +69,7 @@ impl Supervisor {
         Self {
             endpoint,
             connect_within,
-            presence: PresenceTeller::new(),
+            presence: PresenceSender::new(),
             tasks: None,
             start_tasks: Box::new(move |presence| BackgroundTasks {
                 exit: ExitWatch::start(canary.clone(), presence),

@@ -6,10 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tenure_client::pledge::PledgeListener;
-use tenure_core::agent::{Action, Agent, Feat, Kept, KeptService, Observation, Observed, Start};
+use tenure_core::agent::{
+    Action, ActionResult, Agent, Observation, Observed, PersistentService, PersistentState, Start,
+};
 use tenure_core::{
-    ControlLoss, Directive, Endpoint, Epoch, Fellow, Grant, Heartbeat, Incarnation, Member, Millis,
-    Moment, NodeId, Presence, ServerId, ServiceName, Sign, Wanted,
+    ControlLoss, Directive, Endpoint, Epoch, Grant, Heartbeat, Incarnation, InstanceStatus, Member,
+    Millis, Moment, NodeId, Pledger, Presence, ServerId, ServiceName, Wanted,
 };
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -64,14 +66,14 @@ pub(super) fn primary(epoch: Epoch) -> Directive {
     directive(epoch, wanted)
 }
 
-pub(super) fn with_fellow(directive: &mut Directive, node: NodeId, agent: &Endpoint) {
-    let fellow = Fellow {
+pub(super) fn with_pledger(directive: &mut Directive, node: NodeId, agent: &Endpoint) {
+    let pledger = Pledger {
         incarnation: Incarnation(1),
         instance: endpoint(node),
         agent: Some(agent.clone()),
     };
     match &mut directive.wanted {
-        Wanted::Primary { members, .. } => drop(members.insert(node, fellow)),
+        Wanted::Primary { members, .. } => drop(members.insert(node, pledger)),
         Wanted::Replica { .. } | Wanted::Standby | Wanted::Peer => panic!("no primary"),
     }
 }
@@ -96,7 +98,7 @@ impl Link for FakeLink {
     }
 }
 
-fn start(kept: &Kept) -> Start {
+fn start(kept: &PersistentState) -> Start {
     Start {
         member: member(1),
         session: SESSION,
@@ -128,7 +130,7 @@ pub(super) struct Rig {
 /// The initial state of a rig.
 #[derive(Default)]
 pub(super) struct Setup {
-    pub(super) kept: Kept,
+    pub(super) kept: PersistentState,
     pub(super) questions: Option<PledgeListener>,
     pub(super) full_disk: bool,
 }
@@ -140,7 +142,7 @@ impl Rig {
         let (mut file, _) = StateFile::open(&folder, BOOT, NodeId(1), 1).unwrap();
         let disk_is_full = Arc::new(AtomicBool::new(setup.full_disk));
         let is_full = disk_is_full.clone();
-        let write = move |kept: &Kept| match is_full.load(Ordering::SeqCst) {
+        let write = move |kept: &PersistentState| match is_full.load(Ordering::SeqCst) {
             false => file.write(kept),
             true => Err(StateError::Damaged {
                 path: "kept".into(),
@@ -202,12 +204,15 @@ impl Rig {
     }
 
     /// Waits for a heartbeat whose report on the store matches.
-    pub(super) async fn beat(&mut self, wanted: impl Fn(&Sign) -> bool) -> Sign {
+    pub(super) async fn beat(
+        &mut self,
+        wanted: impl Fn(&InstanceStatus) -> bool,
+    ) -> InstanceStatus {
         let sought = async {
             loop {
                 let beat = self.next_beat().await;
-                if let Some(sign) = beat.signs.into_iter().find(&wanted) {
-                    return sign;
+                if let Some(status) = beat.statuses.into_iter().find(&wanted) {
+                    return status;
                 }
             }
         };
@@ -254,7 +259,11 @@ impl Rig {
             loop {
                 self.grant(lease, directive.clone());
                 let beat = self.next_beat().await;
-                if beat.signs.iter().any(|sign| sign.report.role.is_some()) {
+                if beat
+                    .statuses
+                    .iter()
+                    .any(|status| status.report.role.is_some())
+                {
                     return;
                 }
             }
@@ -295,11 +304,11 @@ impl Rig {
         self.shared.lock().unkept.clone()
     }
 
-    pub(super) fn kept(&self) -> Option<KeptService> {
+    pub(super) fn kept(&self) -> Option<PersistentService> {
         kept(&self.store.folder)
     }
 
-    pub(super) fn kept_when_promoted(&self) -> Option<KeptService> {
+    pub(super) fn kept_when_promoted(&self) -> Option<PersistentService> {
         self.store.lock().kept_when_promoted
     }
 
@@ -334,7 +343,7 @@ impl Rig {
     }
 
     /// Sends the instance's task an order to promote the process `run`, with a lease that expires at `until`.
-    pub(super) async fn order(&self, until: Moment, run: u64) -> Result<Feat, String> {
+    pub(super) async fn order(&self, until: Moment, run: u64) -> Result<ActionResult, String> {
         let (tell, mut told) = mpsc::channel(64);
         let (_set_pace, paced) = watch::channel(Millis(1_000));
         let slot = Arc::new(Slot::default());

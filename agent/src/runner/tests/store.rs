@@ -2,11 +2,11 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use tenure_core::agent::{Action, Feat, KeptService, Observation, Observed};
+use tenure_core::agent::{Action, ActionResult, Observation, Observed, PersistentService};
 use tenure_core::{Health, NodeId, Note, Position, Presence};
 
 use super::rig::{BOOT, service};
-use crate::driver::{Doing, Driver, DriverError, PresenceTeller, PresenceWatch};
+use crate::driver::{Driver, DriverError, DriverFuture, PresenceSender, PresenceWatch};
 use crate::state::{Folder, StateFile};
 
 type Matches = Box<dyn Fn(&Action) -> bool + Send>;
@@ -15,7 +15,7 @@ type Matches = Box<dyn Fn(&Action) -> bool + Send>;
 pub(super) struct Inner {
     pub(super) seen: Observation,
     pub(super) actions: Vec<Action>,
-    pub(super) kept_when_promoted: Option<KeptService>,
+    pub(super) kept_when_promoted: Option<PersistentService>,
     pub(super) hangs: Option<Matches>,
     pub(super) looks_hang: bool,
 }
@@ -23,7 +23,7 @@ pub(super) struct Inner {
 #[derive(Clone)]
 pub(super) struct Store {
     pub(super) inner: Arc<Mutex<Inner>>,
-    pub(super) teller: PresenceTeller,
+    pub(super) teller: PresenceSender,
     pub(super) folder: Arc<Folder>,
 }
 
@@ -47,7 +47,7 @@ impl Store {
                 hangs: None,
                 looks_hang: false,
             })),
-            teller: PresenceTeller::new(),
+            teller: PresenceSender::new(),
             folder,
         };
         store.teller.say(Presence::Running);
@@ -60,13 +60,13 @@ impl Store {
 }
 
 /// The state that the agent has saved so far.
-pub(super) fn kept(folder: &Folder) -> Option<KeptService> {
+pub(super) fn kept(folder: &Folder) -> Option<PersistentService> {
     let (_, kept) = StateFile::open(folder, BOOT, NodeId(1), 1).unwrap();
     kept?.services.get(&service()).copied()
 }
 
 impl Driver for Store {
-    fn observe(&mut self) -> Doing<'_, Observation> {
+    fn observe(&mut self) -> DriverFuture<'_, Observation> {
         Box::pin(async {
             if self.lock().looks_hang {
                 std::future::pending::<()>().await;
@@ -75,7 +75,7 @@ impl Driver for Store {
         })
     }
 
-    fn act(&mut self, action: Action) -> Doing<'_, Result<Feat, DriverError>> {
+    fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
         Box::pin(async move {
             self.lock().actions.push(action.clone());
             let hangs = self.lock().hangs.as_ref().is_some_and(|it| it(&action));
@@ -83,17 +83,18 @@ impl Driver for Store {
                 std::future::pending::<()>().await;
             }
             let position = self.lock().seen.position.clone();
-            let (role, feat) = match action {
+            let (role, action_result) = match action {
                 Action::Promote { .. } => {
                     let kept = kept(&self.folder);
                     self.lock().kept_when_promoted = kept;
-                    (Observed::Writable, Feat::Done)
+                    (Observed::Writable, ActionResult::Done)
                 }
-                Action::Fence { .. } => (Observed::Fenced, Feat::At(position)),
-                Action::Follow { .. } => {
-                    (Observed::Following { linked: true }, Feat::Follows(None))
-                }
-                Action::Permit { .. } => (Observed::Writable, Feat::Permits(position)),
+                Action::Fence { .. } => (Observed::Fenced, ActionResult::At(position)),
+                Action::Follow { .. } => (
+                    Observed::Following { linked: true },
+                    ActionResult::Follows(None),
+                ),
+                Action::Permit { .. } => (Observed::Writable, ActionResult::Permits(position)),
                 Action::Detach
                 | Action::Quiesce { .. }
                 | Action::Resume
@@ -101,7 +102,7 @@ impl Driver for Store {
                 | Action::Probe { .. } => panic!("no test has it do {action:?}"),
             };
             self.lock().seen.role = role;
-            Ok(feat)
+            Ok(action_result)
         })
     }
 

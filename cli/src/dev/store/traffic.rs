@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
-use tenure_client::{Client, Error, Follow, Primary};
+use tenure_client::{Client, Error, Primary, PrimaryWatcher};
 use tenure_core::{Epoch, NodeId};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
@@ -138,7 +138,7 @@ impl Writer {
     }
 
     /// Writes to the current primary, until the cluster returns an error.
-    async fn follow(&mut self, mut follow: Follow) -> Error {
+    async fn follow(&mut self, mut follow: PrimaryWatcher) -> Error {
         loop {
             let primary = match follow.serving().await {
                 Ok(primary) => primary,
@@ -200,7 +200,7 @@ impl Writer {
 }
 
 /// Waits until this primary no longer takes writes.
-async fn leaves(follow: &mut Follow, primary: &Primary) -> Result<(), Error> {
+async fn leaves(follow: &mut PrimaryWatcher, primary: &Primary) -> Result<(), Error> {
     while follow.current().as_ref() == Some(primary) {
         follow.changed().await?;
     }

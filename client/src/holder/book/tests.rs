@@ -18,9 +18,9 @@ fn next(book: &Arc<OrderBook>) -> Option<Order> {
 }
 
 fn told(book: &OrderBook) -> Vec<(String, OrderProgress)> {
-    let sign = book.news().expect("there is news");
+    let status = book.news().expect("there is news");
     let row = |it: OrderReport| (it.item.as_str().to_owned(), it.progress);
-    sign.orders.into_iter().map(row).collect()
+    status.orders.into_iter().map(row).collect()
 }
 
 const HELD: Held = Held {

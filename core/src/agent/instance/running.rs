@@ -2,7 +2,7 @@
 
 use super::Instance;
 use crate::agent::Action;
-use crate::{Moment, Standing};
+use crate::{Moment, PrimaryState};
 
 /// An action that the driver has received.
 #[derive(Debug, Clone)]
@@ -10,7 +10,7 @@ pub(in crate::agent) struct Running {
     pub(in crate::agent) id: u64,
     pub(in crate::agent) what: Action,
     /// The survey that the action answers.
-    pub(in crate::agent) ballot: Option<u64>,
+    pub(in crate::agent) survey_id: Option<u64>,
 }
 
 impl Instance {
@@ -29,15 +29,15 @@ impl Instance {
     /// Notes that the driver received an action.
     pub(in crate::agent) fn began(&mut self, now: Moment, id: u64, what: Action) {
         self.told_at = now;
-        let ballot = match what {
+        let survey_id = match what {
             Action::Detach | Action::Measure => self.directive.as_ref().and_then(|it| it.survey),
             Action::Promote { epoch, .. } => {
-                self.standing = Standing::Primary(epoch);
+                self.primary_state = PrimaryState::Primary(epoch);
                 self.held = Some(epoch);
                 // Until the driver confirms, either the old or the new terms may apply.
                 self.terms = None;
                 // The data of a new primary are the reference from now on. So the instance lacks nothing.
-                self.whole = true;
+                self.data_intact = true;
                 self.fenced_softly = false;
                 self.follows = None;
                 // A promotion ends every permission at the driver. Without this line the agent would
@@ -61,6 +61,10 @@ impl Instance {
             }
             Action::Fence { .. } | Action::Resume | Action::Permit { .. } => None,
         };
-        self.running = Some(Running { id, what, ballot });
+        self.running = Some(Running {
+            id,
+            what,
+            survey_id,
+        });
     }
 }

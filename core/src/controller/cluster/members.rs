@@ -1,7 +1,9 @@
 //! What the leader knows about each member. This is the leader's own view, and is never replicated.
 
 use crate::controller::Context;
-use crate::{Heartbeat, Member, Millis, Moment, NodeId, Presence, ServerId, ServiceName, Sign};
+use crate::{
+    Heartbeat, InstanceStatus, Member, Millis, Moment, NodeId, Presence, ServerId, ServiceName,
+};
 use std::collections::BTreeMap;
 
 /// What the leader knows about one member, by its latest heartbeat.
@@ -89,9 +91,9 @@ impl Members {
             doubled_at = known.doubled_at;
             other = known.other.filter(|_| same).map(|(it, _)| (it, true));
         }
-        // Sorted for the binary search in `sign`. With thousands of instances, a linear search for each
+        // Sorted for the binary search in `status`. With thousands of instances, a linear search for each
         // takes seconds.
-        beat.signs.sort_by(|a, b| a.service.cmp(&b.service));
+        beat.statuses.sort_by(|a, b| a.service.cmp(&b.service));
         let same = known
             .as_ref()
             .filter(|known| known.beat.heard == beat.heard);
@@ -115,12 +117,12 @@ impl Members {
             doubled_at,
             asked: None,
         };
-        for sign in &next.beat.signs {
+        for status in &next.beat.statuses {
             // The agent cannot see this instance's process, but reports that the instance serves. So it
             // runs.
-            let unseen = sign.presence == Presence::Unknown && sign.report.health.serves();
-            if sign.presence == Presence::Running || unseen {
-                next.alive_at.insert(sign.service.clone(), now);
+            let unseen = status.presence == Presence::Unknown && status.report.health.serves();
+            if status.presence == Presence::Running || unseen {
+                next.alive_at.insert(status.service.clone(), now);
             }
         }
         self.0.insert(member.node, next);
@@ -221,19 +223,19 @@ impl MemberState {
 
     /// When the position of each instance last changed, with the next heartbeat taken into account.
     fn moves(&self, now: Moment, next: &Heartbeat) -> BTreeMap<ServiceName, Moment> {
-        let one = |sign: &Sign| {
-            let before = self.sign(&sign.service);
-            let same = before.is_some_and(|it| it.report.position == sign.report.position);
-            let at = self.moved_at(&sign.service).filter(|_| same);
-            (sign.service.clone(), at.unwrap_or(now))
+        let one = |status: &InstanceStatus| {
+            let before = self.status(&status.service);
+            let same = before.is_some_and(|it| it.report.position == status.report.position);
+            let at = self.moved_at(&status.service).filter(|_| same);
+            (status.service.clone(), at.unwrap_or(now))
         };
-        next.signs.iter().map(one).collect()
+        next.statuses.iter().map(one).collect()
     }
 
-    pub fn sign(&self, service: &ServiceName) -> Option<&Sign> {
-        let signs = &self.beat.signs;
-        let found = signs.binary_search_by(|sign| sign.service.cmp(service));
-        signs.get(found.ok()?)
+    pub fn status(&self, service: &ServiceName) -> Option<&InstanceStatus> {
+        let statuses = &self.beat.statuses;
+        let found = statuses.binary_search_by(|status| status.service.cmp(service));
+        statuses.get(found.ok()?)
     }
 
     /// When the instance's position last changed.

@@ -58,7 +58,7 @@ impl CopiesState {
         for store in ledger.stores() {
             let node = store.node();
             let known = cluster.members.get(node);
-            let told = known.and_then(|known| known.sign(service)?.store.as_ref());
+            let told = known.and_then(|known| known.status(service)?.store.as_ref());
             let lost_at = store.is_lost().then(|| {
                 let since = *self.lost_at.entry(node).or_insert(ctx.now);
                 let record = ctx.state.nodes().get(&node);
@@ -95,16 +95,16 @@ fn change_of(
 ) -> Option<CopiesCommand> {
     let node = ctx.state.nodes().get(&store.node())?;
     let known = cluster.members.get(node.id);
-    let sign = known.and_then(|known| known.sign(service));
-    let told = sign.and_then(|sign| sign.store.as_ref());
+    let status = known.and_then(|known| known.status(service));
+    let told = status.and_then(|status| status.store.as_ref());
     let folder = told.map_or(0, |told| told.folder);
     let member = node.member();
     let silent = is_silent(ctx, cluster, service, node.id);
     if folder != 0 && folder != store.folder() && !silent {
         return Some(CopiesCommand::Renew { member, folder });
     }
-    let gone = sign.is_some_and(|sign| sign.presence == Presence::Exited);
-    let runs = sign.is_some_and(|sign| sign.presence == Presence::Running);
+    let gone = status.is_some_and(|status| status.presence == Presence::Exited);
+    let runs = status.is_some_and(|status| status.presence == Presence::Running);
     match (store.is_lost(), silent || gone) {
         (false, true) => Some(CopiesCommand::Lose { member }),
         (true, false) if runs => Some(CopiesCommand::Regain { member }),

@@ -108,10 +108,10 @@ impl Copies {
 
     /// Takes in a member's reports on its orders.
     pub fn on_heartbeat(&mut self, ctx: Context<'_>, known: &MemberState, effects: &mut Effects) {
-        for sign in &known.beat.signs {
-            if let Some(store) = &sign.store
-                && let Some(ledger) = ctx.state.ledger(&sign.service)
-                && let Some(state) = self.get_mut(&sign.service)
+        for status in &known.beat.statuses {
+            if let Some(store) = &status.store
+                && let Some(ledger) = ctx.state.ledger(&status.service)
+                && let Some(state) = self.get_mut(&status.service)
             {
                 state.hear(ctx, ledger, known.member.node, store, effects);
             }

@@ -11,7 +11,7 @@ use crate::copies::{
     Accepted, Checked, CopiesCommand, CopyState, Ledger, OneCopy, Refusal, Reported,
 };
 use crate::decision::Notice;
-use crate::{Held, Millis, NodeId, OrderKind, OrderProgress, OrderReport, StoreSign};
+use crate::{Held, HolderStatus, Millis, NodeId, OrderKind, OrderProgress, OrderReport};
 
 /// Shortest interval between two log lines about reports without an order, or about failed orders.
 const NOTE_EVERY: Millis = Millis(10_000);
@@ -62,10 +62,10 @@ impl CopiesState {
         ctx: Context<'_>,
         ledger: &Ledger,
         node: NodeId,
-        sign: &StoreSign,
+        status: &HolderStatus,
         effects: &mut Effects,
     ) {
-        for report in &sign.orders {
+        for report in &status.orders {
             let (kind, item) = (report.kind, report.item.clone());
             let key = OrderKey { kind, item };
             let ordered = self.orders.get_mut(node, &key);

@@ -3,7 +3,7 @@
 use super::{View, observed::Observed};
 use crate::decision::{Excluded, Hold, PassedOver};
 use crate::planner::failover::{Candidate, FailoverInput};
-use crate::{Instance, Member, Node, NodeId, PinKind, Presence, Role, Scope, Sign};
+use crate::{Instance, InstanceStatus, Member, Node, NodeId, PinKind, Presence, Role, Scope};
 use std::cmp::Reverse;
 
 /// The input of a failover's choice. Positions come from the answers to the survey, or else from the latest
@@ -74,14 +74,14 @@ fn candidate(
     automatic: bool,
 ) -> Option<Candidate> {
     let (record, instance) = (view.ctx.state.nodes().get(&node)?, view.instance(node)?);
-    let sign = view.sign(node);
+    let status = view.status(node);
     let answer = survey_id.and_then(|id| view.answer(node, id));
     let pledged = answer.is_some_and(|it| it.pledged.0 > 0);
     let reported = match survey_id {
         Some(_) => answer.map(|answer| &answer.position),
-        None => sign.map(|sign| &sign.report.position),
+        None => status.map(|status| &status.report.position),
     };
-    let load = sign.and_then(|sign| sign.report.attributes.get("load")?.parse().ok());
+    let load = status.and_then(|status| status.report.attributes.get("load")?.parse().ok());
     Some(Candidate {
         node,
         name: record.name.clone(),
@@ -90,8 +90,8 @@ fn candidate(
         load: load.unwrap_or(0),
         position: reported.cloned().flatten(),
         answered: reported.is_some() && !pledged,
-        data_intact: sign.is_some_and(|sign| sign.whole),
-        unfit: forbidden(view, record, instance, automatic).or_else(|| unable(sign, pledged)),
+        data_intact: status.is_some_and(|status| status.data_intact),
+        unfit: forbidden(view, record, instance, automatic).or_else(|| unable(status, pledged)),
     })
 }
 
@@ -117,15 +117,15 @@ fn forbidden(
 }
 
 /// Why an instance cannot become primary, by its agent's report.
-fn unable(sign: Option<&Sign>, pledged: bool) -> Option<PassedOver> {
-    let Some(sign) = sign else {
+fn unable(status: Option<&InstanceStatus>, pledged: bool) -> Option<PassedOver> {
+    let Some(status) = status else {
         return Some(PassedOver::Silent);
     };
     if pledged {
         return Some(PassedOver::Pledged);
     }
-    let health = sign.report.health;
-    match sign.presence {
+    let health = status.report.health;
+    match status.presence {
         Presence::Exited => Some(PassedOver::Exited),
         Presence::Unknown => Some(PassedOver::Unobservable),
         Presence::Running => (!health.serves()).then_some(PassedOver::Unhealthy { health }),

@@ -2,7 +2,7 @@
 
 use super::{ServiceState, Stage, View, verdict};
 use crate::{
-    Cause, Directive, Epoch, Fellow, LossPolicy, Member, Millis, NodeId, Presence, Role,
+    Cause, Directive, Epoch, LossPolicy, Member, Millis, NodeId, Pledger, Presence, Role,
     ServiceName, Wanted, decision::SwitchoverStep,
 };
 use std::collections::BTreeMap;
@@ -75,17 +75,21 @@ impl ServiceState {
 }
 
 fn as_primary(view: &View<'_>, detached: Option<NodeId>) -> Wanted {
-    let fellow = |node: NodeId| {
+    let pledger = |node: NodeId| {
         let member = view.ctx.member(node)?;
         let known = view.cluster.members.member(member);
-        let fellow = Fellow {
+        let pledger = Pledger {
             incarnation: member.incarnation,
             instance: view.instance(node)?.endpoint.clone(),
             agent: known.and_then(|known| known.beat.agent.clone()),
         };
-        Some((node, fellow))
+        Some((node, pledger))
     };
-    let members: BTreeMap<_, _> = view.assignment.acknowledgers().filter_map(fellow).collect();
+    let members: BTreeMap<_, _> = view
+        .assignment
+        .acknowledgers()
+        .filter_map(pledger)
+        .collect();
     let detached = detached.filter(|node| members.contains_key(node));
     Wanted::Primary {
         write_acks: view.policy.write_acks,
@@ -101,15 +105,15 @@ fn as_replica(view: &View<'_>, node: NodeId) -> Option<Wanted> {
     let epoch = view.assignment.epoch;
     let primary = view.instance(view.primary_node()?)?;
     let counts = view.assignment.acknowledgers().any(|it| it == node);
-    let sign = view.primary_sign();
-    let permits = sign.is_some_and(|sign| {
-        sign.report.role == Some((Role::Primary, epoch)) && sign.permits.contains(&node)
+    let status = view.primary_status();
+    let permits = status.is_some_and(|status| {
+        status.report.role == Some((Role::Primary, epoch)) && status.permits.contains(&node)
     });
     let own = view.cluster.members.get(node);
-    let own = own.and_then(|known| known.sign(view.name));
-    let follows = own.is_some_and(|sign| sign.report.role == Some((Role::Replica, epoch)));
-    let linked = own.is_some_and(|sign| sign.linked);
-    let exited = sign.is_some_and(|sign| sign.presence == Presence::Exited);
+    let own = own.and_then(|known| known.status(view.name));
+    let follows = own.is_some_and(|status| status.report.role == Some((Role::Replica, epoch)));
+    let linked = own.is_some_and(|status| status.linked);
+    let exited = status.is_some_and(|status| status.presence == Presence::Exited);
     // A restarted primary may have lost data, and its replicas would discard theirs to follow it. But an
     // open link proves that the process lives, even if a second agent reports its exit.
     if exited && !(linked && view.primary().is_some_and(|known| known.is_new(view.ctx))) {

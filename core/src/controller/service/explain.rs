@@ -54,8 +54,8 @@ impl ServiceState {
     /// Says whether another instance could take over. Without this, an operator reads that all is well until
     /// the primary dies.
     fn readiness(&self, view: &View<'_>) -> Hold {
-        let sign = view.primary_sign();
-        if sign.is_none_or(|sign| sign.standing.holds().is_none()) {
+        let status = view.primary_status();
+        if status.is_none_or(|status| status.primary_state.holds().is_none()) {
             return Hold::RoleNotTaken;
         }
         match self.successor(view).map_err(Box::new) {
@@ -151,19 +151,19 @@ fn instance_fact(view: &View<'_>, id: NodeId) -> Fact {
         return Fact::NeverHeard { node };
     };
     let silent = known.silent(view.now);
-    let Some(sign) = known.sign(view.name) else {
+    let Some(status) = known.status(view.name) else {
         return Fact::NotReported { node, silent };
     };
     Fact::Instance {
         node,
         silent,
-        presence: sign.presence,
-        health: sign.report.health,
-        standing: sign.standing,
-        linked: sign.linked,
-        offset: sign.report.position.as_ref().map(|at| at.offset),
-        stalled: sign.stalled,
-        sees_primary: sign.sees_primary,
-        remark: sign.report.note.clone(),
+        presence: status.presence,
+        health: status.report.health,
+        primary_state: status.primary_state,
+        linked: status.linked,
+        offset: status.report.position.as_ref().map(|at| at.offset),
+        stalled: status.stalled,
+        sees_primary: status.sees_primary,
+        remark: status.report.note.clone(),
     }
 }

@@ -92,9 +92,10 @@ impl Failover {
         // to stop yet.
         let known = view.primary().filter(|known| known.is_heard(view.ctx));
         let known = known.filter(|known| known.heard_at >= self.since);
-        let sign = known.and_then(|known| known.sign(view.name));
-        if let Some(sign) = sign.filter(|sign| over && sign.standing.holds().is_none()) {
-            return Some(match sign.presence {
+        let status = known.and_then(|known| known.status(view.name));
+        if let Some(status) = status.filter(|status| over && status.primary_state.holds().is_none())
+        {
+            return Some(match status.presence {
                 Presence::Exited => FenceProof::Exited,
                 Presence::Running | Presence::Unknown => FenceProof::Confirmed,
             });
@@ -207,7 +208,9 @@ impl Survey {
     /// Whether a healthy instance has not answered yet, and may still do so.
     fn expects_late_answer(self, view: &View<'_>) -> bool {
         let is_late = |node| {
-            let healthy = view.sign(node).is_some_and(|it| it.report.health.serves());
+            let healthy = view
+                .status(node)
+                .is_some_and(|it| it.report.health.serves());
             healthy && view.is_running(node) && view.answer(node, self.id).is_none()
         };
         view.now.since(self.since) < NEEDED_ANSWER_WITHIN && view.others().any(is_late)

@@ -62,7 +62,7 @@ impl Membership {
 
     /// A restarted member needs a new goal.
     pub fn on_heartbeat(&mut self, view: &View<'_>, node: NodeId) {
-        if view.sign(node).is_some_and(|sign| !sign.whole) {
+        if view.status(node).is_some_and(|status| !status.data_intact) {
             self.goals.remove(&node);
         }
     }
@@ -111,8 +111,8 @@ impl Membership {
             })
             .filter(|node| view.is_running(*node))
             .filter(|node| {
-                let sign = view.sign(*node);
-                sign.is_some_and(|sign| sign.report.health != Health::Failing)
+                let status = view.status(*node);
+                status.is_some_and(|status| status.report.health != Health::Failing)
             })
             .collect();
         if new.is_empty() {
@@ -145,9 +145,11 @@ impl Membership {
         let waited_for: BTreeSet<NodeId> = syncing.iter().copied().chain(restarted).collect();
         self.goals.retain(|node, _| waited_for.contains(node));
         for node in waited_for {
-            let sign = view.sign(node);
-            let follows = sign.is_some_and(|sign| {
-                sign.linked && sign.whole && sign.report.role == Some((Role::Replica, *epoch))
+            let status = view.status(node);
+            let follows = status.is_some_and(|status| {
+                status.linked
+                    && status.data_intact
+                    && status.report.role == Some((Role::Replica, *epoch))
             });
             let at = follows.then(|| self.next_goal(view, observed, node, latest));
             let Some(at) = at.flatten() else {
@@ -186,13 +188,13 @@ impl Membership {
             None => stated,
         };
         let primary = view.primary()?;
-        let sign = primary.sign(view.name)?;
+        let status = primary.status(view.name)?;
         // If the agent cannot reach the primary's process, this position is old. The primary may have
         // acknowledged more since.
-        if sign.presence != Presence::Running {
+        if status.presence != Presence::Running {
             return None;
         }
-        let permits = &sign.permits;
+        let permits = &status.permits;
         let member = |node: &NodeId| view.assignment.acknowledgers().any(|it| it == *node);
         let alone = !permits.is_empty() && permits.iter().all(member);
         (alone && primary.beat.heard > (view.cluster.term, since)).then_some(at)
@@ -243,7 +245,7 @@ impl Membership {
         if self.detached.replace(lost) != Some(lost) {
             self.detached_at = None;
         }
-        let at_primary = view.sign(primary)?;
+        let at_primary = view.status(primary)?;
         if at_primary.presence != Presence::Running {
             return None;
         }
@@ -300,16 +302,16 @@ impl Retry {
 /// acknowledged. A first synchronisation may take hours, and its agent reports `Starting` meanwhile.
 fn keeps_up(view: &View<'_>, node: NodeId) -> bool {
     let syncing = view.assignment.syncing.contains(&node);
-    view.sign(node)
-        .is_some_and(|sign| match sign.report.health {
-            Health::Healthy | Health::Degraded => sign.linked,
-            Health::Starting => sign.linked || syncing,
+    view.status(node)
+        .is_some_and(|status| match status.report.health {
+            Health::Healthy | Health::Degraded => status.linked,
+            Health::Starting => status.linked || syncing,
             Health::Unknown | Health::Failing => false,
         })
 }
 
 /// Whether an instance has everything up to a position.
 fn has(view: &View<'_>, node: NodeId, goal: &Position) -> bool {
-    let at = view.sign(node).and_then(|it| it.report.position.as_ref());
+    let at = view.status(node).and_then(|it| it.report.position.as_ref());
     at.is_some_and(|at| at.covers(goal))
 }

@@ -1,7 +1,7 @@
 //! What a service remembers of earlier grants and heartbeats.
 
 use super::{View, leases::OutstandingLeases};
-use crate::{Cause, Epoch, Member, Moment, NodeId, Phase, Position, Role, Standing};
+use crate::{Cause, Epoch, Member, Moment, NodeId, Phase, Position, PrimaryState, Role};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Default)]
@@ -32,17 +32,17 @@ impl Observed {
     pub fn on_heartbeat(&mut self, view: &View<'_>, member: Member) {
         self.leases.rejoined(member);
         let known = view.cluster.members.member(member);
-        let Some((known, sign)) = known.zip(known.and_then(|it| it.sign(view.name))) else {
+        let Some((known, status)) = known.zip(known.and_then(|it| it.status(view.name))) else {
             return;
         };
-        if !sign.whole {
+        if !status.data_intact {
             self.restarted.insert(member.node, None);
         }
         let inherited = view.cluster.lease.inherited_until(view.ctx);
         let is_assigned = view.assignment.primary == Some(member);
-        match sign.standing {
-            Standing::Idle(_) if is_assigned && is_adopting(view) => {}
-            Standing::Idle(_) => {
+        match status.primary_state {
+            PrimaryState::Idle(_) if is_assigned && is_adopting(view) => {}
+            PrimaryState::Idle(_) => {
                 // An earlier leader's grant in answer to this heartbeat may still arrive. The member
                 // accepts it until it has heard of this leader.
                 let hears = known.beat.heard.0 >= view.cluster.term;
@@ -52,13 +52,13 @@ impl Observed {
                 let until = until.max(before.unwrap_or_default());
                 self.leases.release(member, until);
             }
-            Standing::Primary(epoch) | Standing::Quiesced(epoch) => {
+            PrimaryState::Primary(epoch) | PrimaryState::Quiesced(epoch) => {
                 self.leases.claims(member, inherited);
                 if is_assigned && epoch == view.assignment.epoch {
                     self.leases.rule_out_unknown();
                     // Until the primary has confirmed, it reports the position that it had as a replica.
-                    let confirmed = sign.report.role == Some((Role::Primary, epoch));
-                    if confirmed && let Some(position) = &sign.report.position {
+                    let confirmed = status.report.role == Some((Role::Primary, epoch));
+                    if confirmed && let Some(position) = &status.report.position {
                         self.last = Some((epoch, position.clone()));
                     }
                 }
@@ -69,8 +69,8 @@ impl Observed {
     /// Notes since when the primary reports that it takes no writes, although this leader may grant it a
     /// lease.
     pub fn note_idle(&mut self, view: &View<'_>) {
-        let sign = view.primary_sign();
-        let idle = sign.is_some_and(|sign| sign.standing.holds().is_none());
+        let status = view.primary_status();
+        let idle = status.is_some_and(|status| status.primary_state.holds().is_none());
         self.idle_since = (idle && view.may_grant()).then(|| self.idle_since.unwrap_or(view.now));
     }
 

@@ -13,7 +13,7 @@ use crate::controller::effects::Effects;
 use crate::decision::{Evidence, Hold, SwitchoverStep};
 use crate::{
     Cause, Completeness, Considered, FenceProof, Member, Millis, Moment, NodeId, Phase, Position,
-    Presence, Standing,
+    Presence, PrimaryState,
 };
 
 /// How long a candidate may take to come close behind the primary. Writes go on during that time.
@@ -82,15 +82,15 @@ impl Switchover {
         if !view.may_grant() {
             return Err(Hold::NoQuorum);
         }
-        let sign = view.primary_sign();
-        let Some(sign) = sign.filter(|sign| sign.standing.holds().is_some()) else {
+        let status = view.primary_status();
+        let Some(status) = status.filter(|status| status.primary_state.holds().is_some()) else {
             let node = view.ctx.name_of(primary.node);
             return Err(Hold::NotServing { service, node });
         };
         let is_stuck = cause == Cause::Stuck;
         let to = candidates::for_switchover(view, to, is_stuck)?;
         // A stuck primary takes no writes. There is nothing to wait for.
-        let (step, budget) = match sign.report.position.as_ref().filter(|_| !is_stuck) {
+        let (step, budget) = match status.report.position.as_ref().filter(|_| !is_stuck) {
             Some(at) => (Step::Approach(Goal::new(at, view.now, effects)), APPROACH),
             None => (Step::Quiesce, view.ctx.automation().switchover),
         };
@@ -110,7 +110,9 @@ impl Switchover {
         if matches!(&self.step, Step::Approach(goal) if goal.is_reached(view, to)) {
             self.quiesce_if_near(view, effects);
         }
-        if let (Step::Quiesce, Some((Standing::Quiesced(_), at))) = (&self.step, self.reply(view)) {
+        if let (Step::Quiesce, Some((PrimaryState::Quiesced(_), at))) =
+            (&self.step, self.reply(view))
+        {
             self.change.base = now;
             self.change.mark(Phase::Detected, now);
             self.step = Step::CatchUp(Goal::new(at, now, effects));
@@ -119,7 +121,7 @@ impl Switchover {
         if matches!(&self.step, Step::CatchUp(goal) if goal.is_reached(view, to)) {
             (self.step, self.since) = (Step::Fence, now);
         }
-        if let (Step::Fence, Some((Standing::Idle(_), at))) = (&self.step, self.reply(view)) {
+        if let (Step::Fence, Some((PrimaryState::Idle(_), at))) = (&self.step, self.reply(view)) {
             self.change.mark(Phase::Fenced, now);
             self.step = Step::Verify(Goal::new(at, now, effects));
         }
@@ -148,8 +150,8 @@ impl Switchover {
                 waited: view.now.since(self.since),
             });
         }
-        let primary = view.sign(from);
-        if primary.is_none_or(|sign| sign.presence == Presence::Exited) {
+        let primary = view.status(from);
+        if primary.is_none_or(|status| status.presence == Presence::Exited) {
             return Err(Hold::WentAway { node: name(from) });
         }
         if !view.is_running(to) {
@@ -164,20 +166,20 @@ impl Switchover {
     /// pause would be too short for that, and the switchover would have stopped writes for nothing.
     fn quiesce_if_near(&mut self, view: &View<'_>, effects: &mut Effects) {
         let (now, pause) = (view.now, view.ctx.automation().switchover);
-        let primary = view.sign(self.change.primary.node);
+        let primary = view.status(self.change.primary.node);
         if now.since(self.since) <= Millis(pause.0 / 2) {
             (self.step, self.since, self.until) = (Step::Quiesce, now, now.after(pause));
-        } else if let Some(at) = primary.and_then(|sign| sign.report.position.as_ref()) {
+        } else if let Some(at) = primary.and_then(|status| status.report.position.as_ref()) {
             (self.step, self.since) = (Step::Approach(Goal::new(at, now, effects)), now);
         }
     }
 
     /// The primary's state and position, if the leader heard them after its latest order.
-    fn reply<'a>(&self, view: &View<'a>) -> Option<(Standing, &'a Position)> {
+    fn reply<'a>(&self, view: &View<'a>) -> Option<(PrimaryState, &'a Position)> {
         let known = view.heard(self.change.primary.node);
         let known = known.filter(|known| known.heard_at >= self.since)?;
-        let sign = known.sign(view.name)?;
-        Some((sign.standing, sign.report.position.as_ref()?))
+        let status = known.status(view.name)?;
+        Some((status.primary_state, status.report.position.as_ref()?))
     }
 
     /// Starts a new survey if the candidate has answered that it is still behind.

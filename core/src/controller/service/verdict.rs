@@ -4,8 +4,8 @@ use super::{View, candidates, observed::Observed};
 use crate::controller::cluster::MemberState;
 use crate::decision::{Evidence, Hold};
 use crate::{
-    Cause, Completeness, FenceProof, Health, LossPolicy, Member, Moment, Position, Presence, Sign,
-    Standing,
+    Cause, Completeness, FenceProof, Health, InstanceStatus, LossPolicy, Member, Moment, Position,
+    Presence, PrimaryState,
 };
 
 /// The leader's judgement on a primary.
@@ -42,13 +42,13 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Verdict {
     let Some(known) = view.primary().filter(|known| known.is_heard(view.ctx)) else {
         return silent(view, observed, primary);
     };
-    let Some(sign) = known.sign(view.name) else {
+    let Some(status) = known.status(view.name) else {
         let (service, node) = (view.name.clone(), view.ctx.name_of(primary.node));
         return Verdict::Watching(Hold::NotReported { service, node });
     };
-    exited(view, observed, known, sign)
-        .or_else(|| stuck(view, primary, sign))
-        .or_else(|| Some(idle(view, observed.idle_since?, known, sign)))
+    exited(view, observed, known, status)
+        .or_else(|| stuck(view, primary, status))
+        .or_else(|| Some(idle(view, observed.idle_since?, known, status)))
         .unwrap_or(Verdict::Fine)
 }
 
@@ -56,7 +56,7 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Verdict {
 fn rebooted(view: &View<'_>, primary: Member) -> Option<Verdict> {
     let current = view.ctx.member(primary.node).filter(|it| *it != primary)?;
     let known = view.heard(primary.node)?;
-    let idle = known.sign(view.name)?.standing.holds().is_none();
+    let idle = known.status(view.name)?.primary_state.holds().is_none();
     Some(Verdict::Failed(Failed {
         cause: Cause::Exited,
         base: known.heard_at,
@@ -74,14 +74,14 @@ fn exited(
     view: &View<'_>,
     observed: &Observed,
     known: &MemberState,
-    sign: &Sign,
+    status: &InstanceStatus,
 ) -> Option<Verdict> {
-    if sign.standing.holds().is_some() {
+    if status.primary_state.holds().is_some() {
         return None;
     }
     let (service, node) = (view.name.clone(), view.ctx.name_of(known.member.node));
-    let evidence = match sign.presence {
-        Presence::Exited if sign.report.health == Health::Failing => {
+    let evidence = match status.presence {
+        Presence::Exited if status.report.health == Health::Failing => {
             // A new agent process may be a stranger that got in while the node's own agent was silent. So
             // the leader believes the linked replicas instead, for the length of the agent's grace.
             let replicas = view.names(view.others().filter(|it| view.is_linked(*it)));
@@ -91,7 +91,7 @@ fn exited(
             Evidence::Exited { service, node }
         }
         Presence::Exited => Evidence::Restarted { service, node },
-        Presence::Running if lost_acked_data(view, observed, sign) => {
+        Presence::Running if lost_acked_data(view, observed, status) => {
             Evidence::MayLackWrites { service, node }
         }
         Presence::Running | Presence::Unknown => return None,
@@ -107,41 +107,41 @@ fn exited(
 
 /// The primary's write makes no progress. If a linked replica still advances, the primary works and only
 /// the probe's own write is stuck.
-fn stuck(view: &View<'_>, primary: Member, sign: &Sign) -> Option<Verdict> {
+fn stuck(view: &View<'_>, primary: Member, status: &InstanceStatus) -> Option<Verdict> {
     let patience = view.ctx.automation().stuck_after;
     let advances = |node| {
         let moved_at = view.heard(node).and_then(|known| known.moved_at(view.name));
         view.is_linked(node) && moved_at.is_some_and(|at| view.now.since(at) < patience)
     };
-    if sign.stalled < patience || view.others().any(advances) {
+    if status.stalled < patience || view.others().any(advances) {
         return None;
     }
-    let micros = sign.stalled.0.saturating_mul(1_000);
+    let micros = status.stalled.0.saturating_mul(1_000);
     Some(Verdict::Failed(Failed {
         cause: Cause::Stuck,
         base: Moment(view.now.0.saturating_sub(micros)),
         fence: None,
         evidence: vec![Evidence::Stalled {
             node: view.ctx.name_of(primary.node),
-            stalled: sign.stalled,
-            remark: sign.report.note.clone(),
+            stalled: status.stalled,
+            remark: status.report.note.clone(),
         }],
     }))
 }
 
 /// The primary is heard but takes no writes. It may be about to take up its role, it may be stuck, or no
 /// grant reaches it.
-fn idle(view: &View<'_>, since: Moment, known: &MemberState, sign: &Sign) -> Verdict {
+fn idle(view: &View<'_>, since: Moment, known: &MemberState, status: &InstanceStatus) -> Verdict {
     let node = view.ctx.name_of(known.member.node);
     let (idle, lease) = (view.now.since(since), view.ctx.primary_lease());
     let (cause, patience) = if view.now.since(known.hears_at) >= lease {
         (Cause::Deaf, lease)
-    } else if sign.presence == Presence::Running && sign.report.health == Health::Starting {
+    } else if status.presence == Presence::Running && status.report.health == Health::Starting {
         return Verdict::Watching(Hold::Starting { node });
     } else {
         (Cause::Stuck, view.ctx.automation().stuck_after.max(lease))
     };
-    if idle < patience || !matches!(sign.standing, Standing::Idle(_)) {
+    if idle < patience || !matches!(status.primary_state, PrimaryState::Idle(_)) {
         return Verdict::Watching(Hold::Idle { node, idle });
     }
     Verdict::Failed(Failed {
@@ -162,7 +162,7 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Verdict {
     if silent < view.ctx.primary_lease() || view.now < observed.leases.until(primary) {
         return Verdict::Watching(Hold::LeaseMayRun { node, silent });
     }
-    if view.others().all(|other| view.sign(other).is_none()) {
+    if view.others().all(|other| view.status(other).is_none()) {
         let service = view.name.clone();
         return Verdict::Watching(Hold::NoOtherAgent { service });
     }
@@ -202,19 +202,21 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Verdict {
 
 /// Whether a restarted primary may lack acknowledged writes. If it was chosen because it held all of them,
 /// the restart may have lost some. Where the policy allows loss, a candidate with more is also a sign.
-fn lost_acked_data(view: &View<'_>, observed: &Observed, sign: &Sign) -> bool {
+fn lost_acked_data(view: &View<'_>, observed: &Observed, status: &InstanceStatus) -> bool {
     let allows_loss = view.policy.loss != LossPolicy::Never;
-    !sign.whole && (was_complete(view) || (allows_loss && others_have_more(view, observed, sign)))
+    !status.data_intact
+        && (was_complete(view) || (allows_loss && others_have_more(view, observed, status)))
 }
 
 /// Whether a restarted primary must not resume its role. To follow it, its replicas would discard the writes
 /// that it lost. Where the policy allows loss, the primary resumes unless a candidate has more.
 pub(super) fn must_not_resume(view: &View<'_>, observed: &Observed) -> bool {
-    let sign = view.primary_sign();
-    let restarted = sign.filter(|sign| !sign.whole && sign.standing.holds().is_none());
-    restarted.is_some_and(|sign| match view.policy.loss {
+    let status = view.primary_status();
+    let restarted =
+        status.filter(|status| !status.data_intact && status.primary_state.holds().is_none());
+    restarted.is_some_and(|status| match view.policy.loss {
         LossPolicy::Never => was_complete(view),
-        LossPolicy::Bounded(_) | LossPolicy::Available => others_have_more(view, observed, sign),
+        LossPolicy::Bounded(_) | LossPolicy::Available => others_have_more(view, observed, status),
     })
 }
 
@@ -228,13 +230,13 @@ fn was_complete(view: &View<'_>) -> bool {
 }
 
 /// Whether a candidate has a later position in the service's history than this instance.
-fn others_have_more(view: &View<'_>, observed: &Observed, sign: &Sign) -> bool {
+fn others_have_more(view: &View<'_>, observed: &Observed, status: &InstanceStatus) -> bool {
     let input = candidates::input(view, observed, None, true);
     let offset = |at: Option<&Position>| {
         let at = at.filter(|at| Some(&at.history) == input.history.as_ref());
         at.map(|at| at.offset)
     };
-    let own = offset(sign.report.position.as_ref());
+    let own = offset(status.report.position.as_ref());
     let mut fit = input.candidates.iter().filter(|it| it.unfit.is_none());
     fit.any(|it| offset(it.position.as_ref()) > own)
 }

@@ -5,8 +5,8 @@ use crate::controller::{
     cluster::{Cluster, MemberState},
 };
 use crate::{
-    Assignment, Instance, Member, Moment, NodeId, NodeName, Policy, Presence, PrimaryPolicy, Role,
-    ServiceName, Sign, Surveyed, limits::CONSIDERED_MAX,
+    Assignment, Instance, InstanceStatus, Member, Moment, NodeId, NodeName, Policy, Presence,
+    PrimaryPolicy, Role, ServiceName, Surveyed, limits::CONSIDERED_MAX,
 };
 
 /// The surroundings of a service with a primary, during one step.
@@ -63,13 +63,13 @@ impl<'a> View<'a> {
     }
 
     /// The assigned primary's latest status, however old.
-    pub fn primary_sign(&self) -> Option<&'a Sign> {
-        self.primary()?.sign(self.name)
+    pub fn primary_status(&self) -> Option<&'a InstanceStatus> {
+        self.primary()?.status(self.name)
     }
 
     /// Whether the primary is heard, and says that it serves in the assignment's epoch.
     pub fn is_confirmed(&self) -> bool {
-        let role = self.primary_sign().and_then(|sign| sign.report.role);
+        let role = self.primary_status().and_then(|status| status.report.role);
         role == Some((Role::Primary, self.assignment.epoch))
             && self.primary().is_some_and(|known| known.is_heard(self.ctx))
     }
@@ -80,33 +80,34 @@ impl<'a> View<'a> {
     }
 
     /// An instance's status, if the leader heard its node within its lease.
-    pub fn sign(&self, node: NodeId) -> Option<&'a Sign> {
-        self.heard(node)?.sign(self.name)
+    pub fn status(&self, node: NodeId) -> Option<&'a InstanceStatus> {
+        self.heard(node)?.status(self.name)
     }
 
     pub fn is_running(&self, node: NodeId) -> bool {
-        self.sign(node).map(|sign| sign.presence) == Some(Presence::Running)
+        self.status(node).map(|status| status.presence) == Some(Presence::Running)
     }
 
     pub fn is_linked(&self, node: NodeId) -> bool {
-        self.sign(node).is_some_and(|sign| sign.linked)
+        self.status(node).is_some_and(|status| status.linked)
     }
 
     /// An instance's answer to its latest survey, which may be an earlier one.
     pub fn latest_answer(&self, node: NodeId) -> Option<&'a Surveyed> {
-        self.sign(node)?.surveyed.as_ref()
+        self.status(node)?.surveyed.as_ref()
     }
 
     /// An instance's answer to this survey.
     pub fn answer(&self, node: NodeId, survey_id: u64) -> Option<&'a Surveyed> {
-        self.latest_answer(node).filter(|it| it.ballot == survey_id)
+        self.latest_answer(node)
+            .filter(|it| it.survey_id == survey_id)
     }
 
     /// The replicas that the primary answers, or those that it does not answer. A receipt may keep the
     /// list, so its length is bounded.
     pub fn witnesses(&self, answered: bool) -> Vec<NodeName> {
         let says =
-            |node: &NodeId| self.sign(*node).and_then(|it| it.sees_primary) == Some(answered);
+            |node: &NodeId| self.status(*node).and_then(|it| it.sees_primary) == Some(answered);
         self.names(self.others().filter(says).take(CONSIDERED_MAX))
     }
 

@@ -4,7 +4,8 @@
 use super::controller::{Bench, answering, beat, idle, is_primary, serving, told};
 use crate::failover::world::{Setup, service};
 use tenure_core::{
-    Command, Epoch, LossPolicy, Millis, NodeId, NodeRef, Note, Sign, Standing, Wanted,
+    Command, Epoch, InstanceStatus, LossPolicy, Millis, NodeId, NodeRef, Note, PrimaryState,
+    Wanted,
     controller::{Input, OperatorRequest},
 };
 
@@ -19,10 +20,10 @@ fn request(to: u64) -> OperatorRequest {
 }
 
 /// An idle instance that knows no epoch yet.
-fn untold() -> Sign {
-    let mut sign = idle();
-    sign.standing = Standing::Idle(Epoch(0));
-    sign
+fn untold() -> InstanceStatus {
+    let mut status = idle();
+    status.primary_state = PrimaryState::Idle(Epoch(0));
+    status
 }
 
 /// A leader that has named n1 as the first primary and granted it a lease.
@@ -46,8 +47,8 @@ fn adopting() -> Bench {
     bench
 }
 
-/// Asks for n2 as primary while n1 keeps reporting `sign`. Returns the time until n2 is promoted.
-fn replaced_after(mut bench: Bench, sign: &Sign) -> Millis {
+/// Asks for n2 as primary while n1 keeps reporting `status`. Returns the time until n2 is promoted.
+fn replaced_after(mut bench: Bench, status: &InstanceStatus) -> Millis {
     let granted = bench.now;
     let before = bench.promotions().len();
     bench.tell(Input::Ask {
@@ -56,12 +57,12 @@ fn replaced_after(mut bench: Bench, sign: &Sign) -> Millis {
     });
     for sequence in (10..400).step_by(2) {
         bench.pass(20);
-        bench.beat(1, beat(7, sequence, (5, sequence), sign.clone()));
+        bench.beat(1, beat(7, sequence, (5, sequence), status.clone()));
         for node in 2..=3 {
             let grant = bench.answer(node, beat(7, sequence, (5, sequence), untold()));
             let mut answer = untold();
-            if let Some(ballot) = told(&grant).0.survey {
-                answer = answering(ballot, 0);
+            if let Some(survey_id) = told(&grant).0.survey {
+                answer = answering(survey_id, 0);
             }
             bench.beat(node, beat(7, sequence + 1, (5, sequence), answer));
         }
@@ -91,8 +92,8 @@ fn an_idle_report_after_serving_proves_a_fence() {
     }
     let grant = bench.answer(1, beat(7, 4, (5, 3), serving(1)));
     assert!(matches!(told(&grant).0.wanted, Wanted::Primary { .. }));
-    let mut sign = idle();
-    sign.standing = Standing::Idle(Epoch(1));
-    let after = replaced_after(bench, &sign);
+    let mut status = idle();
+    status.primary_state = PrimaryState::Idle(Epoch(1));
+    let after = replaced_after(bench, &status);
     assert!(after < Millis(1_000), "it has let go: {after}");
 }

@@ -3,9 +3,9 @@
 use crate::failover::world::{Setup, World, service};
 use std::collections::BTreeSet;
 use tenure_core::{
-    Command, Directive, Endpoint, Epoch, Grant, Health, Heartbeat, Incarnation, LossPolicy, Member,
-    Millis, Moment, NodeId, Note, Outcome, Position, Presence, Report, Role, ServerId, Sign,
-    Standing, Surveyed, Timestamp, Wanted,
+    Command, Directive, Endpoint, Epoch, Grant, Health, Heartbeat, Incarnation, InstanceStatus,
+    LossPolicy, Member, Millis, Moment, NodeId, Note, Outcome, Position, Presence, PrimaryState,
+    Report, Role, ServerId, Surveyed, Timestamp, Wanted,
     controller::{Controller, Input, Output, Site},
 };
 
@@ -155,14 +155,14 @@ pub fn is_primary(grant: &Grant) -> bool {
 }
 
 /// A heartbeat with one sign. `heard` is the term and number of the latest grant received.
-pub fn beat(session: u64, sequence: u64, heard: (u64, u64), sign: Sign) -> Heartbeat {
+pub fn beat(session: u64, sequence: u64, heard: (u64, u64), status: InstanceStatus) -> Heartbeat {
     Heartbeat {
         session,
         sequence,
         heard,
         agent: Some(Endpoint::new("a1:1").expect("it is well-formed")),
         leaving: false,
-        signs: vec![sign],
+        statuses: vec![status],
     }
 }
 
@@ -174,8 +174,8 @@ pub fn position(offset: u64) -> Option<Position> {
 }
 
 /// A running, idle instance.
-pub fn idle() -> Sign {
-    Sign {
+pub fn idle() -> InstanceStatus {
+    InstanceStatus {
         service: service(),
         report: Report {
             health: Health::Healthy,
@@ -183,10 +183,10 @@ pub fn idle() -> Sign {
             ..Report::default()
         },
         presence: Presence::Running,
-        standing: Standing::Idle(Epoch(1)),
+        primary_state: PrimaryState::Idle(Epoch(1)),
         permits: Vec::new(),
         linked: false,
-        whole: true,
+        data_intact: true,
         stalled: Millis(0),
         sees_primary: None,
         surveyed: None,
@@ -196,19 +196,19 @@ pub fn idle() -> Sign {
 }
 
 /// An instance that serves as primary in `epoch`.
-pub fn serving(epoch: u64) -> Sign {
-    let mut sign = idle();
-    sign.standing = Standing::Primary(Epoch(epoch));
-    sign.report.role = Some((Role::Primary, Epoch(epoch)));
-    sign.permits = [2, 3].map(NodeId).into();
-    sign
+pub fn serving(epoch: u64) -> InstanceStatus {
+    let mut status = idle();
+    status.primary_state = PrimaryState::Primary(Epoch(epoch));
+    status.report.role = Some((Role::Primary, Epoch(epoch)));
+    status.permits = [2, 3].map(NodeId).into();
+    status
 }
 
 /// An instance that has answered a survey.
-pub fn answering(ballot: u64, pledged: u64) -> Sign {
-    Sign {
+pub fn answering(survey_id: u64, pledged: u64) -> InstanceStatus {
+    InstanceStatus {
         surveyed: Some(Surveyed {
-            ballot,
+            survey_id,
             position: position(100),
             pledged: Millis(pledged),
         }),

@@ -3,7 +3,7 @@
 use super::member::{Bench, acts, one, other, primary, replica, running, standby, surveyed};
 use tenure_core::{
     Directive, Epoch, Grant, Millis, Presence, Role, Wanted,
-    agent::{Action, Feat, Input, Observation, Observed, Output},
+    agent::{Action, ActionResult, Input, Observation, Observed, Output},
 };
 
 fn serving() -> Bench {
@@ -68,7 +68,7 @@ fn the_longest_pledge_is_the_latest_lease_above_zero() {
 fn a_detached_replica_refuses_pledges_while_any_survey_is_open() {
     let mut bench = Bench::new();
     let (detach, _) = one(&direct(&mut bench, surveyed(1, 9)));
-    bench.acted(detach, Ok(Feat::At(None)));
+    bench.acted(detach, Ok(ActionResult::At(None)));
     let mut measured = replica(1);
     measured.survey = Some(10);
     direct(&mut bench, measured);
@@ -96,7 +96,7 @@ fn new_terms_wait_during_a_switchover() {
     }
     let (action, what) = one(&direct(&mut bench, held));
     assert_eq!(what, Action::Quiesce { lasting });
-    assert_eq!(acts(&bench.acted(action, Ok(Feat::At(None)))), []);
+    assert_eq!(acts(&bench.acted(action, Ok(ActionResult::At(None)))), []);
 }
 
 #[test]
@@ -110,9 +110,9 @@ fn a_primary_reports_its_role_until_the_driver_confirms_the_fence() {
     let mut bench = serving();
     let (fence, _) = one(&direct(&mut bench, standby(1)));
     bench.see(running(1, Observed::Fenced));
-    assert_eq!(bench.sign().report.role, Some((Role::Primary, Epoch(1))));
-    bench.acted(fence, Ok(Feat::At(None)));
-    assert_eq!(bench.sign().report.role, None);
+    assert_eq!(bench.status().report.role, Some((Role::Primary, Epoch(1))));
+    bench.acted(fence, Ok(ActionResult::At(None)));
+    assert_eq!(bench.status().report.role, None);
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn the_start_and_the_end_of_a_stall_are_reported_at_once() {
             stalled: Millis(stalled),
             ..running(1, Observed::Writable)
         });
-        assert_eq!(bench.sign().stalled, Millis(reported));
+        assert_eq!(bench.status().stalled, Millis(reported));
     }
 }
 
@@ -133,7 +133,7 @@ fn a_primary_leaves_once_it_has_a_successor_or_has_exited() {
         let mut bench = serving();
         bench.tell(Input::Leave);
         let (fence, _) = one(&direct(&mut bench, standby(1)));
-        bench.acted(fence, Ok(Feat::At(None)));
+        bench.acted(fence, Ok(ActionResult::At(None)));
         assert!(!bench.out.contains(&Output::Left));
         let out = if exits {
             bench.see(Observation {

@@ -3,7 +3,7 @@
 use super::member::{Bench, acts, one, primary, replica, running};
 use tenure_core::{
     Directive, Endpoint, NodeId, Wanted,
-    agent::{Action, Feat, Observed},
+    agent::{Action, ActionResult, Observed},
 };
 
 fn moved() -> Endpoint {
@@ -20,8 +20,8 @@ fn a_primary_permits_a_replica_again_at_its_new_endpoint() {
     let answers = bench.beats();
     assert_eq!(acts(&bench.granted(answers, directive.clone())), []);
     if let Wanted::Primary { members, .. } = &mut directive.wanted {
-        let fellow = members.get_mut(&NodeId(2)).expect("it is a member");
-        fellow.instance = moved();
+        let pledger = members.get_mut(&NodeId(2)).expect("it is a member");
+        pledger.instance = moved();
     }
     let answers = bench.beats();
     let (_, what) = one(&bench.granted(answers, directive));
@@ -37,7 +37,7 @@ fn a_replica_follows_its_primary_to_a_new_endpoint() {
     let mut bench = Bench::new();
     let answers = bench.beats();
     let (action, _) = one(&bench.granted(answers, replica(1)));
-    bench.acted(action, Ok(Feat::Follows(None)));
+    bench.acted(action, Ok(ActionResult::Follows(None)));
     bench.see(running(1, Observed::Following { linked: true }));
     let answers = bench.beats();
     assert_eq!(acts(&bench.granted(answers, replica(1))), []);

@@ -2,8 +2,8 @@
 
 use super::member::{Bench, acts, directive, one, primary, replica, running, standby};
 use tenure_core::{
-    CopyOrder, Directive, Epoch, Millis, OrderKind, Standing, Wanted,
-    agent::{Action, Feat, Input, Observed, Output},
+    CopyOrder, Directive, Epoch, Millis, OrderKind, PrimaryState, Wanted,
+    agent::{Action, ActionResult, Input, Observed, Output},
     copies::ItemName,
 };
 
@@ -15,7 +15,7 @@ fn a_lease_counts_from_when_the_heartbeat_was_sent() {
     bench.pass(60);
     let begun = bench.granted(answers, primary(1));
     let (action, _) = one(&begun);
-    bench.acted(action, Ok(Feat::Done));
+    bench.acted(action, Ok(ActionResult::Done));
     bench.now = sent.after(Millis(999));
     assert_eq!(bench.believes(), Some(1));
     bench.now = sent.after(Millis(1_000));
@@ -116,9 +116,12 @@ fn a_grant_from_before_an_idle_report_is_void() {
     let (action, what) = one(&fenced);
     assert!(matches!(what, Action::Fence { .. }), "{what:?}");
     let late = bench.grant(holding, primary(1));
-    bench.acted(action, Ok(Feat::At(None)));
+    bench.acted(action, Ok(ActionResult::At(None)));
     bench.see(running(1, Observed::Fenced));
-    assert!(matches!(bench.sign().standing, Standing::Idle(_)));
+    assert!(matches!(
+        bench.status().primary_state,
+        PrimaryState::Idle(_)
+    ));
     let out = bench.tell(tenure_core::agent::Input::Granted(late));
     assert_eq!(acts(&out), []);
     assert_eq!(bench.believes(), None);
@@ -142,7 +145,7 @@ fn an_unused_lease_ends_with_the_next_idle_heartbeat() {
     let out = bench.granted(answers, primary(2));
     assert_eq!(acts(&out), [], "it still follows");
     let idle = bench.beats();
-    let out = bench.acted(follows, Ok(Feat::Follows(None)));
+    let out = bench.acted(follows, Ok(ActionResult::Follows(None)));
     assert_eq!(acts(&out), [], "the leader may have heard that it is idle");
     let out = bench.granted(idle, primary(2));
     assert!(matches!(one(&out).1, Action::Promote { .. }));
@@ -173,7 +176,7 @@ fn the_primary_role_is_saved_before_the_promotion() {
     let answers = bench.beats();
     let out = bench.granted(answers, primary(4));
     let place = |which: fn(&Output) -> bool| out.iter().position(which);
-    let kept = place(|it| matches!(it, Output::Keep(_)));
+    let kept = place(|it| matches!(it, Output::Persist(_)));
     let acted = place(|it| matches!(it, Output::Act { .. }));
     assert!(kept < acted && kept.is_some(), "{out:?}");
     let kept = bench.kept().services.into_values().next().unwrap();
@@ -210,7 +213,7 @@ fn a_replica_that_a_grant_leaves_out_does_not_follow_again() {
         let mut bench = Bench::new();
         let answers = bench.beats();
         let begun = bench.granted(answers, replica(1));
-        bench.acted(one(&begun).0, Ok(Feat::Follows(None)));
+        bench.acted(one(&begun).0, Ok(ActionResult::Follows(None)));
         bench.see(running(1, Observed::Following { linked: true }));
         leave_out(&mut bench, lease);
         let mut out = bench.see(running(1, Observed::Following { linked: false }));
@@ -235,13 +238,16 @@ fn a_primary_that_a_grant_leaves_out_does_not_hold_its_writes_back_again() {
     let held = bench.granted(answers, quiesce);
     let (action, what) = one(&held);
     assert!(matches!(what, Action::Quiesce { .. }), "{what:?}");
-    bench.acted(action, Ok(Feat::At(None)));
+    bench.acted(action, Ok(ActionResult::At(None)));
     leave_out(&mut bench, Millis(1_000));
     let out = bench.pass(500);
     assert_eq!(acts(&out), []);
     assert_eq!(bench.believes(), Some(1));
     bench.beats();
-    assert_eq!(bench.sign().standing, Standing::Primary(Epoch(1)));
+    assert_eq!(
+        bench.status().primary_state,
+        PrimaryState::Primary(Epoch(1))
+    );
 }
 
 /// Otherwise the holder would mistake a later, equal order for done.

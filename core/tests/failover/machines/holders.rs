@@ -6,9 +6,9 @@ use tenure_core::copies::{CopiesCommand, ItemName, Placing, Reported};
 use tenure_core::decision::{Activity, Notice};
 use tenure_core::{
     Attributes, Command, CopiesPolicy, CopyOrder, Endpoint, Envelope, Epoch, Health, Heartbeat,
-    Held, Incarnation, LogIndex, LossPolicy, Member, Millis, Moment, NodeId, NodeName, NodeRef,
-    OrderProgress, OrderReport, Outcome, Policy, Presence, PrimaryPolicy, Report, Role, Scope,
-    ServerId, ServiceName, Sign, Standing, State, StoreSign, Timestamp,
+    Held, HolderStatus, Incarnation, InstanceStatus, LogIndex, LossPolicy, Member, Millis, Moment,
+    NodeId, NodeName, NodeRef, OrderProgress, OrderReport, Outcome, Policy, Presence,
+    PrimaryPolicy, PrimaryState, Report, Role, Scope, ServerId, ServiceName, State, Timestamp,
     controller::{Controller, Input, Output, Site},
     invariants,
 };
@@ -229,7 +229,7 @@ impl Bench {
     }
 
     /// A node's signs for the services that have a primary.
-    fn of_redis(&self, node: u64) -> Vec<Sign> {
+    fn of_redis(&self, node: u64) -> Vec<InstanceStatus> {
         let has = |name: &ServiceName| {
             let mut instances = self.state.instances(name);
             instances.any(|it| it.node == NodeId(node))
@@ -251,7 +251,7 @@ impl Bench {
         orders: Vec<OrderReport>,
     ) -> Vec<CopyOrder> {
         self.sequence += 1;
-        let sign = Sign {
+        let status = InstanceStatus {
             service: service(),
             report: Report {
                 health: Health::Healthy,
@@ -259,21 +259,21 @@ impl Bench {
                 ..Report::default()
             },
             presence,
-            standing: Standing::Idle(Epoch(0)),
+            primary_state: PrimaryState::Idle(Epoch(0)),
             permits: Vec::new(),
             linked: false,
-            whole: true,
+            data_intact: true,
             stalled: Millis(0),
             sees_primary: None,
             surveyed: None,
             returned: None,
-            store: Some(StoreSign {
+            store: Some(HolderStatus {
                 folder: self.folder,
                 orders,
-                ..StoreSign::default()
+                ..HolderStatus::default()
             }),
         };
-        let signs = [sign].into_iter().chain(self.of_redis(node)).collect();
+        let statuses = [status].into_iter().chain(self.of_redis(node)).collect();
         let out = self.tell(Input::Heartbeat {
             via: ServerId(1),
             member: member(node),
@@ -283,7 +283,7 @@ impl Bench {
                 heard: (0, 0),
                 agent: None,
                 leaving: false,
-                signs,
+                statuses,
             },
         });
         let orders = out.into_iter().filter_map(|output| match output {
@@ -329,13 +329,13 @@ impl Bench {
 }
 
 /// The sign of a primary or of its replica.
-fn as_instance(service: ServiceName, primary: bool) -> Sign {
-    let (role, standing) = if primary {
-        (Role::Primary, Standing::Primary(Epoch(1)))
+fn as_instance(service: ServiceName, primary: bool) -> InstanceStatus {
+    let (role, primary_state) = if primary {
+        (Role::Primary, PrimaryState::Primary(Epoch(1)))
     } else {
-        (Role::Replica, Standing::Idle(Epoch(1)))
+        (Role::Replica, PrimaryState::Idle(Epoch(1)))
     };
-    Sign {
+    InstanceStatus {
         service,
         report: Report {
             health: Health::Healthy,
@@ -343,10 +343,10 @@ fn as_instance(service: ServiceName, primary: bool) -> Sign {
             ..Report::default()
         },
         presence: Presence::Running,
-        standing,
+        primary_state,
         permits: Vec::new(),
         linked: !primary,
-        whole: true,
+        data_intact: true,
         stalled: Millis(0),
         sees_primary: None,
         surveyed: None,

@@ -1,7 +1,7 @@
 //! A replica answers the survey late, because its driver still waits for the dead primary.
 
 use super::controller::{answering, beat, idle};
-use super::leader::{ballot, heard, request};
+use super::leader::{heard, request, survey_id};
 
 #[test]
 fn the_leader_waits_three_seconds_for_an_answer_that_the_proof_needs() {
@@ -9,7 +9,7 @@ fn the_leader_waits_three_seconds_for_an_answer_that_the_proof_needs() {
         let mut bench = heard();
         request(&mut bench);
         bench.beat(1, beat(7, 2, (5, 2), idle()));
-        let asked = ballot(&mut bench, 2, 2).unwrap();
+        let asked = survey_id(&mut bench, 2, 2).unwrap();
         for sequence in 3..3 + heartbeats {
             bench.beat(1, beat(7, sequence, (5, 2), idle()));
             bench.beat(2, beat(7, sequence, (5, 2), answering(asked, 0)));

@@ -3,8 +3,8 @@
 use super::controller::{Bench, answering, beat, idle, is_primary, serving, told};
 use crate::failover::world::service;
 use tenure_core::{
-    Command, Epoch, Millis, Moment, NodeId, NodeRef, Note, Position, Presence, Sign, Standing,
-    Wanted,
+    Command, Epoch, InstanceStatus, Millis, Moment, NodeId, NodeRef, Note, Position, Presence,
+    PrimaryState, Wanted,
     controller::{Input, OperatorRequest, Output},
 };
 
@@ -138,7 +138,7 @@ pub fn request(bench: &mut Bench) -> Vec<Output> {
 }
 
 /// The ballot that a node is asked to answer.
-pub fn ballot(bench: &mut Bench, node: u64, sequence: u64) -> Option<u64> {
+pub fn survey_id(bench: &mut Bench, node: u64, sequence: u64) -> Option<u64> {
     let grant = bench.answer(node, beat(7, sequence, (5, 1), idle()));
     told(&grant).0.survey
 }
@@ -151,8 +151,8 @@ pub fn heard() -> Bench {
 fn heard_by(mut bench: Bench) -> Bench {
     bench.pass(20);
     for node in 1..=3 {
-        let sign = if node == 1 { serving(1) } else { idle() };
-        bench.beat(node, beat(7, 1, (5, 1), sign));
+        let status = if node == 1 { serving(1) } else { idle() };
+        bench.beat(node, beat(7, 1, (5, 1), status));
     }
     bench
 }
@@ -163,12 +163,12 @@ fn nobody_is_surveyed_before_the_old_primary_is_fenced() {
     request(&mut bench);
     let grant = bench.answer(1, beat(7, 2, (5, 1), serving(1)));
     assert_eq!(told(&grant).0.wanted, Wanted::Standby);
-    assert_eq!(ballot(&mut bench, 2, 2), None);
+    assert_eq!(survey_id(&mut bench, 2, 2), None);
     bench.pass(500);
     bench.beat(1, beat(7, 3, (5, 1), serving(1)));
-    assert_eq!(ballot(&mut bench, 2, 3), None, "it says that it serves");
+    assert_eq!(survey_id(&mut bench, 2, 3), None, "it says that it serves");
     bench.beat(1, beat(7, 4, (5, 2), idle()));
-    let asked = ballot(&mut bench, 2, 4).unwrap();
+    let asked = survey_id(&mut bench, 2, 4).unwrap();
     assert_eq!(bench.promotions(), [0_u64; 0], "and nobody has answered");
     bench.beat(3, beat(7, 2, (5, 1), answering(asked, 0)));
     bench.beat(2, beat(7, 5, (5, 1), answering(asked, 0)));
@@ -185,9 +185,9 @@ fn an_idle_report_counts_once_the_agent_has_heard_this_leader() {
     }
     request(&mut bench);
     bench.beat(1, beat(7, 1, (4, 99), idle()));
-    assert_eq!(ballot(&mut bench, 2, 2), None);
+    assert_eq!(survey_id(&mut bench, 2, 2), None);
     bench.beat(1, beat(7, 2, (5, 3), idle()));
-    assert!(ballot(&mut bench, 2, 3).is_some());
+    assert!(survey_id(&mut bench, 2, 3).is_some());
 }
 
 #[test]
@@ -198,14 +198,14 @@ fn an_exit_report_counts_once_the_agent_has_heard_this_leader() {
         bench.beat(node, beat(7, 1, (5, 1), idle()));
     }
     let gone = || {
-        let mut sign = idle();
-        sign.presence = Presence::Exited;
-        sign
+        let mut status = idle();
+        status.presence = Presence::Exited;
+        status
     };
     bench.beat(1, beat(7, 1, (4, 99), gone()));
-    assert_eq!(ballot(&mut bench, 2, 2), None);
+    assert_eq!(survey_id(&mut bench, 2, 2), None);
     bench.beat(1, beat(7, 2, (5, 3), gone()));
-    assert!(ballot(&mut bench, 2, 3).is_some());
+    assert!(survey_id(&mut bench, 2, 3).is_some());
 }
 
 #[test]
@@ -213,7 +213,7 @@ fn a_promotion_waits_for_a_pledge_to_expire() {
     let mut bench = heard();
     request(&mut bench);
     bench.beat(1, beat(7, 2, (5, 2), idle()));
-    let asked = ballot(&mut bench, 2, 2).unwrap();
+    let asked = survey_id(&mut bench, 2, 2).unwrap();
     bench.beat(2, beat(7, 3, (5, 2), answering(asked, 400)));
     bench.beat(3, beat(7, 2, (5, 2), answering(asked, 400)));
     bench.pass(100);
@@ -248,7 +248,7 @@ fn a_position_from_before_the_primary_confirmed_is_ignored() {
     }
     request(&mut bench);
     bench.beat(1, beat(7, 3, (5, 3), idle()));
-    let asked = ballot(&mut bench, 2, 3).unwrap();
+    let asked = survey_id(&mut bench, 2, 3).unwrap();
     for (node, history, offset) in [(2, "old", 20), (3, "new", 900)] {
         let mut answer = answering(asked, 0);
         answer.surveyed.as_mut().unwrap().position = at(history, offset);
@@ -262,9 +262,9 @@ fn a_position_from_before_the_primary_confirmed_is_ignored() {
 fn a_replica_follows_only_after_the_primary_has_confirmed_and_permits_it() {
     let mut bench = heard();
     let mut sequence = 1;
-    let mut follows = |bench: &mut Bench, sign: Sign| {
+    let mut follows = |bench: &mut Bench, status: InstanceStatus| {
         sequence += 1;
-        bench.beat(1, beat(7, sequence, (5, 1), sign));
+        bench.beat(1, beat(7, sequence, (5, 1), status));
         let grant = bench.answer(3, beat(7, sequence, (5, 1), idle()));
         matches!(told(&grant).0.wanted, Wanted::Replica { .. })
     };
@@ -284,7 +284,7 @@ fn answers_to_another_survey_are_ignored() {
     let mut bench = heard();
     request(&mut bench);
     bench.beat(1, beat(7, 2, (5, 2), idle()));
-    let asked = ballot(&mut bench, 2, 2).unwrap();
+    let asked = survey_id(&mut bench, 2, 2).unwrap();
     for node in [2, 3] {
         bench.beat(node, beat(7, 3, (5, 2), answering(asked - 1, 0)));
     }
@@ -293,8 +293,8 @@ fn answers_to_another_survey_are_ignored() {
 
 /// A member may still send an answer to an earlier leader's survey. That answer must not match.
 #[test]
-fn two_leaders_never_use_the_same_ballot() {
-    let mut ballots = Vec::new();
+fn two_leaders_never_use_the_same_survey_id() {
+    let mut survey_ids = Vec::new();
     for term in [5, 6] {
         let mut bench = Bench::new();
         bench.tell(Input::Follow);
@@ -309,9 +309,12 @@ fn two_leaders_never_use_the_same_ballot() {
         }
         request(&mut bench);
         bench.beat(1, beat(7, 2, (term, 2), idle()));
-        ballots.push(ballot(&mut bench, 2, 2).unwrap());
+        survey_ids.push(survey_id(&mut bench, 2, 2).unwrap());
     }
-    assert!(ballots[0].abs_diff(ballots[1]) > 1_000_000, "{ballots:?}");
+    assert!(
+        survey_ids[0].abs_diff(survey_ids[1]) > 1_000_000,
+        "{survey_ids:?}"
+    );
 }
 
 #[test]
@@ -337,14 +340,14 @@ fn a_stalled_leader_declares_no_member_dead() {
         bench.tell(Input::Tick);
         for sequence in 2..=11 {
             assert_eq!(
-                ballot(&mut bench, 2, sequence),
+                survey_id(&mut bench, 2, sequence),
                 None,
                 "it has not listened for a lease"
             );
             bench.pass(90);
         }
         bench.pass(200);
-        assert!(ballot(&mut bench, 2, 20).is_some());
+        assert!(survey_id(&mut bench, 2, 20).is_some());
     }
 }
 
@@ -357,6 +360,6 @@ fn no_member_is_declared_lost_while_the_relays_are_down() {
         bench.tell(Input::Quorum(bench.now));
         bench.tell(Input::Tick);
     }
-    assert_eq!(ballot(&mut bench, 2, 2), None);
-    assert!(matches!(serving(1).standing, Standing::Primary(_)));
+    assert_eq!(survey_id(&mut bench, 2, 2), None);
+    assert!(matches!(serving(1).primary_state, PrimaryState::Primary(_)));
 }

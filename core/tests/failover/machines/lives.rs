@@ -12,8 +12,8 @@ fn surveyed() -> (Bench, u64) {
     let mut bench = Bench::new();
     bench.pass(20);
     for node in 1..=3 {
-        let sign = if node == 1 { serving(1) } else { idle() };
-        bench.beat(node, beat(7, 1, (5, 1), sign));
+        let status = if node == 1 { serving(1) } else { idle() };
+        bench.beat(node, beat(7, 1, (5, 1), status));
     }
     let request = OperatorRequest::Failover {
         service: service(),
@@ -25,8 +25,8 @@ fn surveyed() -> (Bench, u64) {
     bench.tell(Input::Ask { ask: 1, request });
     bench.beat(1, beat(7, 2, (5, 2), idle()));
     let grant = bench.answer(2, beat(7, 2, (5, 2), idle()));
-    let ballot = told(&grant).0.survey.expect("it is asked");
-    (bench, ballot)
+    let survey_id = told(&grant).0.survey.expect("it is asked");
+    (bench, survey_id)
 }
 
 fn begins_anew(bench: &mut Bench, node: u64) {
@@ -39,10 +39,10 @@ fn begins_anew(bench: &mut Bench, node: u64) {
 
 #[test]
 fn an_answer_of_an_earlier_incarnation_proves_nothing() {
-    let (mut bench, ballot) = surveyed();
-    bench.beat(2, beat(7, 3, (5, 2), answering(ballot, 0)));
+    let (mut bench, survey_id) = surveyed();
+    bench.beat(2, beat(7, 3, (5, 2), answering(survey_id, 0)));
     begins_anew(&mut bench, 2);
-    bench.beat(3, beat(7, 2, (5, 2), answering(ballot, 0)));
+    bench.beat(3, beat(7, 2, (5, 2), answering(survey_id, 0)));
     assert_eq!(
         bench.promotions(),
         [0_u64; 0],
@@ -52,10 +52,10 @@ fn an_answer_of_an_earlier_incarnation_proves_nothing() {
 
 #[test]
 fn a_heartbeat_of_an_earlier_incarnation_is_ignored() {
-    let (mut bench, ballot) = surveyed();
+    let (mut bench, survey_id) = surveyed();
     begins_anew(&mut bench, 2);
-    let late = beat(7, 3, (5, 2), answering(ballot, 0));
+    let late = beat(7, 3, (5, 2), answering(survey_id, 0));
     assert_eq!(bench.beat(2, late), None);
-    bench.beat(3, beat(7, 2, (5, 2), answering(ballot, 0)));
+    bench.beat(3, beat(7, 2, (5, 2), answering(survey_id, 0)));
     assert_eq!(bench.promotions(), [0_u64; 0]);
 }

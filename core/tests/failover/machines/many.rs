@@ -3,9 +3,9 @@
 use super::member::{SESSION, member, running};
 use std::collections::BTreeMap;
 use tenure_core::{
-    ControlLoss, Directive, Endpoint, Epoch, Fellow, Grant, Health, Incarnation, Millis, Moment,
-    NodeId, ServerId, ServiceName, Wanted,
-    agent::{Action, Agent, Feat, Input, Observed, Output, Start},
+    ControlLoss, Directive, Endpoint, Epoch, Grant, Health, Incarnation, Millis, Moment, NodeId,
+    Pledger, ServerId, ServiceName, Wanted,
+    agent::{Action, ActionResult, Agent, Input, Observed, Output, Start},
 };
 
 fn service(at: usize) -> ServiceName {
@@ -30,7 +30,7 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
     let endpoint = Endpoint::new("other:1").expect("it is well-formed");
     let directive = |at: usize| {
         let wanted = if at < services / 2 {
-            let fellow = Fellow {
+            let pledger = Pledger {
                 incarnation: Incarnation(1),
                 instance: endpoint.clone(),
                 agent: Some(endpoint.clone()),
@@ -38,7 +38,7 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
             Wanted::Primary {
                 write_acks: 1,
                 strict: true,
-                members: BTreeMap::from([(NodeId(2), fellow)]),
+                members: BTreeMap::from([(NodeId(2), pledger)]),
                 detached: [].into(),
             }
         } else {
@@ -97,7 +97,7 @@ fn checking_one_instance_gives_the_same_result_as_checking_all() {
                 Input::Acted {
                     service,
                     action,
-                    result: Ok(Feat::Done),
+                    result: Ok(ActionResult::Done),
                 }
             }
             _ => {
@@ -119,7 +119,7 @@ fn checking_one_instance_gives_the_same_result_as_checking_all() {
             } = output
             {
                 acts.push((service, action));
-            } else if let Output::Beat(beat) = output {
+            } else if let Output::Heartbeat(beat) = output {
                 beaten = beat.sequence;
             }
         }
@@ -147,8 +147,8 @@ fn simultaneous_changes_of_many_instances_share_one_heartbeat() {
     });
     agent.handle_all(now, seen, &mut out);
     let beats = out.iter().filter_map(|output| {
-        if let Output::Beat(beat) = output {
-            Some(beat.signs.len())
+        if let Output::Heartbeat(beat) = output {
+            Some(beat.statuses.len())
         } else {
             None
         }

@@ -2,9 +2,11 @@
 
 use crate::failover::world::service;
 use tenure_core::{
-    ControlLoss, Directive, Endpoint, Epoch, Fellow, Grant, Health, Heartbeat, Incarnation, Member,
-    Millis, Moment, NodeId, PledgeRequest, Presence, ServerId, Sign, Wanted,
-    agent::{Action, Agent, Feat, Input, Kept, Observation, Observed, Output, Start},
+    ControlLoss, Directive, Endpoint, Epoch, Grant, Health, Heartbeat, Incarnation, InstanceStatus,
+    Member, Millis, Moment, NodeId, PledgeRequest, Pledger, Presence, ServerId, Wanted,
+    agent::{
+        Action, ActionResult, Agent, Input, Observation, Observed, Output, PersistentState, Start,
+    },
 };
 
 pub const SESSION: u64 = 7;
@@ -41,18 +43,18 @@ pub struct Bench {
 impl Bench {
     /// An agent on a machine that booted long ago, with a running instance.
     pub fn new() -> Self {
-        Self::with(Some(Kept::default()))
+        Self::with(Some(PersistentState::default()))
     }
 
     /// An agent that starts from the saved state `kept`, with a running instance.
-    pub fn with(kept: Option<Kept>) -> Self {
+    pub fn with(kept: Option<PersistentState>) -> Self {
         let mut bench = Self::blind(kept);
         bench.see(running(1, Observed::Following { linked: false }));
         bench
     }
 
     /// An agent that has not looked at its instance yet.
-    pub fn blind(kept: Option<Kept>) -> Self {
+    pub fn blind(kept: Option<PersistentState>) -> Self {
         let start = Start {
             member: member(),
             session: SESSION,
@@ -78,7 +80,10 @@ impl Bench {
         let mut out = Vec::new();
         self.agent.handle(self.now, input, &mut out);
         self.out.extend(out.iter().cloned());
-        if out.iter().any(|output| matches!(output, Output::Beat(_))) {
+        if out
+            .iter()
+            .any(|output| matches!(output, Output::Heartbeat(_)))
+        {
             self.beaten_at = self.now;
         }
         out
@@ -102,7 +107,7 @@ impl Bench {
     /// The latest heartbeat.
     pub fn beat(&self) -> &Heartbeat {
         let beats = self.out.iter().rev().filter_map(|output| {
-            if let Output::Beat(beat) = output {
+            if let Output::Heartbeat(beat) = output {
                 Some(beat)
             } else {
                 None
@@ -111,8 +116,8 @@ impl Bench {
         beats.into_iter().next().expect("it has beaten")
     }
 
-    pub fn sign(&self) -> &Sign {
-        &self.beat().signs[0]
+    pub fn status(&self) -> &InstanceStatus {
+        &self.beat().statuses[0]
     }
 
     /// Ticks until the next heartbeat, and returns its sequence number.
@@ -148,7 +153,7 @@ impl Bench {
         self.tell(Input::Granted(grant))
     }
 
-    pub fn acted(&mut self, action: u64, result: Result<Feat, String>) -> Vec<Output> {
+    pub fn acted(&mut self, action: u64, result: Result<ActionResult, String>) -> Vec<Output> {
         let service = service();
         self.tell(Input::Acted {
             service,
@@ -163,11 +168,11 @@ impl Bench {
         let begun = self.granted(answers, primary(epoch));
         let (action, what) = one(&begun);
         assert!(matches!(what, Action::Promote { .. }), "{what:?}");
-        let next = self.acted(action, Ok(Feat::Done));
+        let next = self.acted(action, Ok(ActionResult::Done));
         assert_eq!(self.believes(), Some(epoch));
         self.see(running(1, Observed::Writable));
         if let Some((action, Action::Permit { .. })) = acts(&next).pop() {
-            self.acted(action, Ok(Feat::Permits(None)));
+            self.acted(action, Ok(ActionResult::Permits(None)));
         }
     }
 
@@ -177,9 +182,9 @@ impl Bench {
     }
 
     /// The saved state that a restarted agent would find.
-    pub fn kept(&self) -> Kept {
+    pub fn kept(&self) -> PersistentState {
         let kept = self.out.iter().rev().find_map(|output| {
-            if let Output::Keep(kept) = output {
+            if let Output::Persist(kept) = output {
                 Some(kept.clone())
             } else {
                 None
@@ -259,9 +264,9 @@ pub fn standby(epoch: u64) -> Directive {
     directive(epoch, Wanted::Standby)
 }
 
-pub fn surveyed(epoch: u64, ballot: u64) -> Directive {
+pub fn surveyed(epoch: u64, survey_id: u64) -> Directive {
     Directive {
-        survey: Some(ballot),
+        survey: Some(survey_id),
         ..standby(epoch)
     }
 }
@@ -276,18 +281,18 @@ pub fn replica(epoch: u64) -> Directive {
 
 /// A directive to be primary, with nodes 2 and 3 as possible successors.
 pub fn primary(epoch: u64) -> Directive {
-    let fellow = |node: u64| {
-        let fellow = Fellow {
+    let pledger = |node: u64| {
+        let pledger = Pledger {
             incarnation: Incarnation(1),
             instance: endpoint(&format!("n{node}")),
             agent: Some(endpoint(&format!("a{node}"))),
         };
-        (NodeId(node), fellow)
+        (NodeId(node), pledger)
     };
     let wanted = Wanted::Primary {
         write_acks: 1,
         strict: true,
-        members: [2, 3].map(fellow).into(),
+        members: [2, 3].map(pledger).into(),
         detached: [].into(),
     };
     Directive {

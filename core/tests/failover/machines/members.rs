@@ -4,7 +4,7 @@
 use super::controller::{Bench, beat, idle, position, serving};
 use crate::failover::world::service;
 use std::collections::BTreeSet;
-use tenure_core::{Command, Epoch, NodeId, Outcome, Role, Sign, controller::Input};
+use tenure_core::{Command, Epoch, InstanceStatus, NodeId, Outcome, Role, controller::Input};
 
 fn nodes(of: &[u64]) -> BTreeSet<NodeId> {
     of.iter().copied().map(NodeId).collect()
@@ -38,20 +38,20 @@ impl Reckoning {
 
     /// Reports the primary's position, and the replicas that it permits to acknowledge.
     fn primary(&mut self, offset: u64, permits: &[u64]) {
-        let mut sign = serving(1);
-        sign.report.position = position(offset);
-        sign.permits = permits.iter().copied().map(NodeId).collect();
-        self.says(1, sign);
+        let mut status = serving(1);
+        status.report.position = position(offset);
+        status.permits = permits.iter().copied().map(NodeId).collect();
+        self.says(1, status);
     }
 
     fn replica(&mut self, node: u64, offset: u64) {
         self.says(node, following(offset));
     }
 
-    fn says(&mut self, node: u64, sign: Sign) {
+    fn says(&mut self, node: u64, status: InstanceStatus) {
         self.sequence += 1;
         let heard = (5, self.heard);
-        self.bench.beat(node, beat(7, self.sequence, heard, sign));
+        self.bench.beat(node, beat(7, self.sequence, heard, status));
     }
 
     /// Commits the pending proposals. Returns the new `in_sync` and `syncing`, if any.
@@ -72,12 +72,12 @@ impl Reckoning {
     }
 }
 
-fn following(offset: u64) -> Sign {
-    let mut sign = idle();
-    sign.linked = true;
-    sign.report.role = Some((Role::Replica, Epoch(1)));
-    sign.report.position = position(offset);
-    sign
+fn following(offset: u64) -> InstanceStatus {
+    let mut status = idle();
+    status.linked = true;
+    status.report.role = Some((Role::Replica, Epoch(1)));
+    status.report.position = position(offset);
+    status
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn a_restarted_replica_must_reach_a_later_position() {
     // For now, no agent has received a grant.
     of.heard = 0;
     let mut anew = following(40);
-    (anew.whole, anew.linked) = (false, false);
+    (anew.data_intact, anew.linked) = (false, false);
     of.says(3, anew);
     of.primary(90, &[2, 3]);
     // n3 links again, with less than it had acknowledged. The primary's report predates the link.

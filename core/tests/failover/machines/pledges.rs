@@ -3,7 +3,7 @@
 use super::member::{Bench, acts, one, other, primary, replica, running, standby, surveyed};
 use tenure_core::{
     ControlLoss, Incarnation, Member, Millis, NodeId, Wanted,
-    agent::{Action, Feat, Input, Kept, KeptRules, Observed, Output},
+    agent::{Action, ActionResult, Input, Observed, Output, PersistentRules, PersistentState},
 };
 
 /// The pledge requests among the outputs: request id and node.
@@ -114,9 +114,9 @@ fn a_member_without_a_known_agent_prevents_pledges() {
     let answers = bench.beats();
     let mut alone = primary(1);
     if let Wanted::Primary { members, .. } = &mut alone.wanted {
-        let fellow = members.get_mut(&NodeId(3)).unwrap();
-        fellow.agent = None;
-        fellow.incarnation = Incarnation(2);
+        let pledger = members.get_mut(&NodeId(3)).unwrap();
+        pledger.agent = None;
+        pledger.incarnation = Incarnation(2);
     }
     bench.granted(answers, alone);
     let out = bench.pass(1_010);
@@ -130,17 +130,17 @@ fn a_surveyed_member_pledges_nothing_more() {
     let answers = bench.beats();
     bench.granted(answers, replica(1));
     let (action, _) = acts(&bench.out).pop().unwrap();
-    bench.acted(action, Ok(Feat::Follows(None)));
+    bench.acted(action, Ok(ActionResult::Follows(None)));
     bench.see(running(1, Observed::Following { linked: true }));
     assert!(bench.pledges(1));
     let answers = bench.beats();
     let out = bench.granted(answers, surveyed(1, 9));
     let (action, what) = one(&out);
     assert_eq!(what, Action::Detach);
-    bench.acted(action, Ok(Feat::At(None)));
+    bench.acted(action, Ok(ActionResult::At(None)));
     assert!(!bench.pledges(1), "it has said how far it has got");
-    let said = bench.sign().surveyed.clone().unwrap();
-    assert_eq!(said.ballot, 9);
+    let said = bench.status().surveyed.clone().unwrap();
+    assert_eq!(said.survey_id, 9);
     assert!(
         said.pledged > Millis(900),
         "what it had pledged before still holds"
@@ -154,7 +154,7 @@ fn a_surveyed_member_pledges_nothing_more() {
 /// To attach the instance, the driver may discard data. Only the next look shows that.
 #[test]
 fn an_instance_answers_no_survey_before_it_is_looked_at_again() {
-    for attached in [Ok(Feat::Follows(None)), Err("not yet".to_owned())] {
+    for attached in [Ok(ActionResult::Follows(None)), Err("not yet".to_owned())] {
         let mut bench = Bench::new();
         let answers = bench.beats();
         let begun = bench.granted(answers, replica(1));
@@ -167,7 +167,7 @@ fn an_instance_answers_no_survey_before_it_is_looked_at_again() {
         looked.extend(bench.pass(1_000));
         assert_eq!(one(&looked).1, Action::Detach);
         bench.beats();
-        assert!(!bench.sign().whole, "it is another store");
+        assert!(!bench.status().data_intact, "it is another store");
     }
 }
 
@@ -175,13 +175,16 @@ fn an_instance_answers_no_survey_before_it_is_looked_at_again() {
 #[test]
 fn each_survey_is_answered_afresh() {
     let mut bench = Bench::new();
-    for ballot in [9, 11] {
+    for survey_id in [9, 11] {
         let answers = bench.beats();
-        let out = bench.granted(answers, surveyed(1, ballot));
+        let out = bench.granted(answers, surveyed(1, survey_id));
         let (action, what) = one(&out);
         assert_eq!(what, Action::Detach);
-        bench.acted(action, Ok(Feat::At(None)));
-        assert_eq!(bench.sign().surveyed.as_ref().unwrap().ballot, ballot);
+        bench.acted(action, Ok(ActionResult::At(None)));
+        assert_eq!(
+            bench.status().surveyed.as_ref().unwrap().survey_id,
+            survey_id
+        );
     }
 }
 
@@ -218,7 +221,7 @@ fn an_agent_pledges_only_to_the_primary_of_the_latest_directive() {
     let mut bench = Bench::new();
     let answers = bench.beats();
     let (action, _) = one(&bench.granted(answers, replica(4)));
-    bench.acted(action, Ok(Feat::Follows(None)));
+    bench.acted(action, Ok(ActionResult::Follows(None)));
     let stranger = Member {
         node: NodeId(999),
         incarnation: Incarnation(1),
@@ -278,12 +281,12 @@ fn a_restarted_agent_keeps_serving_on_pledges() {
     bench.promoted(1);
     let kept = bench.kept();
     for (control_loss, goes_on) in [(ControlLoss::Pledge, true), (ControlLoss::Fence, false)] {
-        let rules = kept.rules.map(|rules| KeptRules {
+        let rules = kept.rules.map(|rules| PersistentRules {
             control_loss,
             ..rules
         });
         assert!(rules.is_some());
-        let mut next = Bench::blind(Some(Kept {
+        let mut next = Bench::blind(Some(PersistentState {
             rules,
             ..kept.clone()
         }));
@@ -306,9 +309,9 @@ fn a_new_leader_that_has_not_heard_an_agent_yet_does_not_stop_the_primary() {
     let unheard = |incarnation| {
         let mut directive = primary(1);
         if let Wanted::Primary { members, .. } = &mut directive.wanted {
-            let fellow = members.get_mut(&NodeId(3)).unwrap();
-            fellow.agent = None;
-            fellow.incarnation = Incarnation(incarnation);
+            let pledger = members.get_mut(&NodeId(3)).unwrap();
+            pledger.agent = None;
+            pledger.incarnation = Incarnation(incarnation);
         }
         directive
     };
@@ -328,22 +331,22 @@ fn a_new_leader_that_has_not_heard_an_agent_yet_does_not_stop_the_primary() {
 fn only_the_agent_of_a_primary_saves_whom_to_ask_for_pledges() {
     let mut bench = Bench::new();
     bench.promoted(1);
-    assert_eq!(bench.kept().electors.len(), 1);
+    assert_eq!(bench.kept().pledgers.len(), 1);
     let answers = bench.beats();
     let mut alone = primary(1);
     if let Wanted::Primary { members, .. } = &mut alone.wanted {
-        let fellow = members.get_mut(&NodeId(3)).unwrap();
-        fellow.agent = None;
-        fellow.incarnation = Incarnation(2);
+        let pledger = members.get_mut(&NodeId(3)).unwrap();
+        pledger.agent = None;
+        pledger.incarnation = Incarnation(2);
     }
     bench.granted(answers, alone);
-    assert_eq!(bench.kept().electors.len(), 0);
+    assert_eq!(bench.kept().pledgers.len(), 0);
     let answers = bench.beats();
     bench.granted(answers, primary(1));
-    assert_eq!(bench.kept().electors.len(), 1);
+    assert_eq!(bench.kept().pledgers.len(), 1);
     let answers = bench.beats();
     bench.granted(answers, standby(1));
-    assert_eq!(bench.kept().electors.len(), 0);
+    assert_eq!(bench.kept().pledgers.len(), 0);
 }
 
 /// A machine that was just booted does not know what it pledged before.

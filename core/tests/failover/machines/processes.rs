@@ -2,8 +2,8 @@
 
 use super::member::{Bench, acts, one, primary, replica, running, standby};
 use tenure_core::{
-    Directive, Millis, Position, Presence, Role, Standing, Wanted,
-    agent::{Action, Feat, Observation, Observed},
+    Directive, Millis, Position, Presence, PrimaryState, Role, Wanted,
+    agent::{Action, ActionResult, Observation, Observed},
 };
 
 fn gone() -> Observation {
@@ -20,9 +20,9 @@ fn an_exit_is_reported_at_once() {
     let before = bench.beat().sequence;
     bench.see(gone());
     assert_eq!(bench.beat().sequence, before + 1);
-    let sign = bench.sign();
-    assert_eq!(sign.presence, Presence::Exited);
-    assert!(matches!(sign.standing, Standing::Idle(_)));
+    let status = bench.status();
+    assert_eq!(status.presence, Presence::Exited);
+    assert!(matches!(status.primary_state, PrimaryState::Idle(_)));
     assert_eq!(bench.believes(), None);
 }
 
@@ -32,7 +32,7 @@ fn a_restarted_primary_does_not_resume() {
     let mut bench = Bench::new();
     bench.promoted(1);
     bench.see(running(2, Observed::Following { linked: false }));
-    assert_eq!(bench.sign().presence, Presence::Exited);
+    assert_eq!(bench.status().presence, Presence::Exited);
     let answers = bench.beats();
     let out = bench.granted(answers, primary(1));
     assert_eq!(acts(&out), []);
@@ -44,15 +44,15 @@ fn a_restarted_instance_counts_again_once_it_is_linked() {
     let mut bench = Bench::new();
     bench.promoted(1);
     bench.see(running(2, Observed::Following { linked: false }));
-    assert!(!bench.sign().whole);
+    assert!(!bench.status().data_intact);
     let answers = bench.beats();
     let out = bench.granted(answers, replica(2));
     let (action, what) = one(&out);
     assert!(matches!(what, Action::Follow { .. }), "{what:?}");
-    bench.acted(action, Ok(Feat::Follows(None)));
+    bench.acted(action, Ok(ActionResult::Follows(None)));
     bench.see(running(2, Observed::Following { linked: true }));
     bench.beats();
-    assert!(bench.sign().whole && bench.sign().linked);
+    assert!(bench.status().data_intact && bench.status().linked);
 }
 
 /// The grant was for the old process. The leader could not know of the restart.
@@ -78,10 +78,13 @@ fn an_abandoned_promotion_is_followed_by_a_fence() {
     let out = bench.see(running(2, Observed::Following { linked: false }));
     let (_, what) = one(&out);
     assert!(matches!(what, Action::Fence { orderly: false }), "{what:?}");
-    let out = bench.acted(promotes, Ok(Feat::Done));
+    let out = bench.acted(promotes, Ok(ActionResult::Done));
     assert_eq!(acts(&out), []);
-    assert!(!bench.sign().whole, "it was another process that was whole");
-    assert_eq!(bench.sign().report.role, None);
+    assert!(
+        !bench.status().data_intact,
+        "it was another process that was whole"
+    );
+    assert_eq!(bench.status().report.role, None);
 }
 
 #[test]
@@ -112,9 +115,9 @@ fn a_fence_that_fails_is_tried_again_until_it_is_done() {
     }
     assert!((5..20).contains(&tries), "{tries}");
     assert_eq!(bench.believes(), None);
-    let holds = bench.sign().standing;
+    let holds = bench.status().primary_state;
     assert!(
-        matches!(holds, Standing::Primary(_)),
+        matches!(holds, PrimaryState::Primary(_)),
         "it may still take writes: {holds:?}"
     );
 }
@@ -188,7 +191,7 @@ fn a_restarted_agent_gives_the_primary_changed_terms() {
     let (action, write_acks) = promotes(&mut next, by_other_terms()).expect("it is told");
     assert_eq!(write_acks, 2);
     assert_eq!(next.believes(), Some(1), "it serves meanwhile");
-    next.acted(action, Ok(Feat::Done));
+    next.acted(action, Ok(ActionResult::Done));
     assert_eq!(promotes(&mut next, by_other_terms()), None);
 }
 
@@ -227,9 +230,9 @@ fn a_new_primary_does_not_report_its_old_position() {
     let answers = bench.beats();
     let out = bench.granted(answers, primary(1));
     let (promotes, _) = one(&out);
-    assert!(bench.sign().report.position.is_some());
-    bench.acted(promotes, Ok(Feat::Done));
-    let report = &bench.sign().report;
+    assert!(bench.status().report.position.is_some());
+    bench.acted(promotes, Ok(ActionResult::Done));
+    let report = &bench.status().report;
     assert_eq!(report.role.map(|(role, _)| role), Some(Role::Primary));
     assert_eq!(report.position, None);
 }
@@ -307,7 +310,7 @@ fn a_serving_primary_gets_changed_terms() {
         "{what:?}"
     );
     assert_eq!(bench.believes(), Some(1), "it serves meanwhile");
-    bench.acted(action, Ok(Feat::Done));
+    bench.acted(action, Ok(ActionResult::Done));
     let answers = bench.beats();
     assert_eq!(acts(&bench.granted(answers, other)), [], "it is done");
     assert_eq!(bench.believes(), Some(1));

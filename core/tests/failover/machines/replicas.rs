@@ -3,7 +3,7 @@
 use super::controller::{idle, serving};
 use super::scene::{Scene, exited, following, strict, with};
 use crate::promotions::nodes;
-use tenure_core::{Directive, Health, NodeId, Presence, Sign, Wanted};
+use tenure_core::{Directive, Health, InstanceStatus, NodeId, Presence, Wanted};
 
 fn detached(directive: Directive) -> Vec<u64> {
     let Wanted::Primary { detached, .. } = directive.wanted else {
@@ -23,14 +23,14 @@ fn without_n3() -> Scene {
 
 #[test]
 fn a_replica_gets_in_sync_only_with_a_link_and_the_role() {
-    for (sign, linked, counts) in [
+    for (status, linked, counts) in [
         (following(), true, true),
         (following(), false, false),
         (idle(), true, false),
     ] {
         let mut scene = Scene::elected(&strict());
         scene.set_members(&[1, 2], &[3]);
-        scene.says(3, Sign { linked, ..sign });
+        scene.says(3, InstanceStatus { linked, ..status });
         scene.run(100);
         scene.settle();
         let now = scene.bench.state.assignment();
@@ -71,7 +71,7 @@ fn a_dropped_replica_that_was_in_sync_may_sync_again_at_once() {
     let permits = vec![NodeId(2)];
     scene.says(
         1,
-        Sign {
+        InstanceStatus {
             permits,
             ..serving(1)
         },

@@ -5,8 +5,8 @@ use crate::failover::world::{Setup, service};
 use crate::promotions::nodes;
 use std::collections::BTreeMap;
 use tenure_core::{
-    Account, Command, Directive, Epoch, Health, LossPolicy, Millis, Note, Presence, Role, Scope,
-    Sign, Surveyed, Timestamp,
+    Account, Command, Directive, Epoch, Health, InstanceStatus, LossPolicy, Millis, Note, Presence,
+    Role, Scope, Surveyed, Timestamp,
     controller::{Hold, Input, OperatorRequest, Output},
     decision::Activity,
 };
@@ -14,26 +14,26 @@ use tenure_core::{
 pub struct Scene {
     pub bench: Bench,
     /// What each node reports. A node without an entry is silent.
-    pub signs: BTreeMap<u64, Sign>,
+    pub statuses: BTreeMap<u64, InstanceStatus>,
     /// The session of n1.
     pub session: u64,
     sequence: u64,
 }
 
-pub fn following() -> Sign {
-    let mut sign = idle();
-    sign.linked = true;
-    sign.report.role = Some((Role::Replica, Epoch(1)));
-    sign
+pub fn following() -> InstanceStatus {
+    let mut status = idle();
+    status.linked = true;
+    status.report.role = Some((Role::Replica, Epoch(1)));
+    status
 }
 
-pub fn exited() -> Sign {
+pub fn exited() -> InstanceStatus {
     with(idle(), Presence::Exited, Health::Failing)
 }
 
-pub fn with(mut sign: Sign, presence: Presence, health: Health) -> Sign {
-    (sign.presence, sign.report.health) = (presence, health);
-    sign
+pub fn with(mut status: InstanceStatus, presence: Presence, health: Health) -> InstanceStatus {
+    (status.presence, status.report.health) = (presence, health);
+    status
 }
 
 pub fn strict() -> Setup {
@@ -45,7 +45,7 @@ impl Scene {
     pub fn elected(setup: &Setup) -> Self {
         let mut scene = Self {
             bench: Bench::of(setup, Millis(140)),
-            signs: [(1, serving(1)), (2, following()), (3, following())].into(),
+            statuses: [(1, serving(1)), (2, following()), (3, following())].into(),
             session: 7,
             sequence: 0,
         };
@@ -76,12 +76,12 @@ impl Scene {
     }
 
     /// Sends a heartbeat that confirms every grant so far. Returns the node's directive.
-    pub fn says(&mut self, node: u64, sign: Sign) -> Directive {
-        self.signs.insert(node, sign.clone());
+    pub fn says(&mut self, node: u64, status: InstanceStatus) -> Directive {
+        self.statuses.insert(node, status.clone());
         self.sequence += 1;
         let session = if node == 1 { self.session } else { 7 };
         let heard = (5, u64::MAX / 2 + self.sequence);
-        let heartbeat = beat(session, self.sequence, heard, sign);
+        let heartbeat = beat(session, self.sequence, heard, status);
         self.bench.answer(node, heartbeat).directives.remove(0)
     }
 
@@ -92,21 +92,24 @@ impl Scene {
             self.bench.now = self.bench.now.after(Millis(20)).min(end);
             self.bench.quorum();
             self.bench.tell(Input::Tick);
-            for (node, sign) in self.signs.clone() {
-                self.says(node, sign);
+            for (node, status) in self.statuses.clone() {
+                self.says(node, status);
             }
         }
     }
 
     /// Answers the open survey, with pledges that last for `pledged` milliseconds.
     pub fn answer(&mut self, pledged: u64) {
-        for (node, mut sign) in self.signs.clone() {
-            sign.surveyed = self.says(node, sign.clone()).survey.map(|ballot| Surveyed {
-                ballot,
-                position: sign.report.position.clone(),
-                pledged: Millis(pledged),
-            });
-            self.says(node, sign);
+        for (node, mut status) in self.statuses.clone() {
+            status.surveyed = self
+                .says(node, status.clone())
+                .survey
+                .map(|survey_id| Surveyed {
+                    survey_id,
+                    position: status.report.position.clone(),
+                    pledged: Millis(pledged),
+                });
+            self.says(node, status);
         }
     }
 

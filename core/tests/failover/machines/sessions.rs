@@ -3,18 +3,19 @@
 
 use super::controller::{Bench, beat, idle, is_primary, member, serving, told};
 use tenure_core::{
-    Command, Health, Heartbeat, Incarnation, Millis, NodeId, NodeRef, Presence, RejectCode, Sign,
+    Command, Health, Heartbeat, Incarnation, InstanceStatus, Millis, NodeId, NodeRef, Presence,
+    RejectCode,
     controller::{Hearing, Input},
 };
 
 /// The number of a forger's session: larger than any that an honest agent chooses.
 const FORGED: u64 = 1 << 62;
 
-fn gone() -> Sign {
-    let mut sign = idle();
-    sign.presence = Presence::Exited;
-    sign.report.health = Health::Failing;
-    sign
+fn gone() -> InstanceStatus {
+    let mut status = idle();
+    status.presence = Presence::Exited;
+    status.report.health = Health::Failing;
+    status
 }
 
 /// A leader that hears all three; n1 is primary, and its session is 7.
@@ -22,8 +23,8 @@ fn heard() -> Bench {
     let mut bench = Bench::new();
     bench.pass(20);
     for node in 1..=3 {
-        let sign = if node == 1 { serving(1) } else { idle() };
-        bench.beat(node, beat(7, 1, (5, 1), sign));
+        let status = if node == 1 { serving(1) } else { idle() };
+        bench.beat(node, beat(7, 1, (5, 1), status));
     }
     bench
 }
@@ -139,8 +140,8 @@ fn a_new_session_cannot_end_the_lease_of_the_old_session() {
     bench.pass(1_200);
     let mut bench = {
         for node in 1..=3 {
-            let sign = if node == 1 { serving(1) } else { idle() };
-            bench.beat(node, beat(7, 1, (5, 1), sign));
+            let status = if node == 1 { serving(1) } else { idle() };
+            bench.beat(node, beat(7, 1, (5, 1), status));
         }
         bench
     };
@@ -205,8 +206,8 @@ fn a_silent_node_is_named_though_enough_others_are_left() {
     for sequence in 2..=30 {
         bench.pass(100);
         for node in [1, 3] {
-            let sign = if node == 1 { serving(1) } else { idle() };
-            bench.beat(node, beat(7, sequence, (5, 1), sign));
+            let status = if node == 1 { serving(1) } else { idle() };
+            bench.beat(node, beat(7, sequence, (5, 1), status));
         }
     }
     assert_eq!(
@@ -241,9 +242,9 @@ fn a_new_session_is_not_believed_against_the_replicas() {
     let mut bench = Bench::new();
     bench.pass(1_200);
     let linked = || {
-        let mut sign = idle();
-        sign.linked = true;
-        sign
+        let mut status = idle();
+        status.linked = true;
+        status
     };
     bench.beat(1, beat(7, 1, (5, 1), serving(1)));
     let mut asked_at = None;

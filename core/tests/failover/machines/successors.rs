@@ -15,7 +15,7 @@ fn only_the_loss_of_a_node_makes_the_leader_avoid_its_zone() {
         let zones = vec!["a", "a", "b"];
         let mut scene = Scene::steady(&Setup { zones, ..strict() });
         if is_lost {
-            scene.signs.remove(&1);
+            scene.statuses.remove(&1);
             scene.run(1_020);
         } else {
             scene.says(1, exited());
@@ -36,7 +36,7 @@ fn a_failover_that_begins_in_a_storm_loses_nothing() {
         setup.automation.storm_budget = 1;
         let mut scene = Scene::steady(&setup);
         scene.says(4, idle());
-        scene.signs.retain(|node, _| *node <= 2);
+        scene.statuses.retain(|node, _| *node <= 2);
         if rejoins {
             // The silence of an earlier incarnation is no loss.
             scene.bench.commit(join(3, 1));
@@ -52,7 +52,7 @@ fn a_failover_that_begins_in_a_storm_loses_nothing() {
 #[test]
 fn a_lossy_failover_waits_a_heartbeat_and_two_ticks_for_a_storm() {
     let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
-    scene.signs.retain(|node, _| *node == 2);
+    scene.statuses.retain(|node, _| *node == 2);
     scene.run(1_020);
     scene.answer(0);
     scene.run(139);
@@ -76,7 +76,7 @@ fn a_new_leader_takes_the_history_only_from_a_report_as_primary() {
         let mut scene = Scene::elected(&strict());
         let logged = report(service().as_str(), member(1), None, logged.report);
         scene.bench.commit(logged);
-        scene.signs.remove(&1);
+        scene.statuses.remove(&1);
         let mut other = following();
         other.report.position.as_mut().unwrap().history = note("h0");
         scene.says(3, other);
@@ -150,7 +150,7 @@ fn the_primary_stands_by_while_another_member_claims_the_role() {
 fn a_role_of_an_earlier_epoch_does_not_end_the_wait_for_unknown_leases() {
     let mut scene = Scene::elected(&strict());
     scene.bench.commit(set_primary(service().as_str(), 2, 1));
-    scene.signs = [(2, serving(1))].into();
+    scene.statuses = [(2, serving(1))].into();
     scene.run(1_153);
     assert_eq!(scene.says(2, serving(1)).wanted, Wanted::Standby);
     scene.run(1);

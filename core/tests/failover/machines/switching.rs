@@ -3,8 +3,8 @@
 use super::controller::{Bench, answering, beat, idle, position, serving, told};
 use crate::failover::world::service;
 use tenure_core::{
-    Command, Completeness, Epoch, Millis, NodeId, NodeRef, Note, Role, Sign, Standing, Surveyed,
-    Wanted,
+    Command, Completeness, Epoch, InstanceStatus, Millis, NodeId, NodeRef, Note, PrimaryState,
+    Role, Surveyed, Wanted,
     controller::{Hold, HoldCode, Input, OperatorRequest, Output},
     decision::SwitchoverStep,
 };
@@ -31,7 +31,7 @@ impl Move {
             sequence: 0,
         };
         of.bench.pass(20);
-        of.from(Standing::Primary(Epoch(1)), 90);
+        of.from(PrimaryState::Primary(Epoch(1)), 90);
         of.to(90, None);
         of.bench.tell(Input::Ask {
             ask: 1,
@@ -57,26 +57,26 @@ impl Move {
 
     /// Sends the old primary's heartbeat. Returns whether it should serve, and whether it should
     /// pause writes.
-    fn from(&mut self, standing: Standing, offset: u64) -> (bool, bool) {
+    fn from(&mut self, primary_state: PrimaryState, offset: u64) -> (bool, bool) {
         self.sequence += 1;
-        let mut sign = serving(1);
-        sign.standing = standing;
-        sign.report.position = position(offset);
-        let grant = self.bench.answer(1, beat(7, self.sequence, (5, 1), sign));
+        let mut status = serving(1);
+        status.primary_state = primary_state;
+        status.report.position = position(offset);
+        let grant = self.bench.answer(1, beat(7, self.sequence, (5, 1), status));
         let directive = told(&grant).0;
         let serves = matches!(directive.wanted, Wanted::Primary { .. });
         (serves, directive.quiesce.is_some())
     }
 
-    /// Sends the candidate's heartbeat, with an answer to `ballot`. Returns the next ballot.
-    fn to(&mut self, offset: u64, ballot: Option<u64>) -> Option<u64> {
+    /// Sends the candidate's heartbeat, with an answer to `survey_id`. Returns the next ballot.
+    fn to(&mut self, offset: u64, survey_id: Option<u64>) -> Option<u64> {
         self.sequence += 1;
-        let mut sign = following(offset);
-        sign.surveyed = ballot.map(|ballot| Surveyed {
+        let mut status = following(offset);
+        status.surveyed = survey_id.map(|survey_id| Surveyed {
             position: position(offset),
-            ..answering(ballot, 0).surveyed.expect("it answers")
+            ..answering(survey_id, 0).surveyed.expect("it answers")
         });
-        let grant = self.bench.answer(2, beat(7, self.sequence, (5, 1), sign));
+        let grant = self.bench.answer(2, beat(7, self.sequence, (5, 1), status));
         told(&grant).0.survey
     }
 }
@@ -92,17 +92,17 @@ fn refusal(out: &[Output]) -> Option<Hold> {
     })
 }
 
-fn following(offset: u64) -> Sign {
-    let mut sign = idle();
-    sign.linked = true;
-    sign.report.role = Some((Role::Replica, Epoch(1)));
-    sign.report.position = position(offset);
-    sign
+fn following(offset: u64) -> InstanceStatus {
+    let mut status = idle();
+    status.linked = true;
+    status.report.role = Some((Role::Replica, Epoch(1)));
+    status.report.position = position(offset);
+    status
 }
 
-const HOLDS: Standing = Standing::Primary(Epoch(1));
-const HELD_BACK: Standing = Standing::Quiesced(Epoch(1));
-const FENCED: Standing = Standing::Idle(Epoch(1));
+const HOLDS: PrimaryState = PrimaryState::Primary(Epoch(1));
+const HELD_BACK: PrimaryState = PrimaryState::Quiesced(Epoch(1));
+const FENCED: PrimaryState = PrimaryState::Idle(Epoch(1));
 
 #[test]
 fn the_steps_of_a_switchover_wait_for_one_another() {

@@ -4,7 +4,7 @@ use super::controller::{idle, member, position, serving};
 use super::scene::{Scene, exited, following, strict, with};
 use crate::failover::world::Setup;
 use tenure_core::{
-    Cause, FenceProof, Health, LossPolicy, Millis, Presence, ServerId, Sign, Wanted,
+    Cause, FenceProof, Health, InstanceStatus, LossPolicy, Millis, Presence, ServerId, Wanted,
     controller::{Hold, Input},
     decision::Activity,
 };
@@ -20,15 +20,15 @@ fn is_due_after(scene: &mut Scene, span: u64, cause: Cause) {
 #[test]
 fn a_silent_primary_fails_after_its_lease() {
     let mut scene = Scene::steady(&strict());
-    scene.signs.remove(&1);
+    scene.statuses.remove(&1);
     is_due_after(&mut scene, 1_012, Cause::NodeLost);
 }
 
 #[test]
 fn a_primary_that_answers_its_replicas_fails_after_the_grace_of_its_agent() {
     let mut scene = Scene::steady(&strict());
-    scene.signs.remove(&1);
-    scene.signs.get_mut(&2).unwrap().sees_primary = Some(true);
+    scene.statuses.remove(&1);
+    scene.statuses.get_mut(&2).unwrap().sees_primary = Some(true);
     scene.run(9_999);
     assert!(matches!(scene.after(0), Err(Hold::AgentSilent { .. })));
     scene.run(1);
@@ -38,7 +38,7 @@ fn a_primary_that_answers_its_replicas_fails_after_the_grace_of_its_agent() {
 #[test]
 fn a_new_leader_waits_for_the_inherited_lease_of_a_silent_primary() {
     let mut scene = Scene::elected(&strict());
-    scene.signs.remove(&1);
+    scene.statuses.remove(&1);
     // The Raft lease and the lease, with drift and rounding.
     is_due_after(&mut scene, 1_154, Cause::NodeLost);
 }
@@ -46,7 +46,7 @@ fn a_new_leader_waits_for_the_inherited_lease_of_a_silent_primary() {
 #[test]
 fn a_long_stall_of_the_leader_restarts_the_count_of_a_silence() {
     let mut scene = Scene::steady(&strict());
-    scene.signs.remove(&1);
+    scene.statuses.remove(&1);
     scene.run(900);
     scene.bench.now = scene.bench.now.after(Millis(1_500));
     scene.bench.quorum();
@@ -91,7 +91,7 @@ fn an_idle_primary_is_stuck_unless_its_process_is_starting() {
 #[test]
 fn the_failover_of_an_idle_primary_needs_no_dry_run() {
     let mut scene = Scene::steady(&strict());
-    scene.signs.remove(&3);
+    scene.statuses.remove(&3);
     scene.says(1, idle());
     scene.run(2_000);
     assert!(matches!(scene.after(0), Ok(Activity::Surveying { .. })));
@@ -103,7 +103,7 @@ fn stalled() -> Scene {
     scene.run(20);
     scene.says(
         1,
-        Sign {
+        InstanceStatus {
             stalled: Millis(2_000),
             ..serving(1)
         },
@@ -132,20 +132,20 @@ fn a_pause_does_not_use_up_the_switchover_of_a_stuck_primary() {
     assert!(matches!(scene.after(0), Ok(Activity::Switchover { .. })));
 }
 
-/// A new agent process on n1 reports `sign`.
-fn succeeded(sign: Sign) -> Scene {
+/// A new agent process on n1 reports `status`.
+fn succeeded(status: InstanceStatus) -> Scene {
     let mut scene = Scene::steady(&strict());
     let (member, session) = (member(1), scene.session);
     scene.bench.tell(Input::SessionEnded { member, session });
     scene.session += 1;
-    scene.says(1, sign);
+    scene.says(1, status);
     scene
 }
 
 #[test]
 fn linked_replicas_outweigh_a_new_agents_report_of_an_exit_for_the_grace() {
     let mut scene = succeeded(exited());
-    let unlinked = Sign {
+    let unlinked = InstanceStatus {
         linked: false,
         ..following()
     };
@@ -169,7 +169,7 @@ fn a_restarted_primary_fails_at_once_if_a_replica_has_more() {
     for (offset, fails) in [(99, true), (100, false)] {
         let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
         let mut restarted = idle();
-        (restarted.whole, restarted.report.position) = (false, position(offset));
+        (restarted.data_intact, restarted.report.position) = (false, position(offset));
         scene.says(1, restarted);
         assert_eq!(scene.after(0).is_ok(), fails, "{offset}");
         if fails {

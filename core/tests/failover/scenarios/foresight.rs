@@ -4,7 +4,7 @@ use super::{done, note, pin, world};
 use crate::failover::world::World;
 use crate::fixture::node_name;
 use tenure_core::{
-    Cause, Command, Epoch, Health, LossPolicy, Millis, NodeId, PinKind, Scope, Standing,
+    Cause, Command, Epoch, Health, LossPolicy, Millis, NodeId, PinKind, PrimaryState, Scope,
     controller::HoldCode,
     decision::{Activity, Fact, Hold, SwitchoverStep},
 };
@@ -110,7 +110,7 @@ fn an_explanation_lists_its_facts() {
             fact,
             Fact::Instance {
                 health: Health::Healthy,
-                standing: Standing::Idle(_),
+                primary_state: PrimaryState::Idle(_),
                 linked: true,
                 offset: Some(_),
                 ..

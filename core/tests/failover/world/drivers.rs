@@ -5,7 +5,7 @@ use crate::failover::store::{Process, Store, compare};
 use std::rc::Rc;
 use tenure_core::{
     Endpoint, Millis, Moment, NodeId, Note, ServiceName,
-    agent::{Action, Feat, Input},
+    agent::{Action, ActionResult, Input},
 };
 
 /// How often a driver observes its store.
@@ -225,11 +225,13 @@ impl World {
         node: u64,
         service: usize,
         what: &Action,
-    ) -> Option<Result<Feat, String>> {
+    ) -> Option<Result<ActionResult, String>> {
         let (now, next) = (self.now, self.next_history);
         self.next_history += 1;
         let answered = match what {
-            Action::Probe { primary } => Some(Ok(Feat::Sees(self.sees(node, primary, service)))),
+            Action::Probe { primary } => {
+                Some(Ok(ActionResult::Sees(self.sees(node, primary, service))))
+            }
             Action::Follow { primary, .. } => self.follow(node, service, node_of(primary)),
             Action::Detach => {
                 self.last_word(node, service);
@@ -271,7 +273,7 @@ impl World {
         node: u64,
         service: usize,
         primary: NodeId,
-    ) -> Option<Result<Feat, String>> {
+    ) -> Option<Result<ActionResult, String>> {
         let theirs = self.store_of(primary.0, service).cloned();
         let store = self.store_at(node, service);
         match store.process {
@@ -283,7 +285,7 @@ impl World {
             .filter(|_| store.writable)
             .map(|theirs| (compare(store, &theirs), Note::default()));
         store.follow(primary);
-        Some(Ok(Feat::Follows(rejoin)))
+        Some(Ok(ActionResult::Follows(rejoin)))
     }
 
     /// Detaches the replicas that are not permitted, so that they stop acknowledging.

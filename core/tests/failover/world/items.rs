@@ -8,7 +8,7 @@ use super::{Place, World};
 use crate::failover::store::Process;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
-    CopyOrder, Held, Moment, NodeId, OrderKind, OrderProgress, OrderReport, Outcome, StoreSign,
+    CopyOrder, Held, HolderStatus, Moment, NodeId, OrderKind, OrderProgress, OrderReport, Outcome,
     agent::Input,
     copies::{Checksum, CopiesCommand, Item, ItemName, Ledger, RebalanceStep, Reported, Stage},
 };
@@ -189,10 +189,10 @@ impl World {
                 progress: progress.unwrap_or(OrderProgress::Waiting),
             }
         };
-        let store = StoreSign {
+        let store = HolderStatus {
             folder: shelf.folder,
             orders: shelf.orders.iter().map(report).collect(),
-            ..StoreSign::default()
+            ..HolderStatus::default()
         };
         self.tell_agent(node, Input::Stored { service, store });
     }

@@ -184,7 +184,7 @@ impl World {
             Event::Settled { server, term } => self.settled(server, term),
             Event::ServerWakes(server) => self.server_wakes(server),
             Event::Quorum { server, term, sent } => self.quorum(server, term, sent),
-            Event::Beat {
+            Event::Heartbeat {
                 server,
                 member,
                 beat,

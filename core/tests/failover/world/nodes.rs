@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, rc::Rc};
 use tenure_core::{
     Command, Endpoint, Incarnation, Member, Millis, Moment, NodeId, NodeRef, Outcome,
     PledgeRequest, ServiceName,
-    agent::{Agent, Input, Kept, Output, Start},
+    agent::{Agent, Input, Output, PersistentState, Start},
 };
 
 #[derive(Clone)]
@@ -15,7 +15,7 @@ pub struct Node {
     /// The agent's session. Events for an earlier session are dropped.
     pub session: u64,
     /// The saved state that a restarted agent finds. A reboot clears it.
-    pub kept: Option<Kept>,
+    pub kept: Option<PersistentState>,
     /// By the index of the service.
     pub stores: Vec<Option<Store>>,
     pub stalled_until: Moment,
@@ -42,7 +42,7 @@ impl Node {
         Self {
             agent: None,
             session: 0,
-            kept: Some(Kept::default()),
+            kept: Some(PersistentState::default()),
             stores: vec![None; services],
             stalled_until: Moment(0),
             drift: 0,
@@ -211,11 +211,11 @@ impl World {
 
     fn carry_out(&mut self, id: u64, output: Output) {
         match output {
-            Output::Beat(beat) => {
+            Output::Heartbeat(beat) => {
                 let (member, beat) = (self.member(id), Rc::new(beat));
                 for server in 1..=3 {
                     let beat = beat.clone();
-                    let event = Event::Beat {
+                    let event = Event::Heartbeat {
                         server,
                         member,
                         beat,
@@ -259,7 +259,7 @@ impl World {
                 };
                 self.hop(Place::Node(id), Place::Node(to), event);
             }
-            Output::Keep(kept) => self.node_mut(id).kept = Some(kept),
+            Output::Persist(kept) => self.node_mut(id).kept = Some(kept),
             Output::Left => self.note(&format!("n{id} left")),
         }
     }

@@ -27,7 +27,7 @@ pub enum Event {
         term: u64,
         sent: Moment,
     },
-    Beat {
+    Heartbeat {
         server: u64,
         member: Member,
         beat: Rc<Heartbeat>,

@@ -3,9 +3,9 @@
 use super::{Event, World};
 use std::rc::Rc;
 use tenure_core::{
-    Command, Epoch, Grant, Health, Heartbeat, Incarnation, Member, Millis, Moment, NodeId, NodeRef,
-    PledgeRequest, Presence, Report, Role, Sign, Standing, State, agent::Input as AgentInput,
-    controller::Input,
+    Command, Epoch, Grant, Health, Heartbeat, Incarnation, InstanceStatus, Member, Millis, Moment,
+    NodeId, NodeRef, PledgeRequest, Presence, PrimaryState, Report, Role, State,
+    agent::Input as AgentInput, controller::Input,
 };
 
 /// After this long without a heartbeat, a server lets another process speak for a member.
@@ -189,7 +189,7 @@ impl World {
     fn forged(&mut self, session: u64) -> Heartbeat {
         let epoch = Epoch(self.epoch());
         let gone = self.dice.percent(50);
-        let signs = self.services.iter().map(|service| Sign {
+        let statuses = self.services.iter().map(|service| InstanceStatus {
             service: service.clone(),
             report: Report {
                 health: if gone {
@@ -205,14 +205,14 @@ impl World {
             } else {
                 Presence::Running
             },
-            standing: if gone {
-                Standing::Idle(epoch)
+            primary_state: if gone {
+                PrimaryState::Idle(epoch)
             } else {
-                Standing::Primary(epoch)
+                PrimaryState::Primary(epoch)
             },
             permits: Vec::new(),
             linked: false,
-            whole: true,
+            data_intact: true,
             stalled: Millis(0),
             sees_primary: None,
             surveyed: None,
@@ -225,7 +225,7 @@ impl World {
             heard: (0, 0),
             agent: None,
             leaving: false,
-            signs: signs.collect(),
+            statuses: statuses.collect(),
         }
     }
 

@@ -4,7 +4,7 @@ use super::World;
 use std::fmt::Write as _;
 use tenure_core::{
     Command, Epoch, Moment, Outcome, Receipt, Role,
-    agent::{Action, Feat},
+    agent::{Action, ActionResult},
 };
 
 /// One line. Consecutive equal lines of one actor are merged.
@@ -76,7 +76,7 @@ impl World {
         &mut self,
         node: u64,
         action: &Action,
-        result: Option<&Result<Feat, String>>,
+        result: Option<&Result<ActionResult, String>>,
     ) {
         // Leave out the routine actions that every primary gets all the time.
         let is_routine = matches!(action, Action::Measure | Action::Permit { .. });
@@ -86,12 +86,19 @@ impl World {
         let came = match result {
             None => "no answer".to_owned(),
             Some(Err(why)) => format!("fails: {why}"),
-            Some(Ok(Feat::At(Some(at)))) => format!("at {}:{}", at.history, at.offset),
-            Some(Ok(Feat::Follows(Some((rejoin, _))))) => format!("its own data are {rejoin}"),
-            Some(Ok(Feat::Sees(sees))) => if *sees { "it answers" } else { "no answer" }.to_owned(),
-            Some(Ok(Feat::Done | Feat::At(None) | Feat::Follows(None) | Feat::Permits(_))) => {
-                "done".to_owned()
+            Some(Ok(ActionResult::At(Some(at)))) => format!("at {}:{}", at.history, at.offset),
+            Some(Ok(ActionResult::Follows(Some((rejoin, _))))) => {
+                format!("its own data are {rejoin}")
             }
+            Some(Ok(ActionResult::Sees(sees))) => {
+                if *sees { "it answers" } else { "no answer" }.to_owned()
+            }
+            Some(Ok(
+                ActionResult::Done
+                | ActionResult::At(None)
+                | ActionResult::Follows(None)
+                | ActionResult::Permits(_),
+            )) => "done".to_owned(),
         };
         self.tell(&format!("n{node}"), &format!("{}: {came}", words(action)));
     }

@@ -11,18 +11,24 @@ use tenure_core::{ControlLoss, Directive, Heartbeat};
 #[test]
 fn bad_heartbeats_are_refused_with_the_field() {
     let plain = Heartbeat {
-        signs: vec![quiet()],
+        statuses: vec![quiet()],
         ..beat()
     };
     refused::<v1::Heartbeat, _>(
         &plain,
         vec![
             (|beat| beat.agent = "nowhere".to_owned(), "agent"),
-            (|beat| beat.signs = times(&beat.signs, 2), "signs[1]"),
-            (|beat| beat.signs = times(&beat.signs, 10_001), "signs"),
             (
-                |beat| beat.signs[0].service = "A".to_owned(),
-                "signs[0].service",
+                |beat| beat.statuses = times(&beat.statuses, 2),
+                "statuses[1]",
+            ),
+            (
+                |beat| beat.statuses = times(&beat.statuses, 10_001),
+                "statuses",
+            ),
+            (
+                |beat| beat.statuses[0].service = "A".to_owned(),
+                "statuses[0].service",
             ),
         ],
     );
@@ -30,27 +36,27 @@ fn bad_heartbeats_are_refused_with_the_field() {
 
 #[test]
 fn bad_signs_are_refused_with_the_field() {
-    refused::<v1::Sign, _>(
+    refused::<v1::InstanceStatus, _>(
         &telling(),
         vec![
-            (|sign| sign.service.clear(), "service"),
-            (|sign| sign.report = None, "report"),
+            (|status| status.service.clear(), "service"),
+            (|status| status.report = None, "report"),
             (
-                |sign| sign.report = Some(worse(v1::Report::default())),
+                |status| status.report = Some(worse(v1::Report::default())),
                 "report.health",
             ),
-            (|sign| sign.presence = 0, "presence"),
-            (|sign| sign.presence = 4, "presence"),
-            (|sign| sign.standing = None, "standing"),
+            (|status| status.presence = 0, "presence"),
+            (|status| status.presence = 4, "presence"),
+            (|status| status.primary_state = None, "primary_state"),
             (
-                |sign| sign.standing = Some(v1::Standing { kind: None }),
-                "standing.kind",
+                |status| status.primary_state = Some(v1::PrimaryState { kind: None }),
+                "primary_state.kind",
             ),
-            (|sign| sign.permits = vec![1, 2, 0], "permits[2]"),
-            (|sign| sign.permits = vec![1; 1_025], "permits"),
+            (|status| status.permits = vec![1, 2, 0], "permits[2]"),
+            (|status| status.permits = vec![1; 1_025], "permits"),
             (
-                |sign| {
-                    sign.surveyed = Some(v1::Surveyed {
+                |status| {
+                    status.surveyed = Some(v1::Surveyed {
                         position: Some(v1::Position {
                             history: "\u{7}".to_owned(),
                             offset: 1,
@@ -61,12 +67,12 @@ fn bad_signs_are_refused_with_the_field() {
                 "surveyed.position.history",
             ),
             (
-                |sign| sign.returned = Some(v1::Returned::default()),
+                |status| status.returned = Some(v1::Returned::default()),
                 "returned.rejoin",
             ),
             (
-                |sign| {
-                    sign.returned = Some(v1::Returned {
+                |status| {
+                    status.returned = Some(v1::Returned {
                         tail: "x".repeat(513),
                         rejoin: v1::Rejoin::Ahead.into(),
                         epoch: 1,
@@ -118,10 +124,10 @@ fn bad_grants_are_refused_with_the_field() {
     );
 }
 
-type Fellows = Vec<v1::directive::Fellow>;
+type Pledgers = Vec<v1::directive::Pledger>;
 
 fn primary(change: fn(&mut v1::directive::Primary)) -> v1::directive::Wanted {
-    let fellow = |node| v1::directive::Fellow {
+    let pledger = |node| v1::directive::Pledger {
         node,
         incarnation: 1,
         instance: "a:1".to_owned(),
@@ -130,7 +136,7 @@ fn primary(change: fn(&mut v1::directive::Primary)) -> v1::directive::Wanted {
     let mut primary = v1::directive::Primary {
         write_acks: 1,
         strict: true,
-        members: (8..=9).map(fellow).collect::<Fellows>(),
+        members: (8..=9).map(pledger).collect::<Pledgers>(),
         detached: vec![9],
     };
     change(&mut primary);

@@ -6,10 +6,10 @@ use super::{
 };
 use crate::v1;
 use tenure_core::{
-    ControlLoss, CopyOrder, Directive, Endpoint, Epoch, Fellow, Grant, Heartbeat, Held,
-    Incarnation, Millis, NodeId, OrderKind, OrderProgress, OrderReport, PledgeRequest, Position,
-    Presence, Rejoin, Report, Returned, ServerId, ServiceName, Sign, Source, Standing, StoreSign,
-    Surveyed, Wanted,
+    ControlLoss, CopyOrder, Directive, Endpoint, Epoch, Grant, Heartbeat, Held, HolderStatus,
+    Incarnation, InstanceStatus, Millis, NodeId, OrderKind, OrderProgress, OrderReport,
+    PledgeRequest, Pledger, Position, Presence, PrimaryState, Rejoin, Report, Returned, ServerId,
+    ServiceName, Source, Surveyed, Wanted,
     copies::{Checksum, ItemName},
 };
 
@@ -24,15 +24,15 @@ fn position() -> Position {
     }
 }
 
-pub(super) fn quiet() -> Sign {
-    Sign {
+pub(super) fn quiet() -> InstanceStatus {
+    InstanceStatus {
         service: service(),
         report: Report::default(),
         presence: Presence::Unknown,
-        standing: Standing::Idle(Epoch(0)),
+        primary_state: PrimaryState::Idle(Epoch(0)),
         permits: vec![],
         linked: false,
-        whole: false,
+        data_intact: false,
         stalled: Millis(0),
         sees_primary: None,
         surveyed: None,
@@ -45,7 +45,7 @@ fn item(name: &str) -> ItemName {
     ItemName::new(name).unwrap()
 }
 
-pub(super) fn store() -> StoreSign {
+pub(super) fn store() -> HolderStatus {
     let held = Held {
         version: 7,
         checksum: Checksum::new(&[1, 2, 3]).ok(),
@@ -70,7 +70,7 @@ pub(super) fn store() -> StoreSign {
         version: 7,
         progress,
     };
-    StoreSign {
+    HolderStatus {
         folder: 1 << 63,
         free: Some(0),
         total: Some(1 << 50),
@@ -102,19 +102,19 @@ pub(super) fn orders() -> Vec<CopyOrder> {
     ]
 }
 
-pub(super) fn telling() -> Sign {
-    Sign {
+pub(super) fn telling() -> InstanceStatus {
+    InstanceStatus {
         service: service(),
         report: reports().remove(1),
         presence: Presence::Running,
-        standing: Standing::Primary(Epoch(4)),
+        primary_state: PrimaryState::Primary(Epoch(4)),
         permits: vec![NodeId(9), NodeId(8)],
         linked: true,
-        whole: true,
+        data_intact: true,
         stalled: Millis(3),
         sees_primary: Some(false),
         surveyed: Some(Surveyed {
-            ballot: 5,
+            survey_id: 5,
             position: Some(position()),
             pledged: Millis(6),
         }),
@@ -127,18 +127,22 @@ pub(super) fn telling() -> Sign {
     }
 }
 
-fn signs() -> Vec<Sign> {
+fn statuses() -> Vec<InstanceStatus> {
     let mut all = vec![quiet(), telling()];
     for presence in [Presence::Running, Presence::Exited, Presence::Unknown] {
-        all.push(Sign {
+        all.push(InstanceStatus {
             presence,
             ..telling()
         });
     }
-    for standing in [Standing::Idle, Standing::Primary, Standing::Quiesced] {
+    for primary_state in [
+        PrimaryState::Idle,
+        PrimaryState::Primary,
+        PrimaryState::Quiesced,
+    ] {
         for epoch in [Epoch(0), Epoch(9)] {
-            all.push(Sign {
-                standing: standing(epoch),
+            all.push(InstanceStatus {
+                primary_state: primary_state(epoch),
                 ..telling()
             });
         }
@@ -150,9 +154,9 @@ fn signs() -> Vec<Sign> {
         Rejoin::Diverged,
     ];
     for rejoin in rejoins {
-        all.push(Sign {
+        all.push(InstanceStatus {
             surveyed: Some(Surveyed {
-                ballot: 0,
+                survey_id: 0,
                 position: None,
                 pledged: Millis(0),
             }),
@@ -169,24 +173,24 @@ fn signs() -> Vec<Sign> {
 }
 
 pub(super) fn beat() -> Heartbeat {
-    let signs = signs().into_iter().enumerate();
+    let statuses = statuses().into_iter().enumerate();
     Heartbeat {
         session: u64::MAX,
         sequence: 2,
         heard: (3, 4),
         agent: Some(endpoint()),
         leaving: true,
-        signs: signs
-            .map(|(at, sign)| Sign {
+        statuses: statuses
+            .map(|(at, status)| InstanceStatus {
                 service: named(at),
-                ..sign
+                ..status
             })
             .collect(),
     }
 }
 
 fn wishes() -> Vec<Wanted> {
-    let fellow = |agent: Option<Endpoint>| Fellow {
+    let pledger = |agent: Option<Endpoint>| Pledger {
         incarnation: Incarnation(3),
         instance: endpoint(),
         agent,
@@ -196,8 +200,8 @@ fn wishes() -> Vec<Wanted> {
             write_acks: 1,
             strict: true,
             members: [
-                (NodeId(8), fellow(None)),
-                (NodeId(9), fellow(Some(endpoint()))),
+                (NodeId(8), pledger(None)),
+                (NodeId(9), pledger(Some(endpoint()))),
             ]
             .into(),
             detached: [NodeId(9)].into(),
@@ -256,18 +260,18 @@ pub(super) fn pledge() -> PledgeRequest {
 
 #[test]
 fn session_messages_round_trip() {
-    for sign in signs() {
+    for status in statuses() {
         assert_eq!(
-            there_and_back::<v1::Sign, _>(&sign).as_ref(),
-            Ok(&sign),
-            "{sign:?}"
+            there_and_back::<v1::InstanceStatus, _>(&status).as_ref(),
+            Ok(&status),
+            "{status:?}"
         );
     }
     let silent = Heartbeat {
         heard: (0, 0),
         agent: None,
         leaving: false,
-        signs: vec![],
+        statuses: vec![],
         ..beat()
     };
     for beat in [beat(), silent] {

@@ -7,10 +7,10 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tenure_agent::driver::{Doing, Driver, DriverError, PresenceTeller, PresenceWatch};
+use tenure_agent::driver::{Driver, DriverError, DriverFuture, PresenceSender, PresenceWatch};
 use tenure_core::{
     Endpoint, Health, Millis, Note, Position, Presence, Rejoin,
-    agent::{Action, Feat, Observation, Observed},
+    agent::{Action, ActionResult, Observation, Observed},
 };
 use tokio::{task::JoinHandle, time::sleep};
 
@@ -27,7 +27,7 @@ pub struct BuiltIn {
     /// One connection for observations and one for actions. A fence never waits behind an observation.
     watching: Option<Line>,
     acting: Option<Line>,
-    presence: PresenceTeller,
+    presence: PresenceSender,
     watch: Option<JoinHandle<()>>,
     last: Seen,
     answered: Instant,
@@ -74,7 +74,7 @@ impl BuiltIn {
             at: Arc::new(Place { endpoint, folder }),
             watching: None,
             acting: None,
-            presence: PresenceTeller::new(),
+            presence: PresenceSender::new(),
             watch: None,
             last: Seen::default(),
             answered: Instant::now(),
@@ -116,10 +116,10 @@ impl BuiltIn {
         }
     }
 
-    async fn carry_out(&mut self, action: Action) -> Result<Feat, DriverError> {
+    async fn carry_out(&mut self, action: Action) -> Result<ActionResult, DriverError> {
         if let Action::Probe { primary } = &action {
             let answers = ask(&mut None, primary, "STATE").await.is_ok();
-            return Ok(Feat::Sees(answers));
+            return Ok(ActionResult::Sees(answers));
         }
         let command = command(&action);
         let endpoint = self.at.endpoint.clone();
@@ -127,13 +127,13 @@ impl BuiltIn {
         // A process that does not run takes no writes, so it counts as fenced.
         let is_fence = matches!(action, Action::Fence { .. });
         if is_fence && asked.as_ref().is_err_and(is_refused) {
-            return Ok(Feat::At(None));
+            return Ok(ActionResult::At(None));
         }
         let seen = asked.map_err(|why| DriverError::Unreachable {
             endpoint: endpoint.to_string(),
             why: why.to_string(),
         })?;
-        feat(&action, seen)
+        action_result(&action, seen)
     }
 }
 
@@ -165,19 +165,19 @@ fn command(action: &Action) -> String {
     }
 }
 
-fn feat(action: &Action, seen: Seen) -> Result<Feat, DriverError> {
+fn action_result(action: &Action, seen: Seen) -> Result<ActionResult, DriverError> {
     match action {
-        Action::Promote { .. } | Action::Resume | Action::Probe { .. } => Ok(Feat::Done),
+        Action::Promote { .. } | Action::Resume | Action::Probe { .. } => Ok(ActionResult::Done),
         Action::Fence { .. } | Action::Detach | Action::Quiesce { .. } | Action::Measure => {
-            Ok(Feat::At(seen.position))
+            Ok(ActionResult::At(seen.position))
         }
-        Action::Permit { .. } => Ok(Feat::Permits(seen.position)),
+        Action::Permit { .. } => Ok(ActionResult::Permits(seen.position)),
         Action::Follow { primary, .. } if seen.role != (Observed::Following { linked: true }) => {
             Err(DriverError::UnderWay {
                 what: format!("the link to {primary}"),
             })
         }
-        Action::Follow { .. } => Ok(Feat::Follows(seen.rejoin.map(|rejoin| {
+        Action::Follow { .. } => Ok(ActionResult::Follows(seen.rejoin.map(|rejoin| {
             let tail = match rejoin {
                 Rejoin::Identical | Rejoin::Behind => "",
                 Rejoin::Ahead | Rejoin::Diverged => {
@@ -237,11 +237,11 @@ fn read(told: &str) -> Option<Seen> {
 }
 
 impl Driver for BuiltIn {
-    fn observe(&mut self) -> Doing<'_, Observation> {
+    fn observe(&mut self) -> DriverFuture<'_, Observation> {
         Box::pin(self.look())
     }
 
-    fn act(&mut self, action: Action) -> Doing<'_, Result<Feat, DriverError>> {
+    fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
         Box::pin(self.carry_out(action))
     }
 
@@ -255,7 +255,7 @@ impl Driver for BuiltIn {
 
 /// Watches the process of the instance through an idle connection, which closes when the process ends. Starts
 /// the instance if it does not run.
-async fn watch(at: Arc<Place>, teller: PresenceTeller) {
+async fn watch(at: Arc<Place>, teller: PresenceSender) {
     let mut started: Option<Instant> = None;
     loop {
         match Line::connect(at.endpoint.as_str()).await {

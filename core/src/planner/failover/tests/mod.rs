@@ -362,11 +362,11 @@ fn under_available_the_best_history_is_followed() {
         it.of(4).position = Some(at("g", 900));
     });
     assert_eq!(in_sync, NodeId(3));
-    let anew = told(|it| {
+    let restarted = told(|it| {
         it.assignment = assignment(&[3], &[2, 4]);
         it.of(3).data_intact = false;
         it.of(3).position = Some(at("h", 0));
         it.of(4).position = Some(at("g", 900));
     });
-    assert_eq!(anew, NodeId(4));
+    assert_eq!(restarted, NodeId(4));
 }

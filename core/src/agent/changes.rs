@@ -1,8 +1,8 @@
 //! Finds what changed since the last heartbeat and since the last save. The cost of a step depends on the
 //! instances that it concerns, not on all instances of the node.
 
-use super::{Agent, Input, KeptRules, Output, instance::Instance};
-use crate::{Heartbeat, Millis, Moment, ServiceName, Sign};
+use super::{Agent, Input, Output, PersistentRules, instance::Instance};
+use crate::{Heartbeat, InstanceStatus, Millis, Moment, ServiceName};
 use std::collections::{BTreeMap, BTreeSet, btree_map::RangeMut};
 
 /// How many sent heartbeats the agent remembers. A grant that answers an older one extends no lease.
@@ -66,7 +66,7 @@ impl Agent {
         for (service, instance) in within(&mut self.instances, scope) {
             self.due.set(service, instance.due());
             if !self.has_news {
-                let news = essence(&instance.sign(service, now));
+                let news = essence(&instance.status(service, now));
                 self.has_news = self.told.get(service) != Some(&news);
             }
         }
@@ -78,13 +78,13 @@ impl Agent {
             return false;
         }
         self.has_news = false;
-        let signs = self.instances.iter();
-        let signs: Vec<Sign> = signs
-            .map(|(service, instance)| instance.sign(service, now))
+        let statuses = self.instances.iter();
+        let statuses: Vec<InstanceStatus> = statuses
+            .map(|(service, instance)| instance.status(service, now))
             .collect();
-        let told = signs.iter();
+        let told = statuses.iter();
         self.told = told
-            .map(|sign| (sign.service.clone(), essence(sign)))
+            .map(|status| (status.service.clone(), essence(status)))
             .collect();
         self.next_beat = now.after(self.heartbeat);
         let sequence = self.sequence;
@@ -96,13 +96,13 @@ impl Agent {
         if self.sent.len() > SENT_MAX {
             self.sent.pop_front();
         }
-        done.push(Output::Beat(Heartbeat {
+        done.push(Output::Heartbeat(Heartbeat {
             session: self.start.session,
             sequence,
             heard: self.heard,
             agent: self.start.agent.clone(),
             leaving: self.leaving,
-            signs,
+            statuses,
         }));
         true
     }
@@ -110,7 +110,7 @@ impl Agent {
     /// Updates the state that must outlive this process. Returns whether that state changed since the
     /// last save.
     pub(super) fn has_to_keep(&mut self, scope: Option<&ServiceName>) -> bool {
-        let rules = self.is_ruled.then_some(KeptRules {
+        let rules = self.is_ruled.then_some(PersistentRules {
             lease: self.lease,
             heartbeat: self.heartbeat,
             drift_permille: self.drift_permille,
@@ -123,12 +123,12 @@ impl Agent {
                 self.kept.services.insert(service.clone(), kept);
                 changed = true;
             }
-            let holds = instance.standing.holds().is_some();
-            let electors = instance.electors.as_ref().filter(|_| holds);
-            if self.kept.electors.get(service) != electors {
-                match electors {
-                    Some(electors) => self.kept.electors.insert(service.clone(), electors.clone()),
-                    None => self.kept.electors.remove(service),
+            let holds = instance.primary_state.holds().is_some();
+            let pledgers = instance.pledgers.as_ref().filter(|_| holds);
+            if self.kept.pledgers.get(service) != pledgers {
+                match pledgers {
+                    Some(pledgers) => self.kept.pledgers.insert(service.clone(), pledgers.clone()),
+                    None => self.kept.pledgers.remove(service),
                 };
                 changed = true;
             }
@@ -139,13 +139,13 @@ impl Agent {
 
 /// The part of a report that is worth a heartbeat at once. It lacks the values that change with every
 /// observation.
-fn essence(sign: &Sign) -> Sign {
-    let mut essence = sign.clone();
+fn essence(status: &InstanceStatus) -> InstanceStatus {
+    let mut essence = status.clone();
     essence.report.position = None;
     essence.report.note = crate::Note::default();
     essence.report.attributes = crate::Attributes::default();
-    essence.stalled = Millis(u64::from(sign.stalled > Millis(0)));
-    essence.store = sign.store.as_ref().map(crate::StoreSign::essence);
+    essence.stalled = Millis(u64::from(status.stalled > Millis(0)));
+    essence.store = status.store.as_ref().map(crate::HolderStatus::essence);
     if let Some(surveyed) = &mut essence.surveyed {
         surveyed.pledged = Millis(0);
     }

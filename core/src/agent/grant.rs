@@ -3,7 +3,7 @@
 
 use super::{Agent, Output, instance::Instance};
 use crate::{
-    Directive, Endpoint, Epoch, Fellow, Grant, Member, Millis, Moment, NodeId, Wanted, lease,
+    Directive, Endpoint, Epoch, Grant, Member, Millis, Moment, NodeId, Pledger, Wanted, lease,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -101,7 +101,7 @@ impl Instance {
         self.holder = directive.holder;
         match &directive.wanted {
             Wanted::Primary { members, .. } => {
-                self.electors = self.whom_to_ask(members);
+                self.pledgers = self.whom_to_ask(members);
                 self.allow(allowed);
             }
             Wanted::Replica { .. } => {
@@ -129,16 +129,16 @@ impl Instance {
     /// joined anew may run elsewhere, and its earlier address is void.
     fn whom_to_ask(
         &mut self,
-        members: &BTreeMap<NodeId, Fellow>,
+        members: &BTreeMap<NodeId, Pledger>,
     ) -> Option<BTreeMap<NodeId, Endpoint>> {
         let mut agents = BTreeMap::new();
-        for (node, fellow) in members {
+        for (node, pledger) in members {
             let member = Member {
                 node: *node,
-                incarnation: fellow.incarnation,
+                incarnation: pledger.incarnation,
             };
             let earlier = self.agents.get(&member);
-            if let Some(agent) = fellow.agent.as_ref().or(earlier) {
+            if let Some(agent) = pledger.agent.as_ref().or(earlier) {
                 agents.insert(member, agent.clone());
             }
         }
@@ -172,7 +172,7 @@ impl Instance {
     }
 
     fn forbid(&mut self) {
-        self.electors = None;
+        self.pledgers = None;
         self.leased_until = Moment(0);
         self.pledges.end();
     }

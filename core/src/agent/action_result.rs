@@ -1,7 +1,7 @@
 //! Handles the result of a driver's action.
 
-use super::{Action, Agent, Feat, Observed, instance::Instance};
-use crate::{Moment, NodeId, Position, Returned, ServiceName, Standing, Surveyed, Wanted};
+use super::{Action, ActionResult, Agent, Observed, instance::Instance};
+use crate::{Moment, NodeId, Position, PrimaryState, Returned, ServiceName, Surveyed, Wanted};
 
 impl Agent {
     pub(super) fn acted(
@@ -9,7 +9,7 @@ impl Agent {
         now: Moment,
         service: &ServiceName,
         action: u64,
-        result: Result<Feat, String>,
+        result: Result<ActionResult, String>,
     ) {
         let next = self.sequence;
         let Some(instance) = self.instances.get_mut(service) else {
@@ -23,7 +23,7 @@ impl Agent {
             instance.unseen = true;
         }
         match result {
-            Ok(feat) => instance.did(next, running.what, running.ballot, feat),
+            Ok(action_result) => instance.did(next, running.what, running.survey_id, action_result),
             Err(why) => {
                 instance.seen.note = crate::Note::truncated(&why);
                 if matches!(running.what, Action::Probe { .. }) {
@@ -36,7 +36,13 @@ impl Agent {
 }
 
 impl Instance {
-    fn did(&mut self, next: u64, what: Action, ballot: Option<u64>, feat: Feat) {
+    fn did(
+        &mut self,
+        next: u64,
+        what: Action,
+        survey_id: Option<u64>,
+        action_result: ActionResult,
+    ) {
         match what {
             Action::Promote {
                 epoch,
@@ -49,7 +55,7 @@ impl Instance {
                 self.seen.position = None;
                 // If the process restarted during the promotion, the instance holds no epoch any more. It
                 // is fenced next.
-                if self.standing.holds() == Some(epoch) {
+                if self.primary_state.holds() == Some(epoch) {
                     self.promoted = Some(epoch);
                     self.taken_over = false;
                 }
@@ -58,7 +64,7 @@ impl Instance {
                 self.upstream = Some(primary);
                 self.follows = self.wanted_primary().map(|primary| (epoch, primary));
                 self.seen.role = Observed::Following { linked: false };
-                if let Feat::Follows(Some((rejoin, tail))) = feat {
+                if let ActionResult::Follows(Some((rejoin, tail))) = action_result {
                     self.returned = Some(Returned {
                         epoch,
                         rejoin,
@@ -69,36 +75,39 @@ impl Instance {
             Action::Fence { orderly } => {
                 self.fenced_softly = orderly;
                 self.seen.role = Observed::Fenced;
-                self.seen.position = position(feat);
+                self.seen.position = position(action_result);
                 self.let_go(next);
             }
             Action::Detach => {
                 self.seen.role = Observed::Following { linked: false };
                 self.follows = None;
-                self.answer(ballot, position(feat), true);
+                self.answer(survey_id, position(action_result), true);
             }
-            Action::Measure => self.answer(ballot, position(feat), false),
+            Action::Measure => self.answer(survey_id, position(action_result), false),
             Action::Quiesce { .. } => {
-                if let Standing::Primary(epoch) = self.standing {
-                    self.standing = Standing::Quiesced(epoch);
-                    self.seen.position = position(feat);
+                if let PrimaryState::Primary(epoch) = self.primary_state {
+                    self.primary_state = PrimaryState::Quiesced(epoch);
+                    self.seen.position = position(action_result);
                 }
             }
             Action::Resume => {
-                if let Standing::Quiesced(epoch) = self.standing {
-                    self.standing = Standing::Primary(epoch);
+                if let PrimaryState::Quiesced(epoch) = self.primary_state {
+                    self.primary_state = PrimaryState::Primary(epoch);
                 }
             }
             Action::Permit { members } => {
                 self.permits = members;
                 // Only the position after the other replicas were detached covers all that they
                 // acknowledged.
-                self.seen.position = position(feat);
+                self.seen.position = position(action_result);
             }
             Action::Probe { .. } => {
-                self.sees_primary = match feat {
-                    Feat::Sees(answers) => Some(answers),
-                    Feat::Done | Feat::At(_) | Feat::Follows(_) | Feat::Permits(_) => None,
+                self.sees_primary = match action_result {
+                    ActionResult::Sees(answers) => Some(answers),
+                    ActionResult::Done
+                    | ActionResult::At(_)
+                    | ActionResult::Follows(_)
+                    | ActionResult::Permits(_) => None,
                 };
             }
         }
@@ -112,25 +121,25 @@ impl Instance {
     }
 
     /// Answers a survey. After a detach the instance pledges nothing more to the primary of this epoch.
-    fn answer(&mut self, ballot: Option<u64>, position: Option<Position>, detached: bool) {
+    fn answer(&mut self, survey_id: Option<u64>, position: Option<Position>, detached: bool) {
         self.seen.position = position.clone();
-        let Some(ballot) = ballot else {
+        let Some(survey_id) = survey_id else {
             return;
         };
         if detached {
             self.refuses = self.refuses.max(self.epoch);
         }
         self.surveyed = Some(Surveyed {
-            ballot,
+            survey_id,
             position,
             pledged: crate::Millis(0),
         });
     }
 }
 
-fn position(feat: Feat) -> Option<Position> {
-    match feat {
-        Feat::At(position) | Feat::Permits(position) => position,
-        Feat::Done | Feat::Follows(_) | Feat::Sees(_) => None,
+fn position(action_result: ActionResult) -> Option<Position> {
+    match action_result {
+        ActionResult::At(position) | ActionResult::Permits(position) => position,
+        ActionResult::Done | ActionResult::Follows(_) | ActionResult::Sees(_) => None,
     }
 }

@@ -1,7 +1,10 @@
 //! Handles what a driver observes, and builds the report of an instance for the heartbeat.
 
 use super::{Observation, Observed, instance::Instance};
-use crate::{Epoch, Millis, Moment, Presence, Report, Role, ServiceName, Sign, Standing, Surveyed};
+use crate::{
+    Epoch, InstanceStatus, Millis, Moment, Presence, PrimaryState, Report, Role, ServiceName,
+    Surveyed,
+};
 
 impl Instance {
     /// Handles an observation of the driver. `next` is the number of the next heartbeat.
@@ -11,7 +14,7 @@ impl Instance {
             self.run = seen.run;
         }
         if other {
-            self.whole = false;
+            self.data_intact = false;
         }
         if other || seen.presence == Presence::Exited {
             self.let_go(next);
@@ -23,7 +26,7 @@ impl Instance {
             self.promoted = None;
         }
         if self.follows.is_some() && seen.role == (Observed::Following { linked: true }) {
-            self.whole = true;
+            self.data_intact = true;
         }
         self.unseen = false;
         self.seen = seen;
@@ -32,7 +35,7 @@ impl Instance {
     /// Whether the instance should take writes as primary but refuses them. An earlier agent process may
     /// have stopped during a promotion or a fence. The agent then promotes the instance again.
     fn is_fallen_back(&self, role: Observed) -> bool {
-        let holds = self.standing.holds();
+        let holds = self.primary_state.holds();
         let done = holds.is_some() && self.promoted == holds && !self.is_fencing();
         done && match role {
             Observed::Fenced => true,
@@ -42,14 +45,14 @@ impl Instance {
     }
 
     /// The report of the instance for the heartbeat.
-    pub(super) fn sign(&self, service: &ServiceName, now: Moment) -> Sign {
-        let role = match (self.seen.shown_role(), self.standing, self.follows) {
-            (_, Standing::Primary(epoch) | Standing::Quiesced(epoch), _)
+    pub(super) fn status(&self, service: &ServiceName, now: Moment) -> InstanceStatus {
+        let role = match (self.seen.shown_role(), self.primary_state, self.follows) {
+            (_, PrimaryState::Primary(epoch) | PrimaryState::Quiesced(epoch), _)
                 if self.promoted == Some(epoch) =>
             {
                 Some((Role::Primary, epoch))
             }
-            (Some(Role::Replica), Standing::Idle(_), Some((epoch, _))) => {
+            (Some(Role::Replica), PrimaryState::Idle(_), Some((epoch, _))) => {
                 Some((Role::Replica, epoch))
             }
             (Some(Role::Peer), _, _) => Some((Role::Peer, Epoch(0))),
@@ -59,7 +62,7 @@ impl Instance {
             pledged: now_to(now, self.pledged_until),
             ..surveyed
         });
-        Sign {
+        InstanceStatus {
             service: service.clone(),
             report: Report {
                 health: self.seen.health,
@@ -68,13 +71,13 @@ impl Instance {
                 note: self.seen.note.clone(),
                 attributes: self.seen.attributes.clone(),
             },
-            presence: if self.is_bereft() {
+            presence: if self.has_lost_acked_data() {
                 Presence::Exited
             } else {
                 self.seen.presence
             },
-            whole: self.whole,
-            standing: self.standing,
+            data_intact: self.data_intact,
+            primary_state: self.primary_state,
             permits: self.permits.keys().copied().collect(),
             linked: self.follows.is_some()
                 && self.seen.role == Observed::Following { linked: true },
