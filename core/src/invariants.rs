@@ -29,28 +29,14 @@
 
 mod copies;
 
+pub use crate::violation::Violation;
 pub use copies::check_copies_step;
 
 use crate::{
     Applied, Assignment, Event, FenceProof, Key, Kind, Lifecycle, Outcome, Record, Scope,
     ServerStatus, State, limits,
 };
-use std::{collections::BTreeMap, fmt};
-
-/// An invariant that does not hold.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Violation {
-    /// Its number in the table of this module.
-    pub number: u32,
-    /// The values that break it.
-    pub what: String,
-}
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "I{}: {}", self.number, self.what)
-    }
-}
+use std::collections::BTreeMap;
 
 #[derive(Default)]
 struct Found(Vec<Violation>);

@@ -57,6 +57,7 @@ mod subject;
 mod text;
 mod time;
 mod view;
+mod violation;
 mod watch;
 pub mod wording;
 

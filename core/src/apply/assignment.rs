@@ -1,6 +1,6 @@
 //! Commands on assignments: who is primary, and who holds every acknowledged write.
 
-use super::{Verdict, at_most, instance::instance, present_node, service, unchanged};
+use super::{Verdict, at_most, instance::instance, known_service, present_node, unchanged};
 use crate::{
     Assignment, Command, Created, Detail, Epoch, Instance, Kind, LossPolicy, Node, NodeId, NodeRef,
     Note, PinKind, Policy, Record, Reject, RejectCode, Revision, ServiceName, Subject,
@@ -131,7 +131,7 @@ fn allow_loss(
     if !accept_loss {
         return Err(Reject::new(RejectCode::NotInSync, subject));
     }
-    match service(change.state, name)?.policy {
+    match known_service(change.state, name)?.policy {
         Policy::Primary(policy) if policy.loss == LossPolicy::Never => {
             Err(Reject::new(RejectCode::LossForbidden, subject)
                 .detail(Detail::LossPolicy(policy.loss)))
@@ -184,7 +184,7 @@ pub(super) fn assignment(
     change: &Change<'_>,
     name: &ServiceName,
 ) -> Result<Arc<Assignment>, Reject> {
-    let service = service(change.state, name)?;
+    let service = known_service(change.state, name)?;
     let none = || Reject::new(RejectCode::NotAPrimaryService, name);
     if service.kind() != Kind::Primary {
         return Err(none());

@@ -1,6 +1,6 @@
 //! Commands on the automation settings, and on pauses of the automation.
 
-use super::{Verdict, present_node, service, unchanged, within_limit};
+use super::{Verdict, known_service, present_node, unchanged, within_limit};
 use crate::{
     Automation, Command, Detail, Key, Millis, NodeRef, Note, Pause, Record, Reject, RejectCode,
     Revision, Scope, Subject, Timestamp, change::Change, limits::PAUSES_MAX,
@@ -63,7 +63,7 @@ fn pause(
 ) -> Verdict {
     match scope {
         Scope::Cluster => {}
-        Scope::Service(name) => drop(service(change.state, name)?),
+        Scope::Service(name) => drop(known_service(change.state, name)?),
         Scope::Node(node) => drop(present_node(change.state, &NodeRef::Id(*node))?),
     }
     let subject = Subject::Pause(scope.clone());

@@ -1,7 +1,7 @@
 //! Commands on the copies of items. A batch is never rolled back. Each item is checked on its own, and an
 //! accepted item stays accepted.
 
-use super::{Verdict, at_most, present_node, service};
+use super::{Verdict, at_most, known_service, present_node};
 use crate::copies::{
     Accepted, CopiesCommand, ItemName, Ledger, Obstacles, OneCopy, Placing, Rebalance,
     RebalanceStep, Refusal, Removing, StoreRecord,
@@ -19,7 +19,7 @@ type Answer = Result<Accepted, Refusal>;
 
 pub(super) fn run(change: &mut Change<'_>, name: &ServiceName, what: &CopiesCommand) -> Verdict {
     if change.state.ledger(name).is_none() {
-        let kind = service(change.state, name)?.kind();
+        let kind = known_service(change.state, name)?.kind();
         let reject = Reject::new(RejectCode::NotACopiesService, name);
         return Err(reject.detail(Detail::Kind(kind)));
     }

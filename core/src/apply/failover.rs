@@ -5,7 +5,7 @@ use super::{
     assignment::{assignment, may_be_primary},
     at_most,
     instance::instance,
-    present_node, service, unchanged,
+    known_service, present_node, unchanged,
 };
 use crate::{
     Account, Assignment, Cause, Command, Completeness, Created, Detail, Epoch, FenceProof, Key,
@@ -202,7 +202,7 @@ fn allow(loss: LossPolicy, lacks: Option<u64>, now: &Assignment, to: NodeId) -> 
 }
 
 fn primary_policy(change: &Change<'_>, name: &ServiceName) -> Result<PrimaryPolicy, Reject> {
-    match service(change.state, name)?.policy {
+    match known_service(change.state, name)?.policy {
         Policy::Primary(policy) => Ok(policy),
         Policy::Peers(_) | Policy::Copies(_) => {
             Err(Reject::new(RejectCode::NotAPrimaryService, name))

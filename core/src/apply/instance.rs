@@ -1,6 +1,6 @@
 //! Commands on instances.
 
-use super::{Verdict, node, present_node, service, unchanged, within_limit};
+use super::{Verdict, known_service, node, present_node, unchanged, within_limit};
 use crate::{
     Assignment, Command, Detail, Endpoint, Incarnation, Instance, Key, Member, NodeId, NodeRef,
     Record, Reject, RejectCode, Report, Revision, ServiceName, Subject, change::Change,
@@ -49,7 +49,7 @@ fn add(
     endpoint: &Endpoint,
     preference: u32,
 ) -> Verdict {
-    service(change.state, name)?;
+    known_service(change.state, name)?;
     let node = present_node(change.state, wanted)?;
     if !node.lifecycle.accepts_placement() {
         return Err(Reject::new(RejectCode::NodeNotPlaceable, &node.name)

@@ -200,7 +200,7 @@ fn present_node(state: &State, wanted: &NodeRef) -> Result<Arc<Node>, Reject> {
     }
 }
 
-fn service(state: &State, name: &ServiceName) -> Result<Arc<Service>, Reject> {
+fn known_service(state: &State, name: &ServiceName) -> Result<Arc<Service>, Reject> {
     let missing = || Reject::new(RejectCode::NotFound, name);
     state.services.get(name).cloned().ok_or_else(missing)
 }

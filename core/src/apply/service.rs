@@ -1,6 +1,6 @@
 //! Commands on services.
 
-use super::{Verdict, copies, service, unchanged, within_limit};
+use super::{Verdict, copies, known_service, unchanged, within_limit};
 use crate::{
     Assignment, Command, Detail, Key, Kind, NodeId, Policy, Record, Reject, RejectCode, Revision,
     Scope, Service, ServiceName, Subject, change::Change, limits::SERVICES_MAX,
@@ -59,7 +59,7 @@ fn update(
     expected: Revision,
     policy: Policy,
 ) -> Verdict {
-    let now = service(change.state, name)?;
+    let now = known_service(change.state, name)?;
     unchanged(&Subject::Service(name.clone()), expected, now.modified)?;
     if policy.kind() != now.kind() {
         return Err(
@@ -111,7 +111,7 @@ fn restate_members(change: &mut Change<'_>, name: &ServiceName) {
 /// A later service of the same name could otherwise accept a fencing token of this one. So the assignment
 /// stays, vacant but with its epoch, and the later service continues from that epoch.
 fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> Verdict {
-    let now = service(change.state, name)?;
+    let now = known_service(change.state, name)?;
     unchanged(&Subject::Service(name.clone()), expected, now.modified)?;
     copies::check_service(change.state, name)?;
     let assignment = change.state.assignment(name).cloned();

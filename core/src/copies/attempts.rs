@@ -1,7 +1,7 @@
 //! Running and failed transfers, and how long a failed one waits.
 
 use super::ItemId;
-use super::repair::{Limits, Transfer};
+use super::planned::{Limits, Transfer};
 use crate::{Millis, Moment, NodeId};
 use std::collections::BTreeMap;
 

@@ -3,7 +3,7 @@
 use super::counts::Counts;
 use super::item::COPIES_MAX;
 use super::{ItemId, Ledger, Stage};
-use crate::invariants::Violation;
+use crate::violation::Violation;
 use std::collections::{BTreeMap, BTreeSet};
 
 struct Found(Vec<Violation>);
