@@ -1,10 +1,9 @@
 //! The open orders of a holder, their progress, and the other reports of the process.
 
-use super::order::{Order, name};
 use crate::lock;
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Mutex, MutexGuard},
 };
 use tenure_core::{
     CopyOrder, Health, HolderStatus, Note, OrderKind, OrderProgress, OrderReport, copies::ItemName,
@@ -13,6 +12,17 @@ use tokio::sync::{Notify, watch};
 
 /// The identity of an order. It stays the same when the leader changes.
 pub(super) type OrderName = (OrderKind, ItemName, u64);
+
+pub(super) fn name(order: &CopyOrder) -> OrderName {
+    (order.kind, order.item.clone(), order.version)
+}
+
+/// An attempt at an order that the process has taken from the book.
+pub(super) struct Taken {
+    pub(super) what: CopyOrder,
+    pub(super) serial: u64,
+    pub(super) wanted: watch::Receiver<bool>,
+}
 
 /// The open orders of a holder of copies, their progress, and the other reports of the process. The task with
 /// the sessions and the tasks that carry out the orders share it. A [`Holder`](crate::Holder) has its own
@@ -96,20 +106,19 @@ impl OrderBook {
         lock(&self.state)
     }
 
-    /// Waits for the next order, and takes it. Only one task may call this at a time. You may drop the future
-    /// and call again.
-    pub async fn next(this: &Arc<Self>) -> Order {
+    /// Waits until an order is waiting, and marks it as taken.
+    pub(super) async fn take_next(&self) -> Taken {
         loop {
-            let ordered = this.ordered.notified();
-            if let Some(order) = Self::take_waiting(this) {
+            let ordered = self.ordered.notified();
+            if let Some(order) = self.take_waiting() {
                 return order;
             }
             ordered.await;
         }
     }
 
-    fn take_waiting(this: &Arc<Self>) -> Option<Order> {
-        let mut state = this.lock();
+    fn take_waiting(&self) -> Option<Taken> {
+        let mut state = self.lock();
         while let Some((name, serial)) = state.waiting.pop_front() {
             let Some(entry) = state.orders.get_mut(&name) else {
                 continue;
@@ -119,12 +128,10 @@ impl OrderBook {
             }
             entry.is_taken = true;
             entry.progress = OrderProgress::Moved(0);
-            let order = Order {
+            let order = Taken {
                 what: entry.order.clone(),
                 serial,
-                book: this.clone(),
                 wanted: entry.wanted.subscribe(),
-                is_told: false,
             };
             state.news = true;
             return Some(order);

@@ -1,6 +1,6 @@
 //! An order that the process carries out.
 
-use super::book::{OrderBook, OrderName};
+use super::book::{OrderBook, OrderName, Taken, name};
 use std::sync::Arc;
 use tenure_core::{CopyOrder, Held, OrderProgress, limits::ORDER_WHY_BYTES_MAX};
 use tokio::sync::watch;
@@ -12,11 +12,30 @@ use tokio::sync::watch;
 /// they are durable. If the node already has a later version than the order names, keep that copy.
 #[derive(Debug)]
 pub struct Order {
-    pub(super) what: CopyOrder,
-    pub(super) serial: u64,
-    pub(super) book: Arc<OrderBook>,
-    pub(super) wanted: watch::Receiver<bool>,
-    pub(super) is_told: bool,
+    what: CopyOrder,
+    serial: u64,
+    book: Arc<OrderBook>,
+    wanted: watch::Receiver<bool>,
+    is_told: bool,
+}
+
+impl OrderBook {
+    /// Waits for the next order, and takes it. Only one task may call this at a time. You may drop the future
+    /// and call again.
+    pub async fn next(this: &Arc<Self>) -> Order {
+        let Taken {
+            what,
+            serial,
+            wanted,
+        } = this.take_next().await;
+        Order {
+            what,
+            serial,
+            book: this.clone(),
+            wanted,
+            is_told: false,
+        }
+    }
 }
 
 impl Order {
@@ -80,10 +99,6 @@ impl Drop for Order {
             self.book.tell(&self.name(), self.serial, failed);
         }
     }
-}
-
-pub(super) fn name(order: &CopyOrder) -> OrderName {
-    (order.kind, order.item.clone(), order.version)
 }
 
 /// Shortens a reason so that it fits into a heartbeat.

@@ -1,6 +1,6 @@
 //! The session with one server. It is opened again whenever it ends.
 
-use super::sessions::SessionStates;
+use super::states::SessionStates;
 use crate::{
     classify::sentence,
     servers::{ANSWER_BYTES_MAX, Server},

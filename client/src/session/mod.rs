@@ -3,5 +3,7 @@
 
 mod connection;
 mod sessions;
+mod states;
 
-pub use sessions::{SessionState, SessionStates, Sessions};
+pub use sessions::Sessions;
+pub use states::{SessionState, SessionStates};

@@ -1,10 +1,13 @@
 //! The sessions of a member: one with each current server.
 
-use super::connection::SessionTask;
-use crate::{Client, Watch, WatchEvent, lock, servers::Server, shared::Shared};
+use super::{
+    connection::SessionTask,
+    states::{SessionState, SessionStates},
+};
+use crate::{Client, Watch, WatchEvent, servers::Server, shared::Shared};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
     time::Duration,
 };
 use tenure_core::{
@@ -14,7 +17,6 @@ use tenure_core::{
 use tokio::{
     sync::{mpsc, watch},
     task::{AbortHandle, JoinSet},
-    time::Instant,
 };
 
 /// Maximum number of waiting grants from all servers. Beyond it, the streams of the servers wait.
@@ -34,54 +36,6 @@ pub struct Sessions {
     session_states: SessionStates,
     /// Dropping the tasks ends all sessions.
     _tasks: JoinSet<()>,
-}
-
-/// The state of a member's sessions. Other tasks can read it while the member uses the sessions.
-#[derive(Debug, Clone, Default)]
-pub struct SessionStates {
-    servers: Arc<Mutex<BTreeMap<Endpoint, SessionState>>>,
-    granted_at: Arc<watch::Sender<Option<Instant>>>,
-}
-
-/// How long after its latest grant a process counts as the accepted one for its member.
-const GRANT_FRESH: Duration = Duration::from_secs(5);
-
-impl SessionStates {
-    /// The current state of each session, in the order of the endpoints.
-    #[must_use]
-    pub fn now(&self) -> Vec<SessionState> {
-        self.lock().values().cloned().collect()
-    }
-
-    pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<Endpoint, SessionState>> {
-        lock(&self.servers)
-    }
-
-    pub(super) fn granted(&self) {
-        self.granted_at.send_replace(Some(Instant::now()));
-    }
-
-    /// Returns when a leader has answered this process lately.
-    ///
-    /// Servers refuse a second process that speaks for the same member. Such a process must not write to the
-    /// log in the member's name, so wait for this first.
-    pub async fn accepted(&self) {
-        let mut granted = self.granted_at.subscribe();
-        let lately = |at: &Option<Instant>| at.is_some_and(|at| at.elapsed() < GRANT_FRESH);
-        // The sender lives as long as `self`.
-        drop(granted.wait_for(lately).await);
-    }
-}
-
-/// The state of the session with one server.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SessionState {
-    /// The address of the server.
-    pub api: Endpoint,
-    /// The id of the server while the session is open.
-    pub server: Option<ServerId>,
-    /// Why there is no session. None while the session is open.
-    pub trouble: Option<String>,
 }
 
 impl Sessions {

@@ -1,6 +1,6 @@
 //! Opens a watch at a server.
 
-use super::stream::PairSlot;
+use super::slot::PairSlot;
 use crate::{
     Error,
     classify::{Classified, classify},

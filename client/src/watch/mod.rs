@@ -3,6 +3,7 @@
 mod connect;
 mod event;
 mod pair;
+mod slot;
 mod stream;
 
 pub use event::WatchEvent;

@@ -1,10 +1,7 @@
 //! Combines two watches at two servers. A client notices only after seconds that a server hangs or is cut
 //! off. The other watch delivers the changes meanwhile.
 
-use super::{
-    event::WatchEvent,
-    stream::{PairSlot, Watch},
-};
+use super::{event::WatchEvent, slot::PairSlot, stream::Watch};
 use crate::{Error, shared::Shared};
 use std::sync::Arc;
 use tenure_core::{Event, Filter, Record, Revision};

@@ -3,16 +3,13 @@
 use super::{
     connect::{Choice, Lost, Opened, open},
     event::{Cursor, StreamError, WatchEvent},
+    slot::PairSlot,
 };
-use crate::{
-    Error, lock,
-    servers::{Server, is_same},
-    shared::Shared,
-};
+use crate::{Error, servers::Server, shared::Shared};
 use futures::future::BoxFuture;
 use std::{
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -43,42 +40,6 @@ pub struct Watch {
     attempts: u32,
     /// Whether the loss of the connection was already reported.
     interrupted: bool,
-}
-
-/// The place of a watch in a pair. The two watches use different servers if possible.
-#[derive(Clone)]
-pub(super) struct PairSlot {
-    servers: Arc<Mutex<[Option<Arc<Server>>; 2]>>,
-    own: usize,
-}
-
-impl PairSlot {
-    pub(super) fn two() -> (Self, Self) {
-        let servers = Arc::new(Mutex::new([None, None]));
-        let slot = |own| Self {
-            servers: servers.clone(),
-            own,
-        };
-        (slot(0), slot(1))
-    }
-
-    /// Chooses the next server for this watch.
-    pub(super) fn choose(&self, shared: &Shared, last: Option<&Arc<Server>>) -> Arc<Server> {
-        let mut servers = lock(&self.servers);
-        let other = servers[1 - self.own].clone();
-        let server = shared.servers.next_beside(last, other.as_ref());
-        servers[self.own] = Some(server.clone());
-        server
-    }
-
-    /// Whether both watches use the same server.
-    fn is_crowded(&self) -> bool {
-        let servers = lock(&self.servers);
-        match &servers[self.own] {
-            Some(own) => is_same(servers[1 - self.own].as_ref(), own),
-            None => false,
-        }
-    }
 }
 
 enum Stage {

@@ -1,5 +1,7 @@
 use super::*;
+use crate::Order;
 use futures::FutureExt;
+use std::sync::Arc;
 use tenure_core::Held;
 
 fn order(item: &str, version: u64) -> CopyOrder {
