@@ -1,6 +1,7 @@
 //! Runs one agent: opens its addresses, joins the cluster, and serves until the agent is asked to stop.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use tenure_client::pledge::{self, PledgeListener};
@@ -18,7 +19,6 @@ use crate::driver::Driver;
 use crate::error::Error;
 use crate::instance::{Instance, InstanceMessage, Slot};
 use crate::join::{self, Membership};
-use crate::launch::Addresses;
 use crate::runner::{Control, EffectRunner, Effects, Runner, RunnerParts, pace};
 use crate::shared_state::SharedState;
 use crate::state::{Folder, StateFile, StateWriter, boot_id};
@@ -30,6 +30,13 @@ const ANSWERS_MAX: usize = 256;
 
 /// The longest lease that the settings allow. The agent assumes it if an earlier lease is unknown.
 const LEASE_LONGEST: Millis = Millis(60_000);
+
+/// The addresses at which a running agent answers.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Addresses {
+    pub(crate) checks: Option<SocketAddr>,
+    pub(crate) pledges: Option<SocketAddr>,
+}
 
 /// What an agent is started with.
 pub(crate) struct Startup {

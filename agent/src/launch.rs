@@ -153,13 +153,6 @@ fn unwanted(service: &ServiceName, kind: &str) -> Error {
     }
 }
 
-/// The addresses at which a running agent answers.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Addresses {
-    pub(crate) checks: Option<SocketAddr>,
-    pub(crate) pledges: Option<SocketAddr>,
-}
-
 /// Controls a running agent. Dropping this ends the agent, which leaves every instance as it is.
 #[derive(Debug)]
 pub struct Handle {

@@ -1,13 +1,12 @@
 //! Reads a driver's settings, and checks the values that their types do not check.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use tenure_core::Millis;
 
 use super::ConfigError;
-use super::store::Secret;
 
 /// Reads the settings from a table. The error names the key and the value that are wrong.
 pub(super) fn typed<T: DeserializeOwned>(settings: toml::Table) -> Result<T, ConfigError> {
@@ -40,23 +39,6 @@ pub(super) fn program(key: &str, argv: Vec<String>) -> Result<Vec<String>, Confi
         Some(_) | None => Err(ConfigError(format!(
             "{key} = {argv:?} names no program: use [\"PROGRAM\", \"ARGUMENT\", ...]"
         ))),
-    }
-}
-
-/// A secret from the settings, or from a file that holds nothing else. None if neither is set.
-pub(super) fn secret(
-    key: &str,
-    given: Option<String>,
-    file: Option<&PathBuf>,
-) -> Result<Option<Secret>, ConfigError> {
-    match (given, file) {
-        (Some(_), Some(path)) => Err(ConfigError(format!(
-            "{key} and {key}_file = {:?} are both set: keep one",
-            path.display().to_string()
-        ))),
-        (Some(secret), None) => Ok(Some(Secret::given(secret))),
-        (None, Some(path)) => Secret::load(format!("{key}_file"), path).map(Some),
-        (None, None) => Ok(None),
     }
 }
 

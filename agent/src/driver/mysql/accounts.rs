@@ -11,8 +11,13 @@ use std::collections::BTreeSet;
 
 use super::connection::{Answers, Denial, Row};
 use super::dialect::Dialect;
-use super::setup::{PROBE, REPLICA_PREFIX, quoted_secret};
 use super::{DriverError, Mysql, StoreError};
+
+/// The beginning of the name of every replica's account.
+pub(super) const REPLICA_PREFIX: &str = "tenure-replica-";
+
+/// The account of the progress probe.
+pub(super) const PROBE: &str = "tenure-probe";
 
 /// The right of a replica's account.
 const MAY_REPLICATE: &str = "REPLICATION SLAVE ON *.*";
@@ -268,6 +273,12 @@ fn wanted(found: &[Account], admitted: Admitted<'_>) -> Vec<AccountSpec> {
         .collect()
 }
 
+/// A password as a plain literal. Statements about accounts accept nothing else.
+pub(super) fn quoted_secret(secret: &str) -> String {
+    let escaped = secret.replace('\\', "\\\\").replace('\'', "''");
+    format!("'{escaped}'")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -334,5 +345,10 @@ mod tests {
         let nobody = BTreeSet::new();
         let all = statements_for(&[account(PROBE), account(ONE)], Admitted::Only(&nobody));
         assert_eq!(all, ["ALTER USER 'tenure-replica-1'@'%' ACCOUNT LOCK"]);
+    }
+
+    #[test]
+    fn a_password_cannot_escape_its_literal() {
+        assert_eq!(quoted_secret("a'b\\c"), "'a''b\\\\c'");
     }
 }

@@ -12,7 +12,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tenure_core::Endpoint;
@@ -25,7 +25,6 @@ use super::super::run::{CommandSpec, run};
 use super::DriverError;
 use super::connection::{Connector, StoreError, host_and_port};
 use super::dialect::Dialect;
-use super::reclone::Progress;
 use super::settings::Settings;
 use super::swap::{Options, beside, remove, replace};
 
@@ -36,6 +35,14 @@ const COMPLAINT_BYTES_MAX: usize = 300;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How long a server may take to load a plug-in.
 const PLUGIN_WITHIN: Duration = Duration::from_secs(5);
+
+/// The progress of a copy.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    pub(super) bytes: AtomicU64,
+    /// How many bytes there are, as an estimate; 0 if not known.
+    pub(super) about: AtomicU64,
+}
 
 /// What a copy needs to know.
 #[derive(Debug, Clone)]

@@ -2,10 +2,11 @@
 
 use tenure_core::{Endpoint, Epoch, Rejoin};
 
+use super::comparison::compare;
 use super::dialect::Dialect;
 use super::follow::RejoinResult;
 use super::gtid::{BinlogState, Gtids};
-use super::lineage::{DataSet, compare};
+use super::lineage::DataSet;
 use super::status::{Replication, Status};
 use super::{DriverError, Mysql};
 

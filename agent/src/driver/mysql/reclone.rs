@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tenure_core::Endpoint;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-use super::copy::Job;
+use super::copy::{Job, Progress};
 use super::dialect::Dialect;
 use super::{DriverError, Mysql};
 
@@ -17,14 +17,6 @@ use super::{DriverError, Mysql};
 const PATIENCE: Duration = Duration::from_millis(500);
 /// How long the agent waits after a failed copy before it starts the next one.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
-
-/// The progress of a copy.
-#[derive(Debug, Default)]
-pub(super) struct Progress {
-    pub(super) bytes: AtomicU64,
-    /// How many bytes there are, as an estimate; 0 if not known.
-    pub(super) about: AtomicU64,
-}
 
 /// A running copy.
 #[derive(Debug)]

@@ -8,11 +8,12 @@ use std::time::Duration;
 use tenure_core::{Endpoint, Epoch, Note, Rejoin};
 
 use super::super::store::OnDiverged;
+use super::comparison::Comparison;
 use super::dialect::Dialect;
 use super::errant::ErrantTransactions;
 use super::follow::{PrimaryStatus, RejoinResult};
 use super::gtid::{BinlogState, Gtids};
-use super::lineage::{Comparison, DataSet};
+use super::lineage::DataSet;
 use super::tail::{Tail, TailSpec};
 use super::{AssignedRole, DriverError, Mysql};
 

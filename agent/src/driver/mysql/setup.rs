@@ -6,17 +6,12 @@
 
 use tenure_core::{Endpoint, Epoch};
 
-use super::accounts::Admitted;
+use super::accounts::{Admitted, PROBE, REPLICA_PREFIX, quoted_secret};
 use super::connection::{host_and_port, quoted};
 use super::dialect::Dialect;
 use super::gtid::Gtids;
 use super::settings::Login;
 use super::{DriverError, Mysql};
-
-/// The beginning of the name of every replica's account.
-pub(super) const REPLICA_PREFIX: &str = "tenure-replica-";
-/// The account of the progress probe.
-pub(super) const PROBE: &str = "tenure-probe";
 
 /// The schemas that every server has from the start.
 const OWN_SCHEMAS: &str = "'mysql', 'sys', 'information_schema', 'performance_schema', 'tenure'";
@@ -168,12 +163,6 @@ impl Mysql {
     }
 }
 
-/// A password as a plain literal. Statements about accounts accept nothing else.
-pub(super) fn quoted_secret(secret: &str) -> String {
-    let escaped = secret.replace('\\', "\\\\").replace('\'', "''");
-    format!("'{escaped}'")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -183,10 +172,5 @@ mod tests {
         let one = replica_user(&Endpoint::new("10.0.0.1:3306").unwrap());
         let other = replica_user(&Endpoint::new("10.0.0.2:3306").unwrap());
         assert!(one != other && one.len() <= 32, "{one}");
-    }
-
-    #[test]
-    fn a_password_cannot_escape_its_literal() {
-        assert_eq!(quoted_secret("a'b\\c"), "'a''b\\\\c'");
     }
 }

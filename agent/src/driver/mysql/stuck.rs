@@ -5,9 +5,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Mysql;
+use super::accounts::REPLICA_PREFIX;
 use super::dialect::Dialect;
 use super::gtid::Gtids;
-use super::setup::REPLICA_PREFIX;
 use super::status::Replication;
 
 /// How long the agent waits before it tries a failed transaction again.

@@ -111,3 +111,10 @@ fn shown(value: Option<&Value>) -> String {
     let text = format!("{value:?}");
     text.chars().take(80).collect()
 }
+
+pub(super) fn another_run(seen: &str, there: &str) -> DriverError {
+    DriverError::Refused {
+        what: "a command for an earlier run".to_owned(),
+        answer: format!("the instance was restarted: run {seen} is gone, run {there} answers"),
+    }
+}

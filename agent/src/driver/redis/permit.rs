@@ -18,7 +18,7 @@ use tenure_core::{Endpoint, Epoch};
 use tokio::time::Instant;
 
 use super::account::{PREFIX, account_of, add_making, replica_of};
-use super::answer::Answers;
+use super::answer::{Answers, another_run};
 use super::connection::host_and_port;
 use super::info::{Attached, Process, Replication};
 use super::roles::replication;
@@ -230,13 +230,6 @@ impl Redis {
             pipe.cmd("ACL").arg("DELUSER").arg(account);
         }
         (pipe, strangers)
-    }
-}
-
-pub(super) fn another_run(seen: &str, there: &str) -> DriverError {
-    DriverError::Refused {
-        what: "a command for an earlier run".to_owned(),
-        answer: format!("the instance was restarted: run {seen} is gone, run {there} answers"),
     }
 }
 

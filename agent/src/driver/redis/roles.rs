@@ -7,9 +7,8 @@ use tenure_core::agent::ActionResult;
 use tenure_core::{Endpoint, Epoch, Millis};
 use tokio::time::{Instant, timeout};
 
-use super::answer::{Answers, text};
+use super::answer::{Answers, another_run, text};
 use super::info::{Process, Replication};
-use super::permit::another_run;
 use super::{AssignedRole, DriverError, NOWHERE, Redis};
 
 /// How long a primary may take to answer another instance's agent.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::Deserialize;
 use tenure_core::{Endpoint, Millis};
 
-use super::super::settings::{program, secret, typed, within};
-use super::super::store::{OnDiverged, ProcessSettings, Secret};
+use super::super::settings::{program, typed, within};
+use super::super::store::{OnDiverged, ProcessSettings, Secret, read_secret};
 use super::super::{ConfigError, InstanceAt, store};
 use super::tls::{Tls, TlsSettings};
 
@@ -112,8 +112,8 @@ impl Settings {
     /// Reads the table.
     pub(super) fn parse(instance: &InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
         let raw: RawSettings = typed(table)?;
-        let password = secret("password", raw.password, raw.password_file.as_ref())?;
-        let replication_password = secret(
+        let password = read_secret("password", raw.password, raw.password_file.as_ref())?;
+        let replication_password = read_secret(
             "replication_password",
             raw.replication_password,
             raw.replication_password_file.as_ref(),

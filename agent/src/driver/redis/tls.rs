@@ -11,7 +11,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName}
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use super::super::ConfigError;
-use super::super::settings::read;
+use crate::driver::settings::read;
 use crate::lock;
 
 /// The table `tls` as the operator writes it. Files are PEM.

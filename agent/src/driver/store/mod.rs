@@ -23,7 +23,7 @@ pub(super) use exit::Canary;
 pub(super) use last_seen::{LastSeen, warn};
 pub(crate) use prefetch::prefetch_addresses;
 pub(super) use probe::{Outcome, Wait, Writer};
-pub(super) use secret::{Login, Secret};
+pub(super) use secret::{Login, Secret, read_secret};
 pub(super) use settings::{OnDiverged, ProcessSettings};
 pub(super) use state_file::{Persisted, StateFile};
 pub(super) use supervisor::{FenceFailure, Supervisor};

@@ -61,6 +61,23 @@ impl Secret {
     }
 }
 
+/// A secret from the settings, or from a file that holds nothing else. None if neither is set.
+pub(in super::super) fn read_secret(
+    key: &str,
+    given: Option<String>,
+    file: Option<&PathBuf>,
+) -> Result<Option<Secret>, ConfigError> {
+    match (given, file) {
+        (Some(_), Some(path)) => Err(ConfigError(format!(
+            "{key} and {key}_file = {:?} are both set: keep one",
+            path.display().to_string()
+        ))),
+        (Some(secret), None) => Ok(Some(Secret::given(secret))),
+        (None, Some(path)) => Secret::load(format!("{key}_file"), path).map(Some),
+        (None, None) => Ok(None),
+    }
+}
+
 fn load(key: &str, path: &Path) -> Result<String, ConfigError> {
     let text = String::from_utf8(read(key, path)?).map_err(|_| {
         let path = path.display().to_string();
