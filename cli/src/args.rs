@@ -1,7 +1,6 @@
 //! Command-line arguments: the options that every command shares, and the parsers of values.
 
-use crate::commands::Command;
-use clap::{Args, Parser};
+use clap::Args;
 use std::{collections::BTreeMap, time::Duration};
 use tenure_core::{Attributes, Endpoint, NodeId, NodeName, NodeRef, Note};
 
@@ -10,32 +9,6 @@ pub const SERVERS_DEFAULT: &str = "127.0.0.1:7410,127.0.0.1:7420,127.0.0.1:7430"
 
 /// How long commands try without `--deadline`.
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
-
-/// Tenure decides which node is primary for each service, and notifies clients when that changes.
-///
-/// Start with `tenure dev`: three servers on this machine, with an example to look at.
-#[derive(Debug, Parser)]
-#[command(
-    name = "tenure",
-    version,
-    propagate_version = true,
-    max_term_width = 100
-)]
-#[command(after_help = "\
-Exit codes: 0 ok or done; 1 warning, or the cluster rejected the command; 2 critical; 3 unknown: no
-server answered, the outcome is unknown, or the arguments are invalid.
-
-Example:
-  tenure dev
-  tenure status")]
-pub struct Cli {
-    /// The options that every command shares.
-    #[command(flatten)]
-    pub global: Global,
-    /// The command.
-    #[command(subcommand)]
-    pub command: Command,
-}
 
 /// The options that every command shares.
 #[derive(Debug, Clone, Args)]

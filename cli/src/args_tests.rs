@@ -1,7 +1,8 @@
 //! Tests of whole command lines.
 
 use super::*;
-use clap::{Command as Clap, CommandFactory, error::ErrorKind};
+use crate::commands::Cli;
+use clap::{Command as Clap, CommandFactory, Parser, error::ErrorKind};
 
 /// Every command without subcommands, with its full path.
 fn leaves(command: &Clap, path: &str, found: &mut Vec<(String, Clap)>) {

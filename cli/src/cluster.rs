@@ -220,7 +220,7 @@ fn of_refusal(reason: Refusal) -> Why {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::Cli;
+    use crate::commands::Cli;
     use clap::Parser;
 
     #[test]

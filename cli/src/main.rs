@@ -10,6 +10,7 @@ mod args;
 mod clock;
 mod cluster;
 mod commands;
+mod context;
 mod dev;
 mod exit;
 mod fields;
@@ -19,8 +20,8 @@ mod pages_tests;
 mod signals;
 mod topology;
 
-use args::Cli;
 use clap::Parser;
+use commands::Cli;
 use exit::{Exit, Failure};
 use output::Out;
 use std::process::ExitCode;

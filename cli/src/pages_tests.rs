@@ -1,6 +1,6 @@
 //! The commands, files and keys in the documentation are those that the program takes.
 
-use crate::args::Cli;
+use crate::commands::Cli;
 use clap::CommandFactory;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, fs, path::Path};

@@ -1,7 +1,7 @@
 //! `completion`: a script for the shell.
 
+use super::Cli;
 use crate::{
-    args::Cli,
     exit::{Exit, Failure},
     output,
 };

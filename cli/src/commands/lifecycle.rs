@@ -3,10 +3,11 @@
 mod emptying;
 pub(super) mod evacuation;
 
-use super::{Context, DoneShape, copies::Step, find_node};
+use super::{Context, copies::Step, find_node};
 use crate::{
     args,
     cluster::Cluster,
+    context::DoneShape,
     exit::{Exit, Failure},
     output::{escape, shape},
 };

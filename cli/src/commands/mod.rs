@@ -33,18 +33,41 @@ mod watch;
 mod what_if;
 
 pub use agent::{AgentArgs, run_with as run_agent};
-pub use topology::carry_out;
 
 use crate::{
     args::Global,
-    cluster::Cluster,
+    context::Context,
     dev,
     exit::{Exit, Failure},
-    output::{Out, escape, shape},
 };
-use clap::Subcommand;
-use serde::Serialize;
-use tenure_core::{Done, Node, NodeRef, Service, ServiceName, State};
+use clap::{Parser, Subcommand};
+use tenure_core::{Node, NodeRef, Service, ServiceName, State};
+
+/// Tenure decides which node is primary for each service, and notifies clients when that changes.
+///
+/// Start with `tenure dev`: three servers on this machine, with an example to look at.
+#[derive(Debug, Parser)]
+#[command(
+    name = "tenure",
+    version,
+    propagate_version = true,
+    max_term_width = 100
+)]
+#[command(after_help = "\
+Exit codes: 0 ok or done; 1 warning, or the cluster rejected the command; 2 critical; 3 unknown: no
+server answered, the outcome is unknown, or the arguments are invalid.
+
+Example:
+  tenure dev
+  tenure status")]
+pub struct Cli {
+    /// The options that every command shares.
+    #[command(flatten)]
+    pub global: Global,
+    /// The command.
+    #[command(subcommand)]
+    pub command: Command,
+}
 
 /// The commands of `tenure`.
 #[derive(Debug, Subcommand)]
@@ -143,53 +166,6 @@ Example:
     Raft(raft::RaftCommand),
     /// Print a completion script for a shell
     Completion(completion::CompletionArgs),
-}
-
-/// What every command needs: the shared options and the output.
-#[derive(Clone)]
-pub struct Context {
-    /// The options that every command shares.
-    pub global: Global,
-    /// How to print.
-    pub out: Out,
-}
-
-impl Context {
-    /// Builds the context from the shared options.
-    pub fn new(global: Global) -> Self {
-        let out = Out::new(global.json);
-        Self { global, out }
-    }
-
-    /// Connects to the cluster.
-    ///
-    /// # Errors
-    /// When no server answers; a retry is safe.
-    pub async fn cluster(&self) -> Result<Cluster, Failure> {
-        Cluster::connect(&self.global).await
-    }
-
-    /// Prints that a command was carried out.
-    ///
-    /// # Errors
-    /// When stdout cannot be written to.
-    pub fn done(&self, what: &str, done: Done) -> Result<Exit, Failure> {
-        let shape = DoneShape {
-            what,
-            done: done.into(),
-        };
-        let text = || format!("{} (revision {})", escape(what), done.revision);
-        self.out.show(&shape, text)?;
-        Ok(Exit::Ok)
-    }
-}
-
-/// What `--json` prints for a command that was carried out.
-#[derive(Serialize)]
-struct DoneShape<'a> {
-    what: &'a str,
-    #[serde(flatten)]
-    done: shape::Done,
 }
 
 /// Carries a command out.

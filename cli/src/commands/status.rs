@@ -2,6 +2,7 @@
 
 mod alert;
 mod moving;
+mod served;
 mod weak;
 
 use super::{Context, stray};

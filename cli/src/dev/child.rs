@@ -113,3 +113,18 @@ fn read_tail(log: &Path) -> std::io::Result<String> {
     file.read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
 }
+
+/// Describes how a process ended.
+pub fn wording(status: std::io::Result<ExitStatus>) -> String {
+    use std::os::unix::process::ExitStatusExt;
+    match status {
+        Ok(status) => match (status.signal(), status.code()) {
+            (Some(9), _) => "killed (SIGKILL)".to_owned(),
+            (Some(15), _) => "ended by SIGTERM".to_owned(),
+            (Some(signal), _) => format!("ended by signal {signal}"),
+            (None, Some(0)) => "stopped normally".to_owned(),
+            (None, code) => format!("exit code {}", code.unwrap_or(-1)),
+        },
+        Err(why) => why.to_string(),
+    }
+}

@@ -2,7 +2,7 @@
 
 mod shape;
 
-use super::store::Kind;
+use super::kind::Kind;
 use serde_json::Value;
 use std::{fmt, time::Duration};
 

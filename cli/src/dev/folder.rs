@@ -2,8 +2,9 @@
 //! settings for a later run.
 
 use super::{
+    kind::Kind,
     ports::{self, NodePorts, Ports},
-    store::{self, FirstData, Kind, NODES, Site, Store, Wanted},
+    store::{self, FirstData, NODES, Site, Store, Wanted},
 };
 use crate::exit::Failure;
 use serde::{Deserialize, Serialize};

@@ -2,9 +2,11 @@
 
 use super::{
     event::millis,
-    store::{self, Kind},
+    kind::Kind,
+    seen::Seen,
+    store,
     try_next::{Invocation, suggestions},
-    view::{Life, Row, Seen, View},
+    view::{Life, Row, View},
 };
 use crate::output::{Line, Look, shape};
 use std::time::Duration;

@@ -5,10 +5,13 @@ mod child;
 mod event;
 mod folder;
 mod frame;
+mod kind;
 mod ports;
 mod primaries;
 mod ready;
+mod revive;
 mod run;
+mod seen;
 mod setup;
 mod store;
 mod supervisor;
@@ -18,7 +21,7 @@ mod watcher;
 mod writer;
 
 use crate::{
-    commands::Context,
+    context::Context,
     exit::{Exit, Failure},
 };
 use clap::{Args, Subcommand};

@@ -3,8 +3,8 @@
 
 use super::{
     event::{Event, Primary, Receipt, Resumed},
-    store::{Kind, traffic::Traffic},
-    view::Seen,
+    kind::Kind,
+    seen::{Seen, traffic::Traffic},
 };
 use crate::output::shape;
 use std::{collections::BTreeMap, time::Duration};
@@ -185,7 +185,7 @@ fn told_of(state: &State, receipt: &core::Receipt) -> Receipt {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dev::store::{NODES, traffic::Move};
+    use crate::dev::{seen::traffic::Move, store::NODES};
 
     fn service() -> ServiceName {
         Kind::Redis.service()

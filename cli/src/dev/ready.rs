@@ -4,6 +4,7 @@
 use super::{
     child,
     event::{Event, Who},
+    revive::revive,
     run::Dev,
     setup,
     store::{self, Store},
@@ -54,7 +55,7 @@ impl Dev {
         self.supervisor.start_agents(&self.folder)?;
         let served = async {
             if !is_new {
-                return store::revive(&cluster, kind).await;
+                return revive(&cluster, kind).await;
             }
             setup::services(&cluster, kind, &example).await?;
             setup::served(&cluster, kind).await

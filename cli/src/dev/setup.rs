@@ -1,10 +1,11 @@
 //! Loads the example. Some of its nodes have real agents. This module sends the reports for all other nodes.
 
 use super::{
-    store::{Kind, NODES, has_agent},
-    view::Seen,
+    kind::Kind,
+    seen::Seen,
+    store::{NODES, has_agent},
 };
-use crate::{cluster::Cluster, commands::carry_out, exit::Failure, lock};
+use crate::{cluster::Cluster, exit::Failure, lock, topology::carry_out};
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex},

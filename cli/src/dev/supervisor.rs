@@ -1,7 +1,7 @@
 //! Keeps servers and agents running: restarts each one that dies, after a delay.
 
 use super::{
-    child::{Running, Start},
+    child::{Running, Start, wording},
     event::{Event, Who},
     folder::Folder,
     store::{NODES, Store},
@@ -10,7 +10,6 @@ use crate::{exit::Failure, signals};
 use std::{
     ffi::OsString,
     path::{Path, PathBuf},
-    process::ExitStatus,
     time::Duration,
 };
 use tokio::{
@@ -217,19 +216,4 @@ async fn stop_requested(stop: &mut watch::Receiver<Stop>) -> Stop {
     stop.wait_for(|how| *how != Stop::Not)
         .await
         .map_or(Stop::AtOnce, |how| *how)
-}
-
-/// Describes how a process ended.
-pub fn wording(status: std::io::Result<ExitStatus>) -> String {
-    use std::os::unix::process::ExitStatusExt;
-    match status {
-        Ok(status) => match (status.signal(), status.code()) {
-            (Some(9), _) => "killed (SIGKILL)".to_owned(),
-            (Some(15), _) => "ended by SIGTERM".to_owned(),
-            (Some(signal), _) => format!("ended by signal {signal}"),
-            (None, Some(0)) => "stopped normally".to_owned(),
-            (None, code) => format!("exit code {}", code.unwrap_or(-1)),
-        },
-        Err(why) => why.to_string(),
-    }
 }

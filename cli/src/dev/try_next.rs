@@ -88,6 +88,7 @@ fn other(view: &View, state: &State) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::dev::kind::Kind;
 
     #[test]
     fn a_quoted_argument_is_one_shell_word() {
@@ -109,12 +110,7 @@ mod tests {
         let plain = Invocation::new(Some(OsStr::new("target/release/tenure")), None, topology);
         let other = Invocation::new(None, Some("127.0.0.1:5"), topology);
         let asks = |invocation| {
-            suggestions(
-                &invocation,
-                &View::new(&[], store::Kind::Redis),
-                &State::default(),
-            )[0]
-            .1[1]
+            suggestions(&invocation, &View::new(&[], Kind::Redis), &State::default())[0].1[1]
                 .clone()
         };
         assert_eq!(asks(plain), "target/release/tenure receipts redis-server");

@@ -3,15 +3,18 @@
 
 use super::{
     event::{Event, Who},
+    kind::Kind,
     primaries::Primaries,
-    store::{Kind, traffic::Traffic},
-    writer::{Gap, Written},
+    seen::{
+        Said, Seen,
+        written::{Gap, Written},
+    },
 };
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
-use tenure_core::{Endpoint, Receipt, State};
+use tenure_core::Endpoint;
 
 /// How many events the view keeps.
 const EVENTS_MAX: usize = 50;
@@ -24,34 +27,6 @@ const SLACK: Duration = Duration::from_millis(500);
 
 /// How long to wait for the check of the acknowledged writes.
 const CHECK_WITHIN: Duration = Duration::from_secs(2);
-
-/// The latest observations. Background tasks fill them in.
-#[derive(Debug, Default)]
-pub struct Seen {
-    /// The state, from a watch.
-    pub state: State,
-    /// The latest receipts. A watch does not deliver them.
-    pub receipts: Vec<Receipt>,
-    /// The status that each server reports; None when it does not answer.
-    pub said: BTreeMap<u64, Option<Said>>,
-    /// The results of the writer that writes to the servers.
-    pub written: Written,
-    /// The results of the writer that writes to the real service.
-    pub traffic: Traffic,
-}
-
-/// The status that a server reports.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Said {
-    /// Its role, as a word.
-    pub role: String,
-    /// Whether it leads.
-    pub leads: bool,
-    /// Its term.
-    pub term: u64,
-    /// The last entry that it has applied.
-    pub applied: u64,
-}
 
 /// Whether a server's process runs.
 #[derive(Debug, Clone, PartialEq, Eq)]

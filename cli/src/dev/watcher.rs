@@ -1,6 +1,6 @@
 //! Background tasks that observe the demo cluster: its state, the status of each server, and the receipts.
 
-use super::view::{Said, Seen};
+use super::seen::{Said, Seen};
 use crate::cluster::Cluster;
 use crate::lock;
 use std::{

@@ -1,6 +1,7 @@
 //! The topology file: the wanted state of a cluster, as TOML. Every error names the file, the key, the value,
 //! and what is allowed.
 
+mod apply;
 #[cfg(test)]
 mod garbage;
 mod place;
@@ -8,6 +9,7 @@ mod policy;
 #[cfg(test)]
 mod tests;
 
+pub use apply::carry_out;
 pub use place::TopologyError;
 
 use place::Place;

@@ -3,14 +3,14 @@
 use super::{
     FindingShape,
     alert::Alert,
+    served::unserved,
     weak::{primaries, unguarded, unheard},
 };
 use crate::{clock, cluster::Cluster, exit::Failure};
 use futures::{StreamExt, stream};
 use std::collections::BTreeMap;
 use tenure_core::{
-    Assignment, NodeRef, Receipt, RecordKind, Role, ServiceName, Severity, State, Subject,
-    Timestamp,
+    NodeRef, Receipt, RecordKind, ServiceName, Severity, State, Subject, Timestamp,
     decision::{Activity, Hold, HoldCode},
 };
 
@@ -90,32 +90,6 @@ async fn read(cluster: &Cluster) -> Result<Vec<FindingShape>, Failure> {
     Ok(findings)
 }
 
-/// The services of the kind `primary` that have no working primary now.
-fn unserved(state: &State) -> Vec<ServiceName> {
-    let names = state.services().keys();
-    let assigned = names.filter_map(|name| state.assignment(name));
-    assigned
-        .filter(|now| !is_served(state, now))
-        .map(|now| now.service.clone())
-        .collect()
-}
-
-/// Whether the primary is healthy and reports that role in the current epoch. A primary that reports no role
-/// has no agent: an operator is responsible for it, so it counts as confirmed.
-pub(super) fn is_served(state: &State, now: &Assignment) -> bool {
-    let Some(primary) = now.primary else {
-        return false;
-    };
-    let instance = state.instance(&now.service, primary.node);
-    instance.is_some_and(|instance| {
-        let is_confirmed = match instance.report.role {
-            None => true,
-            Some(role) => role == (Role::Primary, now.epoch),
-        };
-        state.health(instance).serves() && is_confirmed
-    })
-}
-
 fn of_service(
     name: &ServiceName,
     decision: Result<Result<Activity, Hold>, Failure>,
@@ -180,8 +154,8 @@ pub(super) mod tests {
     use super::{super::super::receipts::wording::tests, *};
     use std::sync::Arc;
     use tenure_core::{
-        Attributes, Endpoint, Epoch, Health, Incarnation, Instance, Member, NodeId, Note, Pause,
-        Policy, PrimaryPolicy, Record, Report, Revision, Scope, Service,
+        Assignment, Attributes, Endpoint, Epoch, Health, Incarnation, Instance, Member, NodeId,
+        Note, Pause, Policy, PrimaryPolicy, Record, Report, Revision, Role, Scope, Service,
     };
 
     pub fn redis() -> ServiceName {

@@ -1,6 +1,6 @@
 //! Weak points while all services work: primaries that no other instance could replace, and silent nodes.
 
-use super::{FindingShape, alert::Alert, moving::is_served};
+use super::{FindingShape, alert::Alert, served::is_served};
 use std::collections::BTreeSet;
 use tenure_core::{
     Assignment, NodeId, Policy, ServiceName, Severity, State, Subject,

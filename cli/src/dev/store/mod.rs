@@ -6,7 +6,6 @@ mod files;
 mod line;
 mod mysql;
 mod processes;
-mod revive;
 mod rows;
 mod session;
 pub mod traffic;
@@ -15,16 +14,15 @@ pub use exec::{ExecArgs, run as exec};
 pub use files::{Site, topology};
 pub use mysql::{FirstData, Mysql};
 pub use processes::Processes;
-pub use revive::revive;
 pub use rows::{lines, primary};
 
+use super::kind::Kind;
 use crate::exit::Failure;
-use serde::{Deserialize, Serialize};
 use std::{
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
-use tenure_core::{NodeName, ServiceName};
+use tenure_core::NodeName;
 
 /// The nodes with an instance of the service and an agent.
 pub const NODES: [&str; 3] = ["db-1", "db-2", "db-3"];
@@ -35,33 +33,6 @@ const PROGRAM: &str = "redis-server";
 /// Whether a node has a real agent.
 pub fn has_agent(node: &NodeName) -> bool {
     NODES.contains(&node.as_str())
-}
-
-/// The kind of program that runs the service. A data folder belongs to one kind.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Kind {
-    /// The real `redis-server`.
-    Redis,
-    /// The real MariaDB.
-    Mysql,
-    /// The built-in service, which keeps its data in memory.
-    BuiltIn,
-}
-
-impl Kind {
-    /// The name of the service in the example.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Redis | Self::BuiltIn => "redis-server",
-            Self::Mysql => "mysql-server",
-        }
-    }
-
-    /// The name of the service, as a type of the core.
-    pub fn service(self) -> ServiceName {
-        ServiceName::new(self.name()).expect("a name of our own is valid")
-    }
 }
 
 /// The program that runs the service.

@@ -4,8 +4,8 @@
 use super::{Kind, NODES};
 use crate::{
     dev::{
+        child::wording,
         event::{Event, Who},
-        supervisor::wording,
     },
     exit::Failure,
 };

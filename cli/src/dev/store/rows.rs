@@ -1,10 +1,7 @@
 //! The lines of the service in the live view: its primary, its replicas, and the results of the writer.
 
 use crate::{
-    dev::{
-        event::millis,
-        view::{Seen, View},
-    },
+    dev::{event::millis, seen::Seen, view::View},
     output::{Line, Look, shape},
 };
 use std::time::Duration;

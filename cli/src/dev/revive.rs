@@ -4,8 +4,8 @@
 //! `loss = "never"`, it therefore promotes none. Here `dev` has stopped all instances cleanly and knows that
 //! no write is lost. So it briefly allows loss, as an operator would.
 
-use super::Kind;
-use crate::{cluster::Cluster, dev::setup, exit::Failure};
+use super::{kind::Kind, setup};
+use crate::{cluster::Cluster, exit::Failure};
 use tenure_core::{Command, LossPolicy, Policy, PrimaryPolicy, RecordKind, Revision};
 
 /// Allows any loss until the service has a working primary. Returns false after a timeout.
