@@ -142,14 +142,10 @@ fn circles(files: &[SourceFile]) -> Vec<String> {
     found
 }
 
-/// The crates that still have circles. Take a crate off this list once it has none.
-const HAVE_CIRCLES: [&str; 5] = ["core", "storage", "client", "agent", "cli"];
-
 #[test]
 fn no_modules_of_a_crate_need_each_other_in_a_circle() {
     let mut complaints = Vec::new();
-    let folders = MAY_DEPEND_ON.iter().map(|(folder, _)| *folder);
-    for folder in folders.filter(|folder| !HAVE_CIRCLES.contains(folder)) {
+    for (folder, _) in MAY_DEPEND_ON {
         let source = format!("{folder}/src/");
         let files = sources(folder).into_iter().filter(|file| !file.is_test());
         let files: Vec<SourceFile> = files
