@@ -192,7 +192,11 @@ impl From<Error> for Failure {
                 let kind = held
                     .code
                     .map_or_else(String::new, |code| format!("{code}: "));
-                Self::new(why, format!("held: {kind}{}", held.why))
+                let failure = Self::new(why, format!("held: {kind}{}", held.why));
+                match held.hold {
+                    Some(hold) => failure.with_reason(hold),
+                    None => failure,
+                }
             }
             None => Self::new(why, error),
         }
@@ -229,6 +233,7 @@ mod tests {
             reason,
             detail: "x".to_owned(),
             leader: None,
+            hold: None,
         };
         let table = [
             (
@@ -278,8 +283,26 @@ mod tests {
             reason: Refusal::Held { code: 5 },
             detail: "db-1 may still take writes".to_owned(),
             leader: None,
+            hold: None,
         });
         let sentence = "held: not fenced yet: db-1 may still take writes";
         assert_eq!((held.why, held.sentence.as_str()), (Why::Held, sentence));
+    }
+
+    #[test]
+    fn a_held_command_has_the_code_and_values_of_its_hold() {
+        let service = tenure_core::ServiceName::new("db").unwrap();
+        let hold = tenure_core::decision::Hold::NoPrimary { service };
+        let held = Failure::from(Error::Refused {
+            reason: Refusal::Held {
+                code: hold.kind().number(),
+            },
+            detail: hold.why(),
+            leader: None,
+            hold: Some(Box::new(hold)),
+        });
+        let reason = held.reason.unwrap();
+        assert_eq!(reason["code"], "no_primary");
+        assert_eq!(reason["values"]["service"], "db");
     }
 }

@@ -301,6 +301,7 @@ impl<'a> Run<'a> {
                 reason: Refusal::Other,
                 detail: last,
                 leader: None,
+                hold: None,
             },
             (Route::Leader | Route::Read | Route::Any, _) => Error::Deadline {
                 after: self.began.elapsed(),

@@ -2,7 +2,7 @@
 
 use crate::{Error, Refusal, ServerAddress};
 use std::error::Error as _;
-use tenure_core::{Reject, RejectCode, ServerId};
+use tenure_core::{Reject, RejectCode, ServerId, decision::Hold};
 use tenure_proto::{
     refusal::refusal,
     v1::{self, refusal::Reason},
@@ -58,6 +58,7 @@ fn classify_bare(status: &Status) -> Classified {
             reason: Refusal::Other,
             detail: why,
             leader: None,
+            hold: None,
         }),
     }
 }
@@ -102,6 +103,7 @@ fn classify_refusal(refusal: v1::Refusal) -> Classified {
         reason,
         detail: detail.clone(),
         leader: leader.clone(),
+        hold: None,
     };
     match Reason::try_from(refusal.reason).unwrap_or(Reason::Unspecified) {
         Reason::NotLeader => match leader {
@@ -134,6 +136,7 @@ fn classify_hold(
     detail: String,
     leader: Option<ServerAddress>,
 ) -> Classified {
+    let known = hold.clone().and_then(|wire| Hold::try_from(wire).ok());
     let (code, detail) = match hold {
         Some(hold) => (hold.code, hold.why.map_or(detail, |why| why.sentence)),
         None => (0, detail),
@@ -142,6 +145,7 @@ fn classify_hold(
         reason: Refusal::Held { code },
         detail,
         leader,
+        hold: known.map(Box::new),
     })
 }
 
@@ -155,6 +159,7 @@ fn classify_reject(wire: Option<v1::Reason>, detail: String) -> Classified {
             reason: Refusal::RejectedForNewReason,
             detail,
             leader: None,
+            hold: None,
         }),
     }
 }

@@ -1,7 +1,10 @@
 //! The errors of the client.
 
 use std::time::Duration;
-use tenure_core::{Reject, RejectCode, ServerId, controller::HoldCode};
+use tenure_core::{
+    Reject, RejectCode, ServerId,
+    decision::{Hold, HoldCode},
+};
 
 /// A server and its address for clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,6 +62,8 @@ pub struct Held<'a> {
     pub number: u32,
     /// A sentence that says what is missing and what would help.
     pub why: &'a str,
+    /// The hold and its values. None if this build does not know its kind.
+    pub hold: Option<&'a Hold>,
 }
 
 /// Why a call failed. `to_string` returns a sentence for people.
@@ -77,6 +82,8 @@ pub enum Error {
         detail: String,
         /// The leader, if the server knows it.
         leader: Option<ServerAddress>,
+        /// With [`Refusal::Held`]: the hold and its values, if this build knows its kind.
+        hold: Option<Box<Hold>>,
     },
     /// No server was reachable. The call had no effect.
     #[error("no server could be reached, tried {}: {last}", tried.join(", "))]
@@ -159,6 +166,7 @@ impl Error {
             Self::Refused {
                 reason: Refusal::Held { code },
                 detail,
+                hold,
                 ..
             } => Some(Held {
                 code: HoldCode::ALL
@@ -167,6 +175,7 @@ impl Error {
                     .find(|it| it.number() == *code),
                 number: *code,
                 why: detail,
+                hold: hold.as_deref(),
             }),
             Self::Refused { .. }
             | Self::Rejected(_)
@@ -182,6 +191,7 @@ impl Error {
             reason: Refusal::Unreadable,
             detail: format!("cannot read the server's answer: {why}"),
             leader: None,
+            hold: None,
         }
     }
 }

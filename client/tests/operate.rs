@@ -129,6 +129,7 @@ async fn a_hold_comes_with_its_code_and_its_sentence() {
     let error = move_it().await.unwrap_err();
     let hold = error.held().unwrap();
     assert_eq!(hold.code, Some(HoldCode::Pinned));
+    assert_eq!(hold.hold.map(Hold::kind), Some(HoldCode::Pinned));
     assert_eq!(hold.why, "node db-1 is pinned up until 18:00");
     assert!(!error.is_retryable() && !error.may_have_happened());
     let newer = move_it().await.unwrap_err();

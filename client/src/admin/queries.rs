@@ -138,6 +138,7 @@ impl Admin {
             reason: Refusal::NotFound,
             detail: format!("server {id} is unknown"),
             leader: None,
+            hold: None,
         })
     }
 }
