@@ -5,10 +5,12 @@
 mod evidence;
 mod explanation;
 mod hold;
+mod trouble;
 
 pub use evidence::{Evidence, PassedOver};
 pub use explanation::{Activity, Fact, Pledge, SwitchoverStep};
 pub use hold::{Excluded, Gap, Hold, HoldCode, Missing};
+pub use trouble::NodeTrouble;
 
 use crate::{Cause, NodeId, ServiceName, copies::ItemName};
 

@@ -1,30 +1,25 @@
 //! The sentences about how recently the leader heard a node.
 
-use crate::{Millis, controller::Hearing};
+use crate::{Millis, controller::Hearing, decision::NodeTrouble};
 use std::fmt;
 
-impl Hearing {
-    /// What is wrong with the node, one sentence each. Each continues a sentence that begins with the
-    /// node's name.
-    #[must_use]
-    pub fn troubles(&self) -> Vec<String> {
-        let mut troubles = Vec::new();
-        let silent = seconds(self.silent);
-        if self.lost && self.known {
-            troubles.push(format!("was last heard from {silent} ago"));
-        } else if self.lost {
-            troubles.push(format!(
-                "has not been heard from since the leader was elected {silent} ago"
-            ));
+impl fmt::Display for NodeTrouble {
+    /// Continues a sentence that begins with the node's name.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Silent { silent } => write!(f, "was last heard from {} ago", seconds(silent)),
+            Self::NeverHeard { silent } => write!(
+                f,
+                "has not been heard from since the leader was elected {} ago",
+                seconds(silent)
+            ),
+            Self::SecondAgent { ago } => write!(
+                f,
+                "another agent tried to speak for it {} ago and was refused: two agents have this node \
+                 name, or a copied state folder; give each its own",
+                seconds(ago)
+            ),
         }
-        if let Some(ago) = self.doubled {
-            let ago = seconds(ago);
-            troubles.push(format!(
-                "another agent tried to speak for it {ago} ago and was refused: two agents have this node \
-                 name, or a copied state folder; give each its own"
-            ));
-        }
-        troubles
     }
 }
 

@@ -4,7 +4,7 @@ use super::super::{explain, stray::Lag, until};
 use crate::clock;
 use serde::Serialize;
 use std::fmt;
-use tenure_core::decision::{Activity, Hold, HoldCode};
+use tenure_core::decision::{Activity, Hold, HoldCode, NodeTrouble};
 use tenure_core::{Cause, Completeness, Epoch, NodeRef, Note, Problem, ServiceName, Timestamp};
 
 /// What is wrong with the subject of a finding.
@@ -28,8 +28,6 @@ pub(super) enum Alert {
     Held(Hold),
     /// The leader could not replace the primary.
     Unguarded(Hold),
-    /// A node is silent, or two agents report for it.
-    Unheard(String),
     FailedOver {
         service: ServiceName,
         to: NodeRef,
@@ -44,6 +42,9 @@ pub(super) enum Alert {
     },
     #[serde(untagged)]
     Stray(Lag),
+    /// A node is silent, or two agents report for it.
+    #[serde(untagged)]
+    Unheard(NodeTrouble),
     /// A server found this in the replicated state.
     #[serde(untagged)]
     State(Problem),

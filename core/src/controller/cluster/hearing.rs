@@ -4,6 +4,7 @@ use super::Cluster;
 use crate::controller::Context;
 use crate::{
     Command, Detail, Health, Incarnation, Lifecycle, Millis, Node, NodeId, Reject, RejectCode,
+    decision::NodeTrouble,
 };
 
 /// How recently the leader heard one node.
@@ -22,6 +23,21 @@ pub struct Hearing {
     /// How long ago a second agent tried to speak for the node while its own agent was heard. None after a
     /// minute.
     pub doubled: Option<Millis>,
+}
+
+impl Hearing {
+    /// What is wrong with the node.
+    #[must_use]
+    pub fn troubles(&self) -> Vec<NodeTrouble> {
+        let silent = self.silent;
+        let lost = match (self.lost, self.known) {
+            (true, true) => Some(NodeTrouble::Silent { silent }),
+            (true, false) => Some(NodeTrouble::NeverHeard { silent }),
+            (false, _) => None,
+        };
+        let doubled = self.doubled.map(|ago| NodeTrouble::SecondAgent { ago });
+        lost.into_iter().chain(doubled).collect()
+    }
 }
 
 /// How long the leader reports a refused second agent.

@@ -6,6 +6,8 @@ use tenure_core::{
     Command, Health, Heartbeat, Incarnation, InstanceStatus, Millis, NodeId, NodeRef, Presence,
     RejectCode,
     controller::{Hearing, Input},
+    decision::NodeTrouble,
+    wording,
 };
 
 /// The number of a forger's session: larger than any that an honest agent chooses.
@@ -62,8 +64,8 @@ fn a_second_process_is_not_believed_while_the_first_is_heard() {
     }
     assert_eq!(bench.promotions(), [0_u64; 0]);
     let troubles = hearing(&bench, 1).troubles();
-    assert!(troubles[0].contains("two agents have this node name"));
-    assert_eq!(hearing(&bench, 2).troubles(), [] as [String; 0]);
+    assert!(matches!(troubles[0], NodeTrouble::SecondAgent { .. }));
+    assert_eq!(hearing(&bench, 2).troubles(), [] as [NodeTrouble; 0]);
 }
 
 #[test]
@@ -211,10 +213,10 @@ fn a_silent_node_is_named_though_enough_others_are_left() {
         }
     }
     assert_eq!(
-        hearing(&bench, 2).troubles(),
-        ["was last heard from 3 s ago"]
+        wording::join(&hearing(&bench, 2).troubles(), "; "),
+        "was last heard from 3 s ago"
     );
-    assert_eq!(hearing(&bench, 3).troubles(), [] as [String; 0]);
+    assert_eq!(hearing(&bench, 3).troubles(), [] as [NodeTrouble; 0]);
 }
 
 /// If each short stall reset the count, a busy leader would never notice a loss.
