@@ -6,6 +6,10 @@ use tenure_core::{
     TopologyInstance, TopologyNode, TopologyService, topology,
 };
 
+fn holds(plan: &Plan) -> Vec<String> {
+    plan.holds.iter().map(ToString::to_string).collect()
+}
+
 fn node() -> TopologyNode {
     TopologyNode {
         zone: zone("rack-1"),
@@ -85,7 +89,7 @@ fn steps(plan: &Plan) -> Vec<&str> {
 fn set_up() -> World {
     let mut world = World::empty();
     let plan = converge(&mut world, &wanted(), false);
-    assert_eq!(plan.holds, [] as [String; 0]);
+    assert_eq!(holds(&plan), [] as [String; 0]);
     world
 }
 
@@ -111,7 +115,7 @@ fn from_nothing_to_the_topology() {
             "add web on c",
         ]
     );
-    assert_eq!(plan.holds, [] as [String; 0]);
+    assert_eq!(holds(&plan), [] as [String; 0]);
     let sql = world.state.assignment(&service("sql")).unwrap();
     assert_eq!(sql.primary, Some(member(1, 0)));
 }
@@ -166,17 +170,17 @@ fn nothing_is_removed_unless_asked() {
     assert_eq!(steps(&plan), [] as [&str; 0]);
     let kept = "not in the topology; kept, as removal was not asked for";
     assert_eq!(
-        plan.holds,
+        holds(&plan),
         [
-            format!("instance of git on node 3: {kept}"),
+            format!("git on node 3: {kept}"),
             format!("service git: {kept}"),
-            format!("instance of web on node 2: {kept}"),
-            format!("instance of web on node 3: {kept}"),
+            format!("web on node 2: {kept}"),
+            format!("web on node 3: {kept}"),
             format!("node c: {kept}"),
         ]
     );
     let plan = converge(&mut world, &smaller(), true);
-    assert_eq!(plan.holds, [] as [String; 0]);
+    assert_eq!(holds(&plan), [] as [String; 0]);
     assert_eq!(
         steps(&plan),
         [
@@ -193,7 +197,7 @@ fn nothing_is_removed_unless_asked() {
 fn all_can_be_removed_with_the_primaries() {
     let mut world = set_up();
     let plan = converge(&mut world, &Topology::default(), true);
-    assert_eq!(plan.holds, [] as [String; 0]);
+    assert_eq!(holds(&plan), [] as [String; 0]);
     assert_eq!(world.state.instance_count(), 0);
     assert!(world.state.services().is_empty());
     assert!(world.state.nodes().values().all(|node| !node.is_present()));
@@ -216,7 +220,7 @@ fn an_active_node_is_drained_before_it_goes() {
     let mut world = set_up();
     world.must(join(3, 0));
     let plan = converge(&mut world, &smaller(), true);
-    assert_eq!(plan.holds, ["node c: it is active; drain it first"]);
+    assert_eq!(holds(&plan), ["node c: it is active; drain it first"]);
     world.must(set_lifecycle(3, world.at_node(3), Lifecycle::Draining));
     let plan = converge(&mut world, &smaller(), true);
     assert_eq!(steps(&plan), ["remove node c"]);
@@ -234,9 +238,9 @@ fn a_primary_is_not_removed_from_under_its_service() {
     let plan = converge(&mut world, &without, true);
     assert_eq!(steps(&plan), ["remove instance of web on node 1"]);
     assert_eq!(
-        plan.holds,
+        holds(&plan),
         [
-            "instance of sql on node 1: it is the primary; make another one primary first",
+            "sql on node 1: it is the primary; make another one primary first",
             "node a: it is the primary of sql",
         ]
     );
@@ -249,7 +253,7 @@ fn a_node_that_only_a_service_names_stays() {
     odd.nodes.remove(&node_name("c"));
     let plan = converge(&mut world, &odd, true);
     assert_eq!(steps(&plan), [] as [&str; 0]);
-    assert_eq!(plan.holds, ["node c: a service of the topology names it"]);
+    assert_eq!(holds(&plan), ["node c: a service of the topology names it"]);
 }
 
 #[test]
@@ -260,7 +264,7 @@ fn a_service_does_not_change_its_kind() {
     odd.services.insert(service("web"), other);
     let plan = converge(&mut world, &odd, true);
     assert_eq!(
-        plan.holds,
+        holds(&plan),
         [
             "service web: it is of kind peers and the kind is fixed; remove it first to make it primary",
             "web: a is to be its first primary, but a service of kind peers has none",
@@ -278,7 +282,7 @@ fn instances_that_cannot_be_placed_are_held() {
     let plan = converge(&mut world, &more, false);
     assert_eq!(steps(&plan), ["add service new (peers)", "add new on a"]);
     assert_eq!(
-        plan.holds,
+        holds(&plan),
         [
             "new on b: the node is maintenance",
             "new on x: there is no such node",
@@ -349,7 +353,7 @@ fn an_invalid_first_primary_is_held() {
     for (mut world, topology, first, why) in table {
         let plan = converge(&mut world, &topology, false);
         let sentence = format!("db: {first} is to be its first primary, but {why}");
-        assert!(plan.holds.contains(&sentence), "{:?}", plan.holds);
+        assert!(holds(&plan).contains(&sentence), "{:?}", plan.holds);
     }
 }
 

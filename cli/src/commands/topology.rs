@@ -13,7 +13,7 @@ use std::{
     io::{self, IsTerminal},
     path::PathBuf,
 };
-use tenure_core::{Plan, Revision};
+use tenure_core::{Plan, Revision, decision::PlanHold, wording::Worded};
 
 /// A topology file, and whether to remove what it does not name.
 #[derive(Debug, Args)]
@@ -64,7 +64,7 @@ pub struct ApplyArgs {
 struct PlanShape {
     steps: Vec<String>,
     /// The differences that remain, each with its reason.
-    holds: Vec<String>,
+    holds: Vec<Worded<PlanHold>>,
     /// Whether the steps were carried out.
     applied: bool,
     /// The revision after the steps; null when they were not carried out.
@@ -75,7 +75,7 @@ impl PlanShape {
     fn new(plan: &Plan, revision: Option<Revision>) -> Self {
         Self {
             steps: plan.steps.iter().map(|step| step.what.clone()).collect(),
-            holds: plan.holds.clone(),
+            holds: plan.holds.iter().cloned().map(Worded::new).collect(),
             applied: revision.is_some(),
             revision: revision.map(|revision| revision.0),
         }
@@ -125,7 +125,7 @@ fn describe(plan: &Plan) -> String {
     let holds = plan
         .holds
         .iter()
-        .map(|hold| format!("held: {}", escape(hold)));
+        .map(|hold| format!("held: {}", escape(&hold.to_string())));
     let lines: Vec<String> = steps.chain(holds).collect();
     lines.join("\n")
 }
@@ -193,7 +193,7 @@ async fn agreed(plan: &Plan) -> Result<bool, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::{Command, Step};
+    use tenure_core::{Command, NodeName, Step, Subject, decision::Obstacle};
 
     #[test]
     fn a_plan_reads_as_a_list() {
@@ -203,10 +203,12 @@ mod tests {
         };
         let plan = Plan {
             steps: vec![step("add node db-1"), step("add service x\u{1b}")],
-            holds: vec!["node db-9: not in the topology".to_owned()],
+            holds: vec![PlanHold::Unchanged {
+                subject: Subject::from(&NodeName::new("db-9").unwrap()),
+                why: Obstacle::NodeActive,
+            }],
         };
-        let text =
-            "   1. add node db-1\n   2. add service x\\u{1b}\nheld: node db-9: not in the topology";
+        let text = "   1. add node db-1\n   2. add service x\\u{1b}\nheld: node db-9: it is active; drain it first";
         assert_eq!(describe(&plan), text);
         assert_eq!(held(&plan), Exit::Warning);
         assert!(!is_same(&plan));

@@ -45,7 +45,7 @@ impl Admin {
         let wire = call::ask(&self.shared, &plan, request).await?;
         Ok(tenure_core::Plan {
             steps: all_parsed("steps", wire.steps)?,
-            holds: wire.holds,
+            holds: wire.holds.into_iter().map(v1::Reason::read).collect(),
         })
     }
 

@@ -131,7 +131,10 @@ impl Admin for Server {
         Ok(Response::new(v1::PlanResponse {
             header: Some(self.shared.lock().header(self.at)),
             steps: wanted.nodes.into_iter().map(step).collect(),
-            holds: vec!["a hold".to_owned()],
+            holds: vec![v1::Reason {
+                sentence: "a hold".to_owned(),
+                ..v1::Reason::default()
+            }],
         }))
     }
 

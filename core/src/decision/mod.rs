@@ -1,15 +1,17 @@
-//! The leader's decisions about primaries, and their reasons, as data. [`wording`](crate::wording) makes the
+//! The leader's decisions and their reasons, as data. [`wording`](crate::wording) makes the
 //! sentences. In JSON, every length of time is in milliseconds.
 #![allow(missing_docs, reason = "the comment of a variant explains its values")]
 
 mod evidence;
 mod explanation;
 mod hold;
+mod plan;
 mod trouble;
 
 pub use evidence::{Evidence, PassedOver};
 pub use explanation::{Activity, Fact, Pledge, SwitchoverStep};
 pub use hold::{Excluded, Gap, Hold, HoldCode, Missing};
+pub use plan::{Obstacle, PlanHold};
 pub use trouble::NodeTrouble;
 
 use crate::{Cause, NodeId, ServiceName, copies::ItemName};

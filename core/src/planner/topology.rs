@@ -7,7 +7,8 @@ mod surplus;
 
 use crate::{
     Attributes, Command, Endpoint, Epoch, Kind, Node, NodeName, NodeRef, Note, PinKind, Policy,
-    Service, ServiceName, State, Zone,
+    Service, ServiceName, State, Subject, Zone,
+    decision::{Obstacle, PlanHold},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -68,12 +69,16 @@ pub struct Plan {
     /// The commands, in order.
     pub steps: Vec<Step>,
     /// What stays different, and why.
-    pub holds: Vec<String>,
+    pub holds: Vec<PlanHold>,
 }
 
 impl Plan {
     fn step(&mut self, what: String, command: Command) {
         self.steps.push(Step { what, command });
+    }
+
+    fn hold(&mut self, subject: Subject, why: Obstacle) {
+        self.holds.push(PlanHold::Unchanged { subject, why });
     }
 }
 
@@ -143,8 +148,7 @@ fn plan_service(
     }
     for (node, instance) in &wanted.instances {
         if present(state, node).is_none() && !topology.nodes.contains_key(node) {
-            plan.holds
-                .push(format!("{name} on {node}: there is no such node"));
+            plan.hold(Subject::instance(name, node), Obstacle::NoSuchNode);
         } else {
             plan_instance(plan, state, name, node, instance);
         }
@@ -154,12 +158,8 @@ fn plan_service(
 
 fn plan_policy(plan: &mut Plan, now: &Service, policy: Policy) {
     if policy.kind() != now.kind() {
-        plan.holds.push(format!(
-            "service {}: it is of kind {} and the kind is fixed; remove it first to make it {}",
-            now.name,
-            now.kind(),
-            policy.kind()
-        ));
+        let (from, to) = (now.kind(), policy.kind());
+        plan.hold(Subject::from(&now.name), Obstacle::KindFixed { from, to });
     } else if policy != now.policy {
         let command = Command::UpdateService {
             name: now.name.clone(),
@@ -184,10 +184,11 @@ fn plan_instance(
     let (service, known) = (service.clone(), present(state, node));
     let Some(now) = known.and_then(|node| state.instance(&service, node.id)) else {
         if let Some(held) = known.filter(|node| !node.lifecycle.accepts_placement()) {
-            plan.holds.push(format!(
-                "{service} on {node}: the node is {}",
-                held.lifecycle
-            ));
+            let lifecycle = held.lifecycle;
+            plan.hold(
+                Subject::instance(&service, node),
+                Obstacle::NodeUnavailable { lifecycle },
+            );
             return;
         }
         let what = format!("add {service} on {node}");
@@ -232,9 +233,9 @@ fn plan_first_primary(
         return;
     }
     if let Some(why) = stands_against(state, topology, name, wanted, first) {
-        plan.holds.push(format!(
-            "{name}: {first} is to be its first primary, but {why}"
-        ));
+        let (service, node) = (name.clone(), first.clone());
+        plan.holds
+            .push(PlanHold::FirstPrimary { service, node, why });
         return;
     }
     let command = Command::SetPrimary {
@@ -254,27 +255,31 @@ fn stands_against(
     name: &ServiceName,
     wanted: &TopologyService,
     first: &NodeName,
-) -> Option<String> {
+) -> Option<Obstacle> {
     let now = state.services().get(name).map(|service| service.kind());
     let kinds = [Some(wanted.policy.kind()), now];
     if let Some(kind) = kinds.into_iter().flatten().find(|k| *k != Kind::Primary) {
-        return Some(format!("a service of kind {kind} has none"));
+        return Some(Obstacle::KindWithoutPrimary { kind });
     }
     let Some(instance) = wanted.instances.get(first) else {
-        return Some("has no instance of it".to_owned());
+        return Some(Obstacle::NoInstance);
     };
     if instance.preference == 0 {
-        return Some("its preference there is 0: never".to_owned());
+        return Some(Obstacle::NeverPrimary);
     }
     let Some(node) = present(state, first) else {
         let known = topology.nodes.contains_key(first);
-        return (!known).then(|| "there is no such node".to_owned());
+        return (!known).then_some(Obstacle::NoSuchNode);
     };
     if !node.lifecycle.accepts_placement() {
-        return Some(format!("the node is {}", node.lifecycle));
+        return Some(Obstacle::NodeUnavailable {
+            lifecycle: node.lifecycle,
+        });
     }
     let pin = state.pins().get(&node.id)?;
-    (pin.kind == PinKind::Down).then(|| format!("the node is pinned down ({})", pin.reason))
+    (pin.kind == PinKind::Down).then(|| Obstacle::PinnedDown {
+        reason: pin.reason.clone(),
+    })
 }
 
 fn present<'a>(state: &'a State, name: &NodeName) -> Option<&'a Node> {

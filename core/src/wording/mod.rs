@@ -17,6 +17,7 @@ mod explanation;
 mod hearing;
 mod history;
 mod hold;
+mod plan;
 mod policy;
 mod receipt;
 mod reject;

@@ -5,7 +5,9 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 use std::fmt::{Debug, Display};
-use tenure_core::decision::{Activity, Evidence, Fact, Gap, Hold, NodeTrouble, PassedOver};
+use tenure_core::decision::{
+    Activity, Evidence, Fact, Gap, Hold, NodeTrouble, Obstacle, PassedOver, PlanHold,
+};
 use tenure_core::{Detail, HistoryEvent, PolicyError, Problem, Reject, Subject, copies::Refusal};
 
 /// The line with the bytes of a reason that is replicated state.
@@ -60,6 +62,8 @@ fn every_reason_keeps_its_json_and_its_bytes() {
     check::<PassedOver>("passed-over", stored);
     check::<Hold>("hold", |_| String::new());
     check::<NodeTrouble>("node-trouble", |_| String::new());
+    check::<PlanHold>("plan-hold", |_| String::new());
+    check::<Obstacle>("obstacle", |_| String::new());
     check::<Gap>("gap", |_| String::new());
     check::<Activity>("activity", |_| String::new());
     check::<Fact>("fact", |_| String::new());

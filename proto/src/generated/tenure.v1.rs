@@ -2258,9 +2258,9 @@ pub struct PlanResponse {
     pub header: ::core::option::Option<Header>,
     #[prost(message, repeated, tag = "2")]
     pub steps: ::prost::alloc::vec::Vec<plan_response::Step>,
-    /// The differences that remain, each with its reason.
-    #[prost(string, repeated, tag = "3")]
-    pub holds: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The differences that remain, each a `PlanHold`.
+    #[prost(message, repeated, tag = "3")]
+    pub holds: ::prost::alloc::vec::Vec<Reason>,
 }
 /// Nested message and enum types in `PlanResponse`.
 pub mod plan_response {

@@ -3,7 +3,7 @@
 use super::Plan;
 use crate::{
     Command, Instance, Key, Lifecycle, Node, NodeId, NodeName, NodeRef, Note, Service, ServiceName,
-    State, Topology,
+    State, Subject, Topology, decision::Obstacle,
 };
 use std::collections::BTreeSet;
 
@@ -35,13 +35,19 @@ pub(super) fn plan(plan: &mut Plan, state: &State, topology: &Topology, remove: 
             topology.services.contains_key(*service) && is_primary(state, service, node.id)
         };
         let stays = if named.contains(&node.name) {
-            Some("a service of the topology names it".to_owned())
+            Some(Obstacle::NamedByService)
         } else {
             let service = state.services_on(node.id).find(held);
-            let primary = service.map(|name| format!("it is the primary of {name}"));
+            let primary = service.map(|name| Obstacle::PrimaryOf {
+                service: name.clone(),
+            });
             let holds = |name: &&ServiceName| copies_on(state, name, node.id) > 0;
             let holder = || state.services_on(node.id).find(holds);
-            primary.or_else(|| Some(format!("it holds copies of {}", holder()?)))
+            primary.or_else(|| {
+                holder()
+                    .cloned()
+                    .map(|service| Obstacle::HolderOf { service })
+            })
         };
         surplus_node(plan, node, stays, remove);
     }
@@ -52,8 +58,6 @@ fn is_primary(state: &State, service: &ServiceName, node: NodeId) -> bool {
     primary.is_some_and(|primary| primary.node == node)
 }
 
-const NOT_NAMED: &str = "not in the topology; kept, as removal was not asked for";
-
 /// Copies of a service that a node has, in any state.
 fn copies_on(state: &State, service: &ServiceName, node: NodeId) -> u64 {
     let store = state.ledger(service).and_then(|ledger| ledger.store(node));
@@ -61,54 +65,55 @@ fn copies_on(state: &State, service: &ServiceName, node: NodeId) -> u64 {
 }
 
 /// Why an instance is not removed although the topology does not name it.
-fn stays(state: &State, instance: &Instance, is_primary: bool) -> Option<String> {
+fn stays(state: &State, instance: &Instance, is_primary: bool) -> Option<Obstacle> {
     let copies = copies_on(state, &instance.service, instance.node);
     if is_primary {
-        Some("it is the primary; make another one primary first".to_owned())
+        Some(Obstacle::IsPrimary)
     } else if copies > 0 {
-        Some(format!("it holds {copies} copies; drain its node first"))
+        Some(Obstacle::HasCopies { copies })
     } else {
         None
     }
 }
 
 /// Why a service is not removed although the topology does not name it.
-fn holds_items(state: &State, service: &Service) -> Option<String> {
+fn holds_items(state: &State, service: &Service) -> Option<Obstacle> {
     let ledger = state.ledger(&service.name)?;
     let held = state
         .instances(&service.name)
         .any(|instance| copies_on(state, &service.name, instance.node) > 0);
     let items = ledger.count();
-    (items > 0 || held).then(|| format!("it has {items} items; remove them first"))
+    (items > 0 || held).then_some(Obstacle::HasItems { items })
 }
 
-fn surplus_instance(plan: &mut Plan, instance: &Instance, stays: Option<String>, remove: bool) {
+fn surplus_instance(plan: &mut Plan, instance: &Instance, stays: Option<Obstacle>, remove: bool) {
     let Instance {
         service,
         node,
         modified,
         ..
     } = instance;
-    let subject = Key::Instance(service.clone(), *node);
+    let subject = Subject::instance(service, NodeRef::Id(*node));
     if !remove {
-        plan.holds.push(format!("{subject}: {NOT_NAMED}"));
+        plan.hold(subject, Obstacle::RemovalNotAsked);
     } else if let Some(why) = stays {
-        plan.holds.push(format!("{subject}: {why}"));
+        plan.hold(subject, why);
     } else {
+        let key = Key::Instance(service.clone(), *node);
         let (service, node) = (service.clone(), NodeRef::Id(*node));
         let command = Command::RemoveInstance {
             service,
             node,
             expected: *modified,
         };
-        plan.step(format!("remove {subject}"), command);
+        plan.step(format!("remove {key}"), command);
     }
 }
 
-fn surplus_service(plan: &mut Plan, service: &Service, stays: Option<String>, remove: bool) {
+fn surplus_service(plan: &mut Plan, service: &Service, stays: Option<Obstacle>, remove: bool) {
     let Service { name, modified, .. } = service;
     if let Some(why) = stays.filter(|_| remove) {
-        plan.holds.push(format!("service {name}: {why}"));
+        plan.hold(Subject::from(name), why);
     } else if remove {
         let command = Command::RemoveService {
             name: name.clone(),
@@ -116,11 +121,11 @@ fn surplus_service(plan: &mut Plan, service: &Service, stays: Option<String>, re
         };
         plan.step(format!("remove service {name}"), command);
     } else {
-        plan.holds.push(format!("service {name}: {NOT_NAMED}"));
+        plan.hold(Subject::from(name), Obstacle::RemovalNotAsked);
     }
 }
 
-fn surplus_node(plan: &mut Plan, node: &Node, stays: Option<String>, remove: bool) {
+fn surplus_node(plan: &mut Plan, node: &Node, stays: Option<Obstacle>, remove: bool) {
     let Node {
         name,
         id,
@@ -129,12 +134,11 @@ fn surplus_node(plan: &mut Plan, node: &Node, stays: Option<String>, remove: boo
         ..
     } = node;
     if !remove {
-        plan.holds.push(format!("node {name}: {NOT_NAMED}"));
+        plan.hold(Subject::from(name), Obstacle::RemovalNotAsked);
     } else if *lifecycle == Lifecycle::Active {
-        plan.holds
-            .push(format!("node {name}: it is active; drain it first"));
+        plan.hold(Subject::from(name), Obstacle::NodeActive);
     } else if let Some(why) = stays {
-        plan.holds.push(format!("node {name}: {why}"));
+        plan.hold(Subject::from(name), why);
     } else {
         let command = Command::RemoveNode {
             node: NodeRef::Id(*id),

@@ -1,0 +1,60 @@
+//! Why the plan for a topology leaves a difference.
+
+use crate::{Kind, Lifecycle, NodeName, Note, ServiceName, Subject, wording::Unknown};
+use serde::{Deserialize, Serialize};
+
+/// A difference between cluster and topology that the plan leaves.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
+#[rustfmt::skip]
+pub enum PlanHold {
+    /// A reason that only a newer server knows.
+    Unknown(Unknown),
+    /// The plan does not add, change or remove this node, service or instance.
+    Unchanged { subject: Subject, why: Obstacle },
+    /// The plan does not make this node the first primary.
+    FirstPrimary { service: ServiceName, node: NodeName, why: Obstacle },
+}
+
+impl From<Unknown> for PlanHold {
+    fn from(unknown: Unknown) -> Self {
+        Self::Unknown(unknown)
+    }
+}
+
+/// What prevents a step of a plan.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
+#[rustfmt::skip]
+pub enum Obstacle {
+    /// The node is neither in the cluster nor in the topology.
+    NoSuchNode,
+    /// The node takes no new instance or primary.
+    NodeUnavailable { lifecycle: Lifecycle },
+    /// The kind of a service cannot change.
+    KindFixed { from: Kind, to: Kind },
+    /// This kind of service has no primary.
+    KindWithoutPrimary { kind: Kind },
+    /// The topology gives the node no instance of the service.
+    NoInstance,
+    /// The preference of the instance is 0.
+    NeverPrimary,
+    /// An operator has pinned the node down.
+    PinnedDown { reason: Note },
+    /// The topology does not name the subject, but the operator asked for no removal.
+    RemovalNotAsked,
+    /// The instance is the primary.
+    IsPrimary,
+    /// The instance holds copies.
+    HasCopies { copies: u64 },
+    /// The service has items, or copies of removed items.
+    HasItems { items: u64 },
+    /// The node is not drained.
+    NodeActive,
+    /// A service of the topology has an instance on the node.
+    NamedByService,
+    /// The node has the primary of a service.
+    PrimaryOf { service: ServiceName },
+    /// The node holds copies of a service.
+    HolderOf { service: ServiceName },
+}
