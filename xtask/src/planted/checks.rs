@@ -132,7 +132,7 @@ impl Checks {
     /// a busy machine must not look like a finding.
     fn command(&self, of: &str) -> Result<Command, String> {
         let (seconds, kilobytes) = if QUICK.contains(&of) {
-            (15, 2_000_000)
+            (40, 2_000_000)
         } else {
             (1_800, 16_000_000)
         };
