@@ -105,7 +105,7 @@ pub struct Member {
     pub node: u64,
     sequence: u64,
     sessions: BTreeMap<u64, Session>,
-    /// The signs of the member's instances.
+    /// The statuses of the member's instances.
     pub statuses: Vec<v1::InstanceStatus>,
     /// The latest grant that it heard.
     heard: (u64, u64),

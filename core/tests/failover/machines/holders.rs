@@ -228,7 +228,7 @@ impl Bench {
         all
     }
 
-    /// A node's signs for the services that have a primary.
+    /// A node's statuses for the services that have a primary.
     fn of_redis(&self, node: u64) -> Vec<InstanceStatus> {
         let has = |name: &ServiceName| {
             let mut instances = self.state.instances(name);
