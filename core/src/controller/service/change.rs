@@ -1,6 +1,7 @@
 //! What a failover and a switchover share: the timeline, the proposal, and the confirmation after it.
 
 use super::{RETRY_AFTER, View};
+use crate::controller::Moved;
 use crate::controller::effects::{Effects, Proposal};
 use crate::{
     Account, Cause, Command, Completeness, Considered, Epoch, FenceProof, Member, Millis, Moment,
@@ -23,6 +24,8 @@ pub(super) struct Change {
     pub base: Moment,
     timeline: Timeline,
     proposed_at: Option<Moment>,
+    /// The new primary and its epoch, once they are proposed.
+    target: Option<Moved>,
 }
 
 /// An operator's request that waits for an answer.
@@ -52,6 +55,7 @@ impl Change {
             base,
             timeline: Timeline::new(),
             proposed_at: None,
+            target: None,
         }
     }
 
@@ -79,6 +83,10 @@ impl Change {
             reason: reason.unwrap_or_default(),
         };
         self.proposed_at = Some(view.now);
+        self.target = Some(Moved {
+            to: promotion.to.node,
+            epoch: view.assignment.epoch.next(),
+        });
         effects.propose(Proposal::Promotion(view.name.clone()), command);
     }
 
@@ -93,6 +101,12 @@ impl Change {
         let patience = if moved { RETRY_AFTER } else { DECIDED_WITHIN };
         self.proposed_at
             .is_some_and(|at| view.now.since(at) >= patience)
+    }
+
+    /// The proposed change, if the replicated state shows it.
+    pub fn seen_in_state(&self, view: &View<'_>) -> Option<Moved> {
+        let (to, epoch) = (view.primary_node()?, view.assignment.epoch);
+        self.target.filter(|target| *target == Moved { to, epoch })
     }
 
     pub fn committed(&self, epoch: Epoch, now: Moment) -> Unconfirmed {

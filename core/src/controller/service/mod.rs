@@ -93,7 +93,7 @@ impl ServiceState {
     fn advance(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<(), Hold> {
         match self.change() {
             None => self.stage = self.watch_primary(view, effects)?,
-            Some(change) if change.is_outcome_lost(view) => self.stage = Stage::Steady,
+            Some(change) if change.is_outcome_lost(view) => self.end_by_state(view, effects),
             Some(change) if change.is_proposed() => return Ok(()),
             Some(_) => {}
         }
@@ -102,6 +102,21 @@ impl ServiceState {
             Stage::Failover(failover) => failover.advance(view, &self.observed, effects),
             Stage::Switchover(switchover) => switchover.advance(view, effects),
         }
+    }
+
+    /// Ends a change whose outcome never arrived. The replicated state shows whether it was committed.
+    fn end_by_state(&mut self, view: &View<'_>, effects: &mut Effects) {
+        if let Some(change) = self.change()
+            && let Some(moved) = change.seen_in_state(view)
+        {
+            if let Some(ask) = self.open_request() {
+                effects.answer(ask, Ok(moved));
+            }
+            self.unconfirmed = Some(change.committed(moved.epoch, view.now));
+            // Otherwise the old primary's idle time would count against the new primary.
+            self.observed.idle_since = None;
+        }
+        self.stage = Stage::Steady;
     }
 
     /// Judges the primary of a steady service, and returns the next stage.

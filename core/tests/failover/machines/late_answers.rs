@@ -1,8 +1,11 @@
-//! A replica answers the survey late, because its driver still waits for the dead primary.
+//! Answers that reach the leader late, or never.
 
 use super::controller::{answering, beat, idle};
 use super::leader::{heard, request, survey_id};
+use tenure_core::controller::{Input, Moved, Output};
+use tenure_core::{Command, Epoch, Millis, NodeId};
 
+/// The replica is slow because its driver still waits for the dead primary.
 #[test]
 fn the_leader_waits_three_seconds_for_an_answer_that_the_proof_needs() {
     for (heartbeats, promoted) in [(5, &[2][..]), (29, &[2]), (30, &[])] {
@@ -24,4 +27,29 @@ fn the_leader_waits_three_seconds_for_an_answer_that_the_proof_needs() {
             "after {heartbeats} heartbeats"
         );
     }
+}
+
+#[test]
+fn the_operator_hears_of_a_promotion_whose_outcome_was_lost() {
+    let mut bench = heard();
+    request(&mut bench);
+    bench.beat(1, beat(7, 2, (5, 2), idle()));
+    let asked = survey_id(&mut bench, 2, 2).unwrap();
+    for node in [2, 3] {
+        bench.beat(node, beat(7, 3, (5, 2), answering(asked, 0)));
+    }
+    let mut commands = bench.proposed.iter().map(|(_, command)| command.clone());
+    let promotion = commands.find(|it| matches!(it, Command::Promote { .. }));
+    bench.commit(promotion.unwrap());
+    bench.pass(480);
+    bench.now = bench.now.after(Millis(20));
+    let answer = Ok(Moved {
+        to: NodeId(2),
+        epoch: Epoch(2),
+    });
+    assert!(
+        bench
+            .tell(Input::Tick)
+            .contains(&Output::Answer { ask: 1, answer })
+    );
 }
