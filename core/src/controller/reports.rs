@@ -50,7 +50,9 @@ impl Reports {
             let rested = last.is_none_or(|at| ctx.now.since(*at) >= LOAD_EVERY);
             let differs = is_transition(now, member, &status.report)
                 || (rested && now.report.attributes != status.report.attributes);
-            if differs && !self.proposed.contains(&key) {
+            // The log would reject a larger batch each time. The next heartbeat brings the rest.
+            let fits = due.len() < BATCH_COMMANDS_MAX;
+            if differs && fits && !self.proposed.contains(&key) {
                 self.proposed_at.insert(key.clone(), ctx.now);
                 let command = Command::ReportInstance {
                     service: status.service.clone(),
