@@ -4,7 +4,7 @@ use crate::{Client, Consistency, Error};
 use std::{sync::Arc, time::Duration};
 use tenure_core::{
     Attributes, Automation, Command, Created, Filter, Incarnation, Member, Millis, Node, NodeId,
-    NodeName, NodeRef, Record, RecordKind, Revision, Zone,
+    NodeName, NodeRef, Record, RecordKind, Zone,
 };
 
 /// The pauses between attempts. They double each time.
@@ -115,11 +115,15 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
     };
     let node = NodeRef::Id(id);
     let join = Command::JoinNode { node, last };
-    let done = client.admin().execute(join).await?;
+    client.admin().execute(join).await?;
     // A second process with the same name must not change the node's zone or labels. The cluster refuses its
     // join, so the update comes after the join.
-    if let Some(node) = known {
-        update(client, spec, &node, done.revision).await?;
+    if known.is_some_and(|node| update(spec, &node).is_some()) {
+        // The join has modified the record, and an operator may have too. So read it again.
+        let node = find(spec, read(client).await?.0)?;
+        if let Some(command) = node.and_then(|node| update(spec, &node)) {
+            client.admin().execute(command).await?;
+        }
     }
     Ok(Joined {
         member: Member {
@@ -175,26 +179,19 @@ async fn add(client: &Client, spec: &NodeSpec) -> Result<NodeId, Failure> {
     }
 }
 
-/// Writes zone, labels and weight to the node's record. The join has modified the record at `joined_at`.
-async fn update(
-    client: &Client,
-    spec: &NodeSpec,
-    node: &Node,
-    joined_at: Revision,
-) -> Result<(), Failure> {
+/// The command that sets zone, labels and weight as configured. None if the node has them already.
+fn update(spec: &NodeSpec, node: &Node) -> Option<Command> {
     let zone = spec.zone.clone().or_else(|| node.zone.clone());
     let labels = spec.labels.as_ref().unwrap_or(&node.labels).clone();
     let weight = spec.weight.unwrap_or(node.weight);
     if (&zone, &labels, weight) == (&node.zone, &node.labels, node.weight) {
-        return Ok(());
+        return None;
     }
-    let update = Command::UpdateNode {
+    Some(Command::UpdateNode {
         node: NodeRef::Id(node.id),
-        expected: joined_at,
+        expected: node.modified,
         zone,
         labels,
         weight,
-    };
-    client.admin().execute(update).await?;
-    Ok(())
+    })
 }
