@@ -6,11 +6,13 @@
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+mod agent;
 mod args;
 mod clock;
 mod cluster;
 mod commands;
 mod context;
+mod daemon;
 mod dev;
 mod exit;
 mod fields;

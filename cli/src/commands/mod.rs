@@ -1,11 +1,9 @@
 //! The commands, one file each.
 
 mod ack;
-mod agent;
 mod automation;
 mod completion;
 mod copies;
-mod daemon;
 mod explain;
 mod history;
 mod in_sync;
@@ -32,9 +30,8 @@ mod until;
 mod watch;
 mod what_if;
 
-pub use agent::{AgentArgs, run_with as run_agent};
-
 use crate::{
+    agent,
     args::Global,
     context::Context,
     dev,

@@ -1,6 +1,6 @@
 //! `server`: runs one server of a cluster until a signal stops it.
 
-use super::daemon::DaemonArgs;
+use crate::daemon::DaemonArgs;
 use crate::{
     exit::{Exit, Failure, Why},
     output, signals,

@@ -9,7 +9,7 @@ mod serve;
 mod state;
 
 use crate::{
-    args, commands,
+    agent, args,
     exit::{Exit, Failure},
 };
 use clap::Args;
@@ -29,7 +29,7 @@ pub struct StoreArgs {
 #[derive(Debug, Args)]
 pub struct NodeArgs {
     #[command(flatten)]
-    agent: commands::AgentArgs,
+    agent: agent::AgentArgs,
     /// Address of the instance
     #[arg(long, value_parser = args::endpoint)]
     store: Endpoint,
@@ -55,5 +55,5 @@ pub async fn agent(args: NodeArgs) -> Result<Exit, Failure> {
     let brought = |launch: tenure_agent::Launch| {
         launch.with_driver(super::Kind::BuiltIn.service(), Box::new(driver))
     };
-    commands::run_agent(args.agent, brought).await
+    agent::run_with(args.agent, brought).await
 }

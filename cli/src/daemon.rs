@@ -41,7 +41,7 @@ impl From<LogLevel> for LevelFilter {
 
 impl DaemonArgs {
     /// Applies the options to the whole process. Call it once, before anything else.
-    pub(super) fn take_up(&self) -> Result<(), Failure> {
+    pub fn take_up(&self) -> Result<(), Failure> {
         if self.die_with_parent {
             die_with_parent()?;
         }

@@ -1,6 +1,6 @@
 //! `agent`: runs the agent of one node until a signal stops it.
 
-use super::daemon::DaemonArgs;
+use crate::daemon::DaemonArgs;
 use crate::{
     exit::{Exit, Failure, Why},
     signals,
@@ -34,7 +34,7 @@ pub struct AgentArgs {
     daemon: DaemonArgs,
 }
 
-pub(super) async fn run(args: AgentArgs) -> Result<Exit, Failure> {
+pub async fn run(args: AgentArgs) -> Result<Exit, Failure> {
     run_with(args, |launch| launch).await
 }
 
