@@ -74,8 +74,16 @@ fn store(text: &str, settings: &str) -> Store {
 }
 
 impl Store {
+    /// The verb and its variables, without those that the script has inherited from this test.
     fn told(&self, verb: &str) -> String {
-        std::fs::read_to_string(self.folder.path().join(format!("told-{verb}"))).unwrap()
+        let text =
+            std::fs::read_to_string(self.folder.path().join(format!("told-{verb}"))).unwrap();
+        let inherited =
+            |(name, value): (&str, &str)| std::env::var(name).as_deref() == Ok(value.trim_end());
+        let lines = text.split_inclusive('\n');
+        lines
+            .filter(|line| !line.split_once('=').is_some_and(inherited))
+            .collect()
     }
 
     async fn fails(&mut self, action: Action) -> String {

@@ -123,6 +123,9 @@ fn the_reference_has_every_replicated_setting_with_its_default() {
         json!(CopiesPolicy::default()),
     ];
     assert_eq!(documented("Policy"), defaults(&policies));
-    let automation = [json!(Automation::default())];
-    assert_eq!(documented("Automation"), defaults(&automation));
+    // `automation set` takes a time with its unit, so its keys have none.
+    let automation = defaults(&[json!(Automation::default())]).into_iter();
+    let automation = automation.filter(|(key, _)| key != "modified");
+    let automation = automation.map(|(key, value)| (key.replace("_ms", ""), value));
+    assert_eq!(documented("Automation"), automation.collect());
 }
