@@ -134,10 +134,10 @@ async fn a_check_says_yes_or_why_not() {
     ];
     let (at, serving) = serving(context(Some(shared(&observations, clock::now())))).await;
     let table = [
-        ("/primary/a", 200, "a: primary by epoch 4"),
+        ("/primary/a", 200, "a: primary in epoch 4"),
         ("/replica/a", 503, "a: is no replica"),
         ("/peer/a", 503, "a: is no peer"),
-        ("/primary/b", 503, "b: becoming primary by epoch 4"),
+        ("/primary/b", 503, "b: becoming primary in epoch 4"),
         ("/replica/b", 200, "b: follows"),
         ("/primary/c", 503, "c: is not primary"),
         ("/replica/c", 503, "c: its link to the primary is down"),

@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn the_decision_comes_before_the_facts() {
-        let facts = "\n  db-1 is primary by epoch 4\n  a\\u{1b}";
+        let facts = "\n  db-1 is primary in epoch 4\n  a\\u{1b}";
         let hold = Hold::NoCandidate { excluded: vec![] };
         let table = [
             (

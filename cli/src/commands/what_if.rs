@@ -153,7 +153,7 @@ redis-server  db-2         1.0 to 1.4 s            -";
     fn facts_are_shown_when_asked_for() {
         let (exit, text) = told(&[taken("redis-server")], true);
         assert_eq!(exit, Exit::Ok);
-        let facts = "\n\nredis-server\n  db-1 is primary by epoch 4";
+        let facts = "\n\nredis-server\n  db-1 is primary in epoch 4";
         assert!(text.ends_with(facts), "{text}");
         let nothing = "db-1 is primary of nothing: no primary would move".to_owned();
         assert_eq!(told(&[], true), (Exit::Ok, nothing));

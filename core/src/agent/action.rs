@@ -139,7 +139,7 @@ impl Observation {
         }
     }
 
-    /// The instance runs, but its agent cannot look at it. For example, the instance refuses the agent's
+    /// The instance runs, but its agent cannot reach it. For example, the instance refuses the agent's
     /// login or has no free connection, or the agent lacks a resource.
     ///
     /// The instance keeps the role and the position that were seen last. No stall is counted, because

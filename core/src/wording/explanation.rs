@@ -12,7 +12,7 @@ impl Display for Activity {
             Self::FailoverDue { cause } => write!(f, "failover ({cause}) is due"),
             Self::Fencing { cause } => write!(
                 f,
-                "failover ({cause}): waiting for a proof that the old primary serves no more"
+                "failover ({cause}): waiting for a proof that the old primary has stopped"
             ),
             Self::Surveying { cause } => write!(
                 f,
@@ -59,9 +59,9 @@ impl Display for Fact {
             Self::Unknown(unknown) => unknown.fmt(f),
             Self::Policy { loss, write_acks } => write!(
                 f,
-                "policy: loss {loss}, {write_acks} of the others must have a write"
+                "policy: loss {loss}, {write_acks} replica(s) must acknowledge each write"
             ),
-            Self::Primary { node, epoch } => write!(f, "{node} is primary by epoch {epoch}"),
+            Self::Primary { node, epoch } => write!(f, "{node} is primary in epoch {epoch}"),
             Self::InSync { nodes } => write!(f, "in sync: {}", join(nodes, ", ")),
             Self::Syncing { nodes } => write!(f, "syncing: {}", join(nodes, ", ")),
             Self::NeverHeard { node } => write!(f, "{node}: this leader has never heard its agent"),
@@ -102,14 +102,14 @@ fn process(presence: Presence) -> &'static str {
     match presence {
         Presence::Running => "running",
         Presence::Exited => "its process is gone",
-        Presence::Unknown => "its agent cannot look at it",
+        Presence::Unknown => "its agent cannot reach it",
     }
 }
 
 fn role(primary_state: PrimaryState, linked: bool) -> String {
     match primary_state {
-        PrimaryState::Primary(epoch) => format!("primary by epoch {epoch}"),
-        PrimaryState::Quiesced(epoch) => format!("primary by epoch {epoch}, writes held back"),
+        PrimaryState::Primary(epoch) => format!("primary in epoch {epoch}"),
+        PrimaryState::Quiesced(epoch) => format!("primary in epoch {epoch}, writes held back"),
         PrimaryState::Idle(_) if linked => "following".to_owned(),
         PrimaryState::Idle(_) => "takes no writes".to_owned(),
     }

@@ -207,7 +207,7 @@ impl Display for Gap {
                 missing,
             } => write!(
                 f,
-                "{heard} of {members} who may hold an acknowledged write were heard from, more \
+                "{heard} of {members} replicas that may hold an acknowledged write were heard from, more \
                  than {more_than} are needed; missing: {}",
                 join(missing, ", ")
             ),

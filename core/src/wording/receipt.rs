@@ -26,7 +26,7 @@ impl Display for Evidence {
                  {primary_in}"
             ),
             Self::Exited { service, node } => {
-                write!(f, "{service}: the agent of {node} saw its process go")
+                write!(f, "{service}: the agent of {node} saw its process exit")
             }
             Self::Restarted { service, node } => write!(
                 f,
@@ -88,11 +88,11 @@ impl Display for PassedOver {
             Self::Silent => write!(f, "it is not heard from"),
             Self::Pledged => write!(f, "it has pledged to refuse promotion"),
             Self::Exited => write!(f, "its process is gone"),
-            Self::Unobservable => write!(f, "its agent cannot look at it"),
+            Self::Unobservable => write!(f, "its agent cannot reach it"),
             Self::Unhealthy { health } => write!(f, "it is {health}"),
             Self::NotInSync => write!(f, "it is not in sync yet"),
             Self::NotLinked => write!(f, "it does not follow the primary now"),
-            Self::NoAnswer => write!(f, "did not say how far it has got"),
+            Self::NoAnswer => write!(f, "did not report its position"),
             Self::Restarted => write!(f, "was restarted, and has not caught up since"),
             Self::NotNamed => write!(f, "the operator named another one"),
             Self::Behind { by } => write!(f, "{by} behind"),

@@ -259,6 +259,6 @@ fn said_of(tail: &Tail) -> String {
                 path.display()
             )
         }
-        (None, _) => "it has nothing of its own but signs of life".to_owned(),
+        (None, _) => "it has no writes that the primary lacks, except heartbeats".to_owned(),
     }
 }

@@ -23,7 +23,7 @@ pub struct Case {
 }
 
 const LEGEND: &str = "\
-Three servers, s1 leads; three nodes, n1 is primary by epoch 1, n2 and n3 follow it; clients wait for one replica.
+Three servers, s1 leads; three nodes, n1 is primary in epoch 1, n2 and n3 follow it; clients wait for one replica.
 Milliseconds since the transcript began. !: what befalls them. sN: what a server says. log: what was committed.
 nN: what an agent has its instance do, and when it may take writes. =: the receipt.
 ";

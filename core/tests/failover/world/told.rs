@@ -222,7 +222,7 @@ fn sentence(command: &Command) -> String {
     if let Command::ReportInstance { member, report, .. } = command {
         let role = match report.role {
             None => "no role".to_owned(),
-            Some((Role::Primary, epoch)) => format!("primary by epoch {epoch}: serves"),
+            Some((Role::Primary, epoch)) => format!("primary in epoch {epoch}: serves"),
             Some((role, epoch)) => format!("{role} in epoch {epoch}"),
         };
         return format!("n{} is {}, {role}", member.node, report.health);
