@@ -204,7 +204,7 @@ fn the_protocol_page_has_every_refusal_and_only_calls_that_exist() {
     let files = source::files(&root().join("proto/proto/tenure/v1")).expect("the protocol");
     let protocol: String = files.into_iter().map(|file| file.text).collect();
     let reasons = |text: &str| -> BTreeSet<String> {
-        let words = text.split([' ', '`']);
+        let words = text.split(|c: char| !c.is_alphanumeric() && c != '_');
         let reasons = words.filter(|it| it.starts_with("REASON_") && *it != "REASON_UNSPECIFIED");
         reasons.map(str::to_owned).collect()
     };

@@ -30,10 +30,10 @@ fn unknown_word<'a>(mut command: &clap::Command, arguments: &'a str) -> Option<&
                 return Some(word);
             }
         } else if command.has_subcommands() && word != "COMMAND" {
-            match command.find_subcommand(word) {
-                Some(below) => command = below,
-                None => return Some(word),
-            }
+            let Some(below) = command.find_subcommand(word) else {
+                return Some(word);
+            };
+            command = below;
         }
     }
     None
