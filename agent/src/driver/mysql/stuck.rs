@@ -73,6 +73,20 @@ fn missing_account(error: &str) -> Option<String> {
 }
 
 impl Mysql {
+    /// MySQL's status says only that a worker has failed. This reads the worker's error.
+    async fn error_of_worker(&mut self, dialect: Dialect) -> Option<String> {
+        if dialect != Dialect::MySql {
+            return None;
+        }
+        let text = "SELECT LAST_ERROR_MESSAGE AS error FROM performance_schema.replication_applier_status_by_worker \
+                    WHERE LAST_ERROR_NUMBER <> 0 ORDER BY LAST_ERROR_TIMESTAMP LIMIT 1";
+        let answers = self.send("reading why replication has stopped", text).await;
+        let answers = answers
+            .inspect_err(|error| tracing::warn!("{error}"))
+            .ok()?;
+        Some(answers.first()?.first()?.text("error").to_owned())
+    }
+
     /// Restarts a stopped applier at intervals, even if the instance has no primary to follow now. The leader
     /// leaves a failing instance out until it is well again. So the agent must not wait for the leader.
     pub(super) async fn apply_again(&mut self, dialect: Dialect, own: &Replication) {
@@ -97,7 +111,8 @@ impl Mysql {
             // Both threads are stopped, so the server discards its relay log when it starts them.
             self.is_another_store();
         }
-        if let Some(user) = missing_account(&replica.apply_error) {
+        let of_worker = self.error_of_worker(dialect).await;
+        if let Some(user) = missing_account(of_worker.as_ref().unwrap_or(&replica.apply_error)) {
             // If this fails, the same error shows again.
             let _ = self.half_opened(dialect).await;
             let text = self.making_replica(&user);
