@@ -18,8 +18,8 @@ use super::{DriverError, Mysql};
 
 /// How long an adopted primary serves without the wait, if the leader does not name its replicas.
 const ALONE_FOR: Duration = Duration::from_secs(10);
-/// How long the agent holds writes back until a replica acknowledges.
-const HELD_FOR: Duration = Duration::from_millis(1_500);
+/// How long the agent holds writes back until a replica acknowledges. Commits would wait for that replica anyway.
+const HELD_FOR: Duration = Duration::from_secs(5);
 
 /// A primary that the agent is taking over.
 #[derive(Debug)]
