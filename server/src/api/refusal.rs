@@ -111,6 +111,10 @@ pub(super) fn held(hold: &Hold) -> Status {
     if hold.kind() == HoldCode::NotLeading {
         return no_leader(hold.to_string());
     }
+    // One late answer of a follower would fail a switchover. Nothing has begun, so the client may retry.
+    if matches!(hold, Hold::NoQuorum) {
+        return no_quorum(hold);
+    }
     let told = v1::Refusal {
         hold: Some(hold.into()),
         ..because(Reason::Held, hold.to_string())
@@ -168,4 +172,18 @@ fn no_leader(detail: String) -> Status {
 
 fn shutting_down(detail: String) -> Status {
     status(Code::Unavailable, because(Reason::ShuttingDown, detail))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_quorum_is_retryable_and_other_holds_are_final() {
+        assert_eq!(held(&Hold::NoQuorum).code(), Code::Unavailable);
+        assert_eq!(
+            held(&Hold::FailoverOvertaken).code(),
+            Code::FailedPrecondition
+        );
+    }
 }
