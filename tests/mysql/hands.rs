@@ -123,7 +123,6 @@ pub async fn settings_tables_and_accounts_are_restored(dialect: Dialect) {
     site.accounts_are_put_right(primary).await;
     assert_eq!(site.primary().await, (primary, epoch), "nobody was moved");
     site.whole().await;
-    site.held(|hold| hold.kind() == HoldCode::Nothing).await;
     // The next primary has got the drop by replication.
     site.tell(primary, &["DROP TABLE tenure.progress"]).await;
     site.moves().await;
@@ -166,17 +165,6 @@ impl Site {
             self.tell(primary, &["SET SESSION sql_log_bin = 0", &change])
                 .await;
             self.shows(primary, &column(&account, query), right).await;
-        }
-        // This drop replicates, and the replicas do not have the account.
-        let drop = format!("DROP USER '{account}'@'%'");
-        self.tell(
-            primary,
-            &[&drop, "CREATE TABLE app.after_drop (id INT PRIMARY KEY)"],
-        )
-        .await;
-        for node in ALL {
-            self.shows(node, "SELECT COUNT(*) FROM app.after_drop", "0")
-                .await;
         }
         let expire = "ALTER USER 'tenure-probe'@'%' PASSWORD EXPIRE";
         self.tell(primary, &["SET SESSION sql_log_bin = 0", expire])

@@ -152,6 +152,19 @@ impl Site {
     }
 }
 
+/// The drop replicates, and the replicas do not have these accounts.
+pub async fn dropped_accounts_stop_no_replica(dialect: Dialect) {
+    let site = Site::of_store(dialect).await;
+    site.each_account(1, "DROP USER").await;
+    site.tell(1, &["CREATE TABLE app.later (id INT PRIMARY KEY)"])
+        .await;
+    for node in ALL {
+        site.shows(node, "SELECT COUNT(*) FROM app.later", "0")
+            .await;
+    }
+    site.stop().await;
+}
+
 pub async fn ordinary_acts_lose_nothing_and_move_nothing_without_need(dialect: Dialect) {
     let repeat = match dialect {
         Dialect::MariaDb => "cargo xtask operators --only mariadb",

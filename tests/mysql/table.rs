@@ -63,6 +63,7 @@ table! {
         alone::a_primary_stopped_while_its_replicas_are_away_confirms_nothing,
     }
     beyond {
+        operators::dropped_accounts_stop_no_replica,
         operators::ordinary_acts_lose_nothing_and_move_nothing_without_need,
         hands::scheduled_events_move_with_the_primary,
         terms::a_primary_that_lacks_one_acknowledgement_keeps_its_role,
