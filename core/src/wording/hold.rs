@@ -174,9 +174,10 @@ fn advice(service: &ServiceName, gap: &Gap, loss: LossPolicy) -> String {
 
 fn missed(step: SwitchoverStep, from: &NodeName, to: &NodeName) -> String {
     match step {
-        SwitchoverStep::Approach => format!("{to} did not come near"),
         SwitchoverStep::Quiesce => format!("{from} did not hold its writes back"),
-        SwitchoverStep::CatchUp | SwitchoverStep::Verify => format!("{to} did not catch up"),
+        SwitchoverStep::Approach | SwitchoverStep::CatchUp | SwitchoverStep::Verify => {
+            format!("{to} did not catch up")
+        }
         SwitchoverStep::Fence => format!("{from} did not confirm its fence"),
     }
 }
