@@ -16,6 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const LOAD_EVERY: Millis = Millis(5_000);
 
 type InstanceKey = (ServiceName, NodeId);
+/// The lease and the heartbeat interval of each node.
+type Intervals = BTreeMap<NodeId, (Millis, Millis)>;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Reports {
@@ -72,11 +74,14 @@ impl Reports {
     /// All members that were lost together go into one log entry. Their last heartbeats may be one
     /// heartbeat apart. So the leader waits for as long before it proposes the first.
     pub fn on_tick(&mut self, ctx: Context<'_>, cluster: &Cluster, effects: &mut Effects) {
+        // `intervals` walks all services of a node. One call for each instance would stall a leader of 2,000 services.
+        let nodes = ctx.state.nodes().keys();
+        let intervals: &Intervals = &nodes.map(|node| (*node, ctx.intervals(*node))).collect();
         let silent = |overdue| {
             let services = ctx.state.services().keys();
             services
                 .flat_map(|service| ctx.state.instances(service))
-                .filter(move |it| is_silent(ctx, cluster, it, overdue))
+                .filter(move |it| is_silent(ctx, cluster, intervals, it, overdue))
                 .filter(|it| !self.proposed.contains(&key_of(it)))
         };
         if !cluster.lease.may_judge(ctx) || silent(true).next().is_none() {
@@ -149,7 +154,13 @@ fn key_of(instance: &Instance) -> InstanceKey {
 /// Whether an instance still has a known health although its node has been silent for its lease. With
 /// `overdue`, for one heartbeat longer. An operator's report about a node without an agent stays as it
 /// is.
-fn is_silent(ctx: Context<'_>, cluster: &Cluster, instance: &Instance, overdue: bool) -> bool {
+fn is_silent(
+    ctx: Context<'_>,
+    cluster: &Cluster,
+    intervals: &Intervals,
+    instance: &Instance,
+    overdue: bool,
+) -> bool {
     if instance.report.health == Health::Unknown {
         return false;
     }
@@ -160,7 +171,9 @@ fn is_silent(ctx: Context<'_>, cluster: &Cluster, instance: &Instance, overdue: 
         return false;
     }
     let automation = ctx.automation();
-    let (lease, heartbeat) = ctx.intervals(instance.node);
+    let Some(&(lease, heartbeat)) = intervals.get(&instance.node) else {
+        return false;
+    };
     let lease = lease.plus(if overdue { heartbeat } else { Millis(0) });
     let silent = cluster.lease.silence(ctx, known);
     let over = |span| silent >= ctx.with_drift(span);
