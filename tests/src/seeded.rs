@@ -34,16 +34,14 @@ impl Seeded {
 }
 
 impl Drop for Seeded {
-    #[expect(clippy::print_stderr, reason = "how to repeat the failure")]
+    #[expect(clippy::print_stderr, reason = "how to repeat the run")]
     fn drop(&mut self) {
-        if std::thread::panicking() {
-            let Self {
-                steps,
-                seed,
-                command,
-            } = self;
-            eprintln!("to repeat: {command} --steps {steps} --seed {seed}");
-        }
+        let Self {
+            steps,
+            seed,
+            command,
+        } = self;
+        eprintln!("to repeat: {command} --steps {steps} --seed {seed}");
     }
 }
 
