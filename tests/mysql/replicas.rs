@@ -14,6 +14,11 @@ pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dia
     let mut tally = Tally::of("a replica's replication is broken, then the primary killed");
     let load = site.load().await;
     load.acknowledged(300).await;
+    // The agent sets `super_read_only` again at its next look, so both statements go together.
+    let rename = |tables| match dialect {
+        Dialect::MariaDb => format!("RENAME TABLE {tables}"),
+        Dialect::MySql => format!("SET GLOBAL super_read_only = 0; RENAME TABLE {tables}"),
+    };
     for _ in 0..rounds(1) {
         let (primary, epoch) = site.primary().await;
         let (broken, other) = (primary % 3 + 1, (primary + 1) % 3 + 1);
@@ -21,7 +26,7 @@ pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dia
         let own = Session::open(site.address(broken), OPERATOR).await;
         own.tell("SET SESSION sql_log_bin = 0").await;
         let breaks = Moment::now();
-        own.tell("RENAME TABLE app.writes TO app.hidden").await;
+        own.tell(&rename("app.writes TO app.hidden")).await;
         site.in_sync(&[primary, other]).await;
         tally.since("left out", breaks);
         let said = site
@@ -52,7 +57,7 @@ pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dia
         let repaired = Moment::now();
         let own = Session::open(site.address(broken), OPERATOR).await;
         own.tell("SET SESSION sql_log_bin = 0").await;
-        own.tell("RENAME TABLE app.hidden TO app.writes").await;
+        own.tell(&rename("app.hidden TO app.writes")).await;
         site.whole().await;
         tally.since("back in sync", repaired);
     }

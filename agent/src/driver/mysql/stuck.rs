@@ -20,6 +20,8 @@ const ANEW_AFTER: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Stuck {
     error: String,
+    /// The error of MySQL's worker. `error` says only that a worker has failed.
+    of_worker: Option<String>,
     /// The transactions that were applied when it stopped.
     at: Gtids,
     tried: Option<Instant>,
@@ -36,6 +38,7 @@ impl Stuck {
         }
         Some(Self {
             error: replica.apply_error.clone(),
+            of_worker: known.as_ref().and_then(|known| known.of_worker.clone()),
             at: own.done.clone(),
             tried: known.and_then(|known| known.tried),
         })
@@ -56,7 +59,8 @@ impl Stuck {
 
     /// Why the replica will not catch up by itself.
     pub(super) fn describe(&self) -> String {
-        format!("replication has stopped: {}", self.error)
+        let error = self.of_worker.as_ref().unwrap_or(&self.error);
+        format!("replication has stopped: {error}")
     }
 }
 
@@ -84,7 +88,9 @@ impl Mysql {
         let answers = answers
             .inspect_err(|error| tracing::warn!("{error}"))
             .ok()?;
-        Some(answers.first()?.first()?.text("error").to_owned())
+        let error = answers.first()?.first()?.text("error");
+        // The place in the log comes first, and would push the cause out of a short remark.
+        Some(error.split_once("; ").map_or(error, |it| it.1).to_owned())
     }
 
     /// Restarts a stopped applier at intervals, even if the instance has no primary to follow now. The leader
@@ -112,6 +118,9 @@ impl Mysql {
             self.is_another_store();
         }
         let of_worker = self.error_of_worker(dialect).await;
+        if let Some(stuck) = &mut self.stuck {
+            stuck.of_worker.clone_from(&of_worker);
+        }
         if let Some(user) = missing_account(of_worker.as_ref().unwrap_or(&replica.apply_error)) {
             // If this fails, the same error shows again.
             let _ = self.half_opened(dialect).await;
