@@ -184,6 +184,7 @@ pub(super) async fn serve_api(
         Err(error) => return tracing::error!(%error, "the port of the API is closed"),
     };
     let served = tonic::transport::Server::builder()
+        .accept_http1(true)
         .http2_keepalive_interval(Some(Duration::from_secs(10)))
         .http2_keepalive_timeout(Some(Duration::from_secs(10)))
         .add_routes(routes)
