@@ -36,9 +36,10 @@ fn trouble(error: Error) -> StoreError {
             message: said.message,
         },
         Error::Io(IoError::Io(error)) => unconnected(&error),
-        error @ (Error::Driver(_) | Error::Other(_) | Error::Url(_)) => {
-            StoreError::Unreachable(error.to_string())
-        }
+        error @ (Error::Io(IoError::Tls(_))
+        | Error::Driver(_)
+        | Error::Other(_)
+        | Error::Url(_)) => StoreError::Unreachable(error.to_string()),
     }
 }
 
