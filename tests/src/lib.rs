@@ -7,6 +7,7 @@
 //! | servers alone, for tests of consensus | [`cluster`] |
 //! | one store | [`redis::Redis`], [`mariadb::server::Mariadb`] |
 //! | clients that write during a failover | [`failover::writers`] |
+//! | an outside program, such as a client in Python | [`tools`] |
 
 pub mod chaos;
 pub mod cluster;
@@ -22,6 +23,7 @@ pub mod seeded;
 pub mod site;
 pub mod small_disk;
 pub mod store;
+pub mod tools;
 pub mod wait;
 pub mod watches;
 

@@ -13,6 +13,7 @@ pub mod gate;
 pub mod long;
 pub mod mutants;
 pub mod namespaces;
+pub mod packages;
 pub mod planted;
 pub mod policy;
 pub mod simulate;

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use xtask::stage::Failure;
+use xtask::tools::{self, Need};
 use xtask::{benches, coverage, fuzz, gate, long, mutants, planted, policy, simulate, system};
 
 /// The gate of Tenure, and the checks that take too long for it.
@@ -22,6 +23,8 @@ struct Arguments {
 enum Chore {
     /// The gate: format, lints, doc tests, tests. What must pass before a commit.
     Test,
+    /// Installs the outside programs that the gate's tests need.
+    Tools,
     /// Formats every crate.
     Fix,
     /// Servers killed, frozen and restarted under load, for as many rounds as asked.
@@ -67,6 +70,7 @@ fn main() -> ExitCode {
 fn run(chore: Chore) -> Result<(), Failure> {
     match chore {
         Chore::Test => gate::test(),
+        Chore::Tools => tools::ensure(Need::Tests),
         Chore::Fix => gate::fix(),
         Chore::Chaos(chaos) => chaos.run(),
         Chore::Operators(operators) => operators.run(),

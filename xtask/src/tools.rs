@@ -1,8 +1,9 @@
-//! Programs of the distribution that a check needs, installed when that is permitted.
+//! Outside programs that a check needs, installed when that is permitted.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use crate::packages::Package;
 use crate::stage::Failure;
 
 /// Which check a program is needed for.
@@ -21,7 +22,7 @@ pub enum Need {
 /// A program and the package of Debian and Ubuntu that brings it.
 #[derive(Debug, Clone, Copy)]
 pub struct Tool {
-    /// The name looked for in `PATH`.
+    /// The name looked for in `PATH`, or the absolute path of a file of the package.
     pub binary: &'static str,
     /// The package that brings it.
     pub package: &'static str,
@@ -57,6 +58,9 @@ pub const TOOLS: &[Tool] = &[
         needed_for: &[Need::Tests, Need::BenchMysql],
         wanted_for: &[],
     },
+    needed("pip3", "python3-pip", &[Need::Tests]),
+    needed("npm", "npm", &[Need::Tests]),
+    needed("dig", "bind9-dnsutils", &[Need::Tests]),
     Tool {
         binary: "ip",
         package: "iproute2",
@@ -71,6 +75,22 @@ pub const TOOLS: &[Tool] = &[
     },
 ];
 
+/// Everything that is needed from other registries, with the checks that cannot run without it.
+const PACKAGES: &[(Package, &[Need])] = &[
+    (Package::Pip("redis==8.2.1"), &[Need::Tests]),
+    (Package::Npm("ioredis@6.2.0"), &[Need::Tests]),
+    (Package::Npm("redis@6.4.0"), &[Need::Tests]),
+];
+
+const fn needed(binary: &'static str, package: &'static str, needed_for: &'static [Need]) -> Tool {
+    Tool {
+        binary,
+        package,
+        needed_for,
+        wanted_for: &[],
+    }
+}
+
 /// Installs the missing programs for `need`, if this is root and apt-get exists. A missing optional
 /// program is only reported.
 ///
@@ -81,7 +101,9 @@ pub fn ensure(need: Need) -> Result<(), Failure> {
     if let Err(failure) = install(&wanted) {
         println!("==> less is checked: {}", failure.what);
     }
-    install(&missing(|tool| tool.needed_for.contains(&need)))
+    install(&missing(|tool| tool.needed_for.contains(&need)))?;
+    let mut packages = PACKAGES.iter().filter(|(_, needs)| needs.contains(&need));
+    packages.try_for_each(|(package, _)| package.ensure())
 }
 
 fn missing(concerns: impl Fn(&Tool) -> bool) -> Vec<&'static Tool> {

@@ -1,0 +1,52 @@
+//! Runs the outside programs that the gate installs. `xtask/src/tools.rs` lists them.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::process::Process;
+
+/// The path of a file of the repository, such as `examples/agent.toml`.
+#[must_use]
+pub fn in_repository(path: &str) -> PathBuf {
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    tests.parent().unwrap_or(tests).join(path)
+}
+
+/// Looks for a program in `PATH`, in `/usr/sbin` and in `target/tools`.
+#[must_use]
+pub fn find(program: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let own = ["python/bin", "node/node_modules/.bin", "conda/bin"].map(installed);
+    let folders = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
+    let mut files = folders.chain(own).map(|folder| folder.join(program));
+    files.find(|file| file.is_file())
+}
+
+/// A command for `program` that sees the installed packages of Python and Node.
+#[must_use]
+pub fn command(program: &str) -> Command {
+    let mut command = Command::new("env");
+    command.args(environment_and(program));
+    command
+}
+
+/// The same as a [`Process`] that is not started yet. Its output goes to `log`.
+#[must_use]
+pub fn process(program: &str, arguments: &[&str], log: PathBuf) -> Process {
+    let mut all = environment_and(program);
+    all.extend(arguments.iter().map(|&argument| argument.to_owned()));
+    Process::new(program, Path::new("env"), all, log)
+}
+
+fn environment_and(program: &str) -> Vec<String> {
+    let program = find(program).unwrap_or_else(|| program.into());
+    vec![
+        format!("PYTHONPATH={}", installed("python").display()),
+        format!("NODE_PATH={}", installed("node/node_modules").display()),
+        program.display().to_string(),
+    ]
+}
+
+fn installed(path: &str) -> PathBuf {
+    in_repository("target/tools").join(path)
+}
