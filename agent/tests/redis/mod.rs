@@ -11,6 +11,7 @@ mod fenced;
 mod fences;
 mod keeps;
 mod measured;
+mod old_clients;
 mod permits;
 mod probes;
 mod rejoins;

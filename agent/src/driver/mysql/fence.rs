@@ -33,6 +33,8 @@ enum Whose {
     Writers,
     /// Those of all clients: an idle one may hold a lock.
     Clients,
+    /// Those of all accounts but the agents'.
+    Applications,
 }
 
 /// Selects the ids of the connections to end. It leaves out replicas, and agents that run a statement.
@@ -44,6 +46,7 @@ fn listing(whose: Whose, agent: &str) -> String {
             "AND USER <> '{agent}' AND (COMMAND <> 'Sleep' OR ID IN \
              (SELECT trx_mysql_thread_id FROM information_schema.INNODB_TRX))"
         ),
+        Whose::Applications => format!("AND USER <> '{agent}'"),
         Whose::Clients => format!("AND (USER <> '{agent}' OR COMMAND = 'Sleep')"),
     };
     format!(
@@ -269,6 +272,21 @@ impl Mysql {
         Ok(())
     }
 
+    /// Ends the clients' connections at a former primary, once for each successor. A pool would otherwise keep its
+    /// idle connections, and get error 1290 for ever. The next look retries a failure.
+    pub(super) async fn end_old_clients(&mut self) -> Result<(), DriverError> {
+        let Some((epoch, false)) = self.successor else {
+            return Ok(());
+        };
+        let text = listing(Whose::Applications, &self.settings.login.username);
+        for id in ids(&self.send("listing old connections", &text).await?) {
+            self.end_connection(id).await?;
+        }
+        self.successor = Some((epoch, true));
+        tracing::info!(service = %self.service, "ended the connections of the former primary's clients");
+        Ok(())
+    }
+
     /// Checks that the instance is read-only after the fence, and reads its replication state.
     async fn proven(&mut self, dialect: Dialect) -> Result<Replication, DriverError> {
         if !self.is_closed(dialect).await? {
@@ -302,7 +320,7 @@ mod tests {
 
     #[test]
     fn a_fence_spares_the_connections_of_replicas_and_agents() {
-        for whose in [Whose::Writers, Whose::Clients] {
+        for whose in [Whose::Writers, Whose::Clients, Whose::Applications] {
             let text = listing(whose, "tenure");
             assert!(
                 text.contains("NOT LIKE 'Binlog Dump%'") && text.contains("USER <> 'tenure'"),

@@ -75,6 +75,9 @@ impl Mysql {
     ) -> Result<ActionResult, DriverError> {
         self.supervisor.probe().turn(None);
         self.permits = None;
+        if self.was_primary() && self.successor.is_none_or(|(known, _)| known != epoch) {
+            self.successor = Some((epoch, false));
+        }
         self.copy_goes_on(COPY_PATIENCE).await?;
         let (dialect, own) = self.is_as_seen().await?;
         if !self.is_closed(dialect).await? {

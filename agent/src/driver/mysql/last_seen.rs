@@ -20,6 +20,8 @@ impl Mysql {
         let process = conn.and_then(|conn| conn.id);
         let _busy = self.supervisor.saw(&seen, process);
         if self.supervisor.managed && seen.presence == Presence::Running {
+            let ended = self.end_old_clients().await;
+            warn(&mut seen, ended.err().map(|why| why.to_string()));
             self.keep_room().await;
             warn(&mut seen, self.connector.room().said());
         }

@@ -125,6 +125,8 @@ pub(super) struct Mysql {
     source: Option<Source>,
     /// The accounts of replicas that may be attached. None until the leader has named them.
     permits: Option<BTreeSet<String>>,
+    /// At a former primary: the successor's epoch, and whether the agent has ended the clients' connections.
+    successor: Option<(Epoch, bool)>,
     pause: Option<Pause>,
     /// Set while the agent takes over a primary that already takes writes.
     adoption: Option<Adoption>,
@@ -200,6 +202,7 @@ impl Mysql {
             epoch: Epoch(0),
             source: None,
             permits: None,
+            successor: None,
             pause: None,
             adoption: None,
             gap: None,

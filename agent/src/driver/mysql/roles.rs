@@ -54,6 +54,7 @@ impl Mysql {
         self.verdict = None;
         self.remember(AssignedRole::Primary { acks });
         self.source = None;
+        self.successor = None;
         self.saving.forget();
         self.pause = None;
         let open = !self.is_closed(dialect).await?;

@@ -63,6 +63,9 @@ impl Redis {
             Some(AssignedRole::Replica) => false,
             None => own.replication.upstream.is_none(),
         };
+        if was_primary {
+            self.note_successor(epoch);
+        }
         let theirs = self.ask_primary(&primary).await?;
         self.keep_from_older(&own, epoch, &primary, &theirs)?;
         let (rejoin, tail) = self

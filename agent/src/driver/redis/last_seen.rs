@@ -41,6 +41,8 @@ impl Redis {
         self.slow.take_if(|(_, at)| at.elapsed() > NAMED_FOR);
         warn(&mut seen, self.slow.as_ref().map(|(said, _)| said.clone()));
         if self.supervisor.managed {
+            let ended = self.end_old_clients().await;
+            warn(&mut seen, ended.err().map(|why| why.to_string()));
             self.keep_room().await;
             warn(&mut seen, self.room.said());
         }

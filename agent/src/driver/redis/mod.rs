@@ -43,6 +43,7 @@ mod history;
 mod info;
 mod last_seen;
 mod observe;
+mod old_clients;
 mod permit;
 mod probe;
 mod resync_wait;
@@ -69,6 +70,7 @@ use attach::Followed;
 use config_file::ConfigFile;
 use config_rewrite::Rewritten;
 use connection::{Connection, Connector, StoreError, ask};
+use old_clients::OldClients;
 use permit::Permits;
 use probe::KeyWriter;
 use resync_wait::ResyncWait;
@@ -117,6 +119,8 @@ pub(super) struct Redis {
     /// As primary: how many replicas a write needs.
     acks: Option<u32>,
     followed: Option<Followed>,
+    /// Set at a former primary.
+    old_clients: Option<OldClients>,
     waiting: ResyncWait,
     upkeep: Upkeep,
     /// The result of the latest `CONFIG REWRITE`.
@@ -162,6 +166,7 @@ impl Redis {
             connections_at: None,
             acks,
             followed: None,
+            old_clients: None,
             waiting: ResyncWait::default(),
             upkeep: Upkeep::default(),
             rewritten: None,

@@ -38,6 +38,7 @@ impl Redis {
         // After each promotion, the agent gets a new list of permitted replicas.
         (self.permits, self.acks) = (None, None);
         self.saving.forget();
+        self.old_clients = None;
         self.remember(AssignedRole::Primary);
         let mut pipe = Pipeline::new();
         self.add_acks(&mut pipe, &acks.to_string());
