@@ -88,7 +88,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "heartbeat_ms = 30",
         "heartbeat_ms = 40",
-        "timing.election_min_ms = 92: it must be at least three times timing.heartbeat_ms = 40",
+        "timing.election_min_ms = 100: it must be at least three times timing.heartbeat_ms = 40",
     ),
     (
         "heartbeat_ms = 30",

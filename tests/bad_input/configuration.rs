@@ -63,7 +63,7 @@ const WRONG: [(&str, &str, &[&str]); 22] = [
     (
         "heartbeat_ms = 30",
         "heartbeat_ms = 60",
-        &["timing.election_min_ms = 92", "at least 180"],
+        &["timing.election_min_ms = 100", "at least 180"],
     ),
     (
         "heartbeat_ms = 30",

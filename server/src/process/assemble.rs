@@ -91,7 +91,7 @@ pub(super) async fn assemble(
     );
     tokio::spawn(duties::run(consensus.clone()));
     let leadership = consensus.leadership();
-    tokio::spawn(relay(links.clone(), hub.clone(), leadership));
+    tokio::spawn(relay(raft.clone(), links.clone(), hub.clone(), leadership));
     // Followers refuse to vote for this long after each append of a leader.
     let raft_lease = config.timing.election_max;
     let (control, task) = Control::start(consensus.clone(), hub.clone(), raft_lease);

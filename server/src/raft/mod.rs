@@ -33,6 +33,7 @@ mod relay;
 mod rollback;
 mod service;
 mod snapshot;
+mod succession;
 pub(crate) mod wire;
 
 use tenure_storage::StateMachine;

@@ -17,11 +17,11 @@ use tokio::time::{Interval, MissedTickBehavior, interval, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use super::dial;
 use super::error::LinkError;
 use super::leadership::Leadership;
 use super::links::Links;
 use super::peers::Peers;
+use super::{Raft, dial, succession};
 use crate::hub::{CoalescingQueue, GrantQueue, HeartbeatHub};
 
 /// How often a follower shows that its relay is up.
@@ -124,6 +124,7 @@ enum Ended {
 
 /// Keeps a relay to the current leader until this server stops.
 pub(crate) async fn run(
+    raft: Raft,
     links: Arc<Links>,
     hub: Arc<HeartbeatHub>,
     mut leadership: watch::Receiver<Leadership>,
@@ -146,6 +147,9 @@ pub(crate) async fn run(
             Ended::LeaderChanged => pause = BACKOFF_MIN,
             Ended::Broken(error) => {
                 tracing::debug!(server = links.peers.id(), ?leader, %error, "no relay to the leader");
+                if let Some(lost) = leader.filter(|_| pause == BACKOFF_MIN) {
+                    tokio::spawn(succession::stand(raft.clone(), leadership.clone(), lost));
+                }
                 tokio::select! {
                     () = sleep(pause) => pause = pause.saturating_mul(2).min(BACKOFF_MAX),
                     _changed = leadership.changed() => pause = BACKOFF_MIN,
