@@ -80,6 +80,7 @@ fn grant(server: ServerId, number: u64) -> Grant {
         heartbeat: Millis(100),
         drift_permille: 10,
         control_loss: ControlLoss::Pledge,
+        pledge_max: Millis(0),
         directives: vec![],
     }
 }

@@ -68,6 +68,9 @@ pub struct PrimaryPolicy {
     #[n(2)] pub write_acks: u32,
     /// How long after a failover there is no further automatic one; up to a day.
     #[n(3)] pub anti_flap_ms: Millis,
+    /// The longest outage that the loss of the primary's node should cause; up to a minute. The leader
+    /// shortens leases to meet it, as far as that is safe. 0 means no objective.
+    #[n(4)] pub outage_ms: Millis,
 }
 
 impl Default for PrimaryPolicy {
@@ -77,6 +80,7 @@ impl Default for PrimaryPolicy {
             replicas: 1,
             write_acks: 1,
             anti_flap_ms: Millis(60_000),
+            outage_ms: Millis(0),
         }
     }
 }
@@ -223,6 +227,7 @@ impl Policy {
             Self::Primary(p) => {
                 within("replicas", p.replicas.into(), 0, 64)?;
                 within("anti_flap_ms", p.anti_flap_ms.0, 0, 86_400_000)?;
+                within("outage_ms", p.outage_ms.0, 0, 60_000)?;
                 at_most("write_acks", p.write_acks, "replicas", p.replicas)
             }
             Self::Peers(p) => within("healthy_min", p.healthy_min.into(), 0, 10_000),

@@ -161,6 +161,8 @@ pub struct Grant {
     pub drift_permille: u32,
     /// What a primary does when no leader can be reached.
     pub control_loss: ControlLoss,
+    /// The longest pledge that the member may give. A primary's lease may be longer than the member's own.
+    pub pledge_max: Millis,
     /// What each instance should be. If the grant has a lease, the agent forgets the directive of every
     /// other instance: the service or the instance was removed.
     pub directives: Vec<Directive>,

@@ -72,6 +72,7 @@ fn changing() {
     );
     let patient = Policy::Primary(PrimaryPolicy {
         anti_flap_ms: Millis(1),
+        outage_ms: Millis(0),
         ..PrimaryPolicy::default()
     });
     let peers = Policy::Peers(PeersPolicy { healthy_min: 2 });

@@ -148,7 +148,7 @@ impl Instance {
     /// Looks at the instance, and reports the observation. Returns the fence if one interrupted the look.
     async fn look(&mut self) -> Option<Order> {
         loop {
-            match beside(&mut self.context, self.driver.observe(), true).await {
+            match beside(&mut self.context, self.driver.observe(), Order::is_fence).await {
                 Ended::Returned(seen) => {
                     self.context.tell_seen(seen).await;
                     return None;
@@ -179,13 +179,13 @@ impl Instance {
                     .tell(InstanceEvent::Done { action, result })
                     .await;
             }
-            let preemptible = !order.is_fence();
+            let gives_way = order.gives_way();
             let began = Instant::now();
             let context = &mut self.context;
             let doing = self.driver.act(order.what);
             tokio::pin!(doing);
             let ended = loop {
-                match beside(context, doing.as_mut(), preemptible).await {
+                match beside(context, doing.as_mut(), gives_way).await {
                     // The action continues. It ends by itself within a bounded time.
                     Ended::Exited => {}
                     ended @ (Ended::Returned(_) | Ended::Preempted(_)) => break ended,
@@ -195,9 +195,9 @@ impl Instance {
             let took_us = began.elapsed().as_micros();
             let result = match ended {
                 Ended::Returned(result) => result,
-                Ended::Preempted(fence) => {
-                    tracing::warn!(%service, what = name, "interrupted by a fence");
-                    order = fence;
+                Ended::Preempted(next) => {
+                    tracing::info!(%service, what = name, by = ?next.what, "interrupted");
+                    order = next;
                     continue;
                 }
                 Ended::Exited => return,
@@ -220,11 +220,11 @@ impl Instance {
     }
 }
 
-/// Awaits a call of the driver. Reports an exit of the process at once, and lets a fence interrupt the call.
+/// Awaits a call of the driver. Reports an exit of the process at once, and lets an urgent order interrupt it.
 async fn beside<T>(
     context: &mut TaskContext,
     mut doing: impl Future<Output = T> + Unpin,
-    preemptible: bool,
+    gives_way: fn(&Order) -> bool,
 ) -> Ended<T> {
     let slot = context.slot.clone();
     loop {
@@ -235,7 +235,7 @@ async fn beside<T>(
                     return Ended::Exited;
                 }
             }
-            fence = slot.take_fence(), if preemptible => return Ended::Preempted(fence),
+            next = slot.take_if(gives_way) => return Ended::Preempted(next),
             returned = &mut doing => return Ended::Returned(returned),
         }
     }

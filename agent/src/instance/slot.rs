@@ -24,6 +24,17 @@ impl Order {
     pub(super) fn is_fence(&self) -> bool {
         matches!(self.what, Action::Fence { .. })
     }
+
+    /// Says which orders interrupt this one.
+    pub(super) fn gives_way(&self) -> fn(&Order) -> bool {
+        if self.is_fence() {
+            |_| false
+        } else if matches!(self.what, Action::Probe { .. }) {
+            |_| true
+        } else {
+            Order::is_fence
+        }
+    }
 }
 
 /// Holds the next order, if there is one.
@@ -49,12 +60,8 @@ impl Slot {
         self.take_if(|_| true).await
     }
 
-    /// Waits for a fence, and takes it. Leaves any other order in place.
-    pub(super) async fn take_fence(&self) -> Order {
-        self.take_if(Order::is_fence).await
-    }
-
-    async fn take_if(&self, wanted: impl Fn(&Order) -> bool) -> Order {
+    /// Waits for a wanted order, and takes it. Leaves any other order in place.
+    pub(super) async fn take_if(&self, wanted: impl Fn(&Order) -> bool) -> Order {
         loop {
             let put = self.put.notified();
             if let Some(order) = self.waiting().take_if(|order| wanted(order)) {

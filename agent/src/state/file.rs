@@ -199,6 +199,7 @@ mod tests {
             heartbeat: Millis(100),
             drift_permille: 10,
             control_loss: ControlLoss::Pledge,
+            pledge_max: Millis(0),
         };
         let there = Endpoint::new("b:7").unwrap();
         let whom = [(NodeId(2), there)].into();
@@ -249,7 +250,7 @@ mod tests {
         let body = format!(
             "{{\"sequence\":1,\"boot\":\"boot\",\"node\":3,{SERVICES},\
              \"pledgers\":{{\"a\":{{\"2\":\"b:7\"}}}},\"rules\":{{\"lease\":1000,\"heartbeat\":100,\
-             \"drift_permille\":10,\"control_loss\":\"pledge\"}}}}"
+             \"drift_permille\":10,\"control_loss\":\"pledge\",\"pledge_max\":0}}}}"
         );
         assert_eq!(place[..10].escape_ascii().to_string(), "TENUREAK\\x02\\x00");
         assert_eq!(

@@ -57,6 +57,7 @@ fn kept() -> impl Strategy<Value = PersistentState> {
             lease: Millis(lease),
             heartbeat: Millis(heartbeat),
             drift_permille,
+            pledge_max: Millis(1_000),
             control_loss: if pledge {
                 ControlLoss::Pledge
             } else {

@@ -52,6 +52,9 @@ pub struct PolicyArgs {
     /// primary: milliseconds after an automatic failover in which Tenure holds the next one
     #[arg(long, value_name = "MS")]
     anti_flap_ms: Option<u64>,
+    /// primary: longest outage after the loss of the primary's node, such as 500ms; `off` for no objective
+    #[arg(long = "outage", visible_alias = "outage-ms", value_name = "TIME", value_parser = outage)]
+    pub(super) outage_ms: Option<u64>,
     /// peers: minimum number of healthy peers
     #[arg(long, value_name = "N")]
     healthy_min: Option<u32>,
@@ -70,6 +73,16 @@ pub struct PolicyArgs {
     /// copies: maximum number of transfers that a node sends at a time, and the same for receiving
     #[arg(long, value_name = "N")]
     transfers_per_node: Option<u32>,
+}
+
+/// An objective in milliseconds. 0 means none.
+fn outage(text: &str) -> Result<u64, String> {
+    if text == "off" {
+        return Ok(0);
+    }
+    let millis = |span: std::time::Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+    text.parse()
+        .or_else(|_| crate::args::duration(text).map(millis))
 }
 
 impl PolicyArgs {

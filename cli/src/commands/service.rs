@@ -11,6 +11,7 @@ use crate::{
 };
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use tenure_core::decision::Fact;
 use tenure_core::{Command, Policy, RecordKind, Revision, Service, ServiceName, State};
 
 /// The commands of `service`.
@@ -217,7 +218,25 @@ async fn update(args: UpdateArgs, context: &Context) -> Result<Exit, Failure> {
         policy: args.policy.over(now.policy)?,
     };
     let done = cluster.execute(command).await?;
-    context.done(&format!("service {} updated", args.service), done)
+    let exit = context.done(&format!("service {} updated", args.service), done)?;
+    if args.policy.outage_ms.is_none() || context.out.json {
+        return Ok(exit);
+    }
+    // The update is committed, so a leader that cannot answer must not make it look failed.
+    let Ok((_, mut explained)) = cluster.admin().explain(&args.service).await else {
+        return Ok(exit);
+    };
+    let facts = &mut explained.facts;
+    facts.retain(|fact| matches!(fact, Fact::Objective { .. } | Fact::Lease { .. }));
+    for fact in &*facts {
+        context.out.show(fact, || escape(&fact.to_string()))?;
+    }
+    let missed = |fact: &Fact| matches!(fact, Fact::Objective { met: false, .. });
+    Ok(if facts.iter().any(missed) {
+        Exit::Warning
+    } else {
+        exit
+    })
 }
 
 async fn remove(

@@ -115,6 +115,7 @@ impl Agent {
             heartbeat: self.heartbeat,
             drift_permille: self.drift_permille,
             control_loss: self.control_loss,
+            pledge_max: self.pledge_max,
         });
         let mut changed = std::mem::replace(&mut self.kept.rules, rules) != rules;
         for (service, instance) in within(&mut self.instances, scope) {

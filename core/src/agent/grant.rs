@@ -37,6 +37,7 @@ impl Agent {
         self.control_loss = grant.control_loss;
         if grant.lease > Millis(0) {
             self.lease = grant.lease;
+            self.pledge_max = grant.pledge_max;
         }
         self.is_ruled = true;
         let sent = self

@@ -200,14 +200,14 @@ impl Instance {
     }
 
     /// The next action for the driver, if any. A fence has priority and does not wait for the current
-    /// action. Every other action waits.
+    /// action. Every other action waits, but a survey does not wait for a probe.
     pub(super) fn next(&self, now: Moment) -> Option<Action> {
         if self.must_fence(now) {
             let orderly = matches!(self.primary_state, PrimaryState::Quiesced(_));
             let due = !self.is_fencing() && now >= self.not_before;
             return due.then_some(Action::Fence { orderly });
         }
-        if self.running.is_some() || now < self.not_before {
+        if self.is_occupied() || now < self.not_before {
             return None;
         }
         let directive = self.directive.as_ref()?;

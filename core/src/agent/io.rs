@@ -132,6 +132,9 @@ pub struct PersistentRules {
     pub drift_permille: u32,
     /// What a primary does when no leader can be reached.
     pub control_loss: ControlLoss,
+    /// The longest pledge that the agent may give.
+    #[serde(default)]
+    pub pledge_max: Millis,
 }
 
 /// The state of one service that outlives the agent's process.

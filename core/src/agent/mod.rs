@@ -47,6 +47,7 @@ pub struct Agent {
     heartbeat: Millis,
     drift_permille: u32,
     control_loss: ControlLoss,
+    pledge_max: Millis,
     /// Whether a leader set these rules, for this agent process or for an earlier one.
     is_ruled: bool,
     leaving: bool,
@@ -82,6 +83,7 @@ impl Agent {
             heartbeat: start.heartbeat,
             drift_permille: 0,
             control_loss: ControlLoss::Pledge,
+            pledge_max: start.lease,
         });
         Self {
             instances: start.services.iter().map(instance).collect(),
@@ -96,6 +98,7 @@ impl Agent {
             heartbeat: rules.heartbeat,
             drift_permille: rules.drift_permille,
             control_loss: rules.control_loss,
+            pledge_max: rules.pledge_max,
             is_ruled: kept.rules.is_some(),
             kept,
             leaving: false,
@@ -220,7 +223,7 @@ impl Agent {
             && instance.epoch == request.epoch
             && instance.refuses < request.epoch
             && instance.primary_state.holds().is_none()
-            && request.lasting <= self.lease;
+            && request.lasting <= self.lease.max(self.pledge_max);
         if may {
             let until = lease::granter_until(now, request.lasting, drift);
             instance.pledged_until = instance.pledged_until.max(until);

@@ -35,7 +35,7 @@ impl<'a> Context<'a> {
         lease::cautious(span, self.automation().drift_permille)
     }
 
-    /// The length of a primary's lease, with the clock drift added.
+    /// The configured length of a primary's lease, with the clock drift added.
     pub fn primary_lease(&self) -> Millis {
         self.with_drift(self.automation().fast_lease)
     }
@@ -48,10 +48,20 @@ impl<'a> Context<'a> {
 
     /// The lease and the heartbeat interval of a node. Both are short if the node can hold a primary.
     pub fn intervals(&self, node: NodeId) -> (Millis, Millis) {
-        let automation = self.automation();
+        self.tempo(self.is_fast(node))
+    }
+
+    /// Whether a node can hold a primary.
+    pub fn is_fast(&self, node: NodeId) -> bool {
         let names = self.state.services_on(node);
         let mut services = names.filter_map(|name| self.state.services().get(name));
-        if services.any(|service| service.kind() == Kind::Primary) {
+        services.any(|service| service.kind() == Kind::Primary)
+    }
+
+    /// The configured lease and heartbeat interval, the short ones or the long ones.
+    pub fn tempo(&self, is_fast: bool) -> (Millis, Millis) {
+        let automation = self.automation();
+        if is_fast {
             (automation.fast_lease, automation.fast_heartbeat)
         } else {
             (automation.slow_lease, automation.slow_heartbeat)

@@ -12,7 +12,13 @@ use crate::{
     Directive, Epoch, Grant, Heartbeat, Member, Millis, Moment, NodeId, Outcome, ServerId,
     ServiceName, Wanted, decision::Hold,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A sweep over all nodes and services at each tick would keep a large site's leader busy. So each this many
+/// of them add one tick to the interval between sweeps.
+const SWEPT_PER_TICK: usize = 200;
+/// The most ticks between two sweeps.
+const TICKS_UNSWEPT_MAX: usize = 10;
 
 type Services = BTreeMap<ServiceName, ServiceState>;
 
@@ -25,6 +31,9 @@ pub(super) struct LeaderState {
     reports: Reports,
     effects: Effects,
     ticked_at: Moment,
+    ticks_until_sweep: usize,
+    /// Nodes whose directives have changed since their latest grant.
+    outdated: BTreeSet<NodeId>,
 }
 
 impl LeaderState {
@@ -36,6 +45,8 @@ impl LeaderState {
             reports: Reports::default(),
             effects: Effects::new(term),
             ticked_at: Moment(0),
+            ticks_until_sweep: 0,
+            outdated: BTreeSet::new(),
         }
     }
 
@@ -56,7 +67,16 @@ impl LeaderState {
         self.effects.flush(out);
     }
 
-    /// Steps every machine. Other commands may have changed a service, and some conditions change only with
+    /// Sends one grant to each member whose directives have changed. Otherwise the member would learn of the
+    /// change only after its next heartbeat.
+    pub fn grant_changes(&mut self, ctx: Context<'_>, out: &mut Vec<Output>) {
+        while let Some(node) = self.outdated.pop_first() {
+            self.grant(ctx, node, &[]);
+        }
+        self.effects.flush(out);
+    }
+
+    /// Steps the machines. Other commands may have changed a service, and some conditions change only with
     /// time.
     fn on_tick(&mut self, ctx: Context<'_>) {
         self.cluster.lease.relay_alive(ctx.site.server, ctx.now);
@@ -64,6 +84,31 @@ impl LeaderState {
             return;
         }
         self.ticked_at = ctx.now;
+        if let Some(left) = self.ticks_until_sweep.checked_sub(1) {
+            self.ticks_until_sweep = left;
+            self.step_urgent(ctx);
+        } else {
+            self.sweep(ctx);
+        }
+        let changing = self.services.values().any(ServiceState::is_changing);
+        if self.copies.begin_tick(ctx, &self.cluster, changing) {
+            for (service, ledger) in ctx.state.ledgers() {
+                let copies = self.copies.entry(service);
+                let ordered = copies.step(ctx, &self.cluster, service, ledger, &mut self.effects);
+                self.outdated.extend(ordered);
+            }
+        }
+    }
+
+    /// Compares all members, services and reports with the replicated state.
+    fn sweep(&mut self, ctx: Context<'_>) {
+        let size = ctx
+            .state
+            .nodes()
+            .len()
+            .saturating_add(ctx.state.services().len());
+        self.ticks_until_sweep = (size / SWEPT_PER_TICK).min(TICKS_UNSWEPT_MAX);
+        self.cluster.members.retain(ctx);
         self.cluster.on_tick(ctx);
         self.services
             .retain(|name, _| View::of(ctx, &self.cluster, name).is_some());
@@ -71,14 +116,22 @@ impl LeaderState {
             self.step(ctx, service, |_, _, _| {});
         }
         self.reports.on_tick(ctx, &self.cluster, &mut self.effects);
-        let changing = self.services.values().any(ServiceState::is_changing);
-        if self.copies.begin_tick(ctx, &self.cluster, changing) {
-            for (service, ledger) in ctx.state.ledgers() {
-                let copies = self.copies.entry(service);
-                for node in copies.step(ctx, &self.cluster, service, ledger, &mut self.effects) {
-                    self.grant(ctx, node, &[]);
-                }
-            }
+    }
+
+    /// Steps the services that cannot wait for a sweep: the busy ones, and those with a silent primary.
+    fn step_urgent(&mut self, ctx: Context<'_>) {
+        self.cluster.on_tick(ctx);
+        self.on_applied(ctx);
+        let silent = self
+            .cluster
+            .members
+            .iter()
+            .filter(|it| it.is_fast && it.is_suspect(ctx));
+        let statuses = silent.flat_map(|known| &known.beat.statuses);
+        let primaries = statuses.filter(|status| status.primary_state.holds().is_some());
+        let services: Vec<_> = primaries.map(|status| status.service.clone()).collect();
+        for service in services {
+            self.step(ctx, &service, |_, _, _| {});
         }
     }
 
@@ -115,6 +168,7 @@ impl LeaderState {
             self.copies.on_heartbeat(ctx, known, effects);
         }
         services.sort();
+        self.outdated.remove(&member.node);
         self.grant(ctx, member.node, &services);
     }
 
@@ -154,9 +208,6 @@ impl LeaderState {
     }
 
     /// Gives a service an event, and lets the service decide. None if its kind has no primary.
-    ///
-    /// Each member whose directive has changed gets a grant at once. Otherwise the member would learn of
-    /// the change only after its next heartbeat.
     fn step<T>(
         &mut self,
         ctx: Context<'_>,
@@ -166,9 +217,7 @@ impl LeaderState {
         let view = View::of(ctx, &self.cluster, service)?;
         let state = state_of(&mut self.services, &view);
         let result = event(state, &view, &mut self.effects);
-        for node in state.step(&view, &mut self.effects) {
-            self.grant(ctx, node, std::slice::from_ref(service));
-        }
+        self.outdated.extend(state.step(&view, &mut self.effects));
         Some(result)
     }
 
@@ -179,9 +228,13 @@ impl LeaderState {
             return;
         };
         let (member, via) = (known.member, known.via);
+        let (lease, heartbeat) = if ctx.is_fast(node) {
+            known.intervals(ctx)
+        } else {
+            ctx.tempo(false)
+        };
         let mut grant = self.empty_grant(ctx, member, known.beat.session, known.beat.sequence);
         let may_grant = self.cluster.lease.may_grant(ctx);
-        let (lease, heartbeat) = ctx.intervals(node);
         grant.lease = if may_grant { lease } else { Millis(0) };
         grant.heartbeat = heartbeat;
         for service in ctx.state.services_on(node) {
@@ -198,6 +251,9 @@ impl LeaderState {
                     ..Directive::plain(service, Epoch(0), Wanted::Peer)
                 });
             }
+        }
+        if may_grant && let Some(known) = self.cluster.members.member_mut(member) {
+            known.renewals.granted((grant.term, grant.number));
         }
         self.effects.grant(via, grant);
     }
@@ -222,6 +278,7 @@ impl LeaderState {
             heartbeat: automation.fast_heartbeat,
             drift_permille: automation.drift_permille,
             control_loss: automation.control_loss,
+            pledge_max: automation.fast_lease,
             directives: Vec::new(),
         }
     }

@@ -71,6 +71,45 @@ impl Controller {
         input: Input,
         out: &mut Vec<Output>,
     ) {
+        self.handle_all(now, wall, state, [input], out);
+    }
+
+    /// Handles several inputs that all arrived before `now`. A member gets one grant for all changes of its
+    /// directives. One grant for each change would stall the leader when hundreds of primaries move at once.
+    pub fn handle_all(
+        &mut self,
+        now: Moment,
+        wall: Timestamp,
+        state: &State,
+        inputs: impl IntoIterator<Item = Input>,
+        out: &mut Vec<Output>,
+    ) {
+        for input in inputs {
+            self.take(now, wall, state, input, out);
+        }
+        if let Some(leader) = &mut self.leader {
+            let (site, voters) = (self.site, &self.voters);
+            leader.grant_changes(
+                Context {
+                    site,
+                    now,
+                    wall,
+                    state,
+                    voters,
+                },
+                out,
+            );
+        }
+    }
+
+    fn take(
+        &mut self,
+        now: Moment,
+        wall: Timestamp,
+        state: &State,
+        input: Input,
+        out: &mut Vec<Output>,
+    ) {
         let input = match input {
             Input::Voters(voters) => {
                 self.voters = voters;

@@ -75,12 +75,22 @@ impl Reports {
     /// heartbeat apart. So the leader waits for as long before it proposes the first.
     pub fn on_tick(&mut self, ctx: Context<'_>, cluster: &Cluster, effects: &mut Effects) {
         // `intervals` walks all services of a node. One call for each instance would stall a leader of 2,000 services.
-        let nodes = ctx.state.nodes().keys();
+        let is_quiet = |node: &&NodeId| {
+            cluster
+                .members
+                .get(**node)
+                .is_none_or(|it| it.may_be_overdue(ctx))
+        };
+        let nodes = ctx.state.nodes().keys().filter(is_quiet);
         let intervals: &Intervals = &nodes.map(|node| (*node, ctx.intervals(*node))).collect();
+        let instances = |&node: &NodeId| {
+            let services = ctx.state.services_on(node);
+            services.filter_map(move |service| ctx.state.instance(service, node))
+        };
         let silent = |overdue| {
-            let services = ctx.state.services().keys();
-            services
-                .flat_map(|service| ctx.state.instances(service))
+            intervals
+                .keys()
+                .flat_map(instances)
                 .filter(move |it| is_silent(ctx, cluster, intervals, it, overdue))
                 .filter(|it| !self.proposed.contains(&key_of(it)))
         };
@@ -95,7 +105,7 @@ impl Reports {
                 report: Report {
                     health: Health::Unknown,
                     role: None,
-                    note: Note::truncated("its node is not heard from"),
+                    note: Note::default(),
                     ..instance.report.clone()
                 },
             };

@@ -76,7 +76,7 @@ pub enum Fact {
     NeverHeard { node: NodeName },
     /// An agent's heartbeats leave this service out.
     NotReported { node: NodeName, silent: Millis },
-    /// An instance's latest status. [`InstanceStatus`](crate::Sign) explains the values.
+    /// An instance's latest status. [`InstanceStatus`](crate::InstanceStatus) explains the values.
     Instance {
         node: NodeName,
         silent: Millis,
@@ -93,6 +93,32 @@ pub enum Fact {
     Leader { has_quorum: bool, hears_majority: bool },
     /// The primary's zone has lost too many nodes at once.
     Storm,
+    /// The outage objective, whether the loss of the primary's node would meet it, and the predicted outage
+    /// for each cause.
+    Objective {
+        objective: Millis,
+        met: bool,
+        node_lost: Millis,
+        exited: Millis,
+        stuck: Millis,
+    },
+    /// A node's lease, the shortest one that is safe, and what forbids a shorter one.
+    Lease { node: NodeName, lease: Millis, shortest: Millis, limit: LeaseLimit },
+}
+
+/// Why a node may get no shorter lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
+#[rustfmt::skip]
+pub enum LeaseLimit {
+    /// The leader must measure the node for `left` more.
+    Measuring { left: Millis },
+    /// The election of a new leader may take this long.
+    Election { took: Millis },
+    /// One renewal took this long, because of the node or its network.
+    NodeStalled { took: Millis },
+    /// One renewal took this long, because the leader was stalled or had no quorum.
+    LeaderStalled { took: Millis },
 }
 
 impl From<Unknown> for Fact {

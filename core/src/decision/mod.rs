@@ -9,7 +9,7 @@ mod plan;
 mod trouble;
 
 pub use evidence::{Evidence, PassedOver};
-pub use explanation::{Activity, Fact, Pledge, SwitchoverStep};
+pub use explanation::{Activity, Fact, LeaseLimit, Pledge, SwitchoverStep};
 pub use hold::{Excluded, Gap, Hold, HoldCode, Missing};
 pub use plan::{Obstacle, PlanHold};
 pub use trouble::NodeTrouble;

@@ -1,7 +1,7 @@
 //! The sentences of `explain`, of `what-if`, and of the leader's log.
 
 use super::{aside, join};
-use crate::decision::{Activity, Fact, Notice, Pledge, SwitchoverStep};
+use crate::decision::{Activity, Fact, LeaseLimit, Notice, Pledge, SwitchoverStep};
 use crate::{Millis, Presence, PrimaryState};
 use std::fmt::{self, Display, Formatter};
 
@@ -94,6 +94,43 @@ impl Display for Fact {
                 f,
                 "mass loss: only a candidate that is proven complete takes over"
             ),
+            Self::Objective {
+                objective,
+                met,
+                node_lost,
+                exited,
+                stuck,
+            } => write!(
+                f,
+                "the objective of {objective} is {}met; predicted outage: node lost {node_lost}, \
+                 process exited {exited}, stuck {stuck}",
+                if *met { "" } else { "not " }
+            ),
+            Self::Lease {
+                node,
+                lease,
+                shortest,
+                limit,
+            } => write!(
+                f,
+                "{node}: lease {lease}; at least {shortest}, because {limit}"
+            ),
+        }
+    }
+}
+
+impl Display for LeaseLimit {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Measuring { left } => write!(f, "the leader measures the node for {left} more"),
+            Self::Election { took } => write!(f, "an election may take {took}"),
+            Self::NodeStalled { took } => write!(
+                f,
+                "a renewal took {took} when the node or its network stalled"
+            ),
+            Self::LeaderStalled { took } => {
+                write!(f, "a renewal took {took} when the leader stalled")
+            }
         }
     }
 }

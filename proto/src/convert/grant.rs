@@ -34,6 +34,7 @@ impl TryFrom<v1::Grant> for Grant {
             heartbeat: Millis(wire.heartbeat_ms),
             drift_permille: wire.drift_permille,
             control_loss: control_loss("control_loss", wire.control_loss)?,
+            pledge_max: Millis(wire.pledge_max_ms),
             directives,
         })
     }
@@ -52,6 +53,7 @@ impl From<&Grant> for v1::Grant {
             heartbeat_ms: grant.heartbeat.0,
             drift_permille: grant.drift_permille,
             control_loss: v1::ControlLoss::from(grant.control_loss).into(),
+            pledge_max_ms: grant.pledge_max.0,
             directives: grant.directives.iter().map(Into::into).collect(),
         }
     }

@@ -54,6 +54,7 @@ impl TryFrom<v1::PrimaryPolicy> for PrimaryPolicy {
             replicas: wire.replicas,
             write_acks: wire.write_acks,
             anti_flap_ms: Millis(wire.anti_flap_ms),
+            outage_ms: Millis(wire.outage_ms),
         })
     }
 }
@@ -99,6 +100,7 @@ impl From<&PrimaryPolicy> for v1::PrimaryPolicy {
             replicas: policy.replicas,
             write_acks: policy.write_acks,
             anti_flap_ms: policy.anti_flap_ms.0,
+            outage_ms: policy.outage_ms.0,
         }
     }
 }

@@ -58,6 +58,9 @@ pub struct PrimaryPolicy {
     pub write_acks: u32,
     #[prost(uint64, tag = "5")]
     pub anti_flap_ms: u64,
+    /// The longest outage that the loss of the primary's node should cause. 0 means no objective.
+    #[prost(uint64, tag = "6")]
+    pub outage_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeersPolicy {
@@ -4021,6 +4024,9 @@ pub struct Grant {
     /// If lease_ms is not 0, the member forgets the directives of all other instances.
     #[prost(message, repeated, tag = "11")]
     pub directives: ::prost::alloc::vec::Vec<Directive>,
+    /// The longest pledge that the member may give, if that is longer than its own lease.
+    #[prost(uint64, tag = "12")]
+    pub pledge_max_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Directive {

@@ -121,10 +121,12 @@ impl Driver {
                 }
                 () = sleep_until(wake) => {}
             }
+            let mut outcomes = Vec::new();
             while let Some(one) = returned {
-                self.take_result(one);
+                outcomes.extend(self.take_result(one));
                 returned = self.returned.try_recv().ok();
             }
+            self.feed_all(outcomes);
             // Copy the value first. Holding the watch borrow across `check_leadership` deadlocks with a
             // leadership transfer.
             let upto = *transfers.borrow_and_update();
@@ -238,7 +240,7 @@ impl Driver {
         }
     }
 
-    fn take_result(&mut self, returned: TaskResult) {
+    fn take_result(&mut self, returned: TaskResult) -> Option<Input> {
         match returned {
             TaskResult::Settled { term } => self.settled = self.settled.max(term),
             TaskResult::Outcome {
@@ -248,10 +250,11 @@ impl Driver {
             } => {
                 // The controller remembers nothing of earlier terms, so it does not need their outcomes.
                 if self.leads.as_ref().is_some_and(|lead| lead.term == term) {
-                    self.feed(Input::Outcome { proposal, outcome });
+                    return Some(Input::Outcome { proposal, outcome });
                 }
             }
         }
+        None
     }
 
     fn request(&mut self, request: Request) {
@@ -290,6 +293,13 @@ impl Driver {
     }
 
     fn feed(&mut self, input: Input) {
+        self.feed_all(vec![input]);
+    }
+
+    fn feed_all(&mut self, inputs: Vec<Input>) {
+        if inputs.is_empty() {
+            return;
+        }
         let (now, wall) = (clock::now(), clock::wall());
         let Driver {
             consensus,
@@ -298,7 +308,7 @@ impl Driver {
             ..
         } = self;
         let reader = consensus.reader();
-        reader.read(|state| controller.handle(now, wall, state, input, out));
+        reader.read(|state| controller.handle_all(now, wall, state, inputs, out));
         let mut out = std::mem::take(&mut self.out);
         for output in out.drain(..) {
             self.carry_out(output);

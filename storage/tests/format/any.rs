@@ -63,6 +63,7 @@ fn policy() -> impl Strategy<Value = Policy> {
                 replicas,
                 write_acks,
                 anti_flap_ms: Millis(flap),
+                outage_ms: Millis(350),
             })
         },
     );

@@ -19,6 +19,7 @@ pub fn lossless_policy() -> Policy {
         replicas: 2,
         write_acks: 1,
         anti_flap_ms: Millis(0),
+        outage_ms: Millis(0),
     })
 }
 

@@ -43,6 +43,7 @@ pub fn policy() -> Policy {
         replicas: 2,
         write_acks: 1,
         anti_flap_ms: Millis(2_000),
+        outage_ms: Millis(400),
     })
 }
 

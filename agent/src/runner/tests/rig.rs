@@ -247,6 +247,7 @@ impl Rig {
             heartbeat: Millis(50),
             drift_permille: 10,
             control_loss: self.control_loss,
+            pledge_max: Millis(0),
             directives: vec![directive],
         };
         self.grants.send(grant).unwrap();

@@ -26,6 +26,17 @@ impl Instance {
         running.is_some_and(|running| matches!(running.what, Action::Fence { .. }))
     }
 
+    /// Whether the next action must wait. A probe of a frozen primary lasts until its timeout, and would
+    /// delay the failover. So a probe gives way to a survey.
+    pub(super) fn is_occupied(&self) -> bool {
+        let surveys = self
+            .directive
+            .as_ref()
+            .is_some_and(|it| it.survey.is_some() && !it.probe);
+        let running = self.running.as_ref();
+        running.is_some_and(|it| !(surveys && matches!(it.what, Action::Probe { .. })))
+    }
+
     /// Notes that the driver received an action.
     pub(in crate::agent) fn began(&mut self, now: Moment, id: u64, what: Action) {
         self.told_at = now;

@@ -77,11 +77,16 @@ impl LeaderLease {
         let deaf = Millis(self.deaf.saturating_sub(deaf).div_ceil(1_000));
         let silence = ctx.now.since(since).minus(deaf);
         let listened = ctx.now.since(self.listening);
-        if listened >= ctx.primary_lease() {
+        if self.has_listened(ctx) {
             silence
         } else {
             silence.min(listened)
         }
+    }
+
+    /// Whether members have had time to reconnect since the election or the last long stall.
+    pub fn has_listened(&self, ctx: Context<'_>) -> bool {
+        ctx.now.since(self.listening) >= ctx.primary_lease()
     }
 
     /// Whether a node has been silent for its whole lease while this leader listened.

@@ -1,5 +1,6 @@
 //! What the leader knows about each member. This is the leader's own view, and is never replicated.
 
+use super::fit::{self, Renewals};
 use crate::controller::Context;
 use crate::{
     Heartbeat, InstanceStatus, Member, Millis, Moment, NodeId, Presence, ServerId, ServiceName,
@@ -38,6 +39,11 @@ pub(in crate::controller) struct MemberState {
     other: Option<(u64, bool)>,
     /// A session with a smaller number, and the grant that it must confirm before the leader accepts it.
     asked: Option<(u64, (u64, u64))>,
+    pub renewals: Renewals,
+    /// The member's lease, if an outage objective shortens it. It changes only at a heartbeat.
+    pub fitted: Option<Millis>,
+    /// Whether the member could hold a primary at its latest heartbeat.
+    pub is_fast: bool,
 }
 
 /// What the leader does with a heartbeat.
@@ -99,6 +105,10 @@ impl Members {
             .filter(|known| known.beat.heard == beat.heard);
         let hears_at = same.map_or(now, |known| known.hears_at);
         let moved_at = known.as_ref().map(|known| known.moves(now, &beat));
+        let mut renewals = known.as_ref().map_or(Renewals::new(now), |it| it.renewals);
+        if succeeded == Some(now) {
+            renewals.interrupt();
+        }
         let alive_at = known.map(|known| std::mem::take(&mut known.alive_at));
         let mut next = MemberState {
             member,
@@ -116,6 +126,9 @@ impl Members {
             other,
             doubled_at,
             asked: None,
+            renewals,
+            fitted: None,
+            is_fast: true,
         };
         for status in &next.beat.statuses {
             // The agent cannot see this instance's process, but reports that the instance serves. So it
@@ -159,7 +172,7 @@ impl Members {
         }
     }
 
-    fn member_mut(&mut self, member: Member) -> Option<&mut MemberState> {
+    pub fn member_mut(&mut self, member: Member) -> Option<&mut MemberState> {
         let known = self.0.get_mut(&member.node);
         known.filter(|known| known.member == member)
     }
@@ -171,6 +184,10 @@ impl Members {
     /// The member, if the leader knows it in the same incarnation.
     pub fn member(&self, member: Member) -> Option<&MemberState> {
         self.get(member.node).filter(|known| known.member == member)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &MemberState> {
+        self.0.values()
     }
 
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut MemberState> {
@@ -245,7 +262,22 @@ impl MemberState {
 
     /// Whether the leader heard the member within a primary's lease.
     pub fn is_heard(&self, ctx: Context<'_>) -> bool {
-        self.silent(ctx.now) < ctx.primary_lease()
+        self.silent(ctx.now) < ctx.with_drift(self.intervals(ctx).0)
+    }
+
+    /// The lease and the heartbeat interval that the member has while it can hold a primary.
+    pub fn intervals(&self, ctx: Context<'_>) -> (Millis, Millis) {
+        fit::intervals(ctx, self.fitted)
+    }
+
+    /// Whether a member that can hold a primary has missed three heartbeats.
+    pub fn is_suspect(&self, ctx: Context<'_>) -> bool {
+        self.silent(ctx.now).0 >= self.intervals(ctx).1.0.saturating_mul(3)
+    }
+
+    /// Whether the member's configured lease may have expired. This needs no lookup in the state.
+    pub fn may_be_overdue(&self, ctx: Context<'_>) -> bool {
+        self.silent(ctx.now) >= ctx.tempo(self.is_fast).0
     }
 
     /// Whether a new agent process took over for the member less than the agent's grace ago.

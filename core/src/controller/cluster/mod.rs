@@ -1,10 +1,12 @@
 //! What the leader knows about the cluster: its own lease, the members, and recent losses. Services and
 //! copies only read this.
 
+mod fit;
 mod hearing;
 mod leader_lease;
 mod members;
 
+pub(super) use fit::TAKEOVER;
 pub use hearing::Hearing;
 pub(super) use members::{MemberState, Taken};
 
@@ -55,15 +57,29 @@ impl Cluster {
         // A second agent could replace a healthy one if the leader heard it first after a stall. So the
         // leader's own stalls do not count.
         let silence = self.lease.silence(ctx, self.members.member(member));
-        let (_, heartbeat) = ctx.intervals(member.node);
+        let is_fast = ctx.is_fast(member.node);
+        let (_, heartbeat) = ctx.tempo(is_fast);
         let is_silent = silence >= Millis(heartbeat.0.saturating_mul(3));
-        self.members
-            .hear(ctx.now, via, member, beat, self.lease.deaf, is_silent)
+        let deaf = self.lease.deaf;
+        let taken = self
+            .members
+            .hear(ctx.now, via, member, beat, deaf, is_silent);
+        if taken == Taken::News
+            && let Some(known) = self.members.member_mut(member)
+        {
+            known.is_fast = is_fast;
+            if is_fast {
+                known.renewals.heard(ctx, known.beat.heard, deaf);
+                known.fitted = known.renewals.fit(ctx, member.node);
+            } else {
+                known.renewals = fit::Renewals::new(ctx.now);
+            }
+        }
+        taken
     }
 
     /// Counts each member that has been silent for longer than its lease as lost.
     pub fn on_tick(&mut self, ctx: Context<'_>) {
-        self.members.retain(ctx);
         let window = ctx.automation().storm_window;
         self.losses.retain(|lost| ctx.now.since(lost.at) < window);
         if !self.lease.may_judge(ctx) {
@@ -71,7 +87,10 @@ impl Cluster {
         }
         for known in self.members.iter_mut() {
             let node = known.member.node;
-            if !known.lost && self.lease.is_overdue(ctx, node, Some(known)) {
+            if !known.lost
+                && known.may_be_overdue(ctx)
+                && self.lease.is_overdue(ctx, node, Some(known))
+            {
                 known.lost = true;
                 let (at, zone) = (ctx.now, ctx.zone_of(node));
                 self.losses.push(Lost { at, node, zone });

@@ -129,9 +129,8 @@ fn as_replica(view: &View<'_>, node: NodeId) -> Option<Wanted> {
 /// Whether the leader has not heard the primary for three heartbeats. Then it asks the replicas whether the
 /// primary answers them.
 fn is_suspect(view: &View<'_>) -> bool {
-    let patience = Millis(view.ctx.automation().fast_heartbeat.0.saturating_mul(3));
     view.primary()
-        .is_none_or(|known| known.silent(view.now) >= patience)
+        .is_none_or(|known| known.is_suspect(view.ctx))
 }
 
 impl Directive {

@@ -6,7 +6,7 @@ use super::{
     gate,
     verdict::{self, Verdict},
 };
-use crate::controller::{Explanation, Forecast};
+use crate::controller::{Explanation, Forecast, cluster::TAKEOVER};
 use crate::decision::{Activity, Fact, Hold, Pledge};
 use crate::{Millis, NodeId, planner::failover::choose};
 
@@ -66,8 +66,8 @@ impl ServiceState {
 
     pub fn forecast(&self, view: &View<'_>) -> Forecast {
         let decision = self.successor(view);
-        let (lease, automation) = (view.ctx.primary_lease(), view.ctx.automation());
-        let heartbeat = automation.fast_heartbeat;
+        let (lease, automation) = (view.primary_lease(), view.ctx.automation());
+        let (_, heartbeat) = view.intervals();
         let least = lease.minus(heartbeat).plus(COMMIT.0);
         let most = lease.plus(heartbeat).plus(automation.survey).plus(COMMIT.1);
         Forecast {
@@ -142,7 +142,43 @@ fn facts(view: &View<'_>) -> Vec<Fact> {
         hears_majority: view.cluster.lease.hears(view.ctx),
     });
     facts.extend(view.is_storm().then_some(Fact::Storm));
+    if view.policy.outage_ms > Millis(0) {
+        facts.push(objective_fact(view));
+        facts.extend(view.nodes().filter_map(|node| lease_fact(view, node)));
+    }
     facts
+}
+
+/// The lease that a node gets at its next heartbeat.
+fn next_lease(view: &View<'_>, node: Option<NodeId>) -> Millis {
+    let fitted = |node| view.cluster.members.get(node)?.renewals.fit(view.ctx, node);
+    node.and_then(fitted)
+        .unwrap_or(view.ctx.automation().fast_lease)
+}
+
+fn objective_fact(view: &View<'_>) -> Fact {
+    let (objective, automation) = (view.policy.outage_ms, view.ctx.automation());
+    let node_lost = next_lease(view, view.primary_node()).plus(TAKEOVER);
+    Fact::Objective {
+        objective,
+        met: node_lost <= objective,
+        node_lost,
+        exited: TAKEOVER,
+        stuck: automation
+            .stuck_after
+            .plus(automation.switchover)
+            .plus(TAKEOVER),
+    }
+}
+
+fn lease_fact(view: &View<'_>, node: NodeId) -> Option<Fact> {
+    let (shortest, limit) = view.heard(node)?.renewals.shortest(view.ctx);
+    Some(Fact::Lease {
+        node: view.ctx.name_of(node),
+        lease: next_lease(view, Some(node)),
+        shortest,
+        limit,
+    })
 }
 
 fn instance_fact(view: &View<'_>, id: NodeId) -> Fact {

@@ -132,6 +132,8 @@ impl Failover {
     fn may_be_storm(&self, view: &View<'_>) -> bool {
         let lost = matches!(self.change.cause, Cause::NodeLost | Cause::AgentLost);
         let noticed = view.ctx.automation().fast_heartbeat.plus(TICK).plus(TICK);
+        // Losses count after the configured lease, also if the primary had a shorter one.
+        let noticed = noticed.plus(view.ctx.primary_lease().minus(view.primary_lease()));
         lost && view.now.since(self.since) < noticed
     }
 

@@ -225,7 +225,7 @@ impl ServiceState {
     pub fn issue(&mut self, view: &View<'_>, member: Member) -> Option<Directive> {
         let directive = self.directives.get(&member.node)?;
         if matches!(directive.wanted, Wanted::Primary { .. }) && view.may_grant() {
-            let until = view.ctx.primary_lease_end(view.now);
+            let until = view.now.after(view.primary_lease());
             self.observed.leases.granted(member, until);
         }
         Some(directive.clone())

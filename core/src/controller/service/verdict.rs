@@ -159,7 +159,8 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Verdict {
         return Verdict::Watching(Hold::ServersSilent { node });
     }
     let silent = leader.silence(view.ctx, view.primary());
-    if silent < view.ctx.primary_lease() || view.now < observed.leases.until(primary) {
+    let is_early = silent < view.primary_lease() || !leader.has_listened(view.ctx);
+    if is_early || view.now < observed.leases.until(primary) {
         return Verdict::Watching(Hold::LeaseMayRun { node, silent });
     }
     if view.others().all(|other| view.status(other).is_none()) {

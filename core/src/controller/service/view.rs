@@ -5,8 +5,8 @@ use crate::controller::{
     cluster::{Cluster, MemberState},
 };
 use crate::{
-    Assignment, Instance, InstanceStatus, Member, Moment, NodeId, NodeName, Policy, Presence,
-    PrimaryPolicy, Role, ServiceName, Surveyed, limits::CONSIDERED_MAX,
+    Assignment, Instance, InstanceStatus, Member, Millis, Moment, NodeId, NodeName, Policy,
+    Presence, PrimaryPolicy, Role, ServiceName, Surveyed, limits::CONSIDERED_MAX,
 };
 
 /// The surroundings of a service with a primary, during one step.
@@ -60,6 +60,17 @@ impl<'a> View<'a> {
     /// The assigned primary's member, however long ago the leader heard it.
     pub fn primary(&self) -> Option<&'a MemberState> {
         self.cluster.members.member(self.assignment.primary?)
+    }
+
+    /// The lease and the heartbeat interval of the assigned primary.
+    pub fn intervals(&self) -> (Millis, Millis) {
+        let known = self.primary();
+        known.map_or(self.ctx.tempo(true), |known| known.intervals(self.ctx))
+    }
+
+    /// The length of the assigned primary's lease, with the clock drift added.
+    pub fn primary_lease(&self) -> Millis {
+        self.ctx.with_drift(self.intervals().0)
     }
 
     /// The assigned primary's latest status, however old.

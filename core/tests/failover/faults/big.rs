@@ -159,3 +159,10 @@ pub fn change_lease(world: &mut World) {
         },
     });
 }
+
+pub fn change_objective(world: &mut World) {
+    if has_leader(world) {
+        let objective = world.dice.pick([0, 100, 400, 700]).expect("some");
+        world.set_objective(Millis(objective));
+    }
+}

@@ -68,6 +68,11 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
     }
     let began = world.comes(heals_within(world), World::is_whole);
     assert!(began, "it never began to serve");
+    // Few leaders last until they have measured the nodes. So some runs begin with fitted leases.
+    if plan.seed.is_multiple_of(5) {
+        world.set_objective(Millis(400));
+        world.run(Millis(10_000));
+    }
     world.writing = true;
     let mut shown = world.notes.len();
     for step in &plan.steps {

@@ -39,6 +39,8 @@ pub const SOMETIMES: &[&str] = &[
     "held at the end",
     "clock jumped",
     "lease changed",
+    "objective changed",
+    "lease fitted",
     "copy fetched",
     "fetch failed",
     "copy deleted",

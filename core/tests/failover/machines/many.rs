@@ -69,6 +69,7 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
         heartbeat: Millis(100),
         drift_permille: 10,
         control_loss: ControlLoss::Pledge,
+        pledge_max: Millis(0),
         directives: (0..services).map(directive).collect(),
     }
 }

@@ -144,6 +144,7 @@ impl Bench {
             heartbeat: Millis(100),
             drift_permille: 10,
             control_loss: ControlLoss::Pledge,
+            pledge_max: Millis(0),
             directives: vec![directive],
         }
     }

@@ -6,6 +6,7 @@ mod forbids;
 mod foresight;
 mod leaders;
 mod loss;
+mod objectives;
 mod operators;
 mod peers;
 mod returns;

@@ -172,6 +172,19 @@ impl World {
         });
     }
 
+    /// Changes the outage objective of the first service.
+    pub fn set_objective(&mut self, outage_ms: Millis) {
+        let (known, policy) = self.first_policy();
+        self.must(Command::UpdateService {
+            name: known.name.clone(),
+            expected: known.modified,
+            policy: Policy::Primary(PrimaryPolicy {
+                outage_ms,
+                ..policy
+            }),
+        });
+    }
+
     pub fn revision_of(&self, node: u64) -> Revision {
         self.state.nodes()[&NodeId(node)].modified
     }

@@ -133,7 +133,12 @@ impl World {
         controller.handle(now, wall, state, input, &mut out);
         for output in out {
             match output {
-                Output::Grant { via, grant } => self.send_grant(id, via.0, grant),
+                Output::Grant { via, grant } => {
+                    if grant.lease.0 > 0 && grant.lease < grant.pledge_max {
+                        self.count("lease fitted");
+                    }
+                    self.send_grant(id, via.0, grant);
+                }
                 Output::Propose { proposal, command } => self.propose(id, proposal, command),
                 Output::Answer { ask, answer } => drop(self.answers.insert(ask, answer)),
                 Output::Note(notice) => {

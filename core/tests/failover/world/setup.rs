@@ -18,6 +18,7 @@ pub fn policy(loss: LossPolicy) -> PrimaryPolicy {
         replicas: 2,
         write_acks: 1,
         anti_flap_ms: Millis(0),
+        outage_ms: Millis(0),
     }
 }
 

@@ -54,6 +54,7 @@ pub(super) fn policies() -> Vec<Policy> {
             replicas: 2,
             write_acks: 1,
             anti_flap_ms: Millis(500),
+            outage_ms: Millis(350),
         })
     };
     let spread = CopiesPolicy {

@@ -244,6 +244,7 @@ pub(super) fn grant(control_loss: ControlLoss) -> Grant {
         heartbeat: Millis(7),
         drift_permille: 8,
         control_loss,
+        pledge_max: Millis(1_500),
         directives: wishes.map(directive).collect(),
     }
 }

@@ -1,0 +1,130 @@
+//! Leases that fit the site. A service names an outage objective, and the leader shortens the leases of its
+//! nodes as far as the objective needs and the measurements allow.
+//!
+//! The leader measures each member's *renewals*: the time from one confirmed grant to the next. A renewal
+//! covers the heartbeat interval, the round trip, a slow clock, and every stall of the agent or the leader.
+//!
+//! A fitted lease is never longer than the setting `fast_lease`. A new leader assumes that setting, so
+//! promise 1 holds although fitted leases are not replicated.
+
+use crate::controller::Context;
+use crate::decision::LeaseLimit;
+use crate::{Millis, Moment, NodeId, Policy};
+
+/// The part of an objective that is kept for the survey, the commit and the promotion.
+pub(in crate::controller) const TAKEOVER: Millis = Millis(50);
+/// A lease is at least this many times the slowest renewal. A primary asks for pledges after half its lease.
+const MARGIN: u64 = 2;
+/// How long the leader measures a member before it shortens the member's lease.
+const MEASURE_FOR: Millis = Millis(10_000);
+/// A slow renewal counts for at least one such period, and for at most two.
+const PERIOD: Millis = Millis(3_600_000);
+/// Heartbeats within one fitted lease.
+const BEATS: u64 = 10;
+/// Time that a new leader needs after its election until its first grant arrives.
+const FIRST_GRANT: Millis = Millis(10);
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Renewal {
+    took: Millis,
+    /// Whether the leader was stalled, or had no quorum, for most of it.
+    by_leader: bool,
+}
+
+/// The renewals of one member.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::controller) struct Renewals {
+    since: Moment,
+    /// When the member last confirmed a grant, and `LeaderLease::deaf` at that time.
+    confirmed: Option<(Moment, u64)>,
+    /// The first grant with a lease since then: its term and its number.
+    awaited: Option<(u64, u64)>,
+    period_began: Moment,
+    slowest: Renewal,
+    slowest_before: Renewal,
+}
+
+impl Renewals {
+    pub fn new(now: Moment) -> Self {
+        Self {
+            since: now,
+            confirmed: None,
+            awaited: None,
+            period_began: now,
+            slowest: Renewal::default(),
+            slowest_before: Renewal::default(),
+        }
+    }
+
+    pub fn granted(&mut self, grant: (u64, u64)) {
+        self.awaited.get_or_insert(grant);
+    }
+
+    /// Leaves the running renewal out. Otherwise the restart of an agent would count as a stall.
+    pub fn interrupt(&mut self) {
+        self.confirmed = None;
+    }
+
+    /// Takes in the latest grant that the member has heard.
+    pub fn heard(&mut self, ctx: Context<'_>, grant: (u64, u64), deaf: u64) {
+        if self.awaited.take_if(|awaited| grant >= *awaited).is_none() {
+            return;
+        }
+        if ctx.now.since(self.period_began) >= PERIOD {
+            self.period_began = ctx.now;
+            self.slowest_before = std::mem::take(&mut self.slowest);
+        }
+        let Some((began, deaf_before)) = self.confirmed.replace((ctx.now, deaf)) else {
+            return;
+        };
+        let took = ctx.now.since(began);
+        // Even the longest lease would have expired. That was an outage, and says nothing about leases.
+        if took >= ctx.automation().fast_lease {
+            return;
+        }
+        let by_leader = deaf.saturating_sub(deaf_before) / 1_000 > took.0 / 2;
+        self.slowest = self.slowest.max(Renewal { took, by_leader });
+    }
+
+    /// The shortest lease that the member may get, and why it may get no shorter one.
+    pub fn shortest(&self, ctx: Context<'_>) -> (Millis, LeaseLimit) {
+        let configured = ctx.automation().fast_lease;
+        let left = MEASURE_FOR.minus(ctx.now.since(self.since));
+        if left > Millis(0) {
+            return (configured, LeaseLimit::Measuring { left });
+        }
+        // Promise 7: a primary without pledges would stop whenever the leader is lost. So the lease covers
+        // one heartbeat and the longest election timeout.
+        let raft_lease = ctx.site.raft_lease;
+        let election = raft_lease.plus(raft_lease).plus(FIRST_GRANT);
+        let floor = election.plus(Millis(election.0 / (BEATS - 1)));
+        let Renewal { took, by_leader } = self.slowest.max(self.slowest_before);
+        let needed = Millis(took.0.saturating_mul(MARGIN));
+        let limit = match (needed > floor, by_leader) {
+            (false, _) => LeaseLimit::Election { took: election },
+            (true, true) => LeaseLimit::LeaderStalled { took },
+            (true, false) => LeaseLimit::NodeStalled { took },
+        };
+        (needed.max(floor).min(configured), limit)
+    }
+
+    /// The longest lease that meets all objectives on the node, or else the shortest one that is safe. None
+    /// if the configured lease applies.
+    pub fn fit(&self, ctx: Context<'_>, node: NodeId) -> Option<Millis> {
+        let objective = |name| match ctx.state.services().get(name)?.policy {
+            Policy::Primary(policy) => Some(policy.outage_ms).filter(|it| it.0 > 0),
+            Policy::Peers(_) | Policy::Copies(_) => None,
+        };
+        let objective = ctx.state.services_on(node).filter_map(objective).min()?;
+        let lease = objective.minus(TAKEOVER).max(self.shortest(ctx).0);
+        (lease < ctx.automation().fast_lease).then_some(lease)
+    }
+}
+
+/// The lease and the heartbeat interval of a member that can hold a primary.
+pub(super) fn intervals(ctx: Context<'_>, fitted: Option<Millis>) -> (Millis, Millis) {
+    let (lease, heartbeat) = (ctx.automation().fast_lease, ctx.automation().fast_heartbeat);
+    fitted.map_or((lease, heartbeat), |fitted| {
+        (fitted.min(lease), Millis(fitted.0 / BEATS).min(heartbeat))
+    })
+}
