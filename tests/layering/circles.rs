@@ -147,7 +147,9 @@ fn no_modules_of_a_crate_need_each_other_in_a_circle() {
     let mut complaints = Vec::new();
     for (folder, _) in MAY_DEPEND_ON {
         let source = format!("{folder}/src/");
-        let files = sources(folder).into_iter().filter(|file| !file.is_test());
+        let files = sources(folder)
+            .into_iter()
+            .filter(|file| folder.starts_with("tests") || !file.is_test());
         let files: Vec<SourceFile> = files
             .filter_map(|file| {
                 let path = file.path.strip_prefix(&source)?.to_owned();

@@ -106,7 +106,7 @@ pub async fn a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_not
         let file = site.stores[&node].files.config();
         let mut file = File::options().append(true).open(file).expect("its file");
         writeln!(file, "{}", in_the_file(dialect)).expect("written");
-        let account = agents_account(dialect);
+        let account = agents_account(dialect, testkit::mariadb::config::AGENT.password);
         let account: Vec<&str> = account.iter().map(String::as_str).collect();
         site.told(node, &account).await;
         site.start_agent(node).await;

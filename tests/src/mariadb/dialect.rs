@@ -66,3 +66,16 @@ impl Dialect {
         }
     }
 }
+
+/// Finds `mariadbd` in `PATH` or in `/usr/sbin`.
+#[must_use]
+pub fn program() -> PathBuf {
+    let folder = Path::new("/usr/sbin");
+    let usual = folder.join("mariadbd");
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let is_there = std::env::split_paths(&path).any(|folder| folder.join("mariadbd").is_file());
+    if is_there || !usual.is_file() {
+        return "mariadbd".into();
+    }
+    usual
+}

@@ -1,6 +1,5 @@
 //! Reads settings and statements from the operators' documentation. Tests use them, so the page stays correct.
 
-use super::config::AGENT;
 use super::dialect::Dialect;
 
 const PAGE: &str = include_str!("../../../docs/mysql.md");
@@ -17,12 +16,12 @@ pub fn block(begins: &str) -> &'static str {
 
 /// The page's statements that create the agent's account. The first one turns off binary logging.
 #[must_use]
-pub fn agents_account(dialect: Dialect) -> Vec<String> {
+pub fn agents_account(dialect: Dialect, password: &str) -> Vec<String> {
     let text = match dialect {
         Dialect::MariaDb => block("```sql\n-- MariaDB\n"),
         Dialect::MySql => block("```sql\n-- MySQL\n"),
     };
-    let password = format!("'{}'", AGENT.password.replace('\'', "''"));
+    let password = format!("'{}'", password.replace('\'', "''"));
     let one_line = |statement: &str| {
         let words: Vec<&str> = statement.split_whitespace().collect();
         words.join(" ").replace(PASSWORD, &password)
@@ -34,11 +33,12 @@ pub fn agents_account(dialect: Dialect) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::mariadb::config::AGENT;
 
     #[test]
     fn the_agent_gets_what_the_page_says_and_no_more() {
         for dialect in [Dialect::MariaDb, Dialect::MySql] {
-            let all = agents_account(dialect);
+            let all = agents_account(dialect, AGENT.password);
             let create = format!(
                 "CREATE USER 'tenure'@'%' IDENTIFIED BY '{}'",
                 AGENT.password.replace('\'', "''")

@@ -1,7 +1,7 @@
 //! One `mariadbd` as a child process. A thread plays the service manager: it starts the server when the agent asks.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
@@ -11,6 +11,7 @@ use mysql_async::Row;
 
 use super::config::{AGENT, Files, OPERATOR, SERVICE, mariadbd, mysqld};
 use super::dialect::Dialect;
+pub use super::dialect::program;
 use super::link;
 use super::template::{Template, TemplateError};
 use crate::process::{Process, ProcessError};
@@ -38,22 +39,6 @@ struct Shared {
     /// The test keeps the server down, so start requests are ignored.
     is_down: AtomicBool,
     is_over: AtomicBool,
-}
-
-/// The program.
-const PROGRAM: &str = "mariadbd";
-
-/// Finds `mariadbd` in `PATH` or in `/usr/sbin`.
-#[must_use]
-pub fn program() -> PathBuf {
-    let folder = Path::new("/usr/sbin");
-    let usual = folder.join(PROGRAM);
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let is_there = std::env::split_paths(&path).any(|folder| folder.join(PROGRAM).is_file());
-    if is_there || !usual.is_file() {
-        return PROGRAM.into();
-    }
-    usual
 }
 
 /// The arguments of a server with these files.

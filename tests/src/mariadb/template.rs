@@ -167,7 +167,7 @@ fn make(data: &Path, accounts: &str) -> Result<(), TemplateError> {
         .args(own())
         .args(["--skip-test-db", "--auth-root-authentication-method=socket"]);
     run("mariadb-install-db", install.output())?;
-    let mut bootstrap = Command::new(super::server::program());
+    let mut bootstrap = Command::new(super::dialect::program());
     bootstrap
         .args(own())
         .arg("--bootstrap")
@@ -220,7 +220,7 @@ fn accounts(dialect: Dialect) -> String {
     };
     let grant = |rights: &str, login: Login| format!("GRANT {rights} TO '{}'@'%'", login.name);
     let mut all = vec!["FLUSH PRIVILEGES".to_owned()];
-    all.extend(agents_account(dialect));
+    all.extend(agents_account(dialect, AGENT.password));
     all.extend([
         create(OPERATOR),
         grant("ALL PRIVILEGES ON *.*", OPERATOR) + " WITH GRANT OPTION",

@@ -9,6 +9,7 @@
 )]
 
 mod faults;
+mod hosts;
 mod kernel;
 mod library;
 mod links;

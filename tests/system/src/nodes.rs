@@ -1,6 +1,5 @@
 //! Nodes: each runs the real agent, with a driver for a model store.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,26 +9,13 @@ use tenure_agent::{Config, Launch};
 use tenure_core::agent::{Action, ActionResult, Observation};
 use tenure_core::{LossPolicy, Millis, Policy, Presence, PrimaryPolicy, ServiceName};
 
+pub use crate::hosts::{NODES, host};
+use crate::hosts::{PLEDGES, STORE};
 use crate::servers::{SERVERS, api};
 use crate::site::Site;
 
-/// How many nodes there are.
-pub const NODES: usize = 3;
-/// The ports of each node's store and agent.
-const STORE: u16 = 6_379;
-const PLEDGES: u16 = 7_421;
 /// How long a store takes for an action.
 const ACTS_WITHIN: Duration = Duration::from_millis(2);
-
-/// The host of a node.
-pub fn host(node: usize) -> String {
-    format!("n{}", node + 1)
-}
-
-/// The node of a store's endpoint.
-pub fn node_at(endpoint: &str) -> Option<usize> {
-    (0..NODES).find(|node| endpoint == format!("{}:{STORE}", host(*node)))
-}
 
 /// The service that the nodes keep.
 pub fn service() -> ServiceName {
@@ -117,6 +103,3 @@ impl Driver for Model {
         self.teller.watch()
     }
 }
-
-/// Pairs of nodes that do not reach each other.
-pub type Apart = BTreeSet<(usize, usize)>;

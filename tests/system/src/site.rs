@@ -7,8 +7,8 @@ use tenure_agent::driver::PresenceSender;
 use tenure_core::agent::{Action, ActionResult, Observation};
 use tenure_core::{Epoch, Moment, NodeId, Note, Presence};
 
+use crate::hosts::{Apart, NODES, host, node_at};
 use crate::kernel;
-use crate::nodes::{Apart, NODES, host, node_at};
 
 // The same model as in the core's simulation.
 #[allow(dead_code, reason = "what only that simulation does with it")]

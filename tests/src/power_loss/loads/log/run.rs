@@ -61,7 +61,7 @@ impl User {
     /// Makes one call. For [`Call::Reopen`], the caller closes and opens the store.
     ///
     /// # Errors
-    /// Those of the store.
+    /// The errors of the store.
     pub async fn make(&mut self, log: &mut LogStore, call: &Call) -> io::Result<()> {
         self.begin(call.steps())?;
         match call {

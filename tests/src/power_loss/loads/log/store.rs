@@ -8,14 +8,20 @@ use openraft::{
     type_config::TypeConfigExt,
 };
 use tenure_storage::internals::disk::{Disk, RealDisk};
-use tenure_storage::types::{Entry, TypeConfig};
+use tenure_storage::types::{Entry, LogId, TypeConfig};
 use tenure_storage::{DataFolder, Identity, LogOptions, LogStore, OpenError};
 use tokio::runtime::{Builder, Runtime};
 
-use super::{
-    contents::{Contents, Held},
-    subject::Found,
-};
+use super::contents::{Contents, Held};
+
+/// The state of an opened log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Found {
+    /// The part that the log promises to keep.
+    pub contents: Contents,
+    /// The saved commit position. The log may have lost its latest updates.
+    pub committed: Option<LogId>,
+}
 
 /// An open log.
 #[derive(Debug)]
@@ -30,7 +36,7 @@ impl Store {
     /// Opens the log in the data folder `folder`, which is made if it is empty.
     ///
     /// # Errors
-    /// Those of the store.
+    /// The errors of the store.
     pub fn open(folder: &Path) -> Result<Self, OpenError> {
         Self::open_on(Arc::new(RealDisk), folder)
     }
@@ -38,7 +44,7 @@ impl Store {
     /// [`Store::open`] on a disk that may lie.
     ///
     /// # Errors
-    /// Those of the store.
+    /// The errors of the store.
     pub fn open_on(disk: Arc<dyn Disk>, folder: &Path) -> Result<Self, OpenError> {
         let folder = DataFolder::open(folder, identity())?;
         let log = LogStore::open_on(disk, &folder.log_dir(), folder.store_id(), options())?;
@@ -71,7 +77,7 @@ pub fn options() -> LogOptions {
 /// Reads everything in a log.
 ///
 /// # Errors
-/// Those of the store, and one for a log that contradicts itself.
+/// The errors of the store, and one for a log that contradicts itself.
 pub async fn read(log: &mut LogStore) -> io::Result<(Found, Vec<Entry>)> {
     let state = log.get_log_state().await?;
     let mut reader = log.get_log_reader().await;
@@ -104,7 +110,7 @@ pub async fn read(log: &mut LogStore) -> io::Result<(Found, Vec<Entry>)> {
 /// Appends `entries` and waits until they are durable.
 ///
 /// # Errors
-/// Those of the store.
+/// The errors of the store.
 pub async fn append(log: &mut LogStore, entries: Vec<Entry>) -> io::Result<()> {
     let (tell, told) = TypeConfig::oneshot();
     log.append(entries, IOFlushed::signal(tell)).await?;

@@ -5,6 +5,7 @@ use std::{io, path::Path};
 use openraft::entry::RaftEntry;
 use tenure_storage::types::{Entry, EntryPayload, LogId, log_id};
 
+pub use super::store::Found;
 use super::{
     contents::{Contents, Held},
     plan::Call,
@@ -20,15 +21,6 @@ pub struct Log {
     steps: Vec<u64>,
     /// The positions that were saved as committed, with the step of each.
     committed: Vec<(u64, LogId)>,
-}
-
-/// The state of an opened log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
-    /// The part that the log promises to keep.
-    pub contents: Contents,
-    /// The saved commit position. The log may have lost its latest updates.
-    pub committed: Option<LogId>,
 }
 
 impl Log {

@@ -16,7 +16,7 @@ use crate::power_loss::loads::log::{plan, run::User, store};
 /// Opens the store in `folder`, which is made if it is empty.
 ///
 /// # Errors
-/// Those of the store.
+/// The errors of the store.
 pub fn open(folder: &Path, probe: Probe) -> Result<Store, StoreError> {
     let folder = DataFolder::open(folder, store::identity())?;
     Store::open(
@@ -32,7 +32,7 @@ pub fn open(folder: &Path, probe: Probe) -> Result<Store, StoreError> {
 /// Applies `entries`.
 ///
 /// # Errors
-/// Those of the state machine.
+/// The errors of the state machine.
 pub async fn apply(machine: &mut StateMachine, entries: Vec<Entry>) -> io::Result<()> {
     let entries = entries.into_iter().map(|entry| Ok((entry, None)));
     machine.apply(stream::iter(entries)).await
