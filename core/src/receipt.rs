@@ -184,9 +184,9 @@ pub struct Receipt {
     #[n(0)] pub service: ServiceName,
     /// The epoch that began with it.
     #[n(1)] pub epoch: Epoch,
-    /// Who was primary before.
+    /// The old primary.
     #[n(2)] pub from: Option<Member>,
-    /// Who became primary.
+    /// The new primary.
     #[n(3)] pub to: Member,
     /// The evidence for the change.
     #[n(4)] pub account: Account,

@@ -1,5 +1,5 @@
-//! Items and their copies, wire ⇄ core. What is asked of one item is refused by itself: its refusal stands where its answer
-//! would.
+//! Converts items and their copies. The refusal of one item does not fail the request.
+//! The refusal takes the place of that item's answer.
 
 use crate::v1;
 use bytes::Bytes;
@@ -72,7 +72,7 @@ impl From<v1::Reason> for Refusal {
     }
 }
 
-/// Where an item is, or why that is not told.
+/// The location of an item, or the refusal.
 #[must_use]
 pub fn located_to_wire(located: &Result<Located, Refusal>) -> v1::Located {
     match located {
@@ -91,7 +91,7 @@ pub fn located_to_wire(located: &Result<Located, Refusal>) -> v1::Located {
     }
 }
 
-/// What a report came to.
+/// The outcome of a report.
 #[must_use]
 pub fn accepted_to_wire(answer: &Result<Accepted, Refusal>) -> v1::report_copies_response::Result {
     match answer {
@@ -140,7 +140,7 @@ pub fn item_to_wire(item: &Item, is_lost: impl Fn(NodeId) -> bool) -> v1::Item {
     }
 }
 
-/// The numbers of a service, without what is under way.
+/// The counts of a service, without the progress of repairs.
 #[must_use]
 pub fn summary_to_wire(summary: &Summary) -> v1::CopiesStatusResponse {
     let usable = |(copies, items): (&u8, &u64)| v1::copies_status_response::Usable {

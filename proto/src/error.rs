@@ -1,8 +1,8 @@
-//! What conversion refuses.
+//! The errors of conversion.
 
 use std::fmt;
 
-/// A message from the wire that cannot be right.
+/// An invalid message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field} {why}")]
 pub struct ParseError {
@@ -22,7 +22,7 @@ impl ParseError {
         }
     }
 
-    /// The same, seen from the message that holds the field's message under the name `outer`.
+    /// Puts `outer` in front of the field's path.
     #[must_use]
     pub fn within(self, outer: impl fmt::Display) -> Self {
         let field = if self.field.is_empty() {
@@ -34,7 +34,7 @@ impl ParseError {
     }
 }
 
-/// Something of the core that clients neither send nor see.
+/// A value of the core that has no message in the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0} stays among the servers: the API has no message for it")]
 pub struct NotOnWire(pub &'static str);

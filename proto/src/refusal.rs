@@ -80,7 +80,7 @@ pub fn not_leader(leader: Option<(ServerId, &Endpoint)>) -> v1::Refusal {
     }
 }
 
-/// The refusal that carries a reject, with its sentence for those who do not know its code.
+/// The refusal for a reject. It carries the sentence, for clients that do not know the code.
 #[must_use]
 pub fn rejected(reject: &Reject) -> v1::Refusal {
     v1::Refusal {
@@ -89,7 +89,7 @@ pub fn rejected(reject: &Reject) -> v1::Refusal {
     }
 }
 
-/// The refusal that carries a hold, with its sentence for those who do not know its code.
+/// The refusal for a hold. It carries the sentence, for clients that do not know the code.
 #[must_use]
 pub fn held(hold: &Hold) -> v1::Refusal {
     v1::Refusal {

@@ -127,7 +127,7 @@ impl fmt::Display for Cargo {
 /// Runs a check that lives in this program, as a stage with its duration.
 ///
 /// # Errors
-/// Those of the check.
+/// The errors of the check.
 pub fn timed(name: &str, check: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
     let start = Instant::now();
     let result = check();

@@ -63,7 +63,7 @@ impl<T: fmt::Display> Worded<T> {
 /// Serializes a field as [`Worded`]: `#[serde(serialize_with = "worded")]`.
 ///
 /// # Errors
-/// Those of the serializer.
+/// The errors of the serializer.
 pub fn worded<T: Serialize + fmt::Display, S: Serializer>(
     reason: &T,
     to: S,

@@ -1,4 +1,4 @@
-//! What was decided: assignments, and the pins that outrank them.
+//! Converts assignments and pins.
 
 use super::{field, node::node_id};
 use crate::{ParseError, v1};

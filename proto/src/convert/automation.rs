@@ -1,4 +1,4 @@
-//! How the cluster decides by itself, and for what it does not for a while.
+//! Converts the automation settings and pauses.
 
 use super::{
     assignment::{until, until_to_wire},
@@ -49,8 +49,8 @@ impl TryFrom<v1::Automation> for Automation {
     }
 }
 
-/// Settings that someone wants, with their ranges checked. Those that a server tells are taken as
-/// they are: a newer one may allow more.
+/// Parses the settings of a request, and checks their ranges. Settings in an answer are not checked,
+/// because a newer server may allow more.
 pub(super) fn wanted_automation(
     field: &str,
     wire: Option<v1::Automation>,

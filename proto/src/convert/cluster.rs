@@ -1,4 +1,4 @@
-//! The cluster itself: servers, settings, history.
+//! Converts servers, settings and the history.
 
 use super::field;
 use crate::{ParseError, v1};

@@ -1,4 +1,4 @@
-//! Commands as clients send them, parsed.
+//! Parses the commands that clients send.
 
 use super::{
     assignment::{nodes, pin_kind, until},
@@ -32,7 +32,7 @@ fn commands(batch: v1::Batch) -> Parsed {
     field::list("commands", batch.commands, BATCH_COMMANDS_MAX, one).map(Command::Batch)
 }
 
-/// A command that is no batch.
+/// Parses any command except a batch.
 fn single(kind: Option<Kind>) -> Parsed {
     let (name, parsed) = match kind.ok_or_else(field::no_kind)? {
         Kind::OpenClient(v1::OpenClient {}) => ("open_client", Ok(Command::OpenClient)),

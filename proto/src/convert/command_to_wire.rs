@@ -1,4 +1,4 @@
-//! Commands for the wire. Those that servers give each other have no message there.
+//! Converts commands to messages. The servers' own commands have no message.
 
 use super::{
     assignment::{nodes_to_wire, until_to_wire},

@@ -7,7 +7,7 @@ use std::{
 };
 use tenure_core::{Attributes, Endpoint, NodeName, Note, ServiceName, Zone};
 
-/// A message that must be there, parsed.
+/// Parses a required message.
 pub(super) fn message<W, T>(field: &str, value: Option<W>) -> Result<T, ParseError>
 where
     T: TryFrom<W, Error = ParseError>,
@@ -16,7 +16,7 @@ where
     T::try_from(value).map_err(|error| error.within(field))
 }
 
-/// A reason that must be there.
+/// Parses a required reason.
 pub(super) fn reason<T>(field: &str, value: Option<v1::Reason>) -> Result<T, ParseError>
 where
     T: serde::de::DeserializeOwned + From<tenure_core::wording::Unknown>,
@@ -25,7 +25,7 @@ where
     reason.ok_or_else(|| ParseError::new(field, "is missing"))
 }
 
-/// A message that may be absent, parsed.
+/// Parses an optional message.
 pub(super) fn optional<W, T>(field: &str, value: Option<W>) -> Result<Option<T>, ParseError>
 where
     T: TryFrom<W, Error = ParseError>,
@@ -34,7 +34,7 @@ where
     parsed.map_err(|error| error.within(field))
 }
 
-/// The elements of a repeated field, of which there are at most `max`, each parsed.
+/// Parses a repeated field of at most `max` elements.
 pub(super) fn list<W, T>(
     field: &str,
     wire: Vec<W>,
@@ -46,7 +46,7 @@ pub(super) fn list<W, T>(
     wire.into_iter().enumerate().map(one).collect()
 }
 
-/// The messages of a repeated field, of which there are at most `max`, each parsed.
+/// Parses a repeated field of at most `max` messages.
 pub(super) fn messages<W, T>(field: &str, wire: Vec<W>, max: usize) -> Result<Vec<T>, ParseError>
 where
     T: TryFrom<W, Error = ParseError>,
@@ -56,7 +56,7 @@ where
     })
 }
 
-/// The refusal of a repeated field that has more elements than it may have.
+/// Refuses a repeated field with too many elements.
 pub(super) fn bounded(field: &str, count: usize, max: usize) -> Result<(), ParseError> {
     if count > max {
         let why = format!("has {count} elements, at most {max} are allowed");
@@ -65,7 +65,7 @@ pub(super) fn bounded(field: &str, count: usize, max: usize) -> Result<(), Parse
     Ok(())
 }
 
-/// The refusal of elements that speak of the same thing.
+/// Refuses a repeated field with duplicates.
 pub(super) fn distinct<'a, N: Ord + fmt::Display + 'a>(
     field: &str,
     names: impl Iterator<Item = &'a N>,
@@ -79,23 +79,23 @@ pub(super) fn distinct<'a, N: Ord + fmt::Display + 'a>(
     Ok(())
 }
 
-/// The refusal of an element that names what an earlier one names.
+/// The error for a duplicate element.
 pub(super) fn named_before(place: &str, name: impl fmt::Display) -> ParseError {
     ParseError::new(place, format!("names {name}, which was named before"))
 }
 
-/// The refusal of a choice in which nothing was chosen.
+/// The error for an empty `oneof`.
 pub(super) fn no_choice(field: &str) -> ParseError {
     let why = "is missing, or of a kind that this build does not know";
     ParseError::new(field, why)
 }
 
-/// The same, of a choice that is called `kind`, as most are.
+/// The error for an empty `oneof` with the name `kind`.
 pub(super) fn no_kind() -> ParseError {
     no_choice("kind")
 }
 
-/// A number of an enumeration that this build knows.
+/// Parses the number of an enum. Refuses a number that this build does not know.
 pub(super) fn known<E: TryFrom<i32>>(field: &str, number: i32) -> Result<E, ParseError> {
     E::try_from(number).map_err(|_| {
         ParseError::new(
@@ -105,7 +105,7 @@ pub(super) fn known<E: TryFrom<i32>>(field: &str, number: i32) -> Result<E, Pars
     })
 }
 
-/// The refusal of an enumeration's zero, where it means nothing.
+/// The error for an enum that is left unspecified.
 pub(super) fn unspecified(field: &str) -> ParseError {
     ParseError::new(field, "is unspecified")
 }

@@ -1,5 +1,5 @@
-//! What members are allowed, and what is wanted of their instances; and what primaries ask of those who
-//! could be promoted in their place.
+//! Converts grants and their directives.
+//! Also converts a primary's requests for pledges.
 
 use super::{
     assignment::{nodes, nodes_to_wire},

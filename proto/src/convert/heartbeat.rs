@@ -1,4 +1,4 @@
-//! What members say: heartbeats, with a sign of each of their instances.
+//! Converts heartbeats, with the status of each instance.
 
 use super::{field, node::node_id};
 use crate::{ParseError, v1};

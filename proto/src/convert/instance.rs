@@ -1,4 +1,4 @@
-//! Instances and what they say of themselves.
+//! Converts instances and their reports.
 
 use super::{field, node::node_id};
 use crate::{ParseError, v1};

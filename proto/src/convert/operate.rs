@@ -1,4 +1,4 @@
-//! What operators ask of the leader, and its answers: requests, holds, explanations, forecasts.
+//! Converts operators' requests and the leader's answers: holds, explanations, forecasts.
 
 use super::{field, node::node_id};
 use crate::{ParseError, v1};
@@ -73,7 +73,7 @@ fn facts(wire: Vec<v1::Reason>) -> Result<Vec<Fact>, ParseError> {
     Ok(wire.into_iter().map(v1::Reason::read).collect())
 }
 
-/// What was decided, or the hold that says why nothing was: one of them, not both.
+/// Parses either a decision or a hold. Refuses a message with both.
 fn decision<T>(
     field: &str,
     decided: Option<T>,
@@ -93,7 +93,7 @@ fn decision<T>(
 impl TryFrom<v1::ExplainResponse> for Explanation {
     type Error = ParseError;
 
-    /// Leaves the header aside.
+    /// Ignores the header.
     fn try_from(wire: v1::ExplainResponse) -> Result<Self, ParseError> {
         let done = wire.decision.map(v1::Reason::read);
         Ok(Self {
@@ -104,7 +104,7 @@ impl TryFrom<v1::ExplainResponse> for Explanation {
 }
 
 impl From<&Explanation> for v1::ExplainResponse {
-    /// Without a header, which whoever answers adds.
+    /// Leaves the header empty. The handler adds it.
     fn from(explanation: &Explanation) -> Self {
         let (decision, hold) = match &explanation.decision {
             Ok(decision) => (Some(v1::Reason::of(decision)), None),

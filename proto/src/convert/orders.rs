@@ -1,4 +1,4 @@
-//! What holders of copies are ordered to do, and what they say of it.
+//! Converts orders to holders of copies, and their results.
 
 use super::{field, node::node_id};
 use crate::{ParseError, copies::checksum_to_wire, v1};
@@ -137,7 +137,7 @@ impl TryFrom<v1::OrderReport> for OrderReport {
     }
 }
 
-/// A sentence for people: what is too long of it is left out.
+/// Parses a sentence for people. Truncates a long one.
 fn cut(mut why: String) -> String {
     if why.len() > ORDER_WHY_BYTES_MAX {
         let end = why.floor_char_boundary(ORDER_WHY_BYTES_MAX);

@@ -1,4 +1,4 @@
-//! Requests' ids and what came of them.
+//! Converts request ids and outcomes.
 
 use crate::{ParseError, v1, v1::execute_response::Created as WireCreated};
 use tenure_core::{

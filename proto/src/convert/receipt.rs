@@ -1,4 +1,4 @@
-//! Receipts: what a change of primary rested on.
+//! Converts receipts.
 
 use super::{
     assignment::{nodes, nodes_to_wire},

@@ -59,8 +59,8 @@ impl TryFrom<v1::PrimaryPolicy> for PrimaryPolicy {
     }
 }
 
-/// A policy that someone wants, with its ranges checked. Policies that a server tells are taken
-/// as they are: a newer one may allow more.
+/// Parses the policy of a request, and checks its ranges. A policy in an answer is not checked,
+/// because a newer server may allow more.
 pub(super) fn wanted_policy(field: &str, wire: Option<v1::Policy>) -> Result<Policy, ParseError> {
     let policy: Policy = field::message(field, wire)?;
     let checked = policy.validate();

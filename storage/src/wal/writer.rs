@@ -48,7 +48,7 @@ pub struct Append {
     pub done: Option<IOFlushed<TypeConfig>>,
 }
 
-/// Who waits for a batch to be durable.
+/// A caller that waits for a batch to be durable.
 enum Done {
     Append(IOFlushed<TypeConfig>),
     Vote(oneshot::Sender<Result<(), LogError>>),

@@ -60,7 +60,7 @@ fn switch(number: usize, old: &str, new: &str) -> String {
 /// Copies the core of the repository at `root` into `folder`, as a workspace of its own with every bug in it.
 ///
 /// # Errors
-/// Those of [`weave`], and those of reading and writing, with the path.
+/// The errors of [`weave`], and those of reading and writing, with the path.
 pub fn copy(root: &Path, folder: &Path, bugs: &[Bug]) -> Result<(), String> {
     let core = root.join("core");
     let files = source::files(&core).map_err(|error| format!("{}: {error}", core.display()))?;
@@ -76,7 +76,7 @@ pub fn copy(root: &Path, folder: &Path, bugs: &[Bug]) -> Result<(), String> {
 /// Copies the core into `folder`, with the switch and with the text that `woven` gives for each file.
 ///
 /// # Errors
-/// Those of `woven`, and those of reading and writing, with the path.
+/// The errors of `woven`, and those of reading and writing, with the path.
 pub fn copy_with(
     root: &Path,
     folder: &Path,

@@ -174,7 +174,7 @@ fn steps(found: &[Account], wanted: &[AccountSpec], secret: &str) -> Vec<Step> {
 /// Which replicas' accounts may log in.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Admitted<'a> {
-    /// Those that may log in now.
+    /// The accounts that may log in now.
     AsBefore,
     /// All that exist.
     All,

@@ -29,9 +29,9 @@ const ENDED_WITHIN: Duration = Duration::from_millis(500);
 /// Which connections to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Whose {
-    /// Those that run a statement or have an open transaction.
+    /// The connections that run a statement or have an open transaction.
     Writers,
-    /// Those of all clients: an idle one may hold a lock.
+    /// The connections of all clients: an idle one may hold a lock.
     Clients,
     /// Those of all accounts but the agents'.
     Applications,

@@ -105,7 +105,7 @@ pub(super) struct Mysql {
     supervisor: Supervisor,
     memory: StateFile<SavedRole>,
     saving: TailSaver<tail::TailSpec, tail::Tail>,
-    /// Of the server that answered last.
+    /// Taken from the server that answered last.
     dialect: Option<Dialect>,
     version: String,
     /// The run of the server that the agent saw last, and the number by which the core knows its data.
