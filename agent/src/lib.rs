@@ -19,6 +19,7 @@ mod instance;
 mod join;
 mod launch;
 mod runner;
+mod secret_file;
 mod shared_state;
 mod state;
 

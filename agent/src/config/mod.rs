@@ -22,6 +22,14 @@ pub enum ConfigError {
         /// The operating system's answer.
         why: String,
     },
+    /// The file holds a password, and other users have access to it.
+    #[error("{} holds a password, and {why}", path.display())]
+    Exposed {
+        /// The file.
+        path: PathBuf,
+        /// Its mode, and how to change it.
+        why: String,
+    },
     /// The file is not TOML, lacks a key, or has an unknown one.
     #[error("{}: {why}", path.display())]
     Syntax {
@@ -76,7 +84,7 @@ pub(crate) struct PledgeAddress {
 }
 
 /// One service of the node.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Clone, PartialEq)]
 pub(crate) struct ServiceConfig {
     pub(crate) name: ServiceName,
     pub(crate) driver: String,
@@ -86,6 +94,13 @@ pub(crate) struct ServiceConfig {
     pub(crate) preference: Option<u32>,
     pub(crate) on_stop: OnStop,
     pub(crate) settings: toml::Table,
+}
+
+/// Leaves out the settings, which may hold a password.
+impl std::fmt::Debug for ServiceConfig {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} ({} at {})", self.name, self.driver, self.endpoint)
+    }
 }
 
 /// The valid configuration of one node's agent. `examples/agent.toml` explains every key.
@@ -124,7 +139,16 @@ impl Config {
             path: path.to_owned(),
             why: error.to_string(),
         })?;
-        Config::parse(path, &text)
+        let config = Config::parse(path, &text)?;
+        let mut keys = config.services.iter().flat_map(|it| it.settings.keys());
+        let has_secret = keys.any(|key| key.ends_with("password"));
+        match crate::secret_file::exposure(path).filter(|_| has_secret) {
+            Some(why) => Err(ConfigError::Exposed {
+                path: path.to_owned(),
+                why,
+            }),
+            None => Ok(config),
+        }
     }
 
     /// Checks the text of a configuration. Errors name `path` as its file.

@@ -49,3 +49,11 @@ pub(super) fn read(key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
         ConfigError(format!("{key} = {path:?} cannot be read: {error}"))
     })
 }
+
+/// Like [`read`], for a secret. Refuses a file to which other users have access.
+pub(super) fn read_private(key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
+    match crate::secret_file::exposure(path) {
+        Some(why) => Err(ConfigError(format!("{key} = {path:?} is refused: {why}"))),
+        None => read(key, path),
+    }
+}

@@ -1,6 +1,7 @@
 //! Instances that require a password, a user with minimal rights, or certificates.
 
 use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tenure_agent::driver::{Driver, InstanceAt, parse};
@@ -8,7 +9,9 @@ use tenure_core::agent::{Action, ActionResult, Observed};
 use tenure_core::{Endpoint, Health, Millis, Presence, Rejoin, ServiceName};
 
 use super::server::{Server, free_port};
-use super::setup::{FENCE, Group, PLAIN, driver, following, lead, position, promote, see_linked};
+use super::setup::{
+    FENCE, Group, PLAIN, driver, following, lead, position, promote, see_linked, write_secret,
+};
 
 const SECRET: &str = "a secret";
 
@@ -32,7 +35,7 @@ async fn the_password_is_required_and_also_used_for_following() {
         assert!(seen.note.as_str().contains(said), "{seen:?}");
     }
     let file = servers[0].path().join("secret");
-    std::fs::write(&file, format!("{SECRET}\n")).unwrap();
+    write_secret(&file, &format!("{SECRET}\n"));
     let settings = format!(
         "{PLAIN}\npassword_file = {:?}\nreplication_password = {SECRET:?}",
         file.display().to_string()
@@ -82,16 +85,16 @@ async fn the_rights_in_the_documentation_are_enough() {
     see_linked(&mut *drivers[0]).await;
 }
 
-/// A certificate of `issuer` for 127.0.0.1, and its key.
+/// A certificate of `issuer` for 127.0.0.1, and its key. It expires in two and a half days.
 fn write_certificate(folder: &Path, issuer: &CertifiedIssuer<'_, KeyPair>) {
     let key = KeyPair::generate().unwrap();
     let names = vec!["127.0.0.1".to_owned()];
-    let certificate = CertificateParams::new(names)
-        .unwrap()
-        .signed_by(&key, issuer)
-        .unwrap();
+    let mut params = CertificateParams::new(names).unwrap();
+    let now = rcgen::date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().unwrap();
+    params.not_after = now + Duration::from_hours(60);
+    let certificate = params.signed_by(&key, issuer).unwrap();
     std::fs::write(folder.join("cert"), certificate.pem()).unwrap();
-    std::fs::write(folder.join("key"), key.serialize_pem()).unwrap();
+    write_secret(&folder.join("key"), &key.serialize_pem());
     std::fs::write(folder.join("ca"), issuer.pem()).unwrap();
 }
 
@@ -215,4 +218,52 @@ async fn a_certificate_from_another_authority_is_refused() {
     let nameless = format!("{}\nserver_name = 'redis.example'", files(server.path()));
     let seen = driver_of(&server, &at, &nameless).observe().await;
     assert!(seen.note.as_str().contains("redis.example"), "{seen:?}");
+}
+
+#[tokio::test]
+async fn expiring_certificates_and_plain_replication_are_named() {
+    let (server, at) = secured(&authority());
+    let plain = ["CONFIG", "SET", "tls-replication", "no"];
+    assert!(server.client().ask(&plain).is("OK"));
+    let seen = driver_of(&server, &at, &files(server.path()))
+        .observe()
+        .await;
+    assert_eq!(seen.health, Health::Degraded);
+    for said in [
+        "tls.cert_file expires within 3 day",
+        "its certificate expires within 3 day",
+        "tls-replication yes",
+    ] {
+        assert!(seen.note.as_str().contains(said), "{seen:?}");
+    }
+    assert!(!seen.note.as_str().contains("ca_file"), "{seen:?}");
+}
+
+#[test]
+fn a_secret_that_others_can_read_is_refused() {
+    use std::os::unix::fs::PermissionsExt as _;
+    let folder = tempfile::tempdir().unwrap();
+    write_certificate(folder.path(), &authority());
+    let [config, password, key] =
+        ["agent.toml", "password", "key"].map(|it| folder.path().join(it));
+    write_secret(&password, SECRET);
+    for (settings, secret) in [
+        (format!("password = {SECRET:?}"), &config),
+        (format!("password_file = {password:?}"), &password),
+        (
+            format!("[services.settings.tls]\n{}", files(folder.path())),
+            &key,
+        ),
+    ] {
+        let example = include_str!("../../../examples/agent.toml");
+        write_secret(&config, &format!("{example}{settings}"));
+        let loaded = tenure_agent::Config::load(&config).unwrap();
+        assert!(!format!("{loaded:?}").contains(SECRET));
+        std::fs::set_permissions(secret, std::fs::Permissions::from_mode(0o644)).unwrap();
+        let refused = tenure_agent::Config::load(&config).unwrap_err().to_string();
+        assert!(
+            refused.contains(&format!("chmod 600 {}", secret.display())),
+            "{refused}"
+        );
+    }
 }

@@ -15,6 +15,13 @@ pub const FENCE: Action = Action::Fence { orderly: false };
 /// The fence during a switchover.
 pub const ORDERLY: Action = Action::Fence { orderly: true };
 
+/// Writes a file that only this user can read.
+pub fn write_secret(path: &std::path::Path, text: &str) {
+    use std::os::unix::fs::PermissionsExt as _;
+    std::fs::write(path, text).unwrap();
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600)).unwrap();
+}
+
 pub fn endpoint(server: &Server) -> Endpoint {
     Endpoint::new(&server.endpoint()).unwrap()
 }

@@ -6,13 +6,13 @@ use tenure_core::{Health, Millis};
 
 use super::client::Client;
 use super::server::Server;
-use super::setup::{PLAIN, driver, promote, see};
+use super::setup::{PLAIN, driver, promote, see, write_secret};
 
 /// A primary whose password is in the file `password`, and the settings that name this file.
 async fn secured() -> (Server, Box<dyn Driver>, String) {
     let server = Server::secured(&["--save", ""], "one");
     let file = server.path().join("password");
-    std::fs::write(&file, "one\n").unwrap();
+    write_secret(&file, "one\n");
     let settings = format!("{PLAIN}\npassword_file = {file:?}");
     let mut driver = driver(&server, &settings);
     promote(&mut *driver, 1).await;

@@ -9,6 +9,9 @@
 
 use std::collections::BTreeSet;
 
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+
+use super::super::store::Secret;
 use super::connection::{Answers, Denial, Row};
 use super::dialect::Dialect;
 use super::{DriverError, Mysql, StoreError};
@@ -34,10 +37,11 @@ struct Account {
     is_lasting: bool,
     /// Whether its password has expired, and must be set again.
     is_expired: bool,
-    /// Whether its password differs from the agent's. False if the server does not show that.
+    /// Whether its password is not the derived one. False if the server does not show that.
     is_foreign: bool,
     /// Whether it has its right.
     is_granted: bool,
+    needs_tls: bool,
 }
 
 /// An account as it must be.
@@ -57,7 +61,7 @@ struct Step {
 }
 
 /// Reads the accounts of the agent, the probe and the replicas, and the probe's rights.
-fn reading(dialect: Dialect, agent: &str, secret: &str) -> String {
+fn reading(dialect: Dialect, agent: &str) -> String {
     let agent = quoted_secret(agent);
     let of = format!("WHERE User = {agent} OR User = '{PROBE}' OR User LIKE '{REPLICA_PREFIX}%'");
     let accounts = match dialect {
@@ -65,14 +69,15 @@ fn reading(dialect: Dialect, agent: &str, secret: &str) -> String {
             "SELECT User AS user, Host AS host, JSON_VALUE(Priv, '$.account_locked') = 1 AS locked, \
              JSON_VALUE(Priv, '$.password_lifetime') = 0 AS lasting, \
              JSON_VALUE(Priv, '$.password_last_changed') = 0 AS expired, \
-             JSON_VALUE(Priv, '$.plugin') = 'mysql_native_password' \
-             AND JSON_VALUE(Priv, '$.authentication_string') <> PASSWORD({secret}) AS foreign_password, \
+             JSON_VALUE(Priv, '$.plugin') = 'mysql_native_password' AS native, \
+             IF(User = {agent}, '', JSON_VALUE(Priv, '$.authentication_string')) AS hash, \
+             JSON_VALUE(Priv, '$.ssl_type') > 0 AS tls, \
              (JSON_VALUE(Priv, '$.access') & 524288) > 0 AS replicates FROM mysql.global_priv {of}"
         ),
         Dialect::MySql => format!(
             "SELECT User AS user, Host AS host, account_locked = 'Y' AS locked, \
              password_lifetime = 0 AS lasting, password_expired = 'Y' AS expired, \
-             0 AS foreign_password, Repl_slave_priv = 'Y' AS replicates FROM mysql.user {of}"
+             ssl_type <> '' AS tls, Repl_slave_priv = 'Y' AS replicates FROM mysql.user {of}"
         ),
     };
     format!(
@@ -81,12 +86,26 @@ fn reading(dialect: Dialect, agent: &str, secret: &str) -> String {
     )
 }
 
-fn read(answers: &Answers) -> Vec<Account> {
+/// A password as MariaDB stores it. If the server computed this, each check would send it the password.
+fn native_hash(password: &str) -> String {
+    let once = digest(&SHA1_FOR_LEGACY_USE_ONLY, password.as_bytes());
+    let twice = digest(&SHA1_FOR_LEGACY_USE_ONLY, once.as_ref());
+    let digits = twice.as_ref().iter().map(|byte| format!("{byte:02X}"));
+    format!("*{}", digits.collect::<String>())
+}
+
+/// The clause that says whether an account must use TLS.
+pub(super) fn requirement(tls: bool) -> &'static str {
+    if tls { "REQUIRE SSL" } else { "REQUIRE NONE" }
+}
+
+fn read(answers: &Answers, secret: &Secret) -> Vec<Account> {
     let probes = answers
         .get(1)
         .and_then(|rows| rows.first()?.number("count"));
     let account = |row: &Row| {
         let user = row.text("user").to_owned();
+        let hash = native_hash(&secret.of_account(&user).text());
         Account {
             is_granted: match user == PROBE {
                 true => probes == Some(1),
@@ -97,26 +116,26 @@ fn read(answers: &Answers) -> Vec<Account> {
             is_locked: row.is_on("locked"),
             is_lasting: row.is_on("lasting"),
             is_expired: row.is_on("expired"),
-            is_foreign: row.is_on("foreign_password"),
+            is_foreign: row.is_on("native") && row.text("hash") != hash,
+            needs_tls: row.is_on("tls"),
         }
     };
     answers.first().into_iter().flatten().map(account).collect()
 }
 
 /// The steps that repair the accounts, in their order.
-fn steps(found: &[Account], wanted: &[AccountSpec], secret: &str) -> Vec<Step> {
-    let mut steps = Vec::new();
+fn steps(found: &[Account], wanted: &[AccountSpec], secret: &Secret, tls: bool) -> Vec<Step> {
+    let (mut steps, require) = (Vec::new(), requirement(tls));
     for it in wanted {
+        let secret = quoted_secret(&secret.of_account(&it.user).text());
         let name = format!("'{}'@'%'", it.user);
         let mut step = |what: &str, text: String| {
             let what = format!("{what} the account {}", it.user);
             steps.push(Step { what, text });
         };
         // The server prefers an account with a named host to '%'. So a login would use this other account.
-        for other in found
-            .iter()
-            .filter(|at| at.user == it.user && at.host != "%")
-        {
+        let is_double = |at: &&Account| at.user == it.user && at.host != "%";
+        for other in found.iter().filter(is_double) {
             let host = quoted_secret(&other.host);
             step(
                 "dropping a double of",
@@ -131,7 +150,7 @@ fn steps(found: &[Account], wanted: &[AccountSpec], secret: &str) -> Vec<Step> {
                 ""
             };
             let text = format!(
-                "CREATE USER IF NOT EXISTS {name} IDENTIFIED BY {secret} PASSWORD EXPIRE NEVER{locked}"
+                "CREATE USER IF NOT EXISTS {name} IDENTIFIED BY {secret} {require} PASSWORD EXPIRE NEVER{locked}"
             );
             step("creating", text);
             step(
@@ -151,6 +170,9 @@ fn steps(found: &[Account], wanted: &[AccountSpec], secret: &str) -> Vec<Step> {
                 "ending password expiry for",
                 format!("ALTER USER {name} PASSWORD EXPIRE NEVER"),
             );
+        }
+        if known.needs_tls != tls {
+            step("setting TLS for", format!("ALTER USER {name} {require}"));
         }
         if !known.is_granted {
             step(
@@ -189,14 +211,16 @@ impl Mysql {
         dialect: Dialect,
         admitted: Admitted<'_>,
     ) -> Result<(), DriverError> {
-        let secret = quoted_secret(&self.replication_secret());
+        let secret = self.settings.replication_password.clone();
         let agent = self.settings.login.username.clone();
-        let text = reading(dialect, &agent, &secret);
-        let mut found = read(&self.send("reading the agent's accounts", &text).await?);
+        let text = reading(dialect, &agent);
+        let answers = self.send("reading the agent's accounts", &text).await?;
+        let mut found = read(&answers, &secret);
         if dialect == Dialect::MySql && self.has_old_password().await {
             found.iter_mut().for_each(|it| it.is_foreign = true);
         }
-        let mut steps = steps(&found, &wanted(&found, admitted), &secret);
+        let tls = self.settings.tls.is_some();
+        let mut steps = steps(&found, &wanted(&found, admitted), &secret, tls);
         for own in found.iter().filter(|it| it.user == agent && !it.is_lasting) {
             let name = format!("{}@{}", quoted_secret(&own.user), quoted_secret(&own.host));
             steps.push(Step {
@@ -224,9 +248,9 @@ impl Mysql {
     }
 
     /// Whether the accounts still have the password of an earlier file. MySQL does not show that. So the
-    /// agent logs in as the probe, which has the same password.
+    /// agent logs in as the probe, whose password derives from the same secret.
     async fn has_old_password(&mut self) -> bool {
-        let secret = self.replication_secret();
+        let secret = self.password_of(PROBE);
         if self.upkeep.tried_secret.as_ref() == Some(&secret) {
             return false;
         }
@@ -235,7 +259,7 @@ impl Mysql {
         if answered.is_ok() {
             self.upkeep.tried_secret = Some(secret);
         }
-        matches!(answered, Err(StoreError::Denied(Denial::Login(_))))
+        matches!(answered, Err(StoreError::Denied(Denial::Login(why))) if !why.starts_with("TLS"))
     }
 
     /// Runs a statement without writing it to the binary log.
@@ -294,11 +318,13 @@ mod tests {
             is_expired: false,
             is_foreign: false,
             is_granted: true,
+            needs_tls: false,
         }
     }
 
     fn statements_for(found: &[Account], admitted: Admitted<'_>) -> Vec<String> {
-        let steps = steps(found, &wanted(found, admitted), "'x'");
+        let secret = Secret::given("x".to_owned());
+        let steps = steps(found, &wanted(found, admitted), &secret, false);
         steps.into_iter().map(|step| step.text).collect()
     }
 
@@ -321,11 +347,12 @@ mod tests {
     #[test]
     fn each_difference_has_a_step_of_its_own() {
         type Change = fn(&mut Account);
-        let table: [(Change, &str); 6] = [
+        let table: [(Change, &str); 7] = [
+            (|it| it.needs_tls = true, "REQUIRE NONE"),
             (|it| it.is_locked = true, "ACCOUNT UNLOCK"),
             (|it| it.is_lasting = false, "PASSWORD EXPIRE NEVER"),
-            (|it| it.is_expired = true, "IDENTIFIED BY 'x'"),
-            (|it| it.is_foreign = true, "IDENTIFIED BY 'x'"),
+            (|it| it.is_expired = true, "IDENTIFIED BY 'Tn1-"),
+            (|it| it.is_foreign = true, "IDENTIFIED BY 'Tn1-"),
             (|it| it.is_granted = false, "GRANT REPLICATION SLAVE"),
             (
                 |it| it.host = "10.%".to_owned(),

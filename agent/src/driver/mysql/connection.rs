@@ -5,16 +5,18 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{Conn, Error, IoError, OptsBuilder, Value};
+use mysql_async::{Conn, DriverError, Error, IoError, OptsBuilder, Value};
 use tenure_core::Endpoint;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
+use tokio_rustls::rustls;
 
-use super::super::store::{Address, ConnectionLimit, unconnected};
+use super::super::store::{Address, ConnectionLimit, Tls, unconnected};
 pub(super) use super::super::store::{Denial, StoreError, host_and_port};
 use super::dialect::Dialect;
 use super::process::{self, Process};
 use super::settings::{Login, Settings};
+use super::tls;
 
 /// The first statements on each connection. They keep the server from closing it while it is idle. They also
 /// limit how long a statement waits for a lock.
@@ -30,16 +32,23 @@ const UNLOGGED: &str = "SET SESSION sql_log_bin = 0";
 const LOGGED: &str = "SET SESSION sql_log_bin = 1";
 
 fn trouble(error: Error) -> StoreError {
+    let denied =
+        |why: &dyn std::fmt::Display| StoreError::Denied(Denial::Login(format!("TLS: {why}")));
     match error {
+        // A TLS error is an answer. If it counted as silence, an expired certificate would cause a failover.
+        Error::Io(IoError::Io(why)) if why.get_ref().is_some_and(|it| it.is::<rustls::Error>()) => {
+            denied(&why)
+        }
+        Error::Io(IoError::Tls(why)) => denied(&why),
+        Error::Driver(DriverError::NoClientSslFlagFromServer) => denied(&"it offers none"),
         Error::Server(said) => StoreError::Server {
             code: said.code,
             message: said.message,
         },
         Error::Io(IoError::Io(error)) => unconnected(&error),
-        error @ (Error::Io(IoError::Tls(_))
-        | Error::Driver(_)
-        | Error::Other(_)
-        | Error::Url(_)) => StoreError::Unreachable(error.to_string()),
+        error @ (Error::Driver(_) | Error::Other(_) | Error::Url(_)) => {
+            StoreError::Unreachable(error.to_string())
+        }
     }
 }
 
@@ -102,6 +111,7 @@ pub(super) struct Connector {
     pub(super) endpoint: Endpoint,
     place: Address,
     login: Arc<Login>,
+    tls: Option<Tls>,
     pub(super) within: Duration,
     /// What the agent knows of the instance's connection limit.
     pub(super) limit: Arc<Mutex<ConnectionLimit>>,
@@ -113,6 +123,7 @@ impl Connector {
             endpoint: settings.endpoint.clone(),
             place: Address::of(&settings.endpoint),
             login: Arc::new(settings.login.clone()),
+            tls: settings.tls.clone(),
             within: settings.connect_within,
             limit: Arc::default(),
         }
@@ -142,22 +153,45 @@ impl Connector {
     }
 
     /// A connection with a login. Unlike [`Self::open`] it does not tell which process answers. If the
-    /// instance refuses the login, this reads the password file again, and retries if the password has
-    /// changed.
+    /// instance refuses the login, this retries with a changed password or certificate.
     pub(super) async fn conn(&self) -> Result<Conn, StoreError> {
         match self.logged_in().await {
-            Err(StoreError::Denied(Denial::Login(_))) if self.login.has_changed() => {
+            Err(StoreError::Denied(Denial::Login(_))) if self.has_new_login() => {
                 self.logged_in().await
             }
             answered => answered,
         }
     }
 
+    /// Reads the files of the password and the certificates again. True if one has changed.
+    fn has_new_login(&self) -> bool {
+        let password = self.login.has_changed();
+        self.tls.as_ref().is_some_and(Tls::has_changed) || password
+    }
+
+    /// The days until the certificate that the instance shows now expires.
+    pub(super) async fn certificate_days(&self) -> Result<Option<i64>, StoreError> {
+        let mut conn = self.conn().await?;
+        let date = ask_on(&mut conn, tls::EXPIRY, self.within).await?;
+        let date = date
+            .iter()
+            .flatten()
+            .next()
+            .map_or("", |row| row.text("value"));
+        let days = ask_on(&mut conn, &tls::days_until(date), self.within).await?;
+        Ok(days
+            .iter()
+            .flatten()
+            .find_map(|row| row.text("days").parse().ok()))
+    }
+
     async fn logged_in(&self) -> Result<Conn, StoreError> {
         let until = Instant::now() + self.within;
         let mut latest = StoreError::Refused;
         for address in self.place.addresses(until).await? {
+            let secure = self.tls.as_ref();
             let opts = OptsBuilder::default()
+                .ssl_opts(secure.map(|it| tls::client_options(it, &self.place.host)))
                 .ip_or_hostname(address.to_string())
                 .tcp_port(self.place.port)
                 .user(Some(self.login.username.clone()))

@@ -131,9 +131,13 @@ impl Job {
         let login = &self.settings.login;
         let secret = login.secret().unwrap_or_default();
         let secret = secret.replace('\\', "\\\\").replace('\'', "''");
+        let (files, require) = match &self.settings.tls {
+            Some(tls) => (super::tls::clone_settings(tls), " REQUIRE SSL"),
+            None => (String::new(), ""),
+        };
         let text = format!(
-            "SET GLOBAL clone_valid_donor_list = '{host}:{port}'; \
-             CLONE INSTANCE FROM '{}'@'{host}':{port} IDENTIFIED BY '{secret}'",
+            "{files}SET GLOBAL clone_valid_donor_list = '{host}:{port}'; \
+             CLONE INSTANCE FROM '{}'@'{host}':{port} IDENTIFIED BY '{secret}'{require}",
             login.username
         );
         let about = |trouble: StoreError| trouble.about(&self.connector.endpoint, "CLONE INSTANCE");

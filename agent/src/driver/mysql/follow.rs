@@ -123,6 +123,7 @@ impl Mysql {
         let by_own = replica.user == replica_user(&self.announced) && replica.by_gtid;
         // A wrong password or changed settings are repaired only by attaching again.
         let by_own = by_own && !replica.is_denied && !self.upkeep.is_misattached;
+        let by_own = by_own && (replica.verifies || self.settings.tls.is_none());
         let at_it = replica.receiving != "No" || own.unapplied().is_some();
         same && by_own && at_it && !self.was_primary()
     }

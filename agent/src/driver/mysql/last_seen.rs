@@ -19,6 +19,13 @@ impl Mysql {
         let conn = self.watching.as_ref();
         let process = conn.and_then(|conn| conn.id);
         let _busy = self.supervisor.saw(&seen, process);
+        if seen.health.serves() && seen.presence == Presence::Running {
+            if self.tls_check.begin(self.settings.tls.as_ref()) {
+                self.tls_check
+                    .connected(self.connector.certificate_days().await);
+            }
+            warn(&mut seen, self.tls_check.said());
+        }
         if self.supervisor.managed && seen.presence == Presence::Running {
             let ended = self.end_old_clients().await;
             warn(&mut seen, ended.err().map(|why| why.to_string()));
@@ -42,7 +49,11 @@ impl Mysql {
     }
 
     pub(super) async fn perform(&mut self, action: Action) -> Result<ActionResult, DriverError> {
-        let action = by_address(action, self.settings.connect_within).await;
+        let action = match self.settings.tls {
+            // The certificate may contain the name and not the address.
+            Some(_) => action,
+            None => by_address(action, self.settings.connect_within).await,
+        };
         let done = self.carry_out(action.clone()).await;
         if done.is_ok() {
             self.supervisor.action_succeeded(&action);

@@ -63,6 +63,7 @@ mod status;
 mod stuck;
 mod swap;
 mod tail;
+mod tls;
 mod upkeep;
 
 use std::collections::BTreeSet;
@@ -72,7 +73,7 @@ use tenure_core::agent::{Action, ActionResult, Observation};
 use tenure_core::{Endpoint, Epoch, ServiceName};
 use tokio::time::Instant;
 
-use super::store::{LastSeen, StateFile, Supervisor, TailSaver};
+use super::store::{LastSeen, StateFile, Supervisor, TailSaver, TlsCheck};
 use super::{ConfigError, Driver, DriverError, DriverFuture, InstanceAt, PresenceWatch};
 use ack_waits::AckWaits;
 use action_connection::ActionConnection;
@@ -144,6 +145,7 @@ pub(super) struct Mysql {
     held_since: Option<Instant>,
     /// What the latest check of accounts, settings and events found.
     upkeep: Upkeep,
+    tls_check: TlsCheck,
     /// The replication filter that left transactions out of the data.
     lacks: Option<String>,
     /// The transactions that were applied at the previous look.
@@ -213,6 +215,7 @@ impl Mysql {
             undone: None,
             held_since: None,
             upkeep: Upkeep::default(),
+            tls_check: TlsCheck::default(),
             lacks: filtered::noted(&settings, &instance.service),
             done_before: None,
             detached: None,

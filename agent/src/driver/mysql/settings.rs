@@ -7,7 +7,7 @@ use serde::Deserialize;
 use tenure_core::{Endpoint, Millis};
 
 use super::super::settings::{program, typed, within};
-use super::super::store::{OnDiverged, ProcessSettings, Secret, read_secret};
+use super::super::store::{OnDiverged, ProcessSettings, Secret, Tls, TlsSettings, read_secret};
 use super::super::{ConfigError, InstanceAt, store};
 
 /// The table as an operator writes it. Times are in milliseconds.
@@ -19,9 +19,10 @@ struct RawSettings {
     username: String,
     password: Option<String>,
     password_file: Option<PathBuf>,
-    /// The password of the replicas' accounts. By default this is the agent's own.
+    /// The secret behind the passwords of the accounts that the agent makes. By default the agent's password.
     replication_password: Option<String>,
     replication_password_file: Option<PathBuf>,
+    tls: Option<TlsSettings>,
     start: Option<Vec<String>>,
     stop: Option<Vec<String>>,
     kill_when_stuck: bool,
@@ -50,6 +51,7 @@ impl Default for RawSettings {
             password_file: None,
             replication_password: None,
             replication_password_file: None,
+            tls: None,
             start: None,
             stop: None,
             kill_when_stuck: false,
@@ -80,8 +82,9 @@ pub(super) struct Settings {
     pub(super) endpoint: Endpoint,
     /// How the agent logs in, here and at other instances of the service.
     pub(super) login: Login,
-    /// The password of the accounts that the agent creates for replicas.
+    /// The password of each account that the agent makes derives from this.
     pub(super) replication_password: Secret,
+    pub(super) tls: Option<Tls>,
     pub(super) process: ProcessSettings,
     pub(super) connect_within: Duration,
     /// How long one round trip may take.
@@ -129,6 +132,7 @@ impl Settings {
                 password,
             },
             replication_password,
+            tls: raw.tls.map(Tls::load).transpose()?,
             process: ProcessSettings {
                 start: argv("start", raw.start)?,
                 stop: argv("stop", raw.stop)?,

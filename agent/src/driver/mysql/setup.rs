@@ -6,12 +6,12 @@
 
 use tenure_core::{Endpoint, Epoch};
 
-use super::accounts::{Admitted, PROBE, REPLICA_PREFIX, quoted_secret};
+use super::accounts::{Admitted, PROBE, REPLICA_PREFIX, quoted_secret, requirement};
 use super::connection::{host_and_port, quoted};
 use super::dialect::Dialect;
 use super::gtid::Gtids;
 use super::settings::Login;
-use super::{DriverError, Mysql};
+use super::{DriverError, Mysql, tls};
 
 /// The schemas that every server has from the start.
 const OWN_SCHEMAS: &str = "'mysql', 'sys', 'information_schema', 'performance_schema', 'tenure'";
@@ -36,20 +36,22 @@ impl Mysql {
     pub(super) fn probe_login(settings: &super::Settings) -> Login {
         Login {
             username: PROBE.to_owned(),
-            password: Some(settings.replication_password.clone()),
+            password: Some(settings.replication_password.of_account(PROBE)),
         }
     }
 
-    pub(super) fn replication_secret(&self) -> String {
-        self.settings.replication_password.text()
+    /// The password of an account that the agent makes.
+    pub(super) fn password_of(&self, user: &str) -> String {
+        self.settings.replication_password.of_account(user).text()
     }
 
     /// The statements that create a replica's account if it is missing.
     pub(super) fn making_replica(&self, user: &str) -> String {
-        let secret = quoted_secret(&self.replication_secret());
+        let secret = quoted_secret(&self.password_of(user));
+        let require = requirement(self.settings.tls.is_some());
         format!(
             "SET SESSION sql_log_bin = 0; \
-             CREATE USER IF NOT EXISTS '{user}'@'%' IDENTIFIED BY {secret} PASSWORD EXPIRE NEVER; \
+             CREATE USER IF NOT EXISTS '{user}'@'%' IDENTIFIED BY {secret} {require} PASSWORD EXPIRE NEVER; \
              GRANT REPLICATION SLAVE ON *.* TO '{user}'@'%'; SET SESSION sql_log_bin = 1"
         )
     }
@@ -142,22 +144,23 @@ impl Mysql {
     pub(super) fn following(&self, dialect: Dialect, primary: &Endpoint) -> String {
         let (host, port) = host_and_port(primary);
         let user = replica_user(&self.announced);
-        let (host, secret) = (
-            quoted(&host),
-            quoted_secret(&self.settings.replication_password.text()),
-        );
+        let (host, secret) = (quoted(&host), quoted_secret(&self.password_of(&user)));
+        let secure = self.settings.tls.as_ref();
+        let secure = secure
+            .map(|it| tls::replication_options(it, dialect))
+            .unwrap_or_default();
         match dialect {
             Dialect::MariaDb => format!(
                 "SET GLOBAL slave_net_timeout = 5; \
                  CHANGE MASTER TO MASTER_HOST = {host}, MASTER_PORT = {port}, MASTER_USER = '{user}', \
                  MASTER_PASSWORD = {secret}, MASTER_USE_GTID = slave_pos, MASTER_CONNECT_RETRY = 1, \
-                 MASTER_HEARTBEAT_PERIOD = 1"
+                 MASTER_HEARTBEAT_PERIOD = 1{secure}"
             ),
             Dialect::MySql => format!(
                 "SET GLOBAL replica_net_timeout = 5; \
                  CHANGE REPLICATION SOURCE TO SOURCE_HOST = {host}, SOURCE_PORT = {port}, \
                  SOURCE_USER = '{user}', SOURCE_PASSWORD = {secret}, SOURCE_AUTO_POSITION = 1, \
-                 SOURCE_CONNECT_RETRY = 1, SOURCE_HEARTBEAT_PERIOD = 1, GET_SOURCE_PUBLIC_KEY = 1"
+                 SOURCE_CONNECT_RETRY = 1, SOURCE_HEARTBEAT_PERIOD = 1, GET_SOURCE_PUBLIC_KEY = 1{secure}"
             ),
         }
     }

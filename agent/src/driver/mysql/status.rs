@@ -24,6 +24,8 @@ pub(super) struct Replica {
     /// What it has received, applied or not.
     pub(super) received: Gtids,
     pub(super) by_gtid: bool,
+    /// Whether it uses TLS, and verifies the primary's certificate.
+    pub(super) verifies: bool,
     /// Whether the primary refused its login by name and password.
     pub(super) is_denied: bool,
     /// A filter by which the replica leaves transactions out.
@@ -85,6 +87,11 @@ impl Replica {
             behind_s: behind.parse().ok(),
             received: Gtids::read(dialect, received)?,
             by_gtid,
+            verifies: ["ssl_allowed", "ssl_verify_server_cert"]
+                .iter()
+                .all(|name| {
+                    either(row, &format!("master_{name}"), &format!("source_{name}")) == "Yes"
+                }),
             is_denied: row.number("last_io_errno") == Some(ACCESS_DENIED),
             filter: filter(row),
         })

@@ -28,10 +28,11 @@ impl Options {
         let (host, port) = host_and_port(primary);
         let secret = settings.login.secret().unwrap_or_default();
         let secret = secret.replace('\\', "\\\\").replace('"', "\\\"");
-        let text = format!(
+        let mut text = format!(
             "[mariadb-backup]\nhost={host}\nport={port}\nprotocol=tcp\nuser={}\npassword=\"{secret}\"\n",
             settings.login.username
         );
+        text.extend(settings.tls.as_ref().map(super::tls::backup_options));
         let path = settings.save_dir.join("backup.cnf");
         let write = || -> io::Result<()> {
             crate::create_private_folder(&settings.save_dir)?;

@@ -203,9 +203,7 @@ impl Mysql {
         dialect: Dialect,
         seen: &Status,
     ) -> Result<Vec<String>, DriverError> {
-        if let Err(why) = self.settings.replication_password.read_again() {
-            tracing::warn!(%why, "cannot read the password of the replicas' accounts again");
-        }
+        let unread = self.settings.replication_password.read_again().err();
         let permits = self.permits.clone();
         let admitted = match &permits {
             Some(permitted) => Admitted::Only(permitted),
@@ -225,7 +223,7 @@ impl Mysql {
             self.send("setting the timeout of replication", text)
                 .await?;
         }
-        let mut remarks = Vec::new();
+        let mut remarks = Vec::from_iter(unread.map(|why| why.to_string()));
         if !seen.read_only {
             remarks.extend(self.upkeep.log_filter.clone());
             self.keep_tables(&seen.replication.done).await?;
@@ -235,6 +233,8 @@ impl Mysql {
         if is_replica && !(hears_each_second(&answers) && seen.acknowledges) {
             self.upkeep.is_misattached = true;
         }
+        let is_plain = seen.replication.replica.iter().any(|it| !it.verifies);
+        self.upkeep.is_misattached |= is_replica && is_plain && self.settings.tls.is_some();
         let events = Events::read(&answers);
         let told = match seen.read_only {
             true => self.events_of_replica(dialect, &events).await?,

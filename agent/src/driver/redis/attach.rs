@@ -95,6 +95,8 @@ impl Redis {
             });
         }
         let shared = &self.settings.replication;
+        // Redis logs in with this password itself, so the agent would never see that it is outdated.
+        let _read_again = shared.has_changed();
         let login = match &shared.username {
             Some(user) => Some((user.clone(), shared.secret())),
             None => {

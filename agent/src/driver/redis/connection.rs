@@ -10,12 +10,12 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
+use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::{self, pki_types::ServerName};
 
-use super::super::store::Address;
+use super::super::store::{Address, Tls, days_left};
 pub(super) use super::super::store::{Denial, StoreError, host_and_port};
 use super::settings::{Login, Settings};
-use super::tls::Tls;
 
 /// A stream of bytes in both directions, with or without TLS.
 pub(super) trait Wire: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -78,13 +78,33 @@ impl Connector {
         let Some(tls) = &self.tls else {
             return Ok(Box::new(stream));
         };
+        Ok(Box::new(self.handshake(tls, stream, until).await?))
+    }
+
+    /// The days until the certificate that the instance shows now expires. None without TLS.
+    pub(super) async fn certificate_days(&self) -> Result<Option<i64>, StoreError> {
+        let Some(tls) = &self.tls else {
+            return Ok(None);
+        };
+        let until = Instant::now() + self.within;
+        let stream = self.handshake(tls, self.tcp().await?, until).await?;
+        let chain = stream.get_ref().1.peer_certificates();
+        Ok(chain.and_then(<[_]>::first).and_then(days_left))
+    }
+
+    async fn handshake(
+        &self,
+        tls: &Tls,
+        stream: TcpStream,
+        until: Instant,
+    ) -> Result<TlsStream<TcpStream>, StoreError> {
         let name = match &tls.server_name {
             Some(name) => name.clone(),
             None => ServerName::try_from(self.place.host.clone())
                 .map_err(|error| StoreError::Unreachable(error.to_string()))?,
         };
         match timeout_at(until, tls.connector().connect(name, stream)).await {
-            Ok(Ok(stream)) => Ok(Box::new(stream)),
+            Ok(Ok(stream)) => Ok(stream),
             Ok(Err(error)) => {
                 // A TLS error is an answer of the instance. Any other error means that the connection broke.
                 let refused = error.get_ref().is_some_and(|why| why.is::<rustls::Error>());

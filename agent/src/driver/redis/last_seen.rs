@@ -40,6 +40,10 @@ impl Redis {
         }
         self.slow.take_if(|(_, at)| at.elapsed() > NAMED_FOR);
         warn(&mut seen, self.slow.as_ref().map(|(said, _)| said.clone()));
+        if seen.health.serves() {
+            self.check_tls().await;
+            warn(&mut seen, self.tls_check.said());
+        }
         if self.supervisor.managed {
             let ended = self.end_old_clients().await;
             warn(&mut seen, ended.err().map(|why| why.to_string()));

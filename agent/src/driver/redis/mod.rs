@@ -52,7 +52,6 @@ mod saved_role;
 mod settings;
 mod stream;
 mod tail;
-mod tls;
 mod upkeep;
 
 use std::sync::Arc;
@@ -62,7 +61,7 @@ use tenure_core::agent::{Action, ActionResult, Observation};
 use tenure_core::{Endpoint, Epoch, ServiceName};
 use tokio::time::Instant;
 
-use super::store::{ConnectionLimit, LastSeen, StateFile, Supervisor, TailSaver, Upkeep};
+use super::store::{ConnectionLimit, LastSeen, StateFile, Supervisor, TailSaver, TlsCheck, Upkeep};
 use super::{ConfigError, Driver, DriverError, DriverFuture, InstanceAt, PresenceWatch};
 use action_connection::ActionConnection;
 use answer::Answers;
@@ -123,6 +122,7 @@ pub(super) struct Redis {
     old_clients: Option<OldClients>,
     waiting: ResyncWait,
     upkeep: Upkeep,
+    tls_check: TlsCheck,
     /// The result of the latest `CONFIG REWRITE`.
     rewritten: Option<Rewritten>,
 }
@@ -169,6 +169,7 @@ impl Redis {
             old_clients: None,
             waiting: ResyncWait::default(),
             upkeep: Upkeep::default(),
+            tls_check: TlsCheck::default(),
             rewritten: None,
             settings: Arc::new(settings),
         })

@@ -7,9 +7,8 @@ use serde::Deserialize;
 use tenure_core::{Endpoint, Millis};
 
 use super::super::settings::{program, typed, within};
-use super::super::store::{OnDiverged, ProcessSettings, Secret, read_secret};
+use super::super::store::{OnDiverged, ProcessSettings, Secret, Tls, TlsSettings, read_secret};
 use super::super::{ConfigError, InstanceAt, store};
-use super::tls::{Tls, TlsSettings};
 
 /// What the agent does about an instance that would take writes as soon as it is started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]

@@ -83,6 +83,26 @@ impl Redis {
         }
     }
 
+    /// Checks the certificates, and that the instance would use TLS as a replica.
+    pub(super) async fn check_tls(&mut self) {
+        if !self.tls_check.begin(self.settings.tls.as_ref()) {
+            return;
+        }
+        self.tls_check
+            .connected(self.connector.certificate_days().await);
+        let mut pipe = Pipeline::new();
+        pipe.cmd("CONFIG").arg("GET").arg("tls-replication");
+        let answers = self.send(&["CONFIG GET tls-replication"], &pipe).await;
+        if answers
+            .and_then(|it| it.parameter(0))
+            .is_ok_and(|it| it == "no")
+        {
+            let said =
+                "it cannot follow a primary over TLS: set \"tls-replication yes\" in redis.conf";
+            self.tls_check.remarks.push(said.to_owned());
+        }
+    }
+
     /// Restores settings that an operator, a script or a reloaded file has changed.
     pub(super) async fn keep_settings(&mut self, own: &Replication, kept: &LiveSettings) {
         if !self.supervisor.managed {

@@ -22,6 +22,10 @@ pub(in super::super) enum Denial {
 impl std::fmt::Display for Denial {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
+            Self::Login(why) if why.starts_with("TLS") => write!(
+                f,
+                "{why}; check its certificate and the agent's table `tls`"
+            ),
             Self::Login(why) => write!(
                 f,
                 "it refuses the agent's login: {why}; put the right password into the agent's password_file"
@@ -71,6 +75,7 @@ impl StoreError {
             1045 | 1130 | 1524 | 1698 | 1820 | 1862 | 3118 | 4151 => {
                 Self::Denied(Denial::Login(why))
             }
+            3159 => Self::Denied(Denial::Login(format!("TLS is required: {why}"))),
             1044 | 1142 | 1143 | 1227 | 1370 => Self::Denied(Denial::Rights(why)),
             _ => Self::Server { code, message },
         }

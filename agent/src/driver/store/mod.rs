@@ -13,6 +13,7 @@ mod settings;
 mod state_file;
 mod supervisor;
 mod tail_saver;
+mod tls;
 mod upkeep;
 
 pub(super) use address::{Address, host_and_port, unconnected};
@@ -28,4 +29,5 @@ pub(super) use settings::{OnDiverged, ProcessSettings};
 pub(super) use state_file::{Persisted, StateFile};
 pub(super) use supervisor::{FenceFailure, Supervisor};
 pub(super) use tail_saver::TailSaver;
+pub(super) use tls::{Tls, TlsCheck, TlsSettings, days_left};
 pub(super) use upkeep::{Setting, Upkeep};

@@ -4,8 +4,10 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use aws_lc_rs::hmac;
+
 use super::super::ConfigError;
-use super::super::settings::read;
+use super::super::settings::read_private;
 
 /// A password. All clones share it: when one of them reads the file again, all have the new password.
 #[derive(Clone)]
@@ -13,6 +15,8 @@ pub(in super::super) struct Secret {
     text: Arc<RwLock<String>>,
     /// The setting that names the file, and the file. None when the settings hold the password itself.
     file: Option<(String, PathBuf)>,
+    /// The account whose own password derives from `text`.
+    account: Option<String>,
 }
 
 impl fmt::Debug for Secret {
@@ -27,6 +31,7 @@ impl Secret {
         Self {
             text: Arc::new(RwLock::new(text)),
             file: None,
+            account: None,
         }
     }
 
@@ -36,13 +41,34 @@ impl Secret {
         Ok(Self {
             text: Arc::new(RwLock::new(text)),
             file: Some((key, path.to_owned())),
+            account: None,
         })
     }
 
     /// The password as it was read last.
     pub(in super::super) fn text(&self) -> String {
         let text = self.text.read().unwrap_or_else(PoisonError::into_inner);
-        text.clone()
+        let Some(account) = &self.account else {
+            return text.clone();
+        };
+        let key = hmac::Key::new(hmac::HMAC_SHA256, text.as_bytes());
+        let tag = hmac::sign(&key, account.as_bytes());
+        let digits = tag
+            .as_ref()
+            .iter()
+            .take(14)
+            .map(|byte| format!("{byte:02x}"));
+        // MySQL takes 32 characters for a replica. The prefix has each kind of character that a policy asks for.
+        format!("Tn1-{}", digits.collect::<String>())
+    }
+
+    /// The own password of an account that the agent makes. Every agent with this secret derives the same one.
+    /// A replica stores its password in plain text, so that password must open no other account.
+    pub(in super::super) fn of_account(&self, account: &str) -> Self {
+        Self {
+            account: Some(account.to_owned()),
+            ..self.clone()
+        }
     }
 
     /// Reads the file again. True if the password has changed.
@@ -79,7 +105,7 @@ pub(in super::super) fn read_secret(
 }
 
 fn load(key: &str, path: &Path) -> Result<String, ConfigError> {
-    let text = String::from_utf8(read(key, path)?).map_err(|_| {
+    let text = String::from_utf8(read_private(key, path)?).map_err(|_| {
         let path = path.display().to_string();
         ConfigError(format!("{key} = {path:?} does not hold UTF-8 text"))
     })?;
@@ -124,9 +150,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn agents_of_all_versions_derive_the_same_password() {
+        let secret = Secret::given("one".to_owned());
+        assert_eq!(
+            secret.of_account("a").text(),
+            "Tn1-6e4c64cb4d213c28e1708f2d357b"
+        );
+        assert_ne!(secret.of_account("a").text(), secret.of_account("b").text());
+    }
+
+    #[test]
     fn all_clones_have_the_password_that_one_has_read_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("password");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_owned();
         std::fs::write(&path, "one\n").unwrap();
         let secret = Secret::load("password_file".to_owned(), &path).unwrap();
         let clone = secret.clone();
