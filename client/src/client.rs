@@ -1,7 +1,7 @@
 //! The client: a handle that is cheap to clone.
 
 use crate::{
-    Admin, Balance, BalanceOptions, Copies, Discovery, Error, Options, PrimaryWatcher,
+    Admin, Balance, BalanceOptions, Copies, Discovery, Error, Mirror, Options, PrimaryWatcher,
     ServerAddress, Watch, servers::Server, shared::Shared,
 };
 use futures::{StreamExt, stream::FuturesUnordered};
@@ -86,6 +86,12 @@ impl Client {
     #[must_use]
     pub fn watch(&self, filter: &Filter) -> Watch {
         Watch::new(self.shared.clone(), filter)
+    }
+
+    /// Keeps a local copy of the records that match a filter. It starts when it is first polled.
+    #[must_use]
+    pub fn mirror(&self, filter: &Filter) -> Mirror {
+        Mirror::new(self.shared.clone(), filter)
     }
 
     /// Follows the primary of a service. Returns after the first answer of a server.

@@ -76,7 +76,7 @@ pub use holder::{Holder, HolderError, HolderOptions, Order, OrderBook};
 pub use options::Options;
 pub use session::{SessionState, SessionStates, Sessions};
 pub use tenure_core as core;
-pub use watch::{Watch, WatchEvent};
+pub use watch::{Mirror, Watch, WatchEvent};
 
 /// Whether this process is a simulation of the whole system. If so, all code must stay on the runtime where
 /// it was started, and must only wait for that runtime's time.

@@ -2,10 +2,12 @@
 
 mod connect;
 mod event;
+mod mirror;
 mod pair;
 mod slot;
 mod stream;
 
 pub use event::WatchEvent;
+pub use mirror::Mirror;
 pub(crate) use pair::{Cache, Pair};
 pub use stream::Watch;
