@@ -20,6 +20,7 @@ mod operators;
 mod purged;
 mod replicas;
 mod returns;
+mod secured;
 mod sessions;
 mod setup;
 mod site;

@@ -6,7 +6,9 @@
 
 use testkit::mariadb::dialect::{Dialect, mysql_folder};
 
-use super::{adopt, alone, hands, kills, operators, replicas, returns, setup, switching, terms};
+use super::{
+    adopt, alone, hands, kills, operators, replicas, returns, secured, setup, switching, terms,
+};
 
 /// Whether MySQL is there. `cargo xtask test` leaves its rows out where it is not, and says so.
 #[expect(
@@ -63,6 +65,7 @@ table! {
         alone::a_primary_stopped_while_its_replicas_are_away_confirms_nothing,
     }
     beyond {
+        secured::everything_works_where_tls_is_required,
         operators::dropped_accounts_stop_no_replica,
         operators::ordinary_acts_lose_nothing_and_move_nothing_without_need,
         hands::scheduled_events_move_with_the_primary,

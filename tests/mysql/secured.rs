@@ -1,0 +1,158 @@
+//! Servers that take only TLS: replication, a failover, a copy, and new passwords and certificates.
+
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use mysql_async::prelude::Queryable as _;
+use mysql_async::{Conn, OptsBuilder, Row};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use tenure_agent::driver::{self, InstanceAt};
+use tenure_core::{Endpoint, Presence};
+use testkit::mariadb::config::{AGENT, OPERATOR};
+use testkit::mariadb::dialect::Dialect;
+use testkit::mariadb::link;
+
+use super::site::{ALL, Plan, Site, service};
+
+/// Writes a new authority, and its certificate for 127.0.0.1. The certificate expires in two and a half days.
+fn write_certificates(folder: &Path) {
+    let [own, key] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params
+        .distinguished_name
+        .push(DnType::CommonName, "authority");
+    let authority = CertifiedIssuer::self_signed(params, own).expect("an authority");
+    let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
+    let now = rcgen::date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().expect("a clock");
+    params.not_after = now + Duration::from_hours(60);
+    let cert = params.signed_by(&key, &authority).expect("signed");
+    for (name, pem) in [
+        ("ca", authority.pem()),
+        ("cert", cert.pem()),
+        ("key", key.serialize_pem()),
+    ] {
+        let mut options = std::fs::File::options();
+        options.write(true).create(true).truncate(true).mode(0o600);
+        let mut file = options.open(folder.join(name)).expect("a file");
+        file.write_all(pem.as_bytes()).expect("written");
+    }
+}
+
+impl Site {
+    /// Runs statements over a server's Unix socket, which needs no TLS. Returns the first column.
+    async fn locally(&self, node: u64, text: &str) -> Vec<String> {
+        let socket = self.stores[&node].files.folder.join("s");
+        let options = OptsBuilder::default()
+            .socket(socket.to_str())
+            .user(Some(OPERATOR.name))
+            .pass(Some(OPERATOR.password));
+        let mut connection = Conn::new(options).await.expect("connects");
+        let rows: Vec<Row> = connection.query(text).await.expect(text);
+        rows.iter().filter_map(|row| row.get(0)).collect()
+    }
+
+    /// Looks at node 1 with wrong TLS settings. The store must count as running, and the remark must name TLS.
+    async fn refuses(&self, tls: &str) {
+        let instance = InstanceAt {
+            service: service(),
+            endpoint: Endpoint::new(&self.address(1).to_string()).expect("an address"),
+            folder: self.folder.path().join("stranger"),
+        };
+        let settings = format!(
+            "password = {:?}\nconnect_within = 10000\n{tls}",
+            AGENT.password
+        );
+        let driver = driver::parse("mysql", instance, settings.parse().expect("TOML"));
+        let seen = driver.expect("valid").observe().await;
+        assert!(seen.note.as_str().contains("TLS"), "{seen:?}");
+        assert_eq!(seen.presence, Presence::Running, "{seen:?}");
+    }
+
+    /// Gives the running servers and agents another authority and another password.
+    async fn rotate(&self, folder: &Path) {
+        write_certificates(folder);
+        let reload = match self.plan.dialect {
+            Dialect::MariaDb => "FLUSH LOCAL SSL",
+            Dialect::MySql => "SET sql_log_bin = 0; ALTER INSTANCE RELOAD TLS",
+        };
+        let hashes = "SELECT HEX(authentication_string) FROM mysql.user WHERE User LIKE 'tenure%'";
+        let before = self.locally(1, hashes).await;
+        self.locally(1, "ALTER USER 'tenure'@'%' IDENTIFIED BY 'new'")
+            .await;
+        for node in ALL {
+            self.locally(node, reload).await;
+            std::fs::write(self.stores[&node].files.password(), "new").expect("written");
+        }
+        self.until("a new password of its own for each account", async || {
+            let mut all = std::collections::BTreeSet::from_iter(before.clone());
+            all.extend(self.locally(1, hashes).await);
+            (all.len() == 2 * before.len()).then_some(())
+        })
+        .await;
+    }
+}
+
+pub async fn everything_works_where_tls_is_required(dialect: Dialect) {
+    let [own, foreign] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    write_certificates(own.path());
+    write_certificates(foreign.path());
+    let at = own.path().display();
+    let tls = format!(
+        "tls.ca_file = '{at}/ca'\ntls.cert_file = '{at}/cert'\ntls.key_file = '{at}/key'\n"
+    );
+    let mut site = Site::unattended(Plan {
+        dialect,
+        mariadbd: format!("ssl-ca = {at}/ca\nssl-cert = {at}/cert\nssl-key = {at}/key").leak(),
+        agent: tls.clone(),
+        first: None,
+    })
+    .await;
+    site.refuses(&format!("{tls}tls.server_name = 'db.example'"))
+        .await;
+    site.refuses(&format!("tls.ca_file = {:?}", foreign.path().join("ca")))
+        .await;
+    for node in ALL {
+        site.locally(node, "SET GLOBAL require_secure_transport = 1")
+            .await;
+        site.start_agent(node).await;
+    }
+    link::connect(site.address(1), OPERATOR)
+        .await
+        .expect_err("plain text is refused");
+    site.choose_first().await;
+    site.whole().await;
+    let plain = "SELECT User FROM mysql.user WHERE User LIKE 'tenure-%' AND ssl_type = ''";
+    assert_eq!(site.locally(1, plain).await, [""; 0]);
+    site.until("a remark on the certificate", async || {
+        site.remark(1)
+            .await
+            .find("its certificate expires within 3 day")
+    })
+    .await;
+
+    site.rotate(own.path()).await;
+    site.whole().await;
+    let (old, epoch) = site.primary().await;
+    site.kill(old);
+    let (new, _) = site.serves_after(epoch).await;
+    // The old primary lacks this transaction, and no log has it any more. So only a copy can bring it.
+    site.locally(new, "CREATE DATABASE copied").await;
+    site.locally(new, "FLUSH BINARY LOGS").await;
+    site.until("purged logs", async || {
+        let logs = site.locally(new, "SHOW BINARY LOGS").await;
+        site.locally(new, &format!("PURGE BINARY LOGS TO '{}'", logs.last()?))
+            .await;
+        (logs.len() == 1).then_some(())
+    })
+    .await;
+    site.start_store(old);
+    site.whole().await;
+    assert_eq!(
+        site.locally(old, "SHOW DATABASES LIKE 'copied'").await,
+        ["copied"]
+    );
+    site.stop().await;
+}
