@@ -17,6 +17,7 @@ mod kills;
 mod load;
 mod looks;
 mod operators;
+mod proxied;
 mod purged;
 mod replicas;
 mod returns;

@@ -5,6 +5,7 @@ mod fenced;
 mod looks;
 mod operators;
 mod power;
+mod proxied;
 mod restarted;
 mod returns;
 mod site;

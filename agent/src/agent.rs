@@ -8,10 +8,11 @@ use tenure_client::pledge::{self, PledgeListener};
 use tenure_client::{Client, Options, OrderBook, Sessions};
 use tenure_core::agent::{Agent, Input, PersistentState, Start};
 use tenure_core::{Automation, Endpoint, Incarnation, Member, Millis, ServiceName};
+use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::checks::{self, CheckContext, Joined};
+use crate::checks::{self, CheckContext, Joined, Protocol};
 use crate::clock;
 use crate::config::Config;
 use crate::copies::{CopyWorker, OrderBooks};
@@ -19,6 +20,7 @@ use crate::driver::Driver;
 use crate::error::Error;
 use crate::instance::{Instance, InstanceMessage, Slot};
 use crate::join::{self, Membership};
+use crate::proxy::{Counters, Proxies};
 use crate::runner::{Control, EffectRunner, Effects, Runner, RunnerParts, pace};
 use crate::shared_state::SharedState;
 use crate::state::{Folder, StateFile, StateWriter, boot_id};
@@ -77,22 +79,24 @@ impl Startup {
         let context = Arc::new(CheckContext {
             cluster: self.config.cluster.clone(),
             node: self.config.node.as_str().to_owned(),
+            strangers_may_see: self.config.strangers_may_see.clone(),
+            proxies: self.config.proxies.iter().map(Counters::new).collect(),
             joined: OnceLock::new(),
         });
         let mut addresses = Addresses::default();
         if let Some(address) = self.config.listen {
-            let listening = checks::listen(address).await;
-            let (listener, bound) = listening.map_err(|why| Error::Listen {
-                key: "listen",
-                address,
-                why: why.to_string(),
-            })?;
+            let (listener, bound) = listen("listen", address).await?;
             addresses.checks = Some(bound);
-            tasks.spawn(checks::serve(listener, context.clone()));
+            tasks.spawn(checks::serve(listener, Protocol::Http, context.clone()));
+        }
+        if let Some(address) = self.config.agent_check {
+            let (listener, _) = listen("agent_check.listen", address).await?;
+            tasks.spawn(checks::serve(listener, Protocol::Line, context.clone()));
         }
         let questions = questions(&self.config).await?;
         addresses.pledges = questions.as_ref().map(PledgeListener::address);
         let client = self.client()?;
+        let _proxies = Proxies::start(&self.config, &context.proxies, &client)?;
         let (ready, _) = oneshot::channel();
         let ready = std::mem::replace(&mut self.ready, ready);
         // The caller may have dropped the handle already. Then the closed channel of wishes stops the agent.
@@ -219,6 +223,17 @@ async fn questions(config: &Config) -> Result<Option<PledgeListener>, Error> {
         why: why.to_string(),
     })?;
     Ok(Some(questions))
+}
+
+async fn listen(
+    key: &'static str,
+    address: SocketAddr,
+) -> Result<(TcpListener, SocketAddr), Error> {
+    checks::listen(address).await.map_err(|why| Error::Listen {
+        key,
+        address,
+        why: why.to_string(),
+    })
 }
 
 /// The channels between the tasks of the instances and the runner.

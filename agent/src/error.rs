@@ -24,6 +24,14 @@ pub enum Error {
         /// What the system said.
         why: String,
     },
+    /// A proxy cannot listen where it should.
+    #[error("proxies.listen = {listen:?}: cannot listen there: {why}")]
+    Proxy {
+        /// The address or the path.
+        listen: String,
+        /// What the system said.
+        why: String,
+    },
     /// The driver of a service is missing, is not wanted, or has invalid settings.
     #[error("service {service}: {why}")]
     Driver {

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use tenure_client::member::{self, InstanceSpec, JoinError, NodeSpec, Problem, Registrar};
 use tenure_client::{Client, SessionStates};
-use tenure_core::{Member, Millis};
+use tenure_core::{Member, Millis, Role};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -95,11 +95,14 @@ fn explain(config: &Config, error: JoinError) -> Error {
     }
 }
 
-/// Starts the task that keeps the addresses of the other Redis and MySQL instances known.
+/// Starts the task that keeps the addresses of the other Redis and MySQL instances known, and those of the
+/// proxies' primaries and replicas.
 pub(crate) fn watch_stores(config: &Config, client: &Client, tasks: &mut JoinSet<()>) {
     let services = config.services.iter();
     let stores = services.filter(|it| matches!(it.driver.as_str(), "redis" | "mysql"));
-    let names: BTreeSet<_> = stores.map(|it| it.name.clone()).collect();
+    let mut names: BTreeSet<_> = stores.map(|it| it.name.clone()).collect();
+    let proxied = config.proxies.iter().filter(|it| it.role != Role::Peer);
+    names.extend(proxied.map(|it| it.service.clone()));
     if !names.is_empty() {
         tasks.spawn(prefetch_addresses(client.clone(), names));
     }

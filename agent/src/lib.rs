@@ -18,6 +18,7 @@ mod error;
 mod instance;
 mod join;
 mod launch;
+mod proxy;
 mod runner;
 mod secret_file;
 mod shared_state;

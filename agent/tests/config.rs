@@ -178,3 +178,28 @@ fn a_file_that_cannot_be_read_is_named() {
         "{error}"
     );
 }
+
+#[test]
+fn a_mistake_in_a_proxy_is_named() {
+    for (keys, said) in [
+        (
+            "listen = 'redis.sock'",
+            "neither IP:PORT nor the absolute path",
+        ),
+        (
+            "listen = '10.0.0.11:6379'",
+            "an instance or another proxy has",
+        ),
+        (
+            "listen = '/s'\nwait_ms = 0",
+            "proxies[0].wait_ms = 0: it must be from 1",
+        ),
+        (
+            "listen = '/s'\nrole = 'master'",
+            "`primary`, `replica`, `peer`",
+        ),
+    ] {
+        let refused = parse(&format!("{GOOD}[[proxies]]\nservice = 'a'\n{keys}")).expect_err(keys);
+        assert!(refused.contains(said), "{refused}");
+    }
+}

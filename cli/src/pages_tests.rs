@@ -105,7 +105,10 @@ fn accepted(error: fn(&str) -> Option<String>, tables: &[&str]) -> Vec<String> {
 fn the_reference_has_every_key_of_servers_and_agents() {
     let server = accepted(server_error, &["[raft]", "[api]", "[timing]", "[storage]"]);
     assert_eq!(Vec::from_iter(documented("Server").into_keys()), server);
-    let agent = accepted(agent_error, &["[pledge]", "[[services]]"]);
+    let agent = accepted(
+        agent_error,
+        &["[pledge]", "[[services]]", "[agent_check]", "[[proxies]]"],
+    );
     assert_eq!(Vec::from_iter(documented("Agent").into_keys()), agent);
 }
 

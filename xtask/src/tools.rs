@@ -58,6 +58,7 @@ pub const TOOLS: &[Tool] = &[
         needed_for: &[Need::Tests, Need::BenchMysql],
         wanted_for: &[],
     },
+    needed("haproxy", "haproxy", &[Need::Tests]),
     needed("pip3", "python3-pip", &[Need::Tests]),
     needed("npm", "npm", &[Need::Tests]),
     needed("dig", "bind9-dnsutils", &[Need::Tests]),

@@ -1,18 +1,19 @@
-//! The HTTP checks, with which load balancers and people ask for the state of this node.
+//! The checks, with which load balancers and people ask for the state of this node.
 
 mod answer;
 mod status;
 #[cfg(test)]
 mod tests;
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http_body_util::Full;
-use hyper::body::{Bytes, Incoming};
+use hyper::body::Bytes;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -20,17 +21,23 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tenure_client::{SessionStates, member::Problem};
 use tenure_core::{Member, Millis};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::clock;
+use crate::config::Page;
+use crate::proxy::Counters;
 use crate::shared_state::SharedState;
 use answer::{Answer, Check};
 use status::{Server, Status};
 
-/// The most connections at a time. More have to wait.
+/// The most connections at a time. One more closes the oldest.
 const CONNECTIONS_MAX: usize = 256;
+/// The longest line of HAProxy's agent check.
+const LINE_BYTES_MAX: u64 = 256;
 /// How long a connection may last. It carries one request.
 const CONNECTION_LASTS: Duration = Duration::from_secs(5);
 /// How long a request may take to arrive.
@@ -38,10 +45,15 @@ const REQUEST_WITHIN: Duration = Duration::from_secs(2);
 /// The pause after the system has failed to accept a connection, for example because too many files are open.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
+/// The answer of `/status` to another machine.
+const HIDDEN_STATUS: &str = r#"{"hidden": "ask over loopback, or set strangers_may_see"}"#;
+
 /// The data for the answers.
 pub(crate) struct CheckContext {
     pub(crate) cluster: String,
     pub(crate) node: String,
+    pub(crate) strangers_may_see: Vec<Page>,
+    pub(crate) proxies: Vec<Arc<Counters>>,
     /// Set when the node has joined.
     pub(crate) joined: OnceLock<Joined>,
 }
@@ -65,36 +77,76 @@ pub(crate) async fn listen(address: SocketAddr) -> io::Result<(TcpListener, Sock
     Ok((listener, address))
 }
 
+/// What a port of the checks speaks.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Protocol {
+    Http,
+    /// HAProxy's agent check.
+    Line,
+}
+
 /// Answers checks until its future is dropped.
-pub(crate) async fn serve(listener: TcpListener, context: Arc<CheckContext>) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+pub(crate) async fn serve(listener: TcpListener, protocol: Protocol, context: Arc<CheckContext>) {
+    let mut open: VecDeque<JoinHandle<()>> = VecDeque::new();
     loop {
-        let place = places.clone().acquire_owned().await;
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
+        let (stream, caller) = match listener.accept().await {
+            Ok(accepted) => accepted,
             Err(why) => {
                 tracing::debug!(%why, "no connection for a check");
                 tokio::time::sleep(AGAIN_AFTER).await;
                 continue;
             }
         };
+        open.retain(|task| !task.is_finished());
+        // If new connections had to wait, silent ones could make a load balancer drop a healthy primary.
+        if open.len() >= CONNECTIONS_MAX
+            && let Some(oldest) = open.pop_front()
+        {
+            oldest.abort();
+        }
         let context = context.clone();
-        tokio::spawn(async move {
-            let _place = place;
+        open.push_back(tokio::spawn(async move {
             // A client that is too slow can ask again.
-            let _late = timeout(CONNECTION_LASTS, connection(stream, &context)).await;
-        });
+            let _late = match protocol {
+                Protocol::Http => {
+                    timeout(CONNECTION_LASTS, connection(stream, caller.ip(), &context)).await
+                }
+                Protocol::Line => timeout(REQUEST_WITHIN, agent_check(stream, &context)).await,
+            };
+        }));
+        // This thread also fences. A flood of connections must not keep it.
+        tokio::task::yield_now().await;
     }
 }
 
-async fn connection(stream: TcpStream, context: &CheckContext) {
+/// Answers one line of HAProxy, such as `primary redis-server`.
+async fn agent_check(mut stream: TcpStream, context: &CheckContext) {
+    let mut line = String::new();
+    let mut reader = BufReader::new((&mut stream).take(LINE_BYTES_MAX));
+    if reader.read_line(&mut line).await.is_err() {
+        return;
+    }
+    let path = format!("/{}", line.trim().replacen(' ', "/", 1));
+    // A replica is not down. With `down`, an alert on failed servers would never end.
+    let answer = match context.check(&path).status {
+        200 => "ready up\n",
+        503 => "maint\n",
+        _ if path == "/ping" => "pong\n",
+        _ => "maint #send primary, replica or peer, and a service of this node\n",
+    };
+    let _asks_again = stream.write_all(answer.as_bytes()).await;
+}
+
+async fn connection(stream: TcpStream, caller: IpAddr, context: &CheckContext) {
     let answered = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(REQUEST_WITHIN)
         .keep_alive(false)
         .serve_connection(
             TokioIo::new(stream),
-            service_fn(|request| async move { Ok::<_, Infallible>(respond(context, &request)) }),
+            service_fn(
+                |request| async move { Ok::<_, Infallible>(respond(context, caller, &request)) },
+            ),
         )
         .await;
     if let Err(why) = answered {
@@ -102,13 +154,26 @@ async fn connection(stream: TcpStream, context: &CheckContext) {
     }
 }
 
-fn respond(context: &CheckContext, request: &Request<Incoming>) -> Response<Full<Bytes>> {
+fn respond<B>(
+    context: &CheckContext,
+    caller: IpAddr,
+    request: &Request<B>,
+) -> Response<Full<Bytes>> {
     let path = request.uri().path();
     if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method()) {
         return plain(&Answer {
             status: 405,
             line: "only GET, HEAD and OPTIONS".to_owned(),
         });
+    }
+    if !context.shows(Page::Status, caller) {
+        return match path {
+            "/status" => response(200, "application/json", HIDDEN_STATUS.into()),
+            _ => plain(&Answer {
+                line: String::new(),
+                ..context.check(path)
+            }),
+        };
     }
     if path == "/status" {
         return match serde_json::to_vec_pretty(&context.status()) {
@@ -135,6 +200,11 @@ fn response(status: u16, kind: &'static str, body: Bytes) -> Response<Full<Bytes
 }
 
 impl CheckContext {
+    /// Whether this caller may see a page.
+    fn shows(&self, page: Page, caller: IpAddr) -> bool {
+        caller.to_canonical().is_loopback() || self.strangers_may_see.contains(&page)
+    }
+
     fn check(&self, path: &str) -> Answer {
         let Some((check, service)) = Check::of(path) else {
             return Answer::unknown(
@@ -157,6 +227,7 @@ impl CheckContext {
             troubles: Vec::new(),
             servers: Vec::new(),
             services: Default::default(),
+            proxies: &self.proxies,
         };
         let Some(joined) = self.joined.get() else {
             let trouble = "the node has not joined the cluster yet";

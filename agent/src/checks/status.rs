@@ -1,12 +1,14 @@
 //! The answer to `GET /status`: the agent's own view.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::Serialize;
 use tenure_client::SessionState;
 use tenure_core::agent::Observed;
 use tenure_core::{Attributes, Health, Member, Moment, Position, Presence, ServiceName};
 
+use crate::proxy::Counters;
 use crate::shared_state::Inner;
 
 /// The agent's own view. Fields may be added, but never changed.
@@ -21,6 +23,7 @@ pub(super) struct Status<'a> {
     pub(super) troubles: Vec<String>,
     pub(super) servers: Vec<Server>,
     pub(super) services: BTreeMap<ServiceName, Service>,
+    pub(super) proxies: &'a [Arc<Counters>],
 }
 
 /// A server, and the state of the session with it.

@@ -95,6 +95,8 @@ fn context(shared: Option<Arc<SharedState>>) -> Arc<CheckContext> {
     Arc::new(CheckContext {
         cluster: "site-1".to_owned(),
         node: "db-1".to_owned(),
+        strangers_may_see: Vec::new(),
+        proxies: Vec::new(),
         joined,
     })
 }
@@ -120,7 +122,7 @@ async fn get(at: SocketAddr, path: &str) -> (u16, String) {
 
 async fn serving(context: Arc<CheckContext>) -> (SocketAddr, tokio::task::JoinHandle<()>) {
     let (listener, at) = listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
-    (at, tokio::spawn(serve(listener, context)))
+    (at, tokio::spawn(serve(listener, Protocol::Http, context)))
 }
 
 #[tokio::test]
@@ -236,8 +238,52 @@ async fn silent_connections_do_not_block_checks() {
     let (status, _) = get(at, "/primary/a").await;
     assert!(
         status == 200 || status == 503,
-        "{status}: it waited its turn"
+        "{status}: it took the place of the oldest"
     );
     drop(silent);
     serving.abort();
+}
+
+#[test]
+fn another_machine_sees_no_details_unless_that_is_set() {
+    let mut context = Arc::into_inner(context(None)).unwrap();
+    for (caller, pages, sees) in [
+        ("127.0.0.1", vec![], true),
+        ("::ffff:127.0.0.1", vec![], true),
+        ("10.0.0.9", vec![Page::Metrics], false),
+        ("10.0.0.9", vec![Page::Status], true),
+    ] {
+        context.strangers_may_see = pages;
+        for (path, status) in [("/status", 200), ("/primary/a", 503)] {
+            let request = Request::get(path).body(()).unwrap();
+            let answer = respond(&context, caller.parse().unwrap(), &request);
+            assert_eq!(answer.status(), status);
+            assert_eq!(
+                format!("{answer:?}").contains("not joined"),
+                sees,
+                "{caller}: {answer:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_agent_check_answers_one_line() {
+    let writable = seen(Observed::Writable, Health::Healthy, "");
+    let context = context(Some(shared(&[("a", writable)], clock::now())));
+    let (listener, at) = listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
+    tokio::spawn(serve(listener, Protocol::Line, context));
+    for (line, expected) in [
+        ("primary a\r\n", "ready up\n"),
+        ("replica a\n", "maint\n"),
+        ("ping\n", "pong\n"),
+        ("primary g\n", "maint #send"),
+        ("\0".repeat(256).as_str(), "maint #send"),
+    ] {
+        let mut stream = TcpStream::connect(at).await.unwrap();
+        stream.write_all(line.as_bytes()).await.unwrap();
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).await.unwrap();
+        assert!(answer.starts_with(expected), "{line:?}: {answer}");
+    }
 }

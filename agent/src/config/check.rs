@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use tenure_core::limits::WEIGHT_MAX;
-use tenure_core::{Attributes, Endpoint, NodeName, ServiceName, Zone};
+use tenure_core::{Attributes, Endpoint, NodeName, Role, ServiceName, Zone};
 
 use super::file::{self, File};
-use super::{Config, ConfigError, EMBEDDED, OnStop, PledgeAddress, ServiceConfig};
+use super::{Config, ConfigError, EMBEDDED, OnStop, PledgeAddress, ProxyConfig, ServiceConfig};
 use crate::driver::{self, InstanceAt};
 
 /// Checks the values of one file, and reports the wrong ones.
@@ -47,6 +48,12 @@ pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
             None => None,
         },
         weight: checker.weight(file.weight)?,
+        strangers_may_see: file.strangers_may_see,
+        agent_check: match &file.agent_check {
+            Some(check) => Some(checker.address("agent_check.listen", &check.listen)?),
+            None => None,
+        },
+        proxies: checker.proxies(&file.proxies, &file.services)?,
         services: checker.services(&file.state_dir, file.services)?,
         cluster: file.cluster,
         state_dir: file.state_dir,
@@ -146,6 +153,43 @@ impl Checker<'_> {
             return self.wrong(key, quoted(&pledge.listen), why);
         }
         Ok(PledgeAddress { listen, advertise })
+    }
+
+    fn proxies(
+        &self,
+        proxies: &[file::Proxy],
+        services: &[file::Service],
+    ) -> Checked<Vec<ProxyConfig>> {
+        let mut taken: Vec<&String> = services.iter().map(|it| &it.endpoint).collect();
+        let mut checked = Vec::new();
+        for (at, proxy) in proxies.iter().enumerate() {
+            let key = |name: &str| format!("proxies[{at}].{name}");
+            let (listen, service) = (&proxy.listen, &proxy.service);
+            if !listen.starts_with('/') && listen.parse::<SocketAddr>().is_err() {
+                let why = "it is neither IP:PORT nor the absolute path of a Unix socket";
+                return self.wrong(&key("listen"), quoted(listen), why);
+            }
+            if taken.contains(&listen) {
+                let why = "an instance or another proxy has this address: choose another one";
+                return self.wrong(&key("listen"), quoted(listen), why);
+            }
+            taken.push(listen);
+            let at_most = |name, value: u64, most| match (1..=most).contains(&value) {
+                true => Ok(value),
+                false => self.wrong(&key(name), value, format!("it must be from 1 to {most}")),
+            };
+            let wait = at_most("wait_ms", proxy.wait_ms.unwrap_or(5_000), 600_000)?;
+            let connections = proxy.connections_max.unwrap_or(10_000);
+            checked.push(ProxyConfig {
+                listen: listen.clone(),
+                service: self.named(&key("service"), service, ServiceName::new(service))?,
+                role: proxy.role.unwrap_or(Role::Primary),
+                wait: Duration::from_millis(wait),
+                connections_max: at_most("connections_max", connections, 500_000)?,
+                hold_refusals: proxy.hold_refusals.unwrap_or(true),
+            });
+        }
+        Ok(checked)
     }
 
     fn services(

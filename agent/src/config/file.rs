@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::Deserialize;
+use tenure_core::Role;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -19,6 +20,37 @@ pub(super) struct File {
     pub(super) pledge: Option<Pledge>,
     #[serde(default)]
     pub(super) services: Vec<Service>,
+    #[serde(default)]
+    pub(super) strangers_may_see: Vec<Page>,
+    pub(super) agent_check: Option<AgentCheck>,
+    #[serde(default)]
+    pub(super) proxies: Vec<Proxy>,
+}
+
+/// A page at the agent's `listen` that shows details.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Page {
+    /// `/status`, and the reasons in the answers to checks.
+    Status,
+    Metrics,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AgentCheck {
+    pub(super) listen: String,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Proxy {
+    pub(super) listen: String,
+    pub(super) service: String,
+    pub(super) role: Option<Role>,
+    pub(super) wait_ms: Option<u64>,
+    pub(super) connections_max: Option<u64>,
+    pub(super) hold_refusals: Option<bool>,
 }
 
 #[derive(Debug, Deserialize)]

@@ -5,11 +5,13 @@ mod check;
 mod file;
 
 pub(crate) use check::instance_at;
+pub(crate) use file::Page;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use tenure_core::{Attributes, Endpoint, NodeName, ServiceName, Zone};
+use tenure_core::{Attributes, Endpoint, NodeName, Role, ServiceName, Zone};
 
 /// Why a configuration was not accepted. A retry cannot help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -83,6 +85,19 @@ pub(crate) struct PledgeAddress {
     pub(crate) advertise: Option<Endpoint>,
 }
 
+/// One local proxy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ProxyConfig {
+    /// `IP:PORT`, or else the path of a Unix socket.
+    pub(crate) listen: String,
+    pub(crate) service: ServiceName,
+    pub(crate) role: Role,
+    /// How long a new connection may wait for an instance.
+    pub(crate) wait: Duration,
+    pub(crate) connections_max: u64,
+    pub(crate) hold_refusals: bool,
+}
+
 /// One service of the node.
 #[derive(Clone, PartialEq)]
 pub(crate) struct ServiceConfig {
@@ -127,6 +142,9 @@ pub struct Config {
     pub(crate) listen: Option<SocketAddr>,
     pub(crate) pledge: Option<PledgeAddress>,
     pub(crate) services: Vec<ServiceConfig>,
+    pub(crate) strangers_may_see: Vec<Page>,
+    pub(crate) agent_check: Option<SocketAddr>,
+    pub(crate) proxies: Vec<ProxyConfig>,
 }
 
 impl Config {

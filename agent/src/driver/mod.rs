@@ -21,7 +21,7 @@ mod store;
 
 pub use error::{ConfigError, DriverError};
 pub use presence::{PresenceSender, PresenceWatch};
-pub(crate) use store::prefetch_addresses;
+pub(crate) use store::{connect, prefetch_addresses};
 
 use std::future::Future;
 use std::path::PathBuf;

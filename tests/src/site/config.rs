@@ -105,6 +105,11 @@ pub fn service(name: &str, driver: &str, endpoint: impl Display) -> String {
     format!("\n[[services]]\nname = {name:?}\ndriver = {driver:?}\nendpoint = \"{endpoint}\"\n")
 }
 
+/// A `[[proxies]]` table in an agent's file.
+pub fn proxy(listen: impl Display, service: &str, role: &str) -> String {
+    format!("\n[[proxies]]\nlisten = \"{listen}\"\nservice = {service:?}\nrole = {role:?}\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

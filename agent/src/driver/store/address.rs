@@ -67,6 +67,12 @@ impl Address {
     }
 }
 
+/// Opens a TCP connection to an instance, also while the name server is down. The error says why not.
+pub(crate) async fn connect(endpoint: &Endpoint, until: Instant) -> Result<TcpStream, String> {
+    let connected = Address::of(endpoint).connect(until).await;
+    connected.map_err(|why| why.to_string())
+}
+
 /// Why the connection failed. If this machine lacks something, that is no fault of the store.
 pub(in super::super) fn unconnected(error: &Error) -> StoreError {
     const OWN: [Errno; 5] = [

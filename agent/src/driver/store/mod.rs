@@ -16,6 +16,7 @@ mod tail_saver;
 mod tls;
 mod upkeep;
 
+pub(crate) use address::connect;
 pub(super) use address::{Address, host_and_port, unconnected};
 pub(super) use connection_limit::{ConnectionLimit, LimitAction};
 pub(super) use dns::by_address;

@@ -1,0 +1,66 @@
+//! Copies the bytes of one direction of a connection.
+
+use std::cell::RefCell;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
+use tokio::time::{Instant, Sleep, sleep_until};
+
+use super::listener::Socket;
+
+const BUFFER_BYTES: usize = 128 * 1024;
+
+thread_local! {
+    /// All connections of a thread share one buffer. It stays in the processor's cache, and an idle connection
+    /// needs none.
+    static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_BYTES]);
+}
+
+/// One direction of a connection.
+#[derive(Default)]
+pub(super) struct Flow {
+    /// The bytes that the receiver has not taken yet. The flow reads no more until they are gone.
+    unsent: Vec<u8>,
+    held: Option<Pin<Box<Sleep>>>,
+    has_ended: bool,
+}
+
+impl Flow {
+    /// Copies until the sender ends, and passes the end on. `hold` may name a time until which some bytes wait.
+    pub(super) fn poll(
+        &mut self,
+        context: &mut Context<'_>,
+        mut from: &mut dyn Socket,
+        mut to: &mut dyn Socket,
+        hold: impl Fn(&[u8]) -> Option<Instant>,
+    ) -> Poll<io::Result<()>> {
+        while !self.has_ended {
+            if let Some(held) = &mut self.held {
+                ready!(held.as_mut().poll(context));
+                self.held = None;
+            }
+            while !self.unsent.is_empty() {
+                let sent = ready!(Pin::new(&mut to).poll_write(context, &self.unsent))?;
+                self.unsent = self.unsent.split_off(sent);
+            }
+            ready!(BUFFER.with_borrow_mut(|buffer| -> Poll<io::Result<()>> {
+                let mut buffer = ReadBuf::new(buffer);
+                ready!(Pin::new(&mut from).poll_read(context, &mut buffer))?;
+                let mut bytes = buffer.filled();
+                if bytes.is_empty() {
+                    ready!(Pin::new(&mut to).poll_shutdown(context))?;
+                    self.has_ended = true;
+                } else if let Some(until) = hold(bytes) {
+                    self.held = Some(Box::pin(sleep_until(until)));
+                } else if let Poll::Ready(sent) = Pin::new(&mut to).poll_write(context, bytes)? {
+                    bytes = &bytes[sent..];
+                }
+                self.unsent.extend_from_slice(bytes);
+                Poll::Ready(Ok(()))
+            }))?;
+        }
+        Poll::Ready(Ok(()))
+    }
+}

@@ -1,0 +1,127 @@
+//! Keeps a proxy's routes up to date. Without news from the servers, the routes stay as they are.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tenure_client::Client;
+use tenure_core::{Endpoint, Filter, NodeName, RecordKind, Role, ServiceName};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::routes::{Routes, View};
+use crate::config::{Config, ProxyConfig};
+
+/// How long new connections wait for a new primary to take writes. After that they go there anyway: it may
+/// answer reads, or only its agent may be away.
+const EARLY_FOR: Duration = Duration::from_secs(2);
+/// A starting agent uses the saved routes if no server answers within this time.
+const SAVED_AFTER: Duration = Duration::from_secs(1);
+/// The pause after the servers have refused the watch.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The version of the saved routes.
+const VERSION: u32 = 1;
+
+pub(super) struct Follower {
+    service: ServiceName,
+    role: Role,
+    node: NodeName,
+    file: PathBuf,
+    publish: watch::Sender<Routes>,
+}
+
+impl Follower {
+    pub(super) fn new(
+        config: &Config,
+        proxy: &ProxyConfig,
+        publish: watch::Sender<Routes>,
+    ) -> Self {
+        let name = format!("{}.{}.json", proxy.service, proxy.role);
+        Self {
+            service: proxy.service.clone(),
+            role: proxy.role,
+            node: config.node.clone(),
+            file: config.state_dir.join("proxies").join(name),
+            publish,
+        }
+    }
+
+    /// Runs until its future is dropped.
+    pub(super) async fn run(self, client: Client) {
+        tokio::join!(self.follow(&client), self.keep_saved());
+    }
+
+    async fn follow(&self, client: &Client) {
+        let mut filter = Filter {
+            kinds: [
+                RecordKind::Service,
+                RecordKind::Assignment,
+                RecordKind::Instance,
+            ]
+            .into(),
+            services: [self.service.clone()].into(),
+        };
+        if self.role != Role::Primary {
+            filter.kinds.extend([RecordKind::Node, RecordKind::Pin]);
+        }
+        let (service, mut mirror) = (&self.service, client.mirror(&filter));
+        let (mut routes, mut early_until) = (Routes::default(), Instant::now());
+        loop {
+            let news = tokio::select! {
+                records = mirror.next() => records.map(|records| View { records, service }.routes(self.role, &self.node)),
+                () = sleep_until(early_until), if routes.is_early => Ok(Routes { is_early: false, ..routes.clone() }),
+            };
+            match news {
+                Ok(news) if news.epoch == routes.epoch => {
+                    routes = Routes {
+                        is_early: news.is_early && routes.is_early,
+                        ..news
+                    };
+                }
+                Ok(news) => (routes, early_until) = (news, Instant::now() + EARLY_FOR),
+                Err(why) => {
+                    tracing::warn!(%service, %why, "a proxy cannot watch its service");
+                    sleep(RETRY_AFTER).await;
+                    mirror = client.mirror(&filter);
+                    continue;
+                }
+            }
+            // Each change wakes every connection.
+            if *self.publish.borrow() != routes {
+                self.publish.send_replace(routes.clone());
+            }
+        }
+    }
+
+    /// Saves the routes. Otherwise an agent that restarts while all servers are away would cut its clients off.
+    /// An outdated route is safe, because a former primary is fenced.
+    async fn keep_saved(&self) {
+        let mut routes = self.publish.subscribe();
+        if tokio::time::timeout(SAVED_AFTER, routes.changed())
+            .await
+            .is_err()
+        {
+            let bytes = tokio::fs::read(&self.file).await.unwrap_or_default();
+            match serde_json::from_slice(&bytes) {
+                Ok((VERSION, groups)) if *routes.borrow() == Routes::default() => {
+                    self.publish.send_replace(Routes::to(groups));
+                }
+                Ok(_) | Err(_) => {
+                    tracing::warn!(service = %self.service, "a proxy knows no instance yet")
+                }
+            }
+        }
+        loop {
+            let (file, groups) = (self.file.clone(), routes.borrow_and_update().groups.clone());
+            if let Ok(Err(why)) = tokio::task::spawn_blocking(move || save(&file, &groups)).await {
+                tracing::warn!(%why, "cannot save the routes of a proxy");
+            }
+            let _never_closed = routes.changed().await;
+        }
+    }
+}
+
+/// The file is only a hint, so it needs no sync. The reader ignores a damaged one.
+fn save(file: &Path, groups: &[Vec<Endpoint>]) -> std::io::Result<()> {
+    crate::create_private_folder(file.parent().unwrap_or(file))?;
+    std::fs::write(file, serde_json::to_vec(&(VERSION, groups))?)
+}

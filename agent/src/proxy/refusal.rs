@@ -1,0 +1,37 @@
+//! Holds back a fenced primary's refusal of a write.
+//!
+//! The fence comes some milliseconds before the proxy learns that the role has moved. Most clients hand a refusal
+//! to the application, but connect again after a reset. So the refusal waits for that news. The proxy changes no
+//! byte, so data that only look like a refusal are merely late.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tenure_core::Epoch;
+use tokio::time::Instant;
+
+/// The default budget of a switchover.
+const HELD_FOR: Duration = Duration::from_secs(1);
+/// A primary that keeps refusing must not become slow too. So an epoch has one hold in this time.
+const ONCE_IN: Duration = Duration::from_secs(60);
+
+/// Whether an answer begins with a refusal of Redis, or with error 1290 of MariaDB or MySQL.
+pub(super) fn is_refusal(answer: &[u8]) -> bool {
+    answer.starts_with(b"-READONLY ")
+        || answer.starts_with(b"-NOREPLICAS ")
+        || answer.get(3..13) == Some(b"\x01\xff\x0a\x05#HY000")
+}
+
+/// The epoch and the start of the latest hold. All connections of a proxy share it.
+#[derive(Default)]
+pub(super) struct Hold(Mutex<Option<(Epoch, Instant)>>);
+
+impl Hold {
+    /// Until when a refusal waits that arrives now. None if it passes at once.
+    pub(super) fn until(&self, epoch: Epoch, now: Instant) -> Option<Instant> {
+        let mut latest = crate::lock(&self.0);
+        latest.take_if(|(of, began)| *of != epoch || now >= *began + ONCE_IN);
+        let (_, began) = *latest.get_or_insert((epoch, now));
+        Some(began + HELD_FOR).filter(|until| now < *until)
+    }
+}

@@ -1,0 +1,154 @@
+//! Derives from a service's records where a proxy's connections go.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tenure_core::{
+    Assignment, Endpoint, Epoch, Instance, Key, Lifecycle, LossPolicy, Node, NodeName, PinKind,
+    Policy, Record, Role, ServiceName,
+};
+
+/// Where a proxy's connections go.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Routes {
+    /// The targets of new connections, nearest group first. The targets of a group take turns.
+    pub(super) groups: Vec<Vec<Endpoint>>,
+    /// Open connections to these instances stay. The proxy resets all others.
+    pub(super) kept: BTreeSet<Endpoint>,
+    /// The primary's epoch, for a proxy to the primary.
+    pub(super) epoch: Option<Epoch>,
+    /// The primary may still refuse writes, so new connections wait.
+    pub(super) is_early: bool,
+}
+
+impl Routes {
+    /// Routes to these targets alone.
+    pub(super) fn to(groups: Vec<Vec<Endpoint>>) -> Self {
+        Self {
+            kept: groups.iter().flatten().cloned().collect(),
+            groups,
+            ..Self::default()
+        }
+    }
+
+    /// The targets in the order in which the connection with this number tries them.
+    pub(super) fn targets(&self, number: usize) -> impl Iterator<Item = &Endpoint> {
+        let groups = self.groups.iter().filter(|_| !self.is_early);
+        groups.flat_map(move |group| {
+            let (later, first) = group.split_at(number % group.len().max(1));
+            first.iter().chain(later)
+        })
+    }
+}
+
+/// The records of one service and of the nodes.
+pub(super) struct View<'a> {
+    pub(super) records: &'a BTreeMap<Key, Record>,
+    pub(super) service: &'a ServiceName,
+}
+
+impl View<'_> {
+    /// The routes of a proxy on the node `own`.
+    pub(super) fn routes(&self, role: Role, own: &NodeName) -> Routes {
+        match role {
+            Role::Primary => self.to_primary().unwrap_or_default(),
+            Role::Replica | Role::Peer => self.to_nearest(role, own),
+        }
+    }
+
+    fn to_primary(&self) -> Option<Routes> {
+        let assignment = self.assignment()?;
+        let (member, epoch) = (assignment.primary?, assignment.epoch);
+        let primary = self.instances().find(|it| it.node == member.node)?;
+        let confirmed = primary.report.role == Some((Role::Primary, epoch));
+        let follows = |it: &&Instance| it.report.role == Some((Role::Replica, epoch));
+        let replicas = self.instances().filter(follows).count();
+        Some(Routes {
+            epoch: Some(epoch),
+            is_early: !confirmed || replicas < self.replicas_needed(),
+            ..Routes::to(vec![vec![primary.endpoint.clone()]])
+        })
+    }
+
+    /// How many replicas must follow before the primary takes writes.
+    fn replicas_needed(&self) -> usize {
+        if let Some(Record::Service(service)) =
+            self.records.get(&Key::Service(self.service.clone()))
+            && let Policy::Primary(policy) = service.policy
+            && policy.loss == LossPolicy::Never
+        {
+            return policy.write_acks as usize;
+        }
+        0
+    }
+
+    fn to_nearest(&self, role: Role, own: &NodeName) -> Routes {
+        let assignment = self.assignment().filter(|_| role == Role::Replica);
+        let primary = assignment.and_then(|it| Some(it.primary?.node));
+        let mut nodes = self.records.values().filter_map(node_of);
+        let zone = nodes
+            .find(|it| it.name == *own && it.is_present())
+            .and_then(|it| it.zone.as_ref());
+        let mut routes = Routes::to(vec![Vec::new(); 4]);
+        for instance in self.instances() {
+            let Some(node) = self
+                .records
+                .get(&Key::Node(instance.node))
+                .and_then(node_of)
+            else {
+                continue;
+            };
+            let serves = instance.report.health.serves()
+                && instance.reported_in == node.incarnation
+                && assignment.is_none_or(|it| it.in_sync.contains(&node.id));
+            let is_primary = primary == Some(node.id);
+            if serves || is_primary {
+                routes.kept.insert(instance.endpoint.clone());
+            }
+            let group = match serves && self.takes_load(node) {
+                // Reads must go on when no replica is left.
+                _ if is_primary => 3,
+                false => continue,
+                true if node.name == *own => 0,
+                true if zone.is_some() && node.zone.as_ref() == zone => 1,
+                true => 2,
+            };
+            routes.groups[group].push(instance.endpoint.clone());
+        }
+        routes.groups.retain(|group| !group.is_empty());
+        if routes.groups.is_empty() {
+            // A reset would gain nothing, and perhaps only the agents have failed.
+            routes.kept = self.instances().map(|it| it.endpoint.clone()).collect();
+        }
+        routes
+    }
+
+    fn takes_load(&self, node: &Node) -> bool {
+        let pin = self.records.get(&Key::Pin(node.id));
+        let is_down = matches!(pin, Some(Record::Pin(pin)) if pin.kind == PinKind::Down);
+        node.lifecycle == Lifecycle::Active && node.weight > 0 && !is_down
+    }
+
+    fn assignment(&self) -> Option<&Assignment> {
+        let key = Key::Assignment(self.service.clone());
+        let Record::Assignment(assignment) = self.records.get(&key)? else {
+            return None;
+        };
+        Some(assignment)
+    }
+
+    fn instances(&self) -> impl Iterator<Item = &Instance> {
+        self.records.values().filter_map(|record| {
+            let Record::Instance(instance) = record else {
+                return None;
+            };
+            Some(&**instance)
+        })
+    }
+}
+
+fn node_of(record: &Record) -> Option<&Node> {
+    let Record::Node(node) = record else {
+        return None;
+    };
+    Some(node)
+}

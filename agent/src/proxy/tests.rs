@@ -1,0 +1,226 @@
+//! A proxy with routes that the test sets, and the routes of some records.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use tenure_core::{
+    Attributes, Endpoint, Epoch, Health, Incarnation, Instance, Lifecycle, Node, NodeId, NodeName,
+    Note, Record, Report, Revision, Role, ServiceName, Zone,
+};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{Instant, timeout};
+
+use super::*;
+use crate::config::ProxyConfig;
+
+const BOUND: Duration = Duration::from_secs(30);
+
+struct Rig {
+    address: SocketAddr,
+    routes: watch::Sender<Routes>,
+    counters: Arc<Counters>,
+}
+
+impl Rig {
+    /// A proxy for two connections.
+    fn start(wait: Duration, targets: &[&Endpoint]) -> Self {
+        let config = ProxyConfig {
+            listen: "127.0.0.1:0".to_owned(),
+            service: ServiceName::new("a").unwrap(),
+            role: Role::Primary,
+            wait,
+            connections_max: 2,
+            hold_refusals: true,
+        };
+        let listener = Listener::bind(&config.listen).unwrap();
+        let Listener::Tcp(tcp) = &listener else {
+            panic!("not TCP")
+        };
+        let rig = Self {
+            address: tcp.local_addr().unwrap(),
+            routes: watch::Sender::default(),
+            counters: Counters::new(&config),
+        };
+        rig.route(targets);
+        tokio::spawn(
+            Proxy::new(config, rig.routes.subscribe(), rig.counters.clone()).serve(listener),
+        );
+        rig
+    }
+
+    fn route(&self, targets: &[&Endpoint]) {
+        let routes = Routes::to(targets.iter().map(|&it| vec![it.clone()]).collect());
+        self.routes.send_replace(Routes {
+            epoch: Some(Epoch(1)),
+            ..routes
+        });
+    }
+
+    /// Connects without a yield, so that the proxy cannot reset the connection before this returns.
+    fn client(&self) -> TcpStream {
+        let stream = std::net::TcpStream::connect(self.address).unwrap();
+        stream.set_nonblocking(true).unwrap();
+        TcpStream::from_std(stream).unwrap()
+    }
+}
+
+/// An instance that greets with its number, and then echoes.
+async fn instance(number: u8) -> Endpoint {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = Endpoint::new(&listener.local_addr().unwrap().to_string()).unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                let (mut from, mut to) = stream.split();
+                to.write_u8(number).await?;
+                tokio::io::copy(&mut from, &mut to).await
+            });
+        }
+    });
+    endpoint
+}
+
+async fn next(client: &mut TcpStream) -> Result<u8, ErrorKind> {
+    timeout(BOUND, client.read_u8())
+        .await
+        .unwrap()
+        .map_err(|why| why.kind())
+}
+
+#[tokio::test]
+async fn a_move_resets_old_connections_and_new_ones_wait() {
+    let rig = Rig::start(BOUND, &[&instance(1).await]);
+    let mut old = rig.client();
+    assert_eq!(next(&mut old).await, Ok(1));
+    rig.route(&[]);
+    assert_eq!(next(&mut old).await, Err(ErrorKind::ConnectionReset));
+    let (mut new, _second, mut third) = (rig.client(), rig.client(), rig.client());
+    assert_eq!(next(&mut third).await, Err(ErrorKind::ConnectionReset));
+    rig.route(&[&Endpoint::new("127.0.0.1:1").unwrap(), &instance(2).await]);
+    assert_eq!(next(&mut new).await, Ok(2));
+    let Counters {
+        cut,
+        refused,
+        connections,
+        ..
+    } = &*rig.counters;
+    assert_eq!(
+        [cut, refused, connections].map(|it| it.load(Relaxed)),
+        [1, 1, 2]
+    );
+}
+
+#[tokio::test]
+async fn the_wait_for_an_instance_is_bounded() {
+    let rig = Rig::start(Duration::from_millis(10), &[]);
+    assert_eq!(
+        next(&mut rig.client()).await,
+        Err(ErrorKind::ConnectionReset)
+    );
+    assert_eq!(rig.counters.timed_out.load(Relaxed), 1);
+}
+
+#[tokio::test]
+async fn bytes_pass_unchanged_beside_a_client_that_never_reads() {
+    let rig = Rig::start(BOUND, &[&instance(1).await]);
+    let mut deaf = rig.client();
+    tokio::spawn(async move { tokio::io::copy(&mut tokio::io::repeat(7), &mut deaf).await });
+    let mut client = rig.client();
+    assert_eq!(next(&mut client).await, Ok(1));
+    // The start looks like a refusal. The role does not move, so it must arrive too.
+    let mut sent = b"-READONLY ".to_vec();
+    sent.extend(Vec::from_iter(0..251_u8).repeat(100_000));
+    let ((mut from, mut to), mut echoed) = (client.split(), Vec::new());
+    let send = async {
+        to.write_all(&sent).await?;
+        to.shutdown().await
+    };
+    let both = async { tokio::try_join!(send, from.read_to_end(&mut echoed)) };
+    timeout(BOUND, both).await.unwrap().unwrap();
+    assert!(sent == echoed);
+}
+
+#[test]
+fn a_primary_that_keeps_refusing_is_held_once() {
+    let (hold, start) = (refusal::Hold::default(), Instant::now());
+    let at = |ms| start + Duration::from_millis(ms);
+    for (epoch, now, until) in [
+        (1, 0, Some(1_000)),
+        (1, 900, Some(1_000)),
+        (1, 1_000, None),
+        (2, 2_000, Some(3_000)),
+        (2, 62_000, Some(63_000)),
+    ] {
+        assert_eq!(hold.until(Epoch(epoch), at(now)), until.map(at), "{now}");
+    }
+}
+
+#[tokio::test]
+async fn only_an_abandoned_socket_is_replaced() {
+    let folder = tempfile::tempdir().unwrap();
+    let [used, file, left] =
+        ["used", "file", "left"].map(|it| format!("{}/{it}", folder.path().display()));
+    let _first = Listener::bind(&used).unwrap();
+    std::fs::write(&file, "data").unwrap();
+    let (kind, mode) = (rustix::fs::FileType::Socket, rustix::fs::Mode::RWXU);
+    rustix::fs::mknodat(rustix::fs::CWD, &left, kind, mode, 0).unwrap();
+    assert_eq!(
+        [used, file, left].map(|it| Listener::bind(&it).is_ok()),
+        [false, false, true]
+    );
+}
+
+#[test]
+fn the_nearest_healthy_peers_come_first_and_take_turns() {
+    let service = &ServiceName::new("a").unwrap();
+    let mut records = BTreeMap::new();
+    for (id, zone, health, lifecycle) in [
+        (1, "far", Health::Healthy, Lifecycle::Active),
+        (2, "near", Health::Healthy, Lifecycle::Active),
+        (3, "near", Health::Degraded, Lifecycle::Active),
+        (4, "near", Health::Healthy, Lifecycle::Active),
+        (5, "near", Health::Failing, Lifecycle::Active),
+        (6, "near", Health::Healthy, Lifecycle::Draining),
+    ] {
+        let node = Record::Node(Arc::new(Node {
+            id: NodeId(id),
+            name: NodeName::new(&format!("n{id}")).unwrap(),
+            zone: Zone::new(zone).ok(),
+            labels: Attributes::default(),
+            weight: 100,
+            incarnation: Incarnation(1),
+            lifecycle,
+            reason: Note::default(),
+            created: Revision(1),
+            modified: Revision(1),
+        }));
+        let instance = Record::Instance(Arc::new(Instance {
+            service: service.clone(),
+            node: NodeId(id),
+            endpoint: Endpoint::new(&format!("h:{id}")).unwrap(),
+            preference: 100,
+            report: Report {
+                health,
+                ..Report::default()
+            },
+            reported_in: Incarnation(1),
+            created: Revision(1),
+            modified: Revision(1),
+        }));
+        records.extend([node, instance].map(|it| (it.key(), it)));
+    }
+    let view = routes::View {
+        records: &records,
+        service,
+    };
+    let routes = view.routes(Role::Peer, &NodeName::new("n4").unwrap());
+    let order = |number| Vec::from_iter(routes.targets(number).map(Endpoint::as_str));
+    assert_eq!(order(0), ["h:4", "h:2", "h:3", "h:1"]);
+    assert_eq!(order(1), ["h:4", "h:3", "h:2", "h:1"]);
+    let kept = Vec::from_iter(routes.kept.iter().map(Endpoint::as_str));
+    assert_eq!(kept, ["h:1", "h:2", "h:3", "h:4", "h:6"]);
+}
