@@ -38,6 +38,28 @@ impl Bench {
     }
 }
 
+/// The local proxy beside HAProxy.
+#[derive(Debug, Args)]
+#[command(disable_help_flag = true)]
+pub struct BenchProxy {
+    /// Passed on to the bench, for instance `--rounds 5` or `--help`.
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    arguments: Vec<String>,
+}
+
+impl BenchProxy {
+    /// Builds `tenure` and the bench for release and runs the bench. Installs the programs of the tests, if permitted.
+    ///
+    /// # Errors
+    /// When a program is missing, something does not build, or the bench fails.
+    pub fn run(&self) -> Result<(), Failure> {
+        if !asks_for_help(&self.arguments) {
+            tools::ensure(Need::Tests)?;
+        }
+        run(&commands("proxy", &self.arguments))
+    }
+}
+
 /// Failover of a store under Tenure, and of Redis under Sentinel.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]

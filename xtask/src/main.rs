@@ -39,6 +39,8 @@ enum Chore {
     Copies(long::Copies),
     /// Tenure beside etcd; every argument is passed on to the bench.
     Bench(benches::Bench),
+    /// The local proxy beside a direct connection and HAProxy; every argument is passed on to the bench.
+    BenchProxy(benches::BenchProxy),
     /// Failover of Redis (beside Sentinel) or of MariaDB; every argument is passed on to the bench.
     BenchFailover(benches::BenchFailover),
     /// Random faults in the model world: more seeds than the gate tries, or one of them again.
@@ -78,6 +80,7 @@ fn run(chore: Chore) -> Result<(), Failure> {
         Chore::Trials(trials) => trials.run(),
         Chore::Copies(copies) => copies.run(),
         Chore::Bench(bench) => bench.run(),
+        Chore::BenchProxy(bench) => bench.run(),
         Chore::BenchFailover(bench) => bench.run(),
         Chore::Simulate(simulate) => simulate.run(),
         Chore::Coverage(coverage) => coverage.run(),

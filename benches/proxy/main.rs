@@ -1,0 +1,108 @@
+//! Measures the local proxy beside a direct connection and HAProxy, and a plain client through failovers.
+
+mod failovers;
+mod speed;
+
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Parser;
+use tenure_benches::group::Group;
+use tenure_benches::run::bounded;
+use testkit::failover::network::Host;
+use testkit::redis::{PROGRAM, Redis, link};
+use testkit::site::launcher::Launcher;
+use testkit::site::processes::Site;
+use testkit::site::{NODES, SERVERS, config};
+use testkit::store::Store as _;
+use testkit::wait::Wait;
+use testkit::{Error, tools};
+
+const WAIT: Wait = Wait::seconds(60);
+
+/// Measure the local proxy with Redis.
+#[derive(Parser)]
+struct Options {
+    /// The program to measure
+    #[arg(long, env = "TENURE_PROGRAM", default_value = "target/release/tenure")]
+    tenure: PathBuf,
+    /// Turns of each path in each case; 0 leaves the speed out
+    #[arg(long, default_value_t = 5)]
+    turns: usize,
+    /// Requests of one turn with one client; the other cases scale with it
+    #[arg(long, default_value_t = 20_000)]
+    requests: u32,
+    /// Failovers of each kind
+    #[arg(long, default_value_t = 20)]
+    rounds: usize,
+    /// Time limit in seconds
+    #[arg(long, default_value_t = 1_800)]
+    limit_s: u64,
+}
+
+fn main() -> ExitCode {
+    let options = Options::parse();
+    match bounded(Duration::from_secs(options.limit_s), bench(&options)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            let _closed = writeln!(std::io::stderr(), "proxy: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn bench(options: &Options) -> Result<(), Error> {
+    let data = tempfile::tempdir().map_err(Error::failed("making a folder"))?;
+    let group = Group::begin(data.path()).map_err(Error::file("watch over", data.path()))?;
+    let launcher = Launcher::new(data.path(), Some(group.id()));
+    let (tenure, host, hosts) = (&options.tenure, &Host::LOOPBACK, [Host::LOOPBACK; NODES]);
+    let stores = Redis::start_on(&launcher, PROGRAM.as_ref(), &hosts, Redis::SERVICE, "").await?;
+    let (_servers, apis) = launcher.servers(tenure, &[Host::LOOPBACK; SERVERS])?;
+    let mut site = Site::start(&launcher, tenure, &apis, &hosts, vec![stores], WAIT).await?;
+    let primary = site.replicating().await?;
+    let direct = site.store(primary).address();
+
+    let (local, other) = (host.free_address()?, host.free_address()?);
+    let table = config::proxy(local, Redis::SERVICE, "primary");
+    let agent = launcher.agent(tenure, host, NODES + 1, &apis, &table)?;
+    let single = host.free_address()?;
+    let program = tools::find("haproxy").unwrap_or_else(|| "haproxy".into());
+    let haproxy = |name, global, address| {
+        let text = format!(
+            "global\n maxconn 400\n {global}\nlisten redis\n mode tcp\n timeout connect 1s\n timeout client 1h\n \
+             timeout server 1h\n bind {address}\n server primary {direct}\n"
+        );
+        launcher.start(host, name, &program, &["-f"], &text)
+    };
+    let usual = haproxy("haproxy.cfg", "", other)?;
+    let tuned = haproxy("haproxy-1.cfg", "nbthread 1", single)?;
+    let paths = [
+        ("direct", direct, None),
+        ("Tenure", local, agent.pid()),
+        ("HAProxy", other, usual.pid()),
+        ("HAProxy, 1 thread", single, tuned.pid()),
+    ];
+    for (name, address, _) in paths {
+        let ping = async || {
+            link::ask::<String>(address, &["PING"])
+                .await
+                .map_err(|why| why.to_string())
+        };
+        WAIT.until(name, ping).await?;
+    }
+    let speed = speed::measure(&paths, options.turns, options.requests).await?;
+    let _closed = writeln!(
+        std::io::stdout(),
+        "GET by redis-benchmark, medians of {} turns\n{speed}",
+        options.turns
+    );
+    let failovers = failovers::measure(&mut site, local, options.rounds).await?;
+    let _closed = writeln!(
+        std::io::stdout(),
+        "SET and WAIT 1 through the proxy, {} rounds\n{failovers}",
+        options.rounds
+    );
+    site.stop().await
+}

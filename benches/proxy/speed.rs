@@ -1,0 +1,83 @@
+//! Throughput, latency and processor time. The paths take turns, so that noise hits all alike.
+
+use std::net::SocketAddr;
+
+use tenure_benches::summary::{median, readable, table};
+use testkit::Error;
+use testkit::redis::link;
+
+/// A way to Redis: its name, its address, and the process of its proxy.
+type Path = (&'static str, SocketAddr, Option<u32>);
+
+/// The name, the arguments of `redis-benchmark`, and the requests in percent of `--requests`.
+const CASES: [(&str, &str, u32); 5] = [
+    ("1 client", "-c 1 GET small", 100),
+    ("50 clients", "-c 50 GET small", 400),
+    (
+        "50 clients, pipelines of 16",
+        "-c 50 -P 16 GET small",
+        2_400,
+    ),
+    ("8 clients, 100 kB", "-c 8 GET large", 25),
+    ("a connection for each", "-c 8 -k 0 GET small", 5),
+];
+
+pub async fn measure(paths: &[Path], turns: usize, requests: u32) -> Result<String, Error> {
+    let set = ["MSET", "small", "value", "large", &"x".repeat(100_000)];
+    link::ask::<()>(paths[0].1, &set)
+        .await
+        .map_err(Error::failed("MSET"))?;
+    let mut rows = Vec::new();
+    for (case, arguments, percent) in CASES {
+        let mut seen = vec![Vec::new(); paths.len()];
+        for _ in 0..turns {
+            for (path, seen) in paths.iter().zip(&mut seen) {
+                seen.push(turn(path, arguments, requests.div_ceil(100) * percent).await?);
+            }
+        }
+        for ((name, ..), seen) in paths.iter().zip(seen).filter(|_| turns > 0) {
+            let column = |at: usize| median(&Vec::from_iter(seen.iter().map(|it| it[at])));
+            let mut row = vec![format!("{case}: {name}")];
+            row.extend((0..4).filter_map(column).map(readable));
+            rows.push(row);
+        }
+    }
+    let head = [
+        "",
+        "requests/s",
+        "mean µs",
+        "p99 µs",
+        "proxy's CPU µs/request",
+    ];
+    Ok(table(&head.map(str::to_owned), &rows))
+}
+
+async fn turn((_, address, pid): &Path, arguments: &str, requests: u32) -> Result<[f64; 4], Error> {
+    let line = format!("--csv -p {} -n {requests} {arguments}", address.port());
+    let mut command = tokio::process::Command::new("redis-benchmark");
+    command.args(line.split(' ')).kill_on_drop(true);
+    let before = pid.map_or(0.0, processor_us);
+    let output = command
+        .output()
+        .await
+        .map_err(Error::failed("redis-benchmark"))?;
+    let used = pid.map_or(0.0, processor_us) - before;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let figures: Vec<f64> = text.split('"').filter_map(|it| it.parse().ok()).collect();
+    let [rate, mean, _min, _p50, _p95, p99, _max] = figures[..] else {
+        return Err(Error::failed("redis-benchmark")(format!("{output:?}")));
+    };
+    Ok([rate, mean * 1e3, p99 * 1e3, used / f64::from(requests)])
+}
+
+/// The processor time of all threads of a process.
+fn processor_us(pid: u32) -> f64 {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
+        .into_iter()
+        .flatten();
+    let times = threads.filter_map(|thread| {
+        let text = std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
+        text.split(' ').next()?.parse::<f64>().ok()
+    });
+    times.sum::<f64>() / 1e3
+}
