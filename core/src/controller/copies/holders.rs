@@ -8,7 +8,7 @@ use crate::controller::{
     effects::{CopiesProposal, Effects, Proposal},
 };
 use crate::copies::{CopiesCommand, Ledger, Store, repair::NodeView};
-use crate::{Command, Lifecycle, NodeId, Presence, ServiceName};
+use crate::{Command, Health, Lifecycle, NodeId, Presence, ServiceName};
 use std::collections::BTreeMap;
 
 impl CopiesState {
@@ -113,11 +113,13 @@ fn change_of(
 }
 
 /// Whether a holder has been silent for its lease. Silence counts only while this leader has a quorum
-/// and hears a majority of the servers. A node that never reported anything, such as one without an
-/// agent, is left alone.
+/// and hears a majority of the servers. A node without an agent is left alone.
 fn is_silent(ctx: Context<'_>, cluster: &Cluster, service: &ServiceName, node: NodeId) -> bool {
     let known = cluster.members.get(node);
     let instance = ctx.state.instance(service, node);
-    let has_agent = known.is_some() || instance.is_some_and(|it| it.reported_in.0 > 0);
+    // An agent reports a role for a healthy holder. An operator reports none.
+    let by_agent =
+        instance.filter(|it| it.report.role.is_some() || it.report.health != Health::Healthy);
+    let has_agent = known.is_some() || by_agent.is_some_and(|it| it.reported_in.0 > 0);
     has_agent && cluster.lease.may_judge(ctx) && cluster.lease.is_overdue(ctx, node, known)
 }
