@@ -94,6 +94,7 @@ pub struct Config {
     pub(crate) cluster: String,
     pub(crate) server: ServerId,
     pub(crate) data_dir: PathBuf,
+    pub(crate) page_hosts: Vec<String>,
     pub(crate) raft: Address,
     pub(crate) api: Address,
     pub(crate) servers: Vec<Peer>,
@@ -145,6 +146,16 @@ impl Config {
     #[must_use]
     pub fn cluster(&self) -> &str {
         &self.cluster
+    }
+
+    /// The host names under which the server serves the page: its own ones, and the key `page_hosts`.
+    #[must_use]
+    pub fn page_hosts(&self) -> Vec<String> {
+        let listed = self.servers.iter().map(|server| &server.api);
+        let addresses = listed.chain(&self.api.advertise);
+        let own = addresses.filter_map(|it| Some(it.rsplit_once(':')?.0.to_owned()));
+        let own = own.chain([format!("{}.tenure", self.cluster)]);
+        own.chain(self.page_hosts.iter().cloned()).collect()
     }
 
     /// Where the data is kept.

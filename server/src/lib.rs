@@ -20,6 +20,7 @@ mod session;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+pub use api::http::{Visitor, Web};
 pub use config::{Config, ConfigError};
 pub use consensus::{Consensus, GroupStatus, PeerStatus, ServerRole};
 pub use error::{MembershipError, Peer, ProposeError, ReadError};

@@ -1,6 +1,7 @@
 //! One server: start, serve, and stop in order.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -15,7 +16,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::api;
+use crate::api::{self, http::Web};
 use crate::config::Config;
 use crate::consensus::Consensus;
 use crate::error::Peer;
@@ -88,10 +89,18 @@ impl Server {
     /// # Errors
     /// [`StartError`] says what is wrong and what to do. The server does not run then.
     pub fn start(config: Config) -> BoxFuture<'static, Result<Running, StartError>> {
-        Box::pin(Server::run(config))
+        Box::pin(Server::run(config, None))
     }
 
-    async fn run(config: Config) -> Result<Running, StartError> {
+    /// As [`Server::start`]. `web` answers the HTTP requests that the server does not know.
+    pub fn start_with(
+        config: Config,
+        web: Arc<dyn Web>,
+    ) -> BoxFuture<'static, Result<Running, StartError>> {
+        Box::pin(Server::run(config, Some(web)))
+    }
+
+    async fn run(config: Config, web: Option<Arc<dyn Web>>) -> Result<Running, StartError> {
         let opened = open(&config).await?;
         let raft_listener = listen("raft", config.raft.listen).await?;
         let api_listener = listen("api", config.api.listen).await?;
@@ -108,7 +117,8 @@ impl Server {
         let parts = raft_threads.handle().spawn(parts).await;
         let parts = parts.unwrap_or_else(|error| Err(StartError::Consensus(error.to_string())))?;
         let stop_api = CancellationToken::new();
-        let api = start_api(&parts, api_listener, stop_api.clone(), &api_threads).await?;
+        let web = web.map(|web| (web, addresses.api));
+        let api = start_api(&parts, web, api_listener, stop_api.clone(), &api_threads).await?;
         tracing::info!(
             server = id,
             cluster = config.cluster,
@@ -133,6 +143,7 @@ impl Server {
 /// Serves the API on its own threads. Tasks that its handlers start run there too.
 async fn start_api(
     parts: &Parts,
+    web: api::http::Mounted,
     listener: Listener,
     stop: CancellationToken,
     threads: &Threads,
@@ -140,7 +151,7 @@ async fn start_api(
     let consensus = parts.consensus.clone();
     let (control, hub) = (parts.control.clone(), parts.hub.clone());
     let handle = threads.handle();
-    let routes = handle.spawn(async move { api::routes(consensus, control, hub).await });
+    let routes = handle.spawn(async move { api::routes(consensus, control, hub, web).await });
     let routes = routes
         .await
         .map_err(|error| StartError::Consensus(error.to_string()))?

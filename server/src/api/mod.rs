@@ -5,6 +5,7 @@ mod admin;
 mod command;
 mod copies;
 mod discovery;
+pub(crate) mod http;
 mod parse;
 mod portion;
 mod read;
@@ -33,6 +34,7 @@ pub async fn routes(
     consensus: Consensus,
     control: Control,
     hub: Arc<HeartbeatHub>,
+    web: http::Mounted,
 ) -> Result<Routes, tonic_reflection::server::Error> {
     let reads = Reads::start(consensus.clone());
     let discovery = discovery::Service::new(consensus.clone(), reads.clone());
@@ -43,7 +45,7 @@ pub async fn routes(
         hub.clone(),
     );
     let session = session::Service::new(consensus.clone(), hub);
-    let admin = admin::Service::new(consensus, control, reads);
+    let admin = admin::Service::new(consensus.clone(), control, reads.clone());
     let (health, health_service) = tonic_health::server::health_reporter();
     health
         .set_serving::<DiscoveryServer<discovery::Service>>()
@@ -57,12 +59,12 @@ pub async fn routes(
         .register_encoded_file_descriptor_set(DESCRIPTORS)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1()?;
-    Ok(
+    let grpc =
         Routes::new(DiscoveryServer::new(discovery).max_decoding_message_size(REQUEST_BYTES_MAX))
             .add_service(AdminServer::new(admin).max_decoding_message_size(REQUEST_BYTES_MAX))
             .add_service(CopiesServer::new(copies).max_decoding_message_size(REQUEST_BYTES_MAX))
             .add_service(SessionServer::new(session).max_decoding_message_size(REQUEST_BYTES_MAX))
             .add_service(health_service)
-            .add_service(reflection),
-    )
+            .add_service(reflection);
+    Ok(http::beside(grpc, consensus, reads, web))
 }

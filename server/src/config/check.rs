@@ -40,6 +40,14 @@ pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
     let checker = Checker { path };
     checker.identity(&file)?;
     checker.servers(&file)?;
+    if let Some(host) = file
+        .page_hosts
+        .iter()
+        .find(|it| it.contains([':', '/', '*']))
+    {
+        let why = "a whole host name is needed, without a scheme or a port";
+        return checker.wrong("page_hosts", format!("{host:?}"), why);
+    }
     let own = file.servers.iter().find(|server| server.id == file.server);
     let raft = checker.address("raft", &file.raft, own.map(|own| own.raft.as_str()))?;
     let api = checker.address("api", &file.api, own.map(|own| own.api.as_str()))?;
@@ -61,6 +69,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
         cluster: file.cluster,
         server: ServerId(file.server),
         data_dir: file.data_dir,
+        page_hosts: file.page_hosts,
         raft,
         api,
         servers: servers.collect(),

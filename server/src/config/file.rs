@@ -12,6 +12,8 @@ pub(super) struct File {
     pub(super) data_dir: PathBuf,
     #[serde(default)]
     pub(super) join: bool,
+    #[serde(default)]
+    pub(super) page_hosts: Vec<String>,
     pub(super) raft: Address,
     pub(super) api: Address,
     #[serde(default)]

@@ -1,0 +1,89 @@
+//! Plain HTTP on the API port: the checks of load balancers, and a place for the page and the JSON API.
+
+use super::read::Reads;
+use crate::consensus::Consensus;
+use axum::{
+    Router,
+    body::Body,
+    extract::Request,
+    http::{HeaderMap, StatusCode, Version, header},
+    middleware::{Next, from_fn},
+    response::{IntoResponse, Response},
+    routing::get,
+};
+use futures::{StreamExt, future::BoxFuture};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+use tonic::{Status, service::Routes};
+
+/// A server is ready while a quorum has confirmed its state within this time. Several elections fit in.
+const READY_AGE: Duration = Duration::from_secs(3);
+
+/// Answers the HTTP requests that the server does not know. The program `tenure` serves its page and `/v1` so.
+pub trait Web: Send + Sync {
+    /// Answers one request. The future runs on the threads of the API, so it must leave long work to others.
+    fn answer(&self, visitor: Visitor, request: Request) -> BoxFuture<'static, Response>;
+}
+
+/// What the server knows about an HTTP request.
+#[derive(Debug, Clone)]
+pub struct Visitor {
+    /// Where the API of this server listens.
+    pub api: SocketAddr,
+}
+
+/// A [`Web`], and the address of its server.
+pub(crate) type Mounted = Option<(Arc<dyn Web>, SocketAddr)>;
+
+/// Adds plain HTTP to the gRPC services.
+pub(super) fn beside(grpc: Routes, consensus: Consensus, reads: Reads, web: Mounted) -> Routes {
+    let (own, also) = (consensus.clone(), consensus.clone());
+    let status = move || std::future::ready(check(!own.is_shutting_down()));
+    let ready =
+        move || std::future::ready(check(!also.is_shutting_down() && reads.age() <= READY_AGE));
+    let router: Router = grpc
+        .into_axum_router()
+        .route_layer(from_fn(refuse_browsers))
+        .route("/status", get(status))
+        .route("/ready", get(ready))
+        .fallback(move |request: Request| other(consensus.clone(), web.clone(), request));
+    router.into()
+}
+
+fn check(is_well: bool) -> Response {
+    let answer = match is_well {
+        true => (StatusCode::OK, "ok\n"),
+        false => (StatusCode::SERVICE_UNAVAILABLE, "unavailable\n"),
+    };
+    ([(header::CACHE_CONTROL, "no-store")], answer).into_response()
+}
+
+/// tonic ignores the content type. So any web site could make a browser post a command to a private address.
+/// Browsers speak HTTP/2 only over TLS, and name the origin of each POST.
+async fn refuse_browsers(request: Request, next: Next) -> Response {
+    if request.version() == Version::HTTP_2 && !request.headers().contains_key(header::ORIGIN) {
+        return next.run(request).await;
+    }
+    let why = "gRPC needs HTTP/2, and is closed to browsers: use /v1\n";
+    (StatusCode::FORBIDDEN, why).into_response()
+}
+
+async fn other(consensus: Consensus, web: Mounted, request: Request) -> Response {
+    if has_type(request.headers(), "application/grpc") {
+        return Status::unimplemented("").into_http();
+    }
+    let Some((web, api)) = web else {
+        return StatusCode::NOT_FOUND.into_response();
+    };
+    let response = web.answer(Visitor { api }, request).await;
+    if !has_type(response.headers(), "text/event-stream") {
+        return response;
+    }
+    // An endless answer would delay the server's stop.
+    let stops = async move { consensus.closed().await };
+    response.map(|body| Body::from_stream(body.into_data_stream().take_until(stops)))
+}
+
+fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
+    let given = headers.get(header::CONTENT_TYPE);
+    given.is_some_and(|it| it.as_bytes().starts_with(wanted.as_bytes()))
+}
