@@ -23,6 +23,8 @@ const EVENT_ROWS_LEAST: usize = 5;
 pub struct Frame<'a> {
     /// How this program was started.
     pub invocation: &'a Invocation,
+    /// The address of the page.
+    pub page: &'a str,
     /// Where the data is, and whether it is removed at the end.
     pub data: &'a str,
     /// Columns and lines of the terminal.
@@ -79,7 +81,8 @@ impl Frame<'_> {
 
     fn title(&self, now: Duration) -> Line {
         let text = format!(
-            "tenure dev   up {}   Ctrl-C stops everything   {}",
+            "tenure dev   page: {}   up {}   Ctrl-C stops all   {}",
+            self.page,
             clock(now),
             self.data
         );
@@ -336,6 +339,7 @@ mod tests {
         let invocation = Invocation::new(None, None, topology);
         let frame = Frame {
             invocation: &invocation,
+            page: "",
             data: "",
             size: (80, 24),
         };

@@ -5,6 +5,7 @@ mod child;
 mod event;
 mod folder;
 mod frame;
+mod items;
 mod kind;
 mod ports;
 mod primaries;

@@ -93,6 +93,8 @@ pub(super) struct Dev {
     screen: Option<Screen>,
     invocation: Invocation,
     pub(super) servers: Vec<Endpoint>,
+    /// The address of the page.
+    page: String,
     origin: Instant,
     out: Out,
     no_view: bool,
@@ -113,6 +115,7 @@ impl Dev {
         ));
         Ok(Self {
             view: View::new(&servers, folder.store.kind()),
+            page: format!("http://{}", folder.ports(1).api()),
             folder,
             supervisor,
             processes,
@@ -176,6 +179,7 @@ impl Dev {
             servers: named.join(","),
         })?;
         if self.no_view && !self.out.json {
+            output::raw(&format!("The live page: {}", self.page))?;
             self.suggest(cluster).await?;
         }
         Ok(())
@@ -230,6 +234,7 @@ impl Dev {
             };
             let frame = Frame {
                 invocation: &self.invocation,
+                page: &self.page,
                 data: &data,
                 size: screen.size(),
             };

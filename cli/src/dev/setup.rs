@@ -62,7 +62,8 @@ pub async fn services(cluster: &Cluster, kind: Kind, example: &Topology) -> Resu
     carry_out(cluster, &cluster.admin().plan(example, false).await?).await?;
     let state = cluster.state(KINDS, &[]).await?;
     let commands = reports(&state, kind, |_| true).chain(in_sync_sets(&state, kind));
-    batch(cluster, commands.collect()).await
+    batch(cluster, commands.collect()).await?;
+    super::items::write(cluster).await
 }
 
 /// Waits until the service has a working primary and all replicas are in sync. Returns false after a timeout.
