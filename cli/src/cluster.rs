@@ -9,7 +9,7 @@ use tenure_client::{
     Admin, Client, ClusterStatus, Consistency, Error, Options, RaftStatus, Refusal, ServerDigest,
     Target,
 };
-use tenure_core::{Command, Done, Endpoint, Filter, RecordKind, ServiceName, State};
+use tenure_core::{Command, Done, Endpoint, Filter, Record, RecordKind, ServiceName, State};
 
 /// Timeout for the status of one server. The servers are on the same site.
 const LOOK_WITHIN: Duration = Duration::from_secs(1);
@@ -95,6 +95,30 @@ impl Cluster {
         for record in listed?.records {
             state.put(record);
         }
+        Ok(state)
+    }
+
+    /// The current records of one service and of its nodes. Empty when the service does not exist. Unlike
+    /// [`Cluster::state`], this does not read all nodes.
+    ///
+    /// # Errors
+    /// When no server answers in time; a retry is safe.
+    pub async fn service(&self, name: &ServiceName) -> Result<State, Failure> {
+        let (discovery, mut state) = (self.client.discovery(), State::default());
+        let found = match discovery.resolve(name, Consistency::Linearizable).await {
+            Err(Error::Refused {
+                reason: Refusal::NotFound,
+                ..
+            }) => return Ok(state),
+            found => found?,
+        };
+        let nodes = found.nodes.into_iter().map(|it| Record::Node(it.into()));
+        let instances = found.instances.into_iter();
+        nodes
+            .chain([Record::Service(found.service.into())])
+            .chain(found.assignment.map(|it| Record::Assignment(it.into())))
+            .chain(instances.map(|it| Record::Instance(it.into())))
+            .for_each(|record| state.put(record));
         Ok(state)
     }
 

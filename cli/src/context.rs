@@ -16,13 +16,31 @@ pub struct Context {
     pub global: Global,
     /// How to print.
     pub out: Out,
+    /// The connection to use, if there is one already.
+    cluster: Option<Cluster>,
 }
 
 impl Context {
     /// Builds the context from the shared options.
     pub fn new(global: Global) -> Self {
         let out = Out::new(global.json);
-        Self { global, out }
+        Self {
+            global,
+            out,
+            cluster: None,
+        }
+    }
+
+    /// The context of a command that answers an HTTP request.
+    pub fn connected(global: Global, cluster: Cluster) -> Self {
+        Self {
+            global,
+            out: Out {
+                json: true,
+                width: None,
+            },
+            cluster: Some(cluster),
+        }
     }
 
     /// Connects to the cluster.
@@ -30,7 +48,10 @@ impl Context {
     /// # Errors
     /// When no server answers; a retry is safe.
     pub async fn cluster(&self) -> Result<Cluster, Failure> {
-        Cluster::connect(&self.global).await
+        match &self.cluster {
+            Some(cluster) => Ok(cluster.clone()),
+            None => Cluster::connect(&self.global).await,
+        }
     }
 
     /// Prints that a command was carried out.

@@ -64,6 +64,27 @@ pub enum Why {
 }
 
 impl Why {
+    /// What the caller should do.
+    pub fn advice(self) -> &'static str {
+        match self {
+            Self::Invalid => "Nothing happened. Correct the request.",
+            Self::NotFound => "Nothing happened. Check the name.",
+            Self::Rejected => {
+                "Nothing changed. Read the state again before you repeat the request."
+            }
+            Self::Refused | Self::Held => "Nothing changed. Remove the cause, then try again.",
+            Self::Unreachable | Self::Deadline => {
+                "Nothing happened. Try again; `tenure status` shows which servers answer."
+            }
+            Self::OutcomeUnknown => {
+                "The change may have happened. Check `tenure history` before you repeat it."
+            }
+            Self::Server | Self::Agent | Self::Local => {
+                "Remove the cause on that machine, then try again."
+            }
+        }
+    }
+
     fn exit(self) -> Exit {
         match self {
             Self::Rejected | Self::Refused | Self::Held | Self::NotFound => Exit::Warning,

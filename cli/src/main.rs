@@ -34,8 +34,8 @@ fn main() -> ExitCode {
         Err(why) => return usage(&why),
     };
     let out = Out::new(cli.global.json);
-    let ended =
-        runtime().and_then(|runtime| runtime.block_on(commands::run(cli.command, cli.global)));
+    let context = context::Context::new(cli.global);
+    let ended = runtime().and_then(|runtime| runtime.block_on(commands::run(cli.command, context)));
     match ended {
         Ok(exit) => exit.into(),
         Err(failure) => {

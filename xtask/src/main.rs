@@ -25,7 +25,7 @@ enum Chore {
     Test,
     /// Installs the outside programs that the gate's tests need.
     Tools,
-    /// Formats every crate.
+    /// Formats every crate, and writes the schemas of the HTTP API.
     Fix,
     /// Servers killed, frozen and restarted under load, for as many rounds as asked.
     Chaos(long::Chaos),
@@ -73,7 +73,7 @@ fn run(chore: Chore) -> Result<(), Failure> {
     match chore {
         Chore::Test => gate::test(),
         Chore::Tools => tools::ensure(Need::Tests),
-        Chore::Fix => gate::fix(),
+        Chore::Fix => gate::fix().and_then(|()| xtask::schemas::write()),
         Chore::Chaos(chaos) => chaos.run(),
         Chore::Operators(operators) => operators.run(),
         Chore::PowerLoss(power_loss) => power_loss.run(),

@@ -60,6 +60,7 @@ pub const TOOLS: &[Tool] = &[
     },
     needed("haproxy", "haproxy", &[Need::Tests]),
     needed("pip3", "python3-pip", &[Need::Tests]),
+    needed("chromium", "chromium", &[Need::Tests]),
     needed("npm", "npm", &[Need::Tests]),
     needed("dig", "bind9-dnsutils", &[Need::Tests]),
     Tool {
@@ -80,6 +81,7 @@ pub const TOOLS: &[Tool] = &[
 const PACKAGES: &[(Package, &[Need])] = &[
     (Package::Pip("redis==8.2.1"), &[Need::Tests]),
     (Package::Npm("ioredis@6.2.0"), &[Need::Tests]),
+    (Package::Npm("playwright-core@1.64.1"), &[Need::Tests]),
     (Package::Npm("redis@6.4.0"), &[Need::Tests]),
 ];
 

@@ -28,6 +28,7 @@ mod stray;
 mod topology;
 mod until;
 mod watch;
+mod web;
 mod what_if;
 
 use crate::{
@@ -83,6 +84,8 @@ pub enum Command {
     DevPart(dev::DevPart),
     /// Show the leader, the servers and every problem
     Status(status::StatusArgs),
+    /// Serve the live page on this machine, with your login
+    Ui(web::ui::UiArgs),
     /// Print every change as it happens
     Watch(watch::WatchArgs),
     /// Print the primary of a service: its endpoint and epoch
@@ -169,15 +172,15 @@ Example:
 ///
 /// # Errors
 /// [`Failure`] carries the reason and the exit code.
-pub async fn run(command: Command, global: Global) -> Result<Exit, Failure> {
-    let context = Context::new(global);
+pub async fn run(command: Command, context: Context) -> Result<Exit, Failure> {
     match command {
-        Command::Server(args) => server::run(args).await,
+        Command::Server(args) => server::run(args, context.global).await,
         Command::Agent(args) => agent::run(args).await,
         Command::ProbeImage(args) => server::probe_image(&args),
         Command::Dev(args) => dev::run(args, &context).await,
         Command::DevPart(part) => dev::part(part).await,
         Command::Status(args) => status::run(args, &context).await,
+        Command::Ui(args) => web::ui::run(args, &context).await,
         Command::Watch(args) => watch::run(args, &context).await,
         Command::Primary(args) => primary::run(args, &context).await,
         Command::Switchover(args) => move_primary::switchover(args, &context).await,

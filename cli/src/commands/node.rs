@@ -209,6 +209,8 @@ struct NodeShape {
     node: Node,
     instances: Vec<shape::Instance>,
     pin: Option<shape::Pin>,
+    /// Time since the leader last heard the agent; null when the node has none.
+    silent_ms: Option<u64>,
 }
 
 async fn show(node: &NodeRef, context: &Context) -> Result<Exit, Failure> {
@@ -219,8 +221,11 @@ async fn show(node: &NodeRef, context: &Context) -> Result<Exit, Failure> {
         RecordKind::Instance,
         RecordKind::Pin,
     ];
-    let state = context.cluster().await?.state(&kinds, &[]).await?;
+    let cluster = context.cluster().await?;
+    let heard = async { Ok(cluster.admin().hearing().await?.1) };
+    let (state, heard) = tokio::try_join!(cluster.state(&kinds, &[]), heard)?;
     let node = find_node(&state, node)?;
+    let heard = heard.iter().find(|heard| heard.node == node.id);
     let instances = state
         .services_on(node.id)
         .filter_map(|service| state.instance(service, node.id))
@@ -234,6 +239,7 @@ async fn show(node: &NodeRef, context: &Context) -> Result<Exit, Failure> {
         node: node.clone(),
         instances,
         pin,
+        silent_ms: heard.map(|heard| heard.silent.0),
     };
     context
         .out

@@ -6,7 +6,7 @@ use crate::{
     output::{escape, shape},
 };
 use clap::Args;
-use tenure_core::{Assignment, RecordKind, ServiceName, State};
+use tenure_core::{Assignment, ServiceName, State};
 
 /// The service to look up.
 #[derive(Debug, Args)]
@@ -18,20 +18,9 @@ pub struct PrimaryArgs {
     service: ServiceName,
 }
 
-const KINDS: &[RecordKind] = &[
-    RecordKind::Node,
-    RecordKind::Service,
-    RecordKind::Assignment,
-    RecordKind::Instance,
-];
-
 pub(super) async fn run(args: PrimaryArgs, context: &Context) -> Result<Exit, Failure> {
     let name = &args.service;
-    let state = context
-        .cluster()
-        .await?
-        .state(KINDS, std::slice::from_ref(name))
-        .await?;
+    let state = context.cluster().await?.service(name).await?;
     let service = find_service(&state, name)?;
     let Some(now) = state.assignment(name) else {
         let sentence = format!("{name} is of kind {}: it has no primary", service.kind());

@@ -1,7 +1,9 @@
 //! `server`: runs one server of a cluster until a signal stops it.
 
+use super::web::Front;
 use crate::daemon::DaemonArgs;
 use crate::{
+    args::Global,
     exit::{Exit, Failure, Why},
     output, signals,
 };
@@ -50,7 +52,7 @@ pub struct ProbeImageArgs {
     folder: PathBuf,
 }
 
-pub(super) async fn run(args: ServerArgs) -> Result<Exit, Failure> {
+pub(super) async fn run(args: ServerArgs, global: Global) -> Result<Exit, Failure> {
     args.daemon.take_up()?;
     // The log and the image contain everything that clients stored. Other users must not read them.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
@@ -70,8 +72,9 @@ pub(super) async fn run(args: ServerArgs) -> Result<Exit, Failure> {
         }
     };
     let mut stop = signals::Stop::new(false)?;
+    let web = std::sync::Arc::new(Front::of_server(&config, global)?);
     let running = tokio::select! {
-        started = Server::start(config) => started.map_err(|why| Failure::new(Why::Server, why))?,
+        started = Server::start_with(config, web) => started.map_err(|why| Failure::new(Why::Server, why))?,
         signal = stop.next() => {
             tracing::info!(signal, "signal received before the start was complete: stopping");
             return Ok(Exit::Ok);

@@ -142,11 +142,7 @@ struct ServiceShape {
 }
 
 async fn show(name: &ServiceName, context: &Context) -> Result<Exit, Failure> {
-    let state = context
-        .cluster()
-        .await?
-        .state(KINDS, std::slice::from_ref(name))
-        .await?;
+    let state = context.cluster().await?.service(name).await?;
     let service = find_service(&state, name)?;
     let instances = state
         .instances(name)

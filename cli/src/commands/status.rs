@@ -2,12 +2,12 @@
 
 mod alert;
 mod moving;
-mod served;
+pub(super) mod served;
 mod weak;
 
 use super::{Context, stray};
 use crate::{
-    cluster::{Known, Look},
+    cluster::{Cluster, Known, Look},
     exit::{Exit, Failure},
     output::{Out, escape},
 };
@@ -30,7 +30,7 @@ pub struct StatusArgs {}
 
 /// What `status --json` prints.
 #[derive(Serialize)]
-struct StatusShape {
+pub(super) struct StatusShape {
     /// ok, warning or critical.
     status: &'static str,
     cluster: String,
@@ -93,7 +93,13 @@ struct FindingShape {
 }
 
 pub(super) async fn run(_: StatusArgs, context: &Context) -> Result<Exit, Failure> {
-    let cluster = context.cluster().await?;
+    let shape = read(&context.cluster().await?).await?;
+    context.out.show(&shape, || text(context.out, &shape))?;
+    Ok(exit(&shape.findings))
+}
+
+/// Asks the leader and every server, and judges the answers.
+pub(super) async fn read(cluster: &Cluster) -> Result<StatusShape, Failure> {
     let Known {
         status: known,
         is_current,
@@ -105,18 +111,16 @@ pub(super) async fn run(_: StatusArgs, context: &Context) -> Result<Exit, Failur
         .collect();
     let look = async {
         let looks = cluster.look(&servers).await;
-        let strays = stray::find(&cluster, &looks).await;
+        let strays = stray::find(cluster, &looks).await;
         (looks, strays)
     };
-    let ((looks, strays), mut more) = tokio::join!(look, moving::findings(&cluster, is_current));
+    let ((looks, strays), mut more) = tokio::join!(look, moving::findings(cluster, is_current));
     more.extend(strays.into_iter().map(|stray| FindingShape {
         severity: stray.severity,
         subject: Subject::Server(stray.server),
         what: Alert::Stray(stray.what),
     }));
-    let shape = shape(known, &looks, more, is_current);
-    context.out.show(&shape, || text(context.out, &shape))?;
-    Ok(exit(&shape.findings))
+    Ok(shape(known, &looks, more, is_current))
 }
 
 fn shape(

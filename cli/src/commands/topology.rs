@@ -19,8 +19,11 @@ use tenure_core::{Plan, Revision, decision::PlanHold, wording::Worded};
 #[derive(Debug, Args)]
 struct Wanted {
     /// Topology file
-    #[arg(short, long, value_name = "FILE")]
-    file: PathBuf,
+    #[arg(short, long, value_name = "FILE", required_unless_present = "topology")]
+    file: Option<PathBuf>,
+    /// Text of a topology file, in TOML
+    #[arg(long, value_name = "TEXT", conflicts_with = "file", hide = true)]
+    topology: Option<String>,
     /// Also remove what the file does not name
     #[arg(long)]
     remove: bool,
@@ -83,7 +86,12 @@ impl PlanShape {
 }
 
 async fn planned(wanted: &Wanted, context: &Context) -> Result<(Cluster, Plan), Failure> {
-    let topology = topology::read(&wanted.file).map_err(Failure::invalid)?;
+    let topology = match (&wanted.file, wanted.topology.as_deref()) {
+        (Some(file), _) => topology::read(file).map_err(Failure::invalid)?,
+        (None, text) => {
+            topology::parse("topology", text.unwrap_or_default()).map_err(Failure::invalid)?
+        }
+    };
     let cluster = context.cluster().await?;
     let plan = cluster.admin().plan(&topology, wanted.remove).await?;
     Ok((cluster, plan))

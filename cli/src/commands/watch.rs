@@ -40,12 +40,30 @@ enum What {
 struct LineShape {
     revision: u64,
     what: What,
+    #[serde(flatten)]
+    named: NamedRecord,
+}
+
+/// A record with its kind and its name.
+#[derive(Serialize)]
+pub(super) struct NamedRecord {
     /// settings, server, node, service, assignment, instance, pin, automation or pause.
     kind: &'static str,
     /// The name of the record, for people.
     key: String,
     /// The record in the same shape as in other commands; null when it was removed.
     record: Option<wording::RecordShape>,
+}
+
+impl NamedRecord {
+    /// The record under a key. None for kinds that watchers do not get.
+    pub(super) fn of(state: &State, key: &Key) -> Option<Self> {
+        Some(Self {
+            kind: wording::kind(RecordKind::of(key)?),
+            key: wording::key(state, key),
+            record: state.get(key).and_then(|it| wording::shape(state, &it)),
+        })
+    }
 }
 
 /// The state as the watch has reported it so far.
@@ -179,14 +197,16 @@ impl Picture {
         let line = LineShape {
             revision: revision.0,
             what,
-            kind: wording::kind(kind),
-            key: name,
-            record: after.and_then(|record| wording::shape(&self.state, record)),
+            named: NamedRecord {
+                kind: wording::kind(kind),
+                key: name,
+                record: after.and_then(|record| wording::shape(&self.state, record)),
+            },
         };
         let text = || {
             let text = match after {
                 Some(record) => wording::sentence(&self.state, record, before),
-                None => format!("{}: removed", line.key),
+                None => format!("{}: removed", line.named.key),
             };
             format!("{revision:>8}  {}", escape(&text))
         };

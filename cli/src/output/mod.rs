@@ -15,6 +15,7 @@ pub use table::Grid;
 
 use crate::exit::{Exit, Failure, Why};
 use serde::Serialize;
+use std::cell::Cell;
 use std::io::{self, IsTerminal, Write};
 
 /// The format of the output.
@@ -28,12 +29,41 @@ pub struct Out {
 
 /// An error as `--json` prints it on stderr.
 #[derive(Serialize)]
-struct ErrorShape<'a> {
+pub struct ErrorShape<'a> {
     error: Why,
     message: &'a str,
+    /// What to do about this kind of error.
+    advice: &'static str,
     exit: u8,
     /// Null unless the cluster gave its reason as data.
     reason: &'a Option<serde_json::Value>,
+}
+
+impl<'a> From<&'a Failure> for ErrorShape<'a> {
+    fn from(failure: &'a Failure) -> Self {
+        Self {
+            error: failure.why,
+            message: &failure.sentence,
+            advice: failure.why.advice(),
+            exit: failure.exit.code(),
+            reason: &failure.reason,
+        }
+    }
+}
+
+tokio::task_local! {
+    /// Takes the answer of a command that runs within [`capture`].
+    static CAPTURED: Cell<String>;
+}
+
+/// Runs a command, and returns the JSON that it shows instead of printing it. Remarks are dropped.
+pub async fn capture<T>(command: impl Future<Output = T>) -> (T, String) {
+    let run = async { (command.await, CAPTURED.with(Cell::take)) };
+    CAPTURED.scope(Cell::default(), run).await
+}
+
+fn is_captured() -> bool {
+    CAPTURED.try_with(|_| ()).is_ok()
 }
 
 impl Out {
@@ -59,6 +89,10 @@ impl Out {
         } else {
             text()
         };
+        if is_captured() {
+            CAPTURED.with(|answer| answer.set(text));
+            return Ok(());
+        }
         write_line(text.trim_end_matches('\n'))
     }
 
@@ -86,19 +120,9 @@ impl Out {
 
     /// Prints the reason of a failure on stderr.
     pub fn failure(self, failure: &Failure) {
-        let Failure {
-            why,
-            sentence,
-            exit,
-            reason,
-        } = failure;
+        let sentence = &failure.sentence;
         let text = if self.json {
-            let shape = ErrorShape {
-                error: *why,
-                message: sentence,
-                exit: exit.code(),
-                reason,
-            };
+            let shape = ErrorShape::from(failure);
             serde_json::to_string(&shape)
                 .map_or_else(|_| sentence.clone(), |text| escape::json(&text))
         } else {
@@ -111,7 +135,9 @@ impl Out {
 
 /// Prints a line to stderr that is not part of the answer, such as a progress message.
 pub fn remark(text: &str) {
-    let _ = writeln!(io::stderr().lock(), "{}", escape(text));
+    if !is_captured() {
+        let _ = writeln!(io::stderr().lock(), "{}", escape(text));
+    }
 }
 
 /// Prints text without escaping it, such as a completion script.

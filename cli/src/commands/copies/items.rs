@@ -1,4 +1,4 @@
-//! `copies where` and `copies under-replicated`: show items with all of their copies.
+//! `copies list`, `copies where` and `copies under-replicated`: show items with all of their copies.
 
 use super::{Context, OfService, item};
 use crate::{
@@ -31,6 +31,28 @@ pub struct UnderReplicatedArgs {
     /// List at most N items
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=4096))]
     limit: u32,
+}
+
+/// Which items to list.
+#[derive(Debug, Args)]
+pub struct ListArgs {
+    #[command(flatten)]
+    some: UnderReplicatedArgs,
+    /// Start after this item
+    #[arg(long, value_name = "ITEM", value_parser = item)]
+    after: Option<ItemName>,
+}
+
+pub(super) async fn list(args: ListArgs, context: &Context) -> Result<Exit, Failure> {
+    let ListArgs { some, after } = args;
+    let copies = some.of.find(&context.cluster().await?).await?;
+    let found = copies.list(after.as_ref(), some.limit, Consistency::Linearizable);
+    let found = found.await?;
+    show(&found, context)?;
+    if found.more {
+        remark("there are more items; name the last one with --after");
+    }
+    Ok(Exit::Ok)
 }
 
 pub(super) async fn find(args: WhereArgs, context: &Context) -> Result<Exit, Failure> {

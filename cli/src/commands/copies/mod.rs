@@ -1,6 +1,7 @@
 //! `copies`: the items that a service keeps on several nodes, and the repair of items that lack copies.
 
 mod items;
+mod locate;
 mod obstacles;
 mod rebalance;
 mod status;
@@ -32,6 +33,12 @@ Example:
     /// Show where items are, and how fresh each copy is
     #[command(after_help = "Example:\n  tenure copies where pages/index.html")]
     Where(items::WhereArgs),
+    /// Print the addresses to read an item from, and to write it to
+    #[command(after_help = "Example:\n  tenure copies locate pages/index.html --zone a")]
+    Locate(locate::LocateArgs),
+    /// List the items in the order of their names
+    #[command(after_help = "Example:\n  tenure copies list --after pages/index.html --limit 20")]
+    List(items::ListArgs),
     /// List the items that lack copies, those with the fewest first; exit code 0 if none, else 1 or 2
     #[command(after_help = "Example:\n  tenure copies under-replicated --limit 20")]
     UnderReplicated(items::UnderReplicatedArgs),
@@ -73,6 +80,8 @@ pub(super) async fn run(command: CopiesCommand, context: &Context) -> Result<Exi
         CopiesCommand::Status(args) => status::run(args, context).await,
         CopiesCommand::Where(args) => items::find(args, context).await,
         CopiesCommand::UnderReplicated(args) => items::under_replicated(args, context).await,
+        CopiesCommand::Locate(args) => locate::run(args, context).await,
+        CopiesCommand::List(args) => items::list(args, context).await,
         CopiesCommand::Verify(args) => verify::run(args, context).await,
         CopiesCommand::Rebalance(args) => rebalance::run(args, context).await,
         CopiesCommand::Obstacles(args) => obstacles::run(args, context).await,

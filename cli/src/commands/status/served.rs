@@ -14,7 +14,7 @@ pub(super) fn unserved(state: &State) -> Vec<ServiceName> {
 
 /// Whether the primary is healthy and reports that role in the current epoch. A primary that reports no role
 /// has no agent: an operator is responsible for it, so it counts as confirmed.
-pub(super) fn is_served(state: &State, now: &Assignment) -> bool {
+pub(in crate::commands) fn is_served(state: &State, now: &Assignment) -> bool {
     let Some(primary) = now.primary else {
         return false;
     };

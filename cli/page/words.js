@@ -1,0 +1,66 @@
+// Numbers, times and codes as words.
+
+export const number = new Intl.NumberFormat('en').format;
+export const count = (n, one, many = `${one}s`) => `${number(n)} ${n === 1 ? one : many}`;
+export const byName = new Intl.Collator('en', { numeric: true }).compare;
+export const utc = (ms) => new Date(ms).toISOString().replace('T', ' ').replace('Z', ' UTC');
+export const local = new Intl.DateTimeFormat(undefined, {
+  month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23', timeZoneName: 'short',
+}).format;
+
+export function length(ms) {
+  if (ms < 1000) return `${Math.round(ms)} ms`;
+  if (ms < 10e3) return `${+(ms / 1000).toFixed(1)} s`;
+  if (ms < 120e3) return `${Math.round(ms / 1000)} s`;
+  if (ms < 7200e3) return `${Math.round(ms / 60e3)} min`;
+  return ms < 172800e3 ? `${Math.round(ms / 3600e3)} h` : `${Math.round(ms / 86400e3)} days`;
+}
+
+export const ago = (ms) => (Date.now() - ms < 10e3 ? 'just now' : `${length(Date.now() - ms)} ago`);
+export const until = (ms) => (ms ? `until ${local(ms)}` : 'until somebody ends it');
+
+export function bytes(n) {
+  const power = Math.min(5, Math.floor(Math.log2(n || 1) / 10));
+  return `${+(n / 1024 ** power).toFixed(1)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'][power]}`;
+}
+
+// One word for a shell.
+export const quoted = (text) => (/^[\w.:,/-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
+
+const RANKS = ['critical', 'warning', 'moving'];
+export const rank = (level) => (RANKS.includes(level) ? RANKS.indexOf(level) : RANKS.length);
+export const worst = (findings) => RANKS.find((level) => findings.some((it) => it.severity === level)) ?? 'ok';
+export const healthLevel = (health) => ({ healthy: 'ok', starting: 'moving', failing: 'critical' })[health] ?? 'warning';
+
+export const isFailover = ({ cause }) => ['exited', 'node_lost', 'agent_lost', 'stuck', 'deaf'].includes(cause);
+
+export const cause = ({ cause, from }) => ({
+  first: 'The service had no primary yet',
+  exited: `The process on ${from} exited`,
+  node_lost: `The node ${from} fell silent`,
+  agent_lost: `The agent on ${from} fell silent`,
+  stuck: `${from} answered, but took no writes`,
+  deaf: `${from} could not hear the servers`,
+  switchover: 'An operator asked for a switchover',
+  drain: `${from} was drained or stopped`,
+  operator: 'An operator asked for a failover',
+})[cause] ?? cause;
+
+export const fence = ({ fence, from }) => ({
+  nobody: 'There was no primary to stop.',
+  confirmed: `The agent of ${from} confirmed that it takes no writes.`,
+  exited: `The agent of ${from} saw the process exit.`,
+  lease_over: `The lease of ${from} expired, after ${length(fence.silent_ms)} of silence.`,
+  operator: `An operator vouched that ${from} takes no writes.`,
+})[fence.proof] ?? fence.proof;
+
+export const loss = ({ completeness }) => (completeness.lossless ? 'Nothing lost' : 'Writes may be lost');
+
+export const proof = ({ completeness, from, to }) => ({
+  first: 'Nothing was written before.',
+  equal: `${to} had every write of ${from} when it took over.`,
+  proven: `${to} has every acknowledged write. The positions of ${completeness.heard?.join(', ')} prove it.`,
+  bounded: `${to} was at most ${number(completeness.lacks)} bytes or transactions behind the last report of ${from}.`,
+})[completeness.proof] ?? `Nothing proves that ${to} has every acknowledged write. Check the data.`;
+
+export const outage = (forecast) => `${[forecast.outage_least_ms, forecast.outage_most_ms].map((ms) => (ms / 1000).toFixed(1)).join(' to ')} s`;

@@ -1,0 +1,93 @@
+//! Keeps other web sites, and other users of this machine, from using a person's access.
+
+use axum::{
+    http::{HeaderValue, Method, request::Parts, uri::Authority},
+    response::Response,
+};
+use std::net::IpAddr;
+
+/// The page loads nothing from elsewhere, and no other site may frame or embed an answer.
+const HEADERS: [(&str, &str); 6] = [
+    (
+        "content-security-policy",
+        "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+    ),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("x-content-type-options", "nosniff"),
+    ("referrer-policy", "same-origin"),
+    ("cache-control", "no-store"),
+    // nginx would hold the events of a stream back.
+    ("x-accel-buffering", "no"),
+];
+
+pub(super) struct Guard {
+    /// The names of this host, beside `localhost` and IP addresses.
+    hosts: Vec<String>,
+    /// The secret of `tenure ui`. It is no cookie, because browsers send a cookie to every port of a host.
+    key: Option<String>,
+}
+
+impl Guard {
+    pub(super) fn new(hosts: Vec<String>, key: Option<String>) -> Self {
+        Self { hosts, key }
+    }
+
+    /// Says why a request is refused. The files of the page hold no data, so any site may link to them.
+    pub(super) fn check(&self, head: &Parts, is_file: bool) -> Result<(), String> {
+        let header = |name: &str| head.headers.get(name).map(|it| it.to_str().unwrap_or("?"));
+        let host = head.uri.authority().map(Authority::as_str);
+        let host = host.or_else(|| header("host")).unwrap_or_default();
+        if !self.is_own(host) {
+            return Err(format!(
+                "the host {host:?} is unknown here: use an IP address, or add the name to the server's `page_hosts`"
+            ));
+        }
+        if is_file {
+            return Ok(());
+        }
+        let is_foreign = |origin: &str| origin.split_once("://").map(|it| it.1) != Some(host);
+        let is_embedded = matches!(header("sec-fetch-site"), Some("cross-site" | "same-site"))
+            && header("sec-fetch-dest") != Some("document");
+        if is_embedded || header("origin").is_some_and(is_foreign) {
+            return Err("another web site made this request: open the page itself".to_owned());
+        }
+        // A form of another site cannot send this type.
+        let kind = header("content-type").and_then(|it| it.split(';').next());
+        if head.method == Method::POST && kind != Some("application/json") {
+            return Err("a POST needs the header `Content-Type: application/json`".to_owned());
+        }
+        let given = header("authorization").and_then(|it| it.strip_prefix("Bearer "));
+        match &self.key {
+            Some(key) if !is_equal(key, given.unwrap_or_default()) => Err(
+                "the key is missing or old: open the address that `tenure ui` printed".to_owned(),
+            ),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// An attacker can point a name of their own at this address (DNS rebinding). The browser then lets their
+    /// script read our answers. That needs a name, so only known names pass.
+    fn is_own(&self, host: &str) -> bool {
+        let Ok(authority) = host.parse::<Authority>() else {
+            return false;
+        };
+        let name = authority.host().trim_matches(['[', ']']);
+        let mut known = self.hosts.iter().map(String::as_str).chain(["localhost"]);
+        name.parse::<IpAddr>().is_ok() || known.any(|it| it.eq_ignore_ascii_case(name))
+    }
+}
+
+/// Takes the same time wherever the texts differ.
+fn is_equal(key: &str, given: &str) -> bool {
+    let pairs = key.bytes().zip(given.bytes());
+    let differing = pairs.fold(0, |bits, (a, b)| std::hint::black_box(bits | (a ^ b)));
+    key.len() == given.len() && differing == 0
+}
+
+pub(super) fn harden(mut response: Response) -> Response {
+    for (name, value) in HEADERS {
+        let value = HeaderValue::from_static(value);
+        response.headers_mut().insert(name, value);
+    }
+    response
+}

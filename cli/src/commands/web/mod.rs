@@ -1,0 +1,108 @@
+//! The page and the JSON API. A server serves them on its API port, `tenure ui` on a loopback port.
+//!
+//! A route of `/v1` runs a command of this program, and answers with what `--json` prints. So nothing is
+//! described twice. All that work runs on one thread: a crowd of pages cannot occupy the threads that hear
+//! the agents.
+
+mod answer;
+mod feed;
+mod files;
+mod guard;
+mod openapi;
+mod outlook;
+mod routes;
+mod rows;
+pub(super) mod ui;
+mod worker;
+
+use crate::{
+    args::Global,
+    exit::{Failure, Why},
+};
+use axum::{
+    body::to_bytes,
+    extract::Request,
+    http::{Method, StatusCode},
+    response::Response,
+};
+use futures::future::BoxFuture;
+use guard::Guard;
+use std::{sync::Arc, time::Duration};
+use tenure_server::{Config, Visitor, Web};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use worker::Job;
+
+/// Requests that wait for their answer. Open streams do not count.
+const WAITING_MAX: usize = 256;
+/// The limits of a request's body. A topology of some ten thousand instances fits.
+const BODY_BYTES_MAX: usize = 1 << 20;
+const BODY_WITHIN: Duration = Duration::from_secs(10);
+
+/// Checks requests, serves the files of the page, and hands all else to the worker.
+#[derive(Clone)]
+pub(super) struct Front {
+    guard: Arc<Guard>,
+    waiting: Arc<Semaphore>,
+    jobs: mpsc::UnboundedSender<Job>,
+}
+
+impl Front {
+    /// The front of a server.
+    pub(super) fn of_server(config: &Config, global: Global) -> Result<Self, Failure> {
+        Self::start(Guard::new(config.page_hosts(), None), global)
+    }
+
+    fn start(guard: Guard, global: Global) -> Result<Self, Failure> {
+        Ok(Self {
+            guard: Arc::new(guard),
+            waiting: Arc::new(Semaphore::new(WAITING_MAX)),
+            jobs: worker::start(global)?,
+        })
+    }
+
+    /// `visitor` is None for `tenure ui`, which has the login of its own user.
+    async fn serve(self, visitor: Option<Visitor>, request: Request) -> Response {
+        let answered = self.pass(visitor, request).await;
+        guard::harden(answered.unwrap_or_else(|why| answer::failure(&why)))
+    }
+
+    async fn pass(&self, visitor: Option<Visitor>, request: Request) -> Result<Response, Failure> {
+        let (head, body) = request.into_parts();
+        let is_read = [Method::GET, Method::HEAD].contains(&head.method);
+        let file = files::find(head.uri.path()).filter(|_| is_read);
+        if let Err(why) = self.guard.check(&head, file.is_some()) {
+            return Ok(answer::refusal(StatusCode::FORBIDDEN, why));
+        }
+        if let Some(file) = file {
+            return Ok(file);
+        }
+        let Ok(place) = self.waiting.clone().try_acquire_owned() else {
+            return Err(answer::busy());
+        };
+        let bytes_max = if is_read { 0 } else { BODY_BYTES_MAX };
+        let Ok(Ok(body)) = tokio::time::timeout(BODY_WITHIN, to_bytes(body, bytes_max)).await
+        else {
+            return Err(Failure::invalid(format!(
+                "the body must have at most {bytes_max} bytes, and arrive within {BODY_WITHIN:?}"
+            )));
+        };
+        let (reply, answer) = oneshot::channel();
+        let job = Job {
+            visitor,
+            head,
+            body,
+            reply,
+            _place: place,
+        };
+        // If the worker has ended, this drops `reply`.
+        drop(self.jobs.send(job));
+        let ended = |_| Failure::new(Why::OutcomeUnknown, "the request got no answer");
+        answer.await.map_err(ended)
+    }
+}
+
+impl Web for Front {
+    fn answer(&self, visitor: Visitor, request: Request) -> BoxFuture<'static, Response> {
+        Box::pin(self.clone().serve(Some(visitor), request))
+    }
+}

@@ -1,0 +1,237 @@
+//! The thread that answers `/v1` and feeds the pages. It has one client of the cluster for each caller.
+
+use super::{
+    answer,
+    feed::{Content, Feed},
+    openapi, routes,
+};
+use crate::{args::Global, cluster::Cluster, context::Context, exit::Failure, output};
+use axum::{
+    body::Bytes,
+    http::{Method, StatusCode, header::ALLOW, request::Parts},
+    response::{IntoResponse, Response},
+};
+use serde_json::json;
+use std::{
+    cell::{LazyCell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    time::Duration,
+};
+use tenure_core::{Endpoint, Note, ServiceName};
+use tenure_server::Visitor;
+use tokio::{
+    sync::{OnceCell, OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
+    task::{LocalSet, spawn_local},
+};
+
+/// Commands that run at the same time. Each may hold a copy of the records.
+const READS_AT_ONCE: usize = 16;
+const POSTS_AT_ONCE: usize = 4;
+/// How long a request waits for its turn, and how long a read tries.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Beyond this many callers, the clients of idle ones are closed.
+const CALLERS_KEPT: usize = 32;
+
+/// A request that has passed the guard.
+pub(super) struct Job {
+    pub(super) visitor: Option<Visitor>,
+    pub(super) head: Parts,
+    pub(super) body: Bytes,
+    pub(super) reply: oneshot::Sender<Response>,
+    pub(super) _place: OwnedSemaphorePermit,
+}
+
+/// Starts the thread. It ends with the last sender.
+pub(super) fn start(global: Global) -> Result<mpsc::UnboundedSender<Job>, Failure> {
+    let failed = |why| Failure::local(format!("cannot start the thread of the page: {why}"));
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_all().build().map_err(failed)?;
+    let (sender, jobs) = mpsc::unbounded_channel();
+    // Commands expect the stack of a main thread.
+    let thread = std::thread::Builder::new()
+        .name("web".to_owned())
+        .stack_size(8 << 20);
+    let run = move || LocalSet::new().block_on(&runtime, work(global, jobs));
+    thread.spawn(run).map_err(failed)?;
+    Ok(sender)
+}
+
+async fn work(global: Global, mut jobs: mpsc::UnboundedReceiver<Job>) {
+    let worker = Rc::new(Worker {
+        global,
+        parser: LazyCell::new(|| RefCell::new(routes::parser())),
+        callers: RefCell::default(),
+        reads: Semaphore::new(READS_AT_ONCE),
+        posts: Semaphore::new(POSTS_AT_ONCE),
+    });
+    while let Some(job) = jobs.recv().await {
+        let worker = worker.clone();
+        spawn_local(async move {
+            let answered = worker.answer(&job).await;
+            let _caller_left = job
+                .reply
+                .send(answered.unwrap_or_else(|why| answer::failure(&why)));
+        });
+    }
+}
+
+struct Worker {
+    global: Global,
+    parser: LazyCell<RefCell<clap::Command>>,
+    callers: RefCell<BTreeMap<String, Rc<Caller>>>,
+    reads: Semaphore,
+    posts: Semaphore,
+}
+
+/// What the requests of one identity share. No identity gets an answer that was read for another one.
+struct Caller {
+    global: Global,
+    visitor: Option<Visitor>,
+    cluster: OnceCell<Cluster>,
+    feeds: RefCell<BTreeMap<Content, Feed>>,
+}
+
+impl Worker {
+    async fn answer(&self, job: &Job) -> Result<Response, Failure> {
+        let (head, caller) = (&job.head, self.caller(job.visitor.as_ref())?);
+        let route = routes::find(head.uri.path());
+        let method = route.as_ref().map_or("GET", |(route, _)| route.method);
+        if head.method != method && (head.method != Method::HEAD || method != "GET") {
+            let why = format!("{} takes no {}", head.uri.path(), head.method);
+            let refusal = answer::refusal(StatusCode::METHOD_NOT_ALLOWED, why);
+            return Ok(([(ALLOW, method)], refusal).into_response());
+        }
+        let mut given = routes::parameters(&head.uri, &job.body)?;
+        if let Some((route, in_path)) = route {
+            given.extend(in_path);
+            let command = route.command(&mut self.parser.borrow_mut(), &given)?;
+            return self.run(command, &caller, method == "POST").await;
+        }
+        match head.uri.path() {
+            "/v1" | "/v1/openapi.json" => Ok(answer::json(
+                openapi::describe(&self.parser.borrow()).to_string(),
+            )),
+            "/v1/watch" => {
+                let (services, after) = watched(head, given)?;
+                caller
+                    .feed(Content::Records)
+                    .await?
+                    .stream(services, after)
+                    .await
+            }
+            "/page/live" => {
+                caller
+                    .feed(Content::Page)
+                    .await?
+                    .stream(BTreeSet::new(), None)
+                    .await
+            }
+            "/page/caller" => caller.about().await,
+            path => Err(Failure::not_found(format!(
+                "there is no route {path}; /v1/openapi.json lists all routes"
+            ))),
+        }
+    }
+
+    async fn run(
+        &self,
+        command: super::super::Command,
+        caller: &Caller,
+        is_post: bool,
+    ) -> Result<Response, Failure> {
+        let turns = if is_post { &self.posts } else { &self.reads };
+        let turn = tokio::time::timeout(PATIENCE, turns.acquire()).await;
+        let _turn = turn.map_err(|_| answer::busy())?;
+        let cluster = match is_post {
+            // A command closes the registration of its client. That would break another change in flight.
+            true => caller.connect(None).await?,
+            false => caller.cluster().await?.clone(),
+        };
+        let context = Context::connected(caller.global.clone(), cluster);
+        let (exit, text) = output::capture(Box::pin(super::super::run(command, context))).await;
+        if is_post {
+            caller.feeds.borrow().values().for_each(Feed::refresh);
+        }
+        let exit = [("tenure-exit", u16::from(exit?.code()))];
+        Ok((exit, answer::json(text)).into_response())
+    }
+
+    fn caller(&self, visitor: Option<&Visitor>) -> Result<Rc<Caller>, Failure> {
+        let name = String::new();
+        let mut callers = self.callers.borrow_mut();
+        if let Some(known) = callers.get(&name) {
+            return Ok(known.clone());
+        }
+        if callers.len() >= CALLERS_KEPT {
+            callers.retain(|_, it| it.feeds.borrow().values().any(Feed::runs));
+        }
+        let mut global = self.global.clone();
+        if let Some(visitor) = visitor {
+            // Linux connects to this host when the address is 0.0.0.0 or [::].
+            global.server = vec![Endpoint::new(&visitor.api.to_string()).map_err(Failure::local)?];
+            global.actor = Note::new("web").ok();
+        }
+        let caller = Rc::new(Caller {
+            global,
+            visitor: visitor.cloned(),
+            cluster: OnceCell::new(),
+            feeds: RefCell::default(),
+        });
+        callers.insert(name, caller.clone());
+        Ok(caller)
+    }
+}
+
+impl Caller {
+    async fn connect(&self, deadline: Option<Duration>) -> Result<Cluster, Failure> {
+        let mut global = self.global.clone();
+        global.deadline = global.deadline.or(deadline);
+        Cluster::connect(&global).await
+    }
+
+    async fn cluster(&self) -> Result<&Cluster, Failure> {
+        let connect = || self.connect(Some(PATIENCE));
+        self.cluster.get_or_try_init(connect).await
+    }
+
+    async fn feed(&self, content: Content) -> Result<Feed, Failure> {
+        let cluster = self.cluster().await?;
+        let mut feeds = self.feeds.borrow_mut();
+        feeds.retain(|_, feed| feed.runs());
+        let start = || Feed::start(cluster.clone(), content);
+        Ok(feeds.entry(content).or_insert_with(start).clone())
+    }
+
+    /// Tells the page which buttons to show. The servers check each action anyway.
+    async fn about(&self) -> Result<Response, Failure> {
+        let about = json!({ "name": null, "may_act": true, "is_server": self.visitor.is_some() });
+        Ok(answer::json(about.to_string()))
+    }
+}
+
+/// The services of a watch, and the revision after which it resumes.
+fn watched(
+    head: &Parts,
+    mut given: routes::Parameters,
+) -> Result<(BTreeSet<ServiceName>, Option<u64>), Failure> {
+    if let Some(id) = head
+        .headers
+        .get("last-event-id")
+        .filter(|it| !it.is_empty())
+    {
+        given.push(("after".to_owned(), id.to_str().unwrap_or("?").to_owned()));
+    }
+    let (mut services, mut after) = (BTreeSet::new(), None);
+    for (name, value) in given {
+        let wrong = |why: &str| Failure::invalid(format!("{name}={value}: {why}"));
+        match name.as_str() {
+            "service" => {
+                services.insert(ServiceName::new(&value).map_err(|it| wrong(&it.to_string()))?);
+            }
+            "after" => after = Some(value.parse().map_err(|_| wrong("a revision is needed"))?),
+            _ => return Err(wrong("this route takes [service, after]")),
+        }
+    }
+    Ok((services, after))
+}
