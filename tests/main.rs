@@ -18,3 +18,4 @@ mod namespaces;
 mod power_loss;
 mod redis;
 mod watches;
+mod web;

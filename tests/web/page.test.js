@@ -1,0 +1,108 @@
+// The page in Chromium. The checks read words and never colours. Each test goes on where the one before ended.
+const assert = require('node:assert/strict');
+const { createHash } = require('node:crypto');
+const { after, before, test } = require('node:test');
+const kit = require('./kit.js');
+
+let dev, ui, browser, page, old, now;
+before(async () => {
+  browser = await kit.browser();
+  page = browser.page;
+  dev = await kit.dev('--no-redis', '--servers', '1');
+  // On a busy machine, only the test may move the primary.
+  assert.ok((await dev.ask('automation', 'set', 'switchover=30s', 'fast_lease=10s', 'replica_grace=30s', 'stuck_after=30s')).revision);
+  assert.ok((await dev.ask('service', 'update', 'redis-server', '--anti-flap-ms', '3600000')).revision);
+});
+after(() => Promise.all([browser, ui, dev].map((it) => it?.stop())));
+
+const sees = (role, name, text) => page.getByRole(role, { name }).filter({ hasText: text }).first().waitFor();
+const press = (role, name) => page.getByRole(role, { name, exact: true, disabled: false }).first().press('Enter');
+
+test('the example looks alive, and a failover appears', async () => {
+  old = (await dev.settled()).primary.node;
+  await page.goto(dev.follower);
+  await sees('heading', 'All is well');
+  await sees('row', 'git-server', '240 items');
+  process.kill(dev.pidOf('store', old), 'SIGKILL');
+  await sees('heading', 'redis-server failed over');
+  now = (await dev.ask('primary', 'redis-server')).primary.node;
+});
+
+test('who is primary, and since when?', () => sees('row', 'redis-server', new RegExp(`${now}serves, epoch 2(just now|\\d+ s ago).*\\d\\d:\\d\\d`)));
+
+test('why did it move, and was anything lost?', async () => {
+  await press('link', 'Review and acknowledge');
+  await sees('group', 'Why', `The process on ${old} exited`);
+  await sees('group', 'Data', 'Nothing lost');
+  await sees('region', 'Timeline', /Last sign of life.*Fenced.*Confirmed/);
+});
+
+test('what happens if the new primary dies now, before and after an acknowledgement?', async () => {
+  await press('link', now);
+  await sees('region', `If ${now} dies now`, 'No failover');
+  await page.goBack();
+  await press('button', 'Acknowledge…');
+  await press('button', 'Acknowledge');
+  await sees('dialog', 'Acknowledge', 'epoch 2 acknowledged');
+  await page.goForward();
+  await sees('region', `If ${now} dies now`, /db-\d takes over/);
+});
+
+test('every view has an address, and fits a phone', async () => {
+  await page.setViewportSize({ width: 360, height: 740 });
+  for (const [path, heading] of Object.entries({
+    '/': 'All is well', '/service/redis-server': 'redis-server', '/service/git-server': 'git-server', '/change/redis-server/2': 'The primary moved',
+    '/nodes': '11 nodes', '/nodes/storage-1': 'storage-1', '/servers': '1 of 1 up', '/copies': 'Every item has its copies', '/history': 'History',
+  })) {
+    await page.goto(dev.follower + path);
+    await sees('heading', heading);
+    await browser.loaded();
+    assert.doesNotMatch(await page.innerText('main'), /undefined|NaN|\bnull\b|\bfalse\b|\[object/, path);
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), path);
+  }
+});
+
+test('a switchover through tenure ui shows its effect and its command first', async () => {
+  await dev.settled();
+  ui = kit.start('--server', dev.servers.join(), 'ui');
+  await page.goto((await ui.line(Boolean)).address);
+  await press('link', 'redis-server');
+  await press('button', 'Switch over…');
+  await page.getByLabel('New primary').selectOption(old);
+  await page.getByRole('textbox').fill("<b>it's back");
+  await sees('dialog', 'Switch', `${old} becomes primary in epoch 3`);
+  await page.getByRole('dialog').getByRole('button', { name: 'Copy' }).click();
+  const line = `tenure switchover redis-server --to ${old} --reason='<b>it'\\''s back' --server ${dev.servers}`;
+  assert.equal(await page.evaluate(() => navigator.clipboard.readText()), line);
+  assert.equal((await dev.ask('primary', 'redis-server')).epoch, 2);
+  await press('button', `Switch over to ${old}`);
+  await press('link', 'See the change');
+  await sees('group', 'Why', "alice: <b>it's back");
+});
+
+test('a pause names its author, and ends', async () => {
+  await press('link', 'Now');
+  await press('button', 'Pause automation…');
+  await page.getByRole('textbox').fill('rewiring');
+  await press('button', 'Pause');
+  await press('button', 'Close');
+  await sees('group', 'Automation', /Paused.*by alice.*rewiring/);
+  await press('button', 'Resume automation…');
+  await press('button', 'Resume');
+  await press('button', 'Close');
+  await sees('heading', 'All is well');
+});
+
+test('the console shows no error', () => assert.deepEqual(browser.errors, []));
+
+test('a page that is cut off goes grey, says its age, and recovers', async () => {
+  process.kill(dev.pidOf('server', 1), 'SIGSTOP');
+  const grey = page.locator('body:has(main.old)').filter({ hasText: /\d s old/, hasNotText: 'All is well' });
+  await grey.waitFor().finally(() => process.kill(dev.pidOf('server', 1), 'SIGCONT'));
+  await page.locator('main:not(.old)').waitFor();
+});
+
+test('the vendored library is the one that its page names', () => {
+  const read = (name) => require('node:fs').readFileSync(`${__dirname}/../../cli/page/vendor/${name}`, 'utf8');
+  assert.ok(read('README.md').includes(createHash('sha256').update(read('preact.js')).digest('hex')));
+});
