@@ -56,6 +56,8 @@ const EVERYTHING: &[&str] = &[
 const OWNED: &[(&str, &[&str])] = &[
     ("openraft", &["storage", "server", "tests"]),
     ("sled", &["storage"]),
+    ("aws-lc-rs", &["proto"]),
+    ("rustls-webpki", &["proto"]),
     ("bincode", &["storage"]),
     ("tonic", &["proto", "server", "client", "tests", "benches"]),
 ];

@@ -1,6 +1,7 @@
 //! Tests that need several crates. The modules that start clusters are named in `.config/nextest.toml`.
 #![allow(missing_docs)]
 
+mod access;
 mod agents;
 mod bad_input;
 mod chaos;

@@ -93,10 +93,12 @@ impl Startup {
             let (listener, _) = listen("agent_check.listen", address).await?;
             tasks.spawn(checks::serve(listener, Protocol::Line, context.clone()));
         }
-        let questions = questions(&self.config).await?;
-        addresses.pledges = questions.as_ref().map(PledgeListener::address);
         let client = self.client()?;
         let _proxies = Proxies::start(&self.config, &context.proxies, &client)?;
+        tasks.spawn(client.access().keep_login());
+        let questions = questions(&self.config, &client).await?;
+        addresses.pledges = questions.as_ref().map(PledgeListener::address);
+
         let (ready, _) = oneshot::channel();
         let ready = std::mem::replace(&mut self.ready, ready);
         // The caller may have dropped the handle already. Then the closed channel of wishes stops the agent.
@@ -110,6 +112,7 @@ impl Startup {
     fn client(&self) -> Result<Client, Error> {
         let options = Options {
             actor: format!("agent of {}", self.config.node),
+            login: join::login(&self.config)?,
             ..Options::default()
         };
         let servers = self.config.servers.iter().map(Endpoint::to_string);
@@ -169,7 +172,7 @@ impl Startup {
         join::watch_stores(&self.config, &client, &mut tasks);
         let problems = join::register(
             &self.config,
-            client,
+            client.clone(),
             member,
             link.session_states(),
             &mut tasks,
@@ -197,7 +200,7 @@ impl Startup {
         let runner = Runner::new(RunnerParts {
             shared,
             link,
-            effect_runner: EffectRunner::new(effects),
+            effect_runner: EffectRunner::new(effects).asking_as(client.login()),
             told,
             questions,
             answers,
@@ -211,12 +214,12 @@ impl Startup {
     }
 }
 
-async fn questions(config: &Config) -> Result<Option<PledgeListener>, Error> {
+async fn questions(config: &Config, client: &Client) -> Result<Option<PledgeListener>, Error> {
     let Some(pledge) = &config.pledge else {
         return Ok(None);
     };
     let address = pledge.listen;
-    let serving = pledge::serve(address).await;
+    let serving = pledge::serve_as(address, client.login()).await;
     let questions = serving.map_err(|why| Error::Listen {
         key: "pledge.listen",
         address,

@@ -14,6 +14,9 @@ pub enum Error {
     /// Its folder cannot be used.
     #[error(transparent)]
     State(#[from] StateError),
+    /// The node's identity cannot be used.
+    #[error("the login of this node is {0}")]
+    Login(ClientError),
     /// It cannot listen where it should.
     #[error("{key} = \"{address}\": cannot listen there: {why}")]
     Listen {

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use tenure_client::member::{self, InstanceSpec, JoinError, NodeSpec, Problem, Registrar};
-use tenure_client::{Client, SessionStates};
-use tenure_core::{Member, Millis, Role};
+use tenure_client::{Client, Error as ClientError, Login, SessionStates};
+use tenure_core::{Member, Millis, Role, access::Principal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -20,6 +20,25 @@ pub(crate) struct Membership {
     pub(crate) identity: Identity,
     /// Whether the node has joined just now, and not before an agent restart.
     pub(crate) joined_now: bool,
+}
+
+/// The node's login. None in an open cluster: the configuration names no file, and the usual one does not exist.
+pub(crate) fn login(config: &Config) -> Result<Option<Login>, Error> {
+    let file = config.login_file();
+    if config.login.is_none() && !file.exists() {
+        return Ok(None);
+    }
+    let login = Login::load(&file).map_err(Error::Login)?;
+    let (who, cluster) = (login.principal(), login.cluster());
+    if !matches!(who, Principal::Node(_)) || cluster != config.cluster {
+        let why = format!(
+            "{} belongs to {who} of {cluster}, and not to a node of {}",
+            file.display(),
+            config.cluster
+        );
+        return Err(Error::Login(ClientError::Invalid(why)));
+    }
+    Ok(Some(login))
 }
 
 /// Returns the agent's identity.

@@ -32,6 +32,7 @@ fn service() -> ServiceName {
 impl World {
     fn apply(&mut self, command: Command) -> Outcome {
         let envelope = Envelope {
+            by: None,
             request: None,
             actor: Note::default(),
             stamp: Timestamp(0),

@@ -1,7 +1,8 @@
 //! Command-line arguments: the options that every command shares, and the parsers of values.
 
 use clap::Args;
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+use tenure_client::Login;
 use tenure_core::{Attributes, Endpoint, NodeId, NodeName, NodeRef, Note};
 
 /// The default of `--server`: the servers that `tenure dev` starts when its ports are free.
@@ -13,7 +14,7 @@ const DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
 /// The options that every command shares.
 #[derive(Debug, Clone, Args)]
 pub struct Global {
-    /// Servers to contact first; they name the other servers
+    /// Servers to contact first; they name the other servers. A login brings its own
     #[arg(
         long,
         global = true,
@@ -24,6 +25,10 @@ pub struct Global {
         value_parser = endpoint
     )]
     pub server: Vec<Endpoint>,
+
+    /// File with the identity for a secure cluster [default: the one that `tenure join` made here]
+    #[arg(long, global = true, value_name = "FILE", env = "TENURE_LOGIN")]
+    pub login: Option<PathBuf>,
 
     /// Print JSON for programs; errors are JSON too, on stderr
     #[arg(long, global = true)]
@@ -39,6 +44,14 @@ pub struct Global {
 }
 
 impl Global {
+    /// The identity of the command. None for an open cluster.
+    ///
+    /// # Errors
+    /// When the file is missing, damaged, or open to other users.
+    pub fn login(&self) -> Result<Option<Login>, crate::exit::Failure> {
+        Ok(self.login.as_ref().map(Login::load).transpose()?)
+    }
+
     /// How long a command tries, and how long it waits when it was told to.
     pub fn deadline(&self) -> Duration {
         self.deadline.unwrap_or(DEADLINE_DEFAULT)

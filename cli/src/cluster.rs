@@ -48,7 +48,11 @@ impl Cluster {
     /// When none of them answers; a retry is safe.
     pub async fn connect(global: &Global) -> Result<Self, Failure> {
         let endpoints = global.server.iter().map(ToString::to_string);
-        let client = Client::connect(endpoints, options(global)).await?;
+        let options = Options {
+            login: global.login()?,
+            ..options(global)
+        };
+        let client = Client::connect(endpoints, options).await?;
         Ok(Self { client })
     }
 
@@ -169,6 +173,24 @@ impl Cluster {
     }
 }
 
+/// Keeps a person's own login current. A file that was only named may be a copy, so it is left alone.
+pub async fn renew_own_login(global: &Global) {
+    if global.login != Some(crate::home::Home::find().login()) {
+        return;
+    }
+    let options = Options {
+        login: global.login().ok().flatten(),
+        deadline: LOOK_WITHIN,
+        ..Options::default()
+    };
+    // After a failure the old key still counts, and the next command tries again.
+    if let Ok(client) = Client::new(global.server.iter().map(ToString::to_string), options)
+        && client.access().renew(false).await == Ok(true)
+    {
+        crate::output::remark("the key of your login was due, and is replaced");
+    }
+}
+
 /// The options of the client. A change of primary or of the servers takes longer than other calls. But it must
 /// not outlast a deadline that the operator gave.
 fn options(global: &Global) -> Options {
@@ -205,6 +227,17 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let why = match &error {
             Error::Rejected(reject) => return Self::new(Why::Rejected, &error).with_reason(reject),
+            // A check of a monitoring system that is locked out knows nothing of the cluster.
+            Error::Refused {
+                reason: Refusal::UnknownCaller,
+                detail,
+                ..
+            } => return Self::new(Why::Refused, detail).with_exit(crate::exit::Exit::Unknown),
+            Error::Refused {
+                reason: Refusal::NotAllowed,
+                detail,
+                ..
+            } => return Self::new(Why::Refused, detail),
             Error::Refused { reason, .. } => of_refusal(*reason),
             Error::Unreachable { .. } => Why::Unreachable,
             Error::Deadline { .. } => Why::Deadline,
@@ -240,6 +273,8 @@ fn of_refusal(reason: Refusal) -> Why {
         Refusal::Held { .. } => Why::Held,
         Refusal::Overloaded
         | Refusal::Membership
+        | Refusal::NotAllowed
+        | Refusal::UnknownCaller
         | Refusal::RejectedForNewReason
         | Refusal::Other => Why::Refused,
     }

@@ -16,26 +16,26 @@ mod daemon;
 mod dev;
 mod exit;
 mod fields;
+mod home;
 mod output;
 #[cfg(test)]
 mod pages_tests;
 mod signals;
 mod topology;
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches, parser::ValueSource};
 use commands::Cli;
 use exit::{Exit, Failure};
 use output::Out;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let cli = match parse() {
         Ok(cli) => cli,
         Err(why) => return usage(&why),
     };
     let out = Out::new(cli.global.json);
-    let context = context::Context::new(cli.global);
-    let ended = runtime().and_then(|runtime| runtime.block_on(commands::run(cli.command, context)));
+    let ended = runtime().and_then(|runtime| runtime.block_on(run(cli)));
     match ended {
         Ok(exit) => exit.into(),
         Err(failure) => {
@@ -45,6 +45,28 @@ fn main() -> ExitCode {
             failure.exit.into()
         }
     }
+}
+
+fn parse() -> Result<Cli, clap::Error> {
+    let matches = Cli::command().try_get_matches()?;
+    let mut cli = Cli::from_arg_matches(&matches)?;
+    if cli.command.is_client() {
+        home::complete(
+            &mut cli.global,
+            matches.value_source("server") != Some(ValueSource::DefaultValue),
+        );
+    }
+    Ok(cli)
+}
+
+async fn run(cli: Cli) -> Result<Exit, Failure> {
+    let is_client = cli.command.is_client();
+    let exit = commands::run(cli.command, context::Context::new(cli.global.clone())).await?;
+    // A renewal takes seconds. An urgent command must not wait for it.
+    if is_client {
+        cluster::renew_own_login(&cli.global).await;
+    }
+    Ok(exit)
 }
 
 fn runtime() -> Result<tokio::runtime::Runtime, Failure> {

@@ -103,7 +103,10 @@ fn accepted(error: fn(&str) -> Option<String>, tables: &[&str]) -> Vec<String> {
 
 #[test]
 fn the_reference_has_every_key_of_servers_and_agents() {
-    let server = accepted(server_error, &["[raft]", "[api]", "[timing]", "[storage]"]);
+    let server = accepted(
+        server_error,
+        &["[access]", "[raft]", "[api]", "[timing]", "[storage]"],
+    );
     assert_eq!(Vec::from_iter(documented("Server").into_keys()), server);
     let agent = accepted(
         agent_error,

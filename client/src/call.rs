@@ -170,6 +170,14 @@ impl<'a> Run<'a> {
         self.attempts += 1;
         self.failures += 1;
         match classified {
+            // Promise 6: an earlier attempt may have taken effect before the caller lost its rights.
+            Classified::Final(Error::Refused {
+                reason: Refusal::NotAllowed | Refusal::UnknownCaller,
+                detail: last,
+                ..
+            }) if self.may_have_arrived && self.plan.repeat != Repeat::Harmless => {
+                Next::Stop(Error::OutcomeUnknown { last })
+            }
             Classified::Final(error) => Next::Stop(error),
             Classified::Elsewhere(leader, why) => {
                 self.answered = true;

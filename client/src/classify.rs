@@ -125,6 +125,8 @@ fn classify_refusal(refusal: v1::Refusal) -> Classified {
         Reason::NotFormed => Classified::NotNow(refused(Refusal::NotFormed)),
         Reason::NotFound => Classified::Final(refused(Refusal::NotFound)),
         Reason::Membership => Classified::Final(refused(Refusal::Membership)),
+        Reason::NotAllowed => Classified::Final(refused(Refusal::NotAllowed)),
+        Reason::UnknownCaller => Classified::Final(refused(Refusal::UnknownCaller)),
         Reason::NoQuorum => Classified::NotNow(refused(Refusal::NoQuorum)),
         Reason::Held => classify_hold(refusal.hold, detail, leader),
         Reason::Unspecified => Classified::Final(refused(Refusal::Other)),

@@ -2,7 +2,7 @@
 
 use crate::{
     Admin, Balance, BalanceOptions, Copies, Discovery, Error, Mirror, Options, PrimaryWatcher,
-    ServerAddress, Watch, servers::Server, shared::Shared,
+    ServerAddress, Watch, access::Access, servers::Server, shared::Shared,
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use std::sync::Arc;
@@ -24,7 +24,8 @@ impl std::fmt::Debug for Client {
 
 impl Client {
     /// Connects to a cluster. `endpoints` (`HOST:PORT`) names one or more of its servers; the client learns
-    /// the others from them. Name several, so that the program can start while one server is down.
+    /// the others from them. Name several, so that the program can start while one server is down. Without
+    /// any, the client takes those of its login.
     ///
     /// # Errors
     /// [`Error::Invalid`] when there is no endpoint, or when an endpoint or an option is invalid.
@@ -49,7 +50,10 @@ impl Client {
     ) -> Result<Self, Error> {
         options.check()?;
         let parsed: Result<Vec<Endpoint>, Error> = endpoints.into_iter().map(parse).collect();
-        let parsed = parsed?;
+        let mut parsed = parsed?;
+        if let Some(login) = options.login.as_ref().filter(|_| parsed.is_empty()) {
+            parsed = login.servers();
+        }
         if parsed.is_empty() {
             return Err(Error::Invalid(
                 "name at least one endpoint, HOST:PORT".to_owned(),
@@ -73,6 +77,20 @@ impl Client {
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin::new(self.shared.clone())
+    }
+
+    /// The identity of this client. None in an open cluster.
+    #[must_use]
+    pub fn login(&self) -> Option<&crate::Login> {
+        self.shared.options.login.as_ref()
+    }
+
+    /// Invites, renews and revokes identities.
+    #[must_use]
+    pub fn access(&self) -> Access {
+        Access {
+            shared: self.shared.clone(),
+        }
     }
 
     /// The items of a service of the kind `copies`, and the nodes that store them.

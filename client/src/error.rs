@@ -38,6 +38,10 @@ pub enum Refusal {
     NotFound,
     /// This change of the servers is not possible now.
     Membership,
+    /// The caller's role or services do not allow the call.
+    NotAllowed,
+    /// The caller has no login, or its login or invite does not count.
+    UnknownCaller,
     /// The leader has lost its quorum.
     NoQuorum,
     /// The leader decided not to act. [`Error::held`] gives the reason.
@@ -130,6 +134,8 @@ impl Error {
                 | Refusal::NoQuorum => true,
                 Refusal::NotFound
                 | Refusal::Membership
+                | Refusal::NotAllowed
+                | Refusal::UnknownCaller
                 | Refusal::Held { .. }
                 | Refusal::RejectedForNewReason
                 | Refusal::Unreadable

@@ -39,8 +39,11 @@
 //! Three more parts are for agents. [`member`] joins a node and registers its instances. [`Sessions`] are the
 //! permanent connections of a member. [`pledge`] carries the requests between agents.
 //!
+//! In a secure cluster a client needs a [`Login`] in its [`Options`]. [`access`] makes and ends logins.
+//!
 //! All records and terms come from [`core`], the crate `tenure-core`.
 
+pub mod access;
 mod admin;
 mod backoff;
 mod balance;
@@ -52,6 +55,7 @@ mod discovery;
 mod error;
 mod follow;
 mod holder;
+mod login;
 pub mod member;
 mod options;
 pub mod pledge;
@@ -73,6 +77,7 @@ pub use discovery::{Consistency, Discovery, Header, Listed, Resolved};
 pub use error::{Error, Held, Refusal, ServerAddress};
 pub use follow::{Primacy, Primary, PrimaryWatcher};
 pub use holder::{Holder, HolderError, HolderOptions, Order, OrderBook};
+pub use login::{Login, read_secret};
 pub use options::Options;
 pub use session::{SessionState, SessionStates, Sessions};
 pub use tenure_core as core;

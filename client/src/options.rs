@@ -1,6 +1,6 @@
 //! The options of a client.
 
-use crate::Error;
+use crate::{Error, Login};
 use std::time::Duration;
 use tenure_core::Note;
 
@@ -27,6 +27,8 @@ pub struct Options {
     pub spread_reads: bool,
     /// The author of changes in the history: up to 512 bytes without control characters. Default: empty.
     pub actor: String,
+    /// The identity for a secure cluster. With None the client uses no TLS. Default: None.
+    pub login: Option<Login>,
 }
 
 impl Default for Options {
@@ -40,6 +42,7 @@ impl Default for Options {
             watch_twice: true,
             spread_reads: false,
             actor: String::new(),
+            login: None,
         }
     }
 }

@@ -1,11 +1,18 @@
 //! Pledges between agents. A primary that hears no leader asks the other agents to refuse promotion for a
 //! while.
 
-use crate::lock;
 use crate::servers::connection;
-use std::{collections::BTreeMap, io, net::SocketAddr, sync::Mutex, time::Duration};
-use tenure_core::{Endpoint, PledgeRequest};
-use tenure_proto::net::{self, Listener};
+use crate::{Login, lock};
+use std::{
+    collections::BTreeMap,
+    io,
+    net::SocketAddr,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use tenure_core::{Endpoint, NodeId, PledgeRequest, access::Principal};
+use tenure_proto::identity::Presented;
+use tenure_proto::net::{Admission, Door, Listener, Remote, Security, Visitors};
 use tenure_proto::v1::{
     self,
     pledge_client::PledgeClient,
@@ -32,6 +39,9 @@ const KEEPALIVE_ANSWER: Duration = Duration::from_secs(1);
 
 /// Maximum number of agents with an open connection.
 const CONNECTIONS_MAX: usize = 1_024;
+/// Maximum number of connections of strangers, and of each other agent.
+const STRANGERS_MAX: usize = 128;
+const PER_AGENT_MAX: usize = 64;
 
 /// The questions of other agents to this one. Dropping it closes their connections.
 #[derive(Debug)]
@@ -62,6 +72,23 @@ impl IncomingPledge {
 /// The error of the system when it cannot listen at the address. If another process uses the address, a retry
 /// can succeed after that process ends.
 pub async fn serve(listen: SocketAddr) -> io::Result<PledgeListener> {
+    serve_as(listen, None).await
+}
+
+/// Like [`serve`]. With a login, only other nodes of the cluster may ask, and each only for itself. The authority's
+/// word is enough for that, because pledges are for the time when no server answers.
+///
+/// # Errors
+/// As for [`serve`].
+pub async fn serve_as(listen: SocketAddr, login: Option<&Login>) -> io::Result<PledgeListener> {
+    let door = login.map(|login| Door {
+        credentials: login.credentials().clone(),
+        visitors: Visitors::new(STRANGERS_MAX, PER_AGENT_MAX),
+        admit: Box::new(|remote| match remote.presented().and_then(node_of) {
+            Some(_) => Admission::Known,
+            None => Admission::Refused,
+        }),
+    });
     let listener = Listener::bind(listen).await?;
     let address = listener.local_addr()?;
     let (ask, questions) = mpsc::channel(QUESTIONS_MAX);
@@ -71,8 +98,10 @@ pub async fn serve(listen: SocketAddr) -> io::Result<PledgeListener> {
             .http2_keepalive_interval(Some(KEEPALIVE))
             .http2_keepalive_timeout(Some(KEEPALIVE_ANSWER))
             .max_concurrent_streams(16)
-            .add_service(PledgeServer::new(PledgeHandler { ask }))
-            .serve_with_incoming(listener.incoming())
+            .add_service(
+                PledgeServer::new(PledgeHandler { ask }).max_decoding_message_size(4 << 10),
+            )
+            .serve_with_incoming(listener.incoming().through(door))
             .await;
         if let Err(error) = served {
             tracing::error!(%error, "other agents can no longer ask for pledges");
@@ -83,6 +112,14 @@ pub async fn serve(listen: SocketAddr) -> io::Result<PledgeListener> {
         questions,
         _task: tasks,
     })
+}
+
+/// The node that the cluster's authority vouches for.
+fn node_of(other: &Presented) -> Option<NodeId> {
+    match other.principal {
+        Principal::Node(id) => other.vouched.then_some(id),
+        Principal::Server(_) | Principal::Login(_) => None,
+    }
 }
 
 impl PledgeListener {
@@ -109,8 +146,12 @@ impl Pledge for PledgeHandler {
         &self,
         request: Request<v1::PledgeRequest>,
     ) -> Result<Response<v1::PledgeResponse>, Status> {
+        let remote: Option<Arc<Remote>> = request.extensions().get().cloned().flatten();
         let request = PledgeRequest::try_from(request.into_inner());
         let request = request.map_err(|why| Status::invalid_argument(why.to_string()))?;
+        if remote.is_some_and(|it| it.presented().and_then(node_of) != Some(request.holder.node)) {
+            return Err(Status::permission_denied("a node may only ask for itself"));
+        }
         let (answer, answered) = oneshot::channel();
         let asked = self.ask.try_send(IncomingPledge { request, answer });
         asked.map_err(|_| Status::resource_exhausted("too many agents ask at once"))?;
@@ -127,7 +168,8 @@ impl Pledge for PledgeHandler {
 /// Asks other agents for pledges, and keeps the connections open.
 #[derive(Debug, Default)]
 pub struct PledgeSender {
-    connections: Mutex<BTreeMap<Endpoint, Channel>>,
+    connections: Mutex<BTreeMap<Endpoint, (NodeId, Channel)>>,
+    login: Option<Login>,
 }
 
 impl PledgeSender {
@@ -135,6 +177,15 @@ impl PledgeSender {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// An asker that shows its login, and believes only the node that it asks.
+    #[must_use]
+    pub fn with_login(login: Option<Login>) -> Self {
+        Self {
+            login,
+            ..Self::default()
+        }
     }
 
     /// Asks an agent for a pledge. Returns false when the agent refuses, or does not answer within `within`.
@@ -145,7 +196,7 @@ impl PledgeSender {
     /// runtime.
     pub async fn ask(&self, agent: &Endpoint, request: &PledgeRequest, within: Duration) -> bool {
         let until = tokio::time::Instant::now() + within;
-        let channel = self.connection(agent, within / 4);
+        let channel = self.connection(agent, request.of, within / 4);
         let mut client = PledgeClient::new(channel);
         let asked = client.ask(v1::PledgeRequest::from(request));
         tokio::pin!(asked);
@@ -168,9 +219,9 @@ impl PledgeSender {
         }
     }
 
-    fn connection(&self, agent: &Endpoint, within: Duration) -> Channel {
+    fn connection(&self, agent: &Endpoint, node: NodeId, within: Duration) -> Channel {
         let mut connections = lock(&self.connections);
-        if let Some(channel) = connections.get(agent) {
+        if let Some((_, channel)) = connections.get(agent).filter(|(of, _)| *of == node) {
             return channel.clone();
         }
         if connections.len() >= CONNECTIONS_MAX {
@@ -179,8 +230,19 @@ impl PledgeSender {
         let target = connection(agent, within)
             .http2_keep_alive_interval(KEEPALIVE)
             .keep_alive_timeout(KEEPALIVE_ANSWER);
-        let channel = net::connect_lazy(&target);
-        connections.insert(agent.clone(), channel.clone());
+        // A false pledge would let this primary serve beside its successor.
+        let expect = Arc::new(move |other: &Presented| {
+            let is_it = node_of(other) == Some(node);
+            is_it
+                .then_some(())
+                .ok_or_else(|| format!("it is not node {node} that answers"))
+        });
+        let security = self
+            .login
+            .as_ref()
+            .map(|it| Security::Mutual(it.credentials().clone(), expect));
+        let channel = security.unwrap_or_default().connect_lazy(&target);
+        connections.insert(agent.clone(), (node, channel.clone()));
         channel
     }
 

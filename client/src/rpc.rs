@@ -30,6 +30,15 @@ macro_rules! requests {
 }
 
 requests! {
+    access.confirm(ConfirmRequest) -> AccessChanged;
+    access.enrol(EnrolRequest) -> Issued;
+    access.invite(InviteRequest) -> InviteResponse;
+    access.renew(RenewRequest) -> Issued;
+    access.revoke(RevokeRequest) -> AccessChanged;
+    access.rotate_authority(RotateAuthorityRequest) -> AccessChanged;
+    access.set_rights(SetRightsRequest) -> AccessChanged;
+    access.standing(StandingRequest) -> StandingResponse;
+    access.who(WhoRequest) -> WhoResponse;
     admin.add_server(AddServerRequest) -> AddServerResponse;
     admin.checkpoint(CheckpointRequest) -> CheckpointResponse;
     admin.digest(DigestRequest) -> DigestResponse;

@@ -10,9 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 use tenure_core::{Endpoint, ServerId};
-use tenure_proto::net;
+use tenure_proto::net::Security;
 use tenure_proto::v1::{
-    admin_client::AdminClient, copies_client::CopiesClient, discovery_client::DiscoveryClient,
+    access_client::AccessClient, admin_client::AdminClient, copies_client::CopiesClient,
+    discovery_client::DiscoveryClient,
 };
 use tokio::sync::watch;
 use tonic::transport::{self, Channel};
@@ -38,6 +39,7 @@ pub(crate) struct Server {
     given: bool,
     channel: Channel,
     target: transport::Endpoint,
+    pub(crate) security: Security,
     origin: Instant,
     /// The end of the time in which the client avoids the server, in milliseconds after `origin`.
     avoided_until: AtomicU64,
@@ -64,6 +66,10 @@ impl Server {
         }
     }
 
+    pub(crate) fn access(&self) -> AccessClient<Channel> {
+        AccessClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
     pub(crate) fn admin(&self) -> AdminClient<Channel> {
         AdminClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
@@ -79,7 +85,7 @@ impl Server {
     /// Opens a separate connection. On the shared one, a slow reader would fill the flow-control window and
     /// block all other calls.
     pub(crate) fn own_discovery(&self) -> DiscoveryClient<Channel> {
-        DiscoveryClient::new(net::connect_lazy(&self.target))
+        DiscoveryClient::new(self.security.connect_lazy(&self.target))
             .max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
@@ -122,17 +128,24 @@ pub(crate) struct Servers {
     leader: watch::Sender<Option<Arc<Server>>>,
     next: AtomicUsize,
     connect: Duration,
+    security: Security,
     origin: Instant,
 }
 
 impl Servers {
     /// Starts with the servers at these endpoints. Call it within a runtime, because the channels need one.
-    pub(crate) fn new(given: &[Endpoint], options: &Options, start: usize) -> Self {
+    pub(crate) fn new(
+        given: &[Endpoint],
+        options: &Options,
+        security: Security,
+        start: usize,
+    ) -> Self {
         let servers = Self {
             known: RwLock::new(Arc::new([])),
             leader: watch::Sender::new(None),
             next: AtomicUsize::new(start),
             connect: options.connect,
+            security,
             origin: Instant::now(),
         };
         let mut first: Vec<Arc<Server>> = Vec::new();
@@ -154,7 +167,8 @@ impl Servers {
             api: api.clone(),
             id: AtomicU64::new(id),
             given,
-            channel: net::connect_lazy(&target),
+            channel: self.security.connect_lazy(&target),
+            security: self.security.clone(),
             target,
             origin: self.origin,
             avoided_until: AtomicU64::new(0),

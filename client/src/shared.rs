@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tenure_core::{Endpoint, ServerId, ServerRecord, ServerStatus};
-use tenure_proto::v1;
+use tenure_proto::{net::Security, v1};
 use tonic::Status;
 
 /// Minimum time between two refreshes of the list of servers.
@@ -38,19 +38,37 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new(endpoints: &[Endpoint], options: Options) -> Result<Self, Error> {
+        let security = options.login.as_ref().map(|login| {
+            login.follow_file();
+            login.credentials().to_servers()
+        });
+        Self::secured(endpoints, options, security.unwrap_or_default())
+    }
+
+    pub(crate) fn secured(
+        endpoints: &[Endpoint],
+        options: Options,
+        security: Security,
+    ) -> Result<Self, Error> {
+        // A client that joins may not list the servers yet. Each attempt would count as a refusal.
+        let refresh_after_ms = if matches!(security, Security::Pinned(_)) {
+            u64::MAX
+        } else {
+            0
+        };
         let mut seed = [0; 8];
         getrandom::fill(&mut seed)
             .map_err(|why| Error::Invalid(format!("cannot get random numbers: {why}")))?;
         let seed = u64::from_le_bytes(seed);
         let start = usize::try_from(seed >> 33).unwrap_or(0);
         Ok(Self {
-            servers: Servers::new(endpoints, &options, start),
+            servers: Servers::new(endpoints, &options, security, start),
             options,
             backoff: Backoff::new(seed),
             requests: Requests::default(),
             outdated: AtomicBool::new(false),
             origin: Instant::now(),
-            refresh_after_ms: AtomicU64::new(0),
+            refresh_after_ms: AtomicU64::new(refresh_after_ms),
         })
     }
 

@@ -3,7 +3,7 @@
 //! The scheme is that of section 6.3 of Ongaro's dissertation, "Consensus: Bridging Theory and Practice"
 //! (2014), with a window instead of a single outstanding request, as in RIFL (Lee et al., SOSP 2015).
 
-use crate::{ClientId, LogIndex, Outcome};
+use crate::{ClientId, LogIndex, Outcome, access::Principal};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -32,6 +32,8 @@ pub struct Client {
     #[n(2)] pub first_incomplete: u64,
     /// Answers by sequence.
     #[n(3)] pub answers: BTreeMap<u64, Outcome>,
+    /// The only caller that may use it. None in an open cluster.
+    #[n(4)] pub owner: Option<Principal>,
 }
 
 impl Client {

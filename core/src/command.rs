@@ -3,6 +3,7 @@
 
 mod batch;
 
+use crate::access::{AccessCommand, Principal};
 use crate::copies::CopiesCommand;
 use crate::{
     Account, Attributes, Automation, ClientId, Endpoint, Epoch, Lifecycle, Member, NodeId,
@@ -317,6 +318,8 @@ pub enum Command {
     },
     /// Several commands, all or none. They do not nest.
     #[n(32)] Batch(#[cbor(n(0), with = "batch")] Vec<Command>),
+    /// A command on identities, invites or authorities.
+    #[n(33)] Access(#[n(0)] Box<AccessCommand>),
 }
 
 impl Command {
@@ -336,6 +339,7 @@ impl Command {
             | Self::CompleteReceipt { .. }
             | Self::NoteReturn { .. }
             | Self::Acknowledge { .. }
+            | Self::Access(_)
             | Self::OpenClient
             | Self::CloseClient { .. }
             | Self::SetSettings { .. }
@@ -369,10 +373,12 @@ impl Command {
 pub struct Envelope {
     /// Identifies a retry. None for commands that are safe to repeat.
     #[n(0)] pub request: Option<RequestId>,
-    /// The caller's name for itself, for the history.
+    /// The caller's name and address, for the history.
     #[n(1)] pub actor: Note,
     /// The proposer's wall clock: for the history.
     #[n(2)] pub stamp: Timestamp,
     /// The command.
     #[n(3)] pub command: Command,
+    /// The caller, whose rights `apply` checks. None for the leader itself, and in an open cluster.
+    #[n(4)] pub by: Option<Principal>,
 }

@@ -1,8 +1,8 @@
 //! History: what was changed, when and by whom, bounded.
 
 use crate::{
-    Cause, Endpoint, Epoch, Lifecycle, NodeRef, Note, PinKind, Revision, ServerId, ServiceName,
-    Subject, Timestamp, wording::Unknown,
+    Cause, Endpoint, Epoch, Lifecycle, LoginName, NodeRef, Note, PinKind, Revision, ServerId,
+    ServiceName, Subject, Timestamp, access::Role, wording::Unknown,
 };
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ pub struct HistoryEntry {
     /// The proposer's wall clock, for people.
     #[serde(rename = "stamp_ms")]
     #[n(1)] pub stamp: Timestamp,
-    /// Who asked for it, as the caller said.
+    /// Who asked for it, and from where. In an open cluster this is the caller's own word.
     #[n(2)] pub actor: Note,
     /// What was done. Of a batch, this is the first change.
     #[serde(serialize_with = "crate::wording::worded")]
@@ -68,6 +68,18 @@ pub enum HistoryEvent {
     },
     /// An operator gave up all copies of an instance.
     #[n(14)] Emptied { #[n(0)] store: Subject, #[n(1)] accept_loss: bool },
+    /// An admin made an invite.
+    #[n(15)] Invited { #[n(0)] role: Role, #[n(1)] name: Option<LoginName>, #[n(2)] uses: u32 },
+    /// A server, node or login got its identity.
+    #[n(16)] Enrolled(#[n(0)] Subject),
+    /// An admin revoked an identity or an invite.
+    #[n(17)] Revoked(#[n(0)] Subject),
+    /// An admin changed the rights of an identity. These are its role and the first of its services now.
+    #[n(18)] RightsSet { #[n(0)] of: Subject, #[n(1)] role: Role, #[n(2)] services: Vec<ServiceName> },
+    /// A node or login replaced its key.
+    #[n(19)] KeyRenewed(#[n(0)] Subject),
+    /// An admin retired the old authorities.
+    #[n(20)] RotationFinished,
 }
 
 impl From<Unknown> for HistoryEvent {

@@ -275,7 +275,11 @@ fn revisions(state: &State, found: &mut Found) {
             Record::Pin(pin) => pin.modified,
             Record::Automation(automation) => automation.modified,
             Record::Pause(pause) => pause.modified,
-            Record::Receipt(_) | Record::Store(_) | Record::Rebalance(_) | Record::Item(_) => {
+            Record::Receipt(_)
+            | Record::Store(_)
+            | Record::Access(_)
+            | Record::Rebalance(_)
+            | Record::Item(_) => {
                 continue;
             }
             Record::History(entry) => entry.revision,

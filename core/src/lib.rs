@@ -17,6 +17,7 @@
     clippy::too_many_lines
 )]
 
+pub mod access;
 pub mod agent;
 mod apply;
 mod assignment;
@@ -46,6 +47,7 @@ mod policy;
 mod receipt;
 mod record;
 mod reject;
+mod rules;
 mod server;
 mod service;
 mod session;
@@ -70,7 +72,7 @@ pub use event::Event;
 pub use history::{HistoryEntry, HistoryEvent};
 pub use id::{ClientId, Epoch, Incarnation, LogIndex, Loss, Member, NodeId, Revision, ServerId};
 pub use instance::{Health, Instance, Position, Report, Role};
-pub use name::{NameError, NodeName, ServiceName, Zone};
+pub use name::{LoginName, NameError, NodeName, ServiceName, Zone};
 pub use node::{Lifecycle, Node, NodeRef};
 pub use orders::{CopyOrder, Held, HolderStatus, OrderKind, OrderProgress, OrderReport, Source};
 pub use outcome::{Applied, Created, Done, Outcome};
@@ -83,6 +85,7 @@ pub use policy::{CopiesPolicy, Kind, LossPolicy, PeersPolicy, Policy, PolicyErro
 pub use receipt::{Account, Cause, Completeness, Considered, FenceProof, Phase, Receipt, Timeline};
 pub use record::{Key, Record};
 pub use reject::{Detail, Reject, RejectCode, RejectValues};
+pub use rules::Ask;
 pub use server::{ServerRecord, ServerStatus};
 pub use service::Service;
 pub use session::{

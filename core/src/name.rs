@@ -121,6 +121,10 @@ name!(
     ServiceName
 );
 name!(
+    /// Name of a person or program that has a login.
+    LoginName
+);
+name!(
     /// A failure domain: a rack, a room, a power feed.
     Zone
 );

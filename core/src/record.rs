@@ -1,5 +1,6 @@
 //! The state as records. Watchers receive them, checkpoints write them, and snapshots contain them.
 
+use crate::access::{AccessKey, AccessRecord};
 use crate::copies::{ItemName, ItemRecord, Rebalance, StoreRecord};
 use crate::{
     Assignment, Automation, Client, ClientId, Epoch, HistoryEntry, Instance, Node, NodeId, Pause,
@@ -42,10 +43,13 @@ pub enum Key {
     Rebalance(ServiceName),
     /// An item.
     Item(ServiceName, ItemName),
+    /// An identity, an invite, or the authorities.
+    Access(AccessKey),
 }
 
 impl Key {
-    /// Whether watchers see the record, and whether its changes raise the revision.
+    /// Whether changes of the record raise the revision, and become events. Watchers get all events but those
+    /// about access.
     #[must_use]
     pub fn is_visible(&self) -> bool {
         !matches!(
@@ -78,6 +82,7 @@ impl Key {
             | Self::Node(_)
             | Self::Pin(_)
             | Self::History(_)
+            | Self::Access(_)
             | Self::Client(_) => None,
         }
     }
@@ -101,6 +106,7 @@ impl fmt::Display for Key {
             Self::Store(service, node) => write!(f, "copies of {service} on node {node}"),
             Self::Rebalance(service) => write!(f, "rebalance of {service}"),
             Self::Item(service, item) => write!(f, "item {item} of {service}"),
+            Self::Access(key) => key.fmt(f),
         }
     }
 }
@@ -138,6 +144,8 @@ pub enum Record {
     Rebalance(Arc<Rebalance>),
     /// An item.
     Item(Arc<ItemRecord>),
+    /// An identity, an invite, or the authorities.
+    Access(AccessRecord),
 }
 
 impl Record {
@@ -160,6 +168,7 @@ impl Record {
             Self::Store(store) => Key::Store(store.service.clone(), store.node),
             Self::Rebalance(rebalance) => Key::Rebalance(rebalance.service.clone()),
             Self::Item(item) => Key::Item(item.service.clone(), item.item.name.clone()),
+            Self::Access(record) => Key::Access(record.key()),
         }
     }
 }

@@ -4,7 +4,7 @@ mod detail;
 
 pub use detail::Detail;
 
-use crate::Subject;
+use crate::{Subject, access::Denied};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -101,6 +101,8 @@ codes! {
     /// Another agent reports for the node already. The leader answers with this code; nothing was
     /// committed.
     NodeIsHeard = 36;
+    /// The caller may not do this; the detail says why.
+    NotAllowed = 37;
 }
 
 /// Why a committed command changed nothing, with the values that disagree.
@@ -141,6 +143,11 @@ impl Reject {
             step: None,
         });
         Self { code, values }
+    }
+
+    /// The reject for a caller that may not do something.
+    pub fn denied(subject: impl Into<Subject>, why: Denied) -> Self {
+        Self::new(RejectCode::NotAllowed, subject).detail(Detail::Denied(why))
     }
 
     /// Adds the two values that disagree.

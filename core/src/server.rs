@@ -39,7 +39,7 @@ pub struct ServerRecord {
     /// Where clients reach it.
     #[n(2)] pub api: Endpoint,
     /// The random id of its data folder. None before the folder was first seen. A server with another
-    /// folder has forgotten its votes, so it is refused.
+    /// folder has forgotten its votes, so it is refused. Clients get 0 in place of the id.
     #[serde(skip)]
     #[cbor(with = "crate::stored::optional_folder_id")]
     #[n(3)] pub store: Option<u128>,

@@ -1,7 +1,9 @@
 //! The replicated state: all records, and what is derived from them.
 
 mod copies;
+mod derived;
 
+use crate::access::Registry;
 use crate::copies::{Ledger, Rebalance};
 use crate::{
     Assignment, Automation, Client, ClientId, Epoch, HistoryEntry, Instance, Key, LogIndex, Node,
@@ -36,6 +38,7 @@ pub struct State {
     pub(crate) receipts: BTreeMap<ServiceName, BTreeMap<Epoch, Arc<Receipt>>>,
     pub(crate) ledgers: BTreeMap<ServiceName, Arc<Ledger>>,
     pub(crate) rebalances: BTreeMap<ServiceName, Arc<Rebalance>>,
+    pub(crate) access: Registry,
     pub(crate) derived: Derived,
 }
 
@@ -203,6 +206,7 @@ impl State {
             Key::Store(service, node) => self.store(service, *node),
             Key::Rebalance(service) => self.rebalance(service).cloned().map(Record::Rebalance),
             Key::Item(service, name) => self.item(service, name),
+            Key::Access(key) => self.access.get(key).map(Record::Access),
         }
     }
 
@@ -233,6 +237,7 @@ impl State {
             Record::Store(store) => self.put_store(&store),
             Record::Rebalance(one) => drop(self.rebalances.insert(one.service.clone(), one)),
             Record::Item(item) => self.put_item(&item),
+            Record::Access(record) => self.access.put(record),
         }
     }
 
@@ -254,6 +259,7 @@ impl State {
             Key::Store(service, node) => self.delete_store(service, *node),
             Key::Rebalance(service) => drop(self.rebalances.remove(service)),
             Key::Item(service, name) => self.delete_item(service, name),
+            Key::Access(key) => self.access.delete(key),
         }
     }
 
@@ -300,6 +306,7 @@ impl State {
                     .map(Record::Receipt),
             )
             .chain(self.copies_records())
+            .chain(self.access.records().map(Record::Access))
     }
 
     /// The automation settings, if they were ever set.
@@ -322,73 +329,5 @@ impl State {
         self.nodes
             .last_key_value()
             .map_or(NodeId(1), |(id, _)| id.next())
-    }
-
-    fn put_node(&mut self, node: Arc<Node>) {
-        self.delete_node(node.id);
-        if node.is_present() {
-            self.derived.node_names.insert(node.name.clone(), node.id);
-        }
-        let id = node.id;
-        self.nodes.insert(id, node);
-        self.sync_stores(id);
-    }
-
-    fn delete_node(&mut self, id: NodeId) {
-        let Some(old) = self.nodes.remove(&id) else {
-            return;
-        };
-        // Another node may have the name now. A roll-back restores records in key order. So the old owner
-        // of the name can return while the new one is still here.
-        if self.derived.node_names.get(&old.name) == Some(&id) {
-            self.derived.node_names.remove(&old.name);
-        }
-    }
-
-    fn put_instance(&mut self, instance: Arc<Instance>) {
-        let (service, node) = (instance.service.clone(), instance.node);
-        let of_service = self.instances.entry(service.clone()).or_default();
-        if of_service.insert(node, instance).is_none() {
-            self.derived.instance_count = self.derived.instance_count.saturating_add(1);
-            let services = self.derived.services_on.entry(node).or_default();
-            services.insert(service.clone());
-            self.add_store(&service, node);
-        }
-    }
-
-    fn delete_instance(&mut self, service: &ServiceName, node: NodeId) {
-        let Some(of_service) = self.instances.get_mut(service) else {
-            return;
-        };
-        if of_service.remove(&node).is_none() {
-            return;
-        }
-        if of_service.is_empty() {
-            self.instances.remove(service);
-        }
-        self.remove_store(service, node);
-        self.derived.instance_count = self.derived.instance_count.saturating_sub(1);
-        if let Some(services) = self.derived.services_on.get_mut(&node) {
-            services.remove(service);
-            if services.is_empty() {
-                self.derived.services_on.remove(&node);
-            }
-        }
-    }
-
-    fn put_client(&mut self, client: Arc<Client>) {
-        self.delete_client(client.id);
-        self.derived
-            .clients_by_activity
-            .insert((client.last_active, client.id));
-        self.clients.insert(client.id, client);
-    }
-
-    fn delete_client(&mut self, id: ClientId) {
-        if let Some(old) = self.clients.remove(&id) {
-            self.derived
-                .clients_by_activity
-                .remove(&(old.last_active, id));
-        }
     }
 }

@@ -1,8 +1,10 @@
 //! Status: what is wrong with a state, as findings with a severity that monitoring understands.
 
+mod access;
+
 use crate::{
     Health, Incarnation, Instance, Lifecycle, Member, NodeId, NodeName, Note, Policy,
-    PrimaryPolicy, Service, ServiceName, State, Subject, wording::Unknown,
+    PrimaryPolicy, Service, ServiceName, State, Subject, access::Concern, wording::Unknown,
 };
 use Severity::{Critical, Warning};
 use serde::{Deserialize, Serialize};
@@ -68,6 +70,8 @@ pub enum Problem {
     InstanceWarns { node: NodeName, warning: String },
     /// The node drains or is under maintenance, for the operator's reason.
     NotActive { lifecycle: Lifecycle, reason: Note },
+    /// An identity, an invite or the authority needs an admin.
+    Access(Concern),
 }
 
 impl From<Unknown> for Problem {

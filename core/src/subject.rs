@@ -1,8 +1,8 @@
 //! Subjects: what a finding, a reject or an entry of the history is about.
 
 use crate::{
-    ClientId, Epoch, NodeId, NodeName, NodeRef, Scope, ServerId, ServiceName, State,
-    wording::Unknown,
+    ClientId, Epoch, LoginName, NodeId, NodeName, NodeRef, Scope, ServerId, ServiceName, State,
+    access::Principal, wording::Unknown,
 };
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -71,6 +71,14 @@ pub enum Subject {
     #[n(27)] Evidence,
     /// The candidates that a promotion names.
     #[n(28)] Candidates,
+    /// A person or a program.
+    #[n(29)] Login(#[n(0)] LoginName),
+    /// An invite.
+    #[n(30)] Invite,
+    /// The cluster's certificate authority.
+    #[n(31)] Authority,
+    /// A caller whose name is not proven.
+    #[n(32)] Caller,
 }
 
 impl Subject {
@@ -92,6 +100,16 @@ impl Subject {
 }
 
 impl State {
+    /// The owner of a certificate, with the name of a node.
+    #[must_use]
+    pub fn subject(&self, of: &Principal) -> Subject {
+        match of {
+            Principal::Server(id) => Subject::Server(*id),
+            Principal::Node(id) => Subject::Node(self.named(*id)),
+            Principal::Login(name) => Subject::Login(name.clone()),
+        }
+    }
+
     /// The node by its name, because people do not know the ids. By its id if the node is unknown.
     #[must_use]
     pub fn named(&self, node: NodeId) -> NodeRef {

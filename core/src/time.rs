@@ -19,7 +19,7 @@ impl fmt::Display for Millis {
 }
 
 /// Wall-clock milliseconds since 1970-01-01 UTC, as the leader that proposed an entry saw them.
-/// For people to read; no decision compares two of them inside `apply`.
+/// For people to read. `apply` compares them only for the ends of invites and logins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[derive(Serialize, Deserialize, Encode, Decode)]
 #[serde(transparent)]

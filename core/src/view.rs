@@ -61,6 +61,7 @@ impl RecordKind {
             | Key::Client(_)
             | Key::Receipt(..)
             | Key::Store(..)
+            | Key::Access(_)
             | Key::Rebalance(_)
             | Key::Item(..) => None,
         }
@@ -279,6 +280,7 @@ mod tests {
             let applied = state.apply(
                 LogIndex(index),
                 &Envelope {
+                    by: None,
                     request,
                     actor,
                     stamp,

@@ -69,6 +69,7 @@ impl World {
                 | Record::Client(_)
                 | Record::Receipt(_)
                 | Record::Store(_)
+                | Record::Access(_)
                 | Record::Rebalance(_)
                 | Record::Item(_),
             )
@@ -224,6 +225,7 @@ fn unchanged(before: &World, after: &World, label: &str) {
 
 pub fn envelope(request: Option<RequestId>, command: Command) -> Envelope {
     Envelope {
+        by: None,
         request,
         actor: Note::new("tester").expect("a short note"),
         stamp: Timestamp(1_000),

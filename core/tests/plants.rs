@@ -57,6 +57,7 @@ pub fn client(state: &mut State, id: u64, last_active: u64, first_incomplete: u6
         created: None,
     });
     state.put(Record::Client(Arc::new(Client {
+        owner: None,
         id: ClientId(id),
         last_active: LogIndex(last_active),
         first_incomplete,

@@ -11,8 +11,10 @@ mod convert;
 pub mod copies;
 mod error;
 mod filter;
+pub mod identity;
 pub mod net;
 pub mod refusal;
+pub mod secret;
 
 pub use error::{NotOnWire, ParseError};
 pub use filter::{filter_to_wire, parse_filter};

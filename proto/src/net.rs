@@ -1,23 +1,38 @@
 //! How connections are accepted and opened: over TCP, or over the network that a simulation of the whole system put in
 //! its place. What comes after the connection is the same code for both.
+//!
+//! All TLS is here too: [`Security`] for the end that opens a connection, [`Door`] for the end that accepts it.
 
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::OnceLock;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
 use tokio_stream::Stream;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::codegen::{Service, http::Uri};
 use tonic::transport::{Channel, Endpoint, Error};
 
 mod connection;
+mod door;
+mod tls;
+mod visitors;
 
 pub use connection::Connection;
+pub use door::{Admission, Door};
+pub use tls::{Credentials, Expect, Security};
+pub use visitors::{Remote, Visitors};
+
+/// The wait before the next address of a name is tried.
+const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(20);
 
 /// A connection of a simulated network.
 pub trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -52,29 +67,80 @@ pub fn is_simulated() -> bool {
     SIMULATED.get().is_some()
 }
 
-/// Opens a connection.
+/// Opens a connection without TLS.
 ///
 /// # Errors
 /// What [`Endpoint::connect`] says; a retry is safe.
 pub async fn connect(to: &Endpoint) -> Result<Channel, Error> {
-    match SIMULATED.get() {
-        None => to.connect().await,
-        Some(network) => to.connect_with_connector(Open(&**network)).await,
-    }
+    Security::Plain.connect(to).await
 }
 
-/// Gives a channel that connects when it is first used, and again whenever the connection broke. Must be called within
-/// a runtime.
+/// [`Security::connect_lazy`] without TLS.
 #[must_use]
 pub fn connect_lazy(to: &Endpoint) -> Channel {
-    match SIMULATED.get() {
-        None => to.connect_lazy(),
-        Some(network) => to.connect_with_connector_lazy(Open(&**network)),
+    Security::Plain.connect_lazy(to)
+}
+
+impl Security {
+    /// Opens a connection for gRPC.
+    ///
+    /// # Errors
+    /// What [`Endpoint::connect`] says; a retry is safe.
+    pub fn connect(
+        &self,
+        to: &Endpoint,
+    ) -> Pin<Box<dyn Future<Output = Result<Channel, Error>> + Send>> {
+        let (to, open) = (to.clone(), Open(self.clone()));
+        Box::pin(async move { to.connect_with_connector(open).await })
+    }
+
+    /// Gives a channel that connects when it is first used, and again whenever the connection broke. Must be called
+    /// within a runtime.
+    #[must_use]
+    pub fn connect_lazy(&self, to: &Endpoint) -> Channel {
+        to.connect_with_connector_lazy(Open(self.clone()))
+    }
+
+    /// Opens a connection to `HOST:PORT` for any protocol. It has no time limit.
+    ///
+    /// # Errors
+    /// The system's error, or `PermissionDenied` if the wrong party answers. No data were sent; a retry is safe.
+    pub fn open(&self, to: &str) -> Later<Box<dyn Wire>> {
+        let security = self.clone();
+        let opening = match SIMULATED.get() {
+            Some(network) => network.open(to),
+            None => Box::pin(open_tcp(to.to_owned())),
+        };
+        Box::pin(async move { security.secure(opening.await?).await })
     }
 }
 
-/// Opens connections of a simulated network, as tonic wants it.
-struct Open(&'static dyn Network);
+/// A name may have an address that does not answer. So each further address is tried after a short wait.
+async fn open_tcp(to: String) -> io::Result<Box<dyn Wire>> {
+    let mut attempts = JoinSet::new();
+    for (turn, address) in (0..).zip(lookup_host(to).await?) {
+        attempts.spawn(async move {
+            if turn > 0 {
+                sleep(NEXT_ADDRESS_AFTER * turn).await;
+            }
+            TcpStream::connect(address).await
+        });
+    }
+    let mut last = io::Error::other("the name has no address");
+    while let Some(attempt) = attempts.join_next().await {
+        match attempt? {
+            Ok(stream) => {
+                stream.set_nodelay(true)?;
+                return Ok(Box::new(stream));
+            }
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
+/// Opens connections as tonic wants it.
+struct Open(Security);
 
 impl Service<Uri> for Open {
     type Response = TokioIo<Box<dyn Wire>>;
@@ -89,6 +155,18 @@ impl Service<Uri> for Open {
         let opening = self.0.open(to.authority().map_or("", |to| to.as_str()));
         Box::pin(async move { Ok(TokioIo::new(opening.await?)) })
     }
+}
+
+/// With the usual backlog of 128, a burst of strangers makes the system drop the connections of others.
+fn listen_tcp(at: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if at.is_ipv4() {
+        TcpSocket::new_v4()?
+    } else {
+        TcpSocket::new_v6()?
+    };
+    socket.set_reuseaddr(true)?;
+    socket.bind(at)?;
+    socket.listen(4_096)
 }
 
 /// Listens at an address.
@@ -106,7 +184,7 @@ impl Listener {
     /// What the system says when the address cannot be listened at; a retry helps when another process holds it and goes.
     pub async fn bind(at: SocketAddr) -> io::Result<Self> {
         match SIMULATED.get() {
-            None => Ok(Self(Kind::Tcp(TcpListener::bind(at).await?))),
+            None => Ok(Self(Kind::Tcp(listen_tcp(at)?))),
             Some(network) => {
                 let (at, accepted) = network.listen(at).await?;
                 Ok(Self(Kind::Simulated(at, accepted)))
@@ -155,6 +233,18 @@ pub struct Incoming(Source);
 enum Source {
     Tcp(TcpListenerStream),
     Simulated(Accepted),
+    Admitted(mpsc::Receiver<io::Result<Connection>>),
+}
+
+impl Incoming {
+    /// The connections that a door admits; all of them without a door. Must be called within a runtime.
+    #[must_use]
+    pub fn through(self, door: Option<Door>) -> Self {
+        let Some(door) = door else { return self };
+        let (admit, admitted) = mpsc::channel(64);
+        tokio::spawn(door.keep(self, admit));
+        Self(Source::Admitted(admitted))
+    }
 }
 
 impl Stream for Incoming {
@@ -162,6 +252,7 @@ impl Stream for Incoming {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         match &mut self.get_mut().0 {
+            Source::Admitted(admitted) => admitted.poll_recv(cx),
             Source::Tcp(accepted) => Pin::new(accepted)
                 .poll_next(cx)
                 .map(|next| next.map(|accepted| accepted.map(Connection::from_tcp))),

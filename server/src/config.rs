@@ -9,8 +9,11 @@ use thiserror::Error;
 
 use crate::error::Peer;
 
+mod access;
 mod check;
 mod file;
+
+pub(crate) use access::Surface;
 
 /// Why a configuration was not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -100,6 +103,7 @@ pub struct Config {
     pub(crate) servers: Vec<Peer>,
     pub(crate) timing: Timing,
     pub(crate) keeping: Keeping,
+    pub(crate) access: access::AccessConfig,
     pub(crate) probe: Option<PathBuf>,
 }
 

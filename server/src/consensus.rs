@@ -14,6 +14,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::access::Access;
+use crate::caller::Author;
 pub use crate::error::{MembershipError, Peer, ProposeError, ReadError};
 use crate::raft::{Leadership, Links, Raft, publish};
 
@@ -42,7 +44,7 @@ type Change<T> = BoxFuture<'static, Result<T, MembershipError>>;
 
 /// This server's part in consensus. Clones are cheap and refer to the same server.
 #[derive(Clone)]
-pub struct Consensus(Arc<Inner>);
+pub struct Consensus(Arc<Inner>, Option<Arc<Author>>);
 
 pub(crate) struct Inner {
     id: ServerId,
@@ -77,21 +79,24 @@ impl Consensus {
         runtime.spawn(write::serve(proposed, raft.clone()));
         let leadership = watch::Sender::default();
         runtime.spawn(publish(raft.clone(), leadership.clone()));
-        Consensus(Arc::new(Inner {
-            id: ServerId(*raft.node_id()),
-            cluster,
-            raft,
-            reader,
-            links,
-            runtime,
-            proposals: Arc::new(Semaphore::new(PROPOSALS_MAX)),
-            writes,
-            reads,
-            changes: Mutex::new(()),
-            closing: CancellationToken::new(),
-            leadership,
-            transfer: leadership::LeadershipTransfer::new(),
-        }))
+        Consensus(
+            Arc::new(Inner {
+                id: ServerId(*raft.node_id()),
+                cluster,
+                raft,
+                reader,
+                links,
+                runtime,
+                proposals: Arc::new(Semaphore::new(PROPOSALS_MAX)),
+                writes,
+                reads,
+                changes: Mutex::new(()),
+                closing: CancellationToken::new(),
+                leadership,
+                transfer: leadership::LeadershipTransfer::new(),
+            }),
+            None,
+        )
     }
 
     /// This server's id.
@@ -102,6 +107,24 @@ impl Consensus {
     /// The cluster's name.
     pub fn cluster(&self) -> &str {
         &self.0.cluster
+    }
+
+    /// The server's keys and visitors. None in an open cluster.
+    pub(crate) fn access(&self) -> Option<&Arc<Access>> {
+        self.0.links.peers.access.as_ref()
+    }
+
+    /// Whether callers need an identity.
+    pub fn is_secure(&self) -> bool {
+        self.access().is_some()
+    }
+
+    /// A clone whose changes of the group carry the name and the rights of a caller.
+    pub(crate) fn acting_for(&self, author: Author) -> Consensus {
+        Consensus(
+            self.0.clone(),
+            author.by.is_some().then(|| Arc::new(author)),
+        )
     }
 
     /// The state that this server has applied.
@@ -158,7 +181,7 @@ impl Consensus {
         actor: &str,
         command: Command,
     ) -> Result<impl Future<Output = Result<Outcome, ProposeError>> + use<>, String> {
-        let payload = own::payload(actor, command)?;
+        let payload = own::payload(actor, None, command)?;
         self.submit(payload).map_err(|error| error.to_string())
     }
 

@@ -5,7 +5,9 @@
 //! Large public calls return boxed futures. Rust compiles an `async fn` in each program that awaits it, with
 //! all that it calls. Each program would compile the whole server again, openraft included.
 
+mod access;
 mod api;
+mod caller;
 mod clock;
 mod config;
 mod consensus;
@@ -20,6 +22,7 @@ mod session;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+pub use access::new_authority;
 pub use api::http::{Visitor, Web};
 pub use config::{Config, ConfigError};
 pub use consensus::{Consensus, GroupStatus, PeerStatus, ServerRole};

@@ -3,7 +3,6 @@
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tonic::Request;
 
 /// One connection's claim to a lasting place. Each request carries the pass of its connection.
 ///
@@ -25,11 +24,6 @@ impl Pass {
             places,
             taken: OnceLock::new(),
         }))
-    }
-
-    /// The pass of the connection that brought a request.
-    pub(crate) fn of<T>(request: &Request<T>) -> Option<Pass> {
-        request.extensions().get::<Pass>().cloned()
     }
 
     /// Lets the connection stay open as long as the caller wants. Returns false when all places for known

@@ -23,6 +23,7 @@ use crate::error::Peer;
 
 mod assemble;
 mod limiter;
+mod secure;
 mod threads;
 
 use assemble::{Ended, Opened, Parts, assemble, serve_api};
@@ -58,6 +59,9 @@ pub enum StartError {
         /// The operating system's answer.
         why: String,
     },
+    /// The server's identity is missing or damaged.
+    #[error("{0}")]
+    Access(String),
     /// Consensus did not start.
     #[error("consensus did not start: {0}")]
     Consensus(String),
@@ -150,13 +154,14 @@ async fn start_api(
 ) -> Result<JoinHandle<()>, StartError> {
     let consensus = parts.consensus.clone();
     let (control, hub) = (parts.control.clone(), parts.hub.clone());
+    let door = consensus.access().map(|it| it.api_door());
     let handle = threads.handle();
     let routes = handle.spawn(async move { api::routes(consensus, control, hub, web).await });
     let routes = routes
         .await
         .map_err(|error| StartError::Consensus(error.to_string()))?
         .map_err(|error| StartError::Consensus(error.to_string()))?;
-    Ok(handle.spawn(serve_api(routes, listener, stop)))
+    Ok(handle.spawn(serve_api(routes, listener, door, stop)))
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
-use tenure_core::{Heartbeat, Member};
+use tenure_core::{Ask, Heartbeat, Member};
 use tenure_proto::refusal::{because, status};
 use tenure_proto::v1::{self, member_message, refusal::Reason, server_message};
 use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::api::refusal;
+use crate::caller::Caller;
 use crate::consensus::Consensus;
 use crate::hub::{HeartbeatHub, Next, NotOpened, SessionHandle};
 use crate::pass::Pass;
@@ -32,7 +33,7 @@ impl Service {
         Service { consensus, hub }
     }
 
-    fn admit(&self, hello: v1::Hello) -> Result<Arc<SessionHandle>, Status> {
+    fn admit(&self, caller: &Caller, hello: v1::Hello) -> Result<Arc<SessionHandle>, Status> {
         let ours = self.consensus.cluster();
         if !hello.cluster.is_empty() && hello.cluster != ours {
             return Err(refusal::invalid(format!(
@@ -46,6 +47,12 @@ impl Service {
             .ok_or_else(|| refusal::invalid("hello.member: is missing"))?;
         let member = Member::try_from(member)
             .map_err(|error| refusal::invalid(error.within("hello.member")))?;
+        refusal::unless_allowed(
+            &self.consensus,
+            caller,
+            Ask::Attend(member.node),
+            "a session",
+        )?;
         let handle = match self.hub.sessions.open(member, hello.session) {
             Ok(handle) => handle,
             Err(NotOpened::Full) => {
@@ -95,7 +102,7 @@ impl v1::session_server::Session for Service {
         if self.consensus.is_shutting_down() {
             return Err(leaving());
         }
-        let pass = Pass::of(&request);
+        let (caller, pass) = (Caller::of(&request), Pass::of(&request));
         let mut messages = request.into_inner();
         let first = timeout(HELLO_WITHIN, messages.message()).await;
         let first = first.map_err(|_| {
@@ -106,7 +113,7 @@ impl v1::session_server::Session for Service {
         let Some(member_message::Kind::Hello(hello)) = first.and_then(|first| first.kind) else {
             return Err(refusal::invalid("the first message must be a hello"));
         };
-        let handle = self.admit(hello)?;
+        let handle = self.admit(&caller, hello)?;
         self.keep(handle.member, pass);
         let welcome = stream::iter([Ok(self.welcome())]);
         let granted = granted(EndOnDrop(handle.clone()));

@@ -163,6 +163,7 @@ fn entry(index: u64, wanted: Option<Command>) -> Entry {
         None => EntryPayload::Blank,
         Some(command) => {
             let envelope = Envelope {
+                by: None,
                 request: None,
                 actor: Note::default(),
                 stamp: Timestamp(index),

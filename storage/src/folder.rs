@@ -191,6 +191,8 @@ fn check_unused(path: &Path) -> Result<(), OpenError> {
     for name in names_in(path)? {
         let unused = match name.as_str() {
             name if name == IDENTITY.new => true,
+            // `tenure init` and `tenure join` put the server's keys there before its first start.
+            "access" => true,
             LOG => is_unused_log(&path.join(&name))?,
             IMAGE => names_in(&path.join(&name))?.is_empty(),
             _ => false,

@@ -1,5 +1,7 @@
 //! The bytes of payloads and rows: frozen, reversible, and refused when they are anything else.
 
+#[path = "format/access.rs"]
+mod access;
 #[path = "format/any.rs"]
 mod any;
 #[path = "format/any_failover.rs"]

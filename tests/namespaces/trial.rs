@@ -92,6 +92,8 @@ impl Trial {
         let network = Network::namespaces(SERVERS + NODES, None, dir.path()).expect("a network");
         let (server_hosts, hosts) = network.hosts.split_at(SERVERS);
         let mut launcher = Launcher::new(dir.path(), None);
+        // As in a real site, each connection that a cut has broken needs a new handshake.
+        launcher.secure = true;
         launcher.log = "info";
         let (servers, apis) = launcher.servers(&tenure, server_hosts)?;
         let mut stores = Vec::new();

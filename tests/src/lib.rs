@@ -4,6 +4,7 @@
 //! |---|---|
 //! | servers and agents inside the test's process | [`site::in_process`] |
 //! | servers and agents as processes, on loopback or in network namespaces | [`site::processes`] |
+//! | the same with TLS and identities | `secure` of [`site::launcher::Launcher`], and [`site::secure`] |
 //! | servers alone, for tests of consensus | [`cluster`] |
 //! | one store | [`redis::Redis`], [`mariadb::server::Mariadb`] |
 //! | clients that write during a failover | [`failover::writers`] |
@@ -13,12 +14,14 @@ pub mod chaos;
 pub mod cluster;
 mod error;
 pub mod failover;
+pub mod flood;
 pub mod linearizability;
 pub mod mariadb;
 pub mod ports;
 pub mod power_loss;
 pub mod process;
 pub mod redis;
+
 pub mod seeded;
 pub mod site;
 pub mod small_disk;

@@ -62,6 +62,7 @@ pub const TOOLS: &[Tool] = &[
     needed("pip3", "python3-pip", &[Need::Tests]),
     needed("chromium", "chromium", &[Need::Tests]),
     needed("npm", "npm", &[Need::Tests]),
+    needed("faketime", "faketime", &[Need::Tests]),
     needed("dig", "bind9-dnsutils", &[Need::Tests]),
     Tool {
         binary: "ip",

@@ -57,6 +57,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
         services: checker.services(&file.state_dir, file.services)?,
         cluster: file.cluster,
         state_dir: file.state_dir,
+        login: file.login,
         listen,
         pledge,
     })

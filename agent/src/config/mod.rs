@@ -139,6 +139,7 @@ pub struct Config {
     pub(crate) labels: Option<Attributes>,
     pub(crate) weight: Option<u32>,
     pub(crate) state_dir: PathBuf,
+    pub(crate) login: Option<PathBuf>,
     pub(crate) listen: Option<SocketAddr>,
     pub(crate) pledge: Option<PledgeAddress>,
     pub(crate) services: Vec<ServiceConfig>,
@@ -191,6 +192,14 @@ impl Config {
     #[must_use]
     pub fn node(&self) -> &NodeName {
         &self.node
+    }
+
+    /// Where the node has its identity in a secure cluster.
+    #[must_use]
+    pub fn login_file(&self) -> PathBuf {
+        self.login
+            .clone()
+            .unwrap_or_else(|| self.state_dir.join("login.pem"))
     }
 
     /// Where the agent keeps its state.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_client::pledge::PledgeSender;
+use tenure_client::{Login, pledge::PledgeSender};
 use tenure_core::agent::{Action, Input, Output, PersistentService, PersistentState};
 use tenure_core::{Endpoint, Moment, NodeId, PledgeRequest, ServiceName};
 use tokio::sync::{mpsc, watch};
@@ -63,6 +63,12 @@ impl EffectRunner {
             asker: Arc::new(PledgeSender::new()),
             asks: JoinSet::new(),
         }
+    }
+
+    /// Asks other agents with the node's login.
+    pub(crate) fn asking_as(mut self, login: Option<&Login>) -> Self {
+        self.asker = Arc::new(PledgeSender::with_login(login.cloned()));
+        self
     }
 
     /// Waits for the next save. Waits forever if no output depends on one. May be cancelled and called again.

@@ -1,5 +1,6 @@
 //! The commands, one file each.
 
+mod access;
 mod ack;
 mod automation;
 mod completion;
@@ -8,6 +9,7 @@ mod explain;
 mod history;
 mod in_sync;
 mod instance;
+mod join;
 mod lifecycle;
 mod move_primary;
 mod node;
@@ -70,6 +72,18 @@ pub struct Cli {
 /// The commands of `tenure`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Make this machine the first server of a new, secure cluster
+    Init(join::InitArgs),
+    /// Print a line with which a server, node, person or program joins
+    Invite(access::InviteArgs),
+    /// Join a cluster with the line of an invite
+    Join(join::JoinArgs),
+    /// List, change, renew and revoke identities
+    #[command(subcommand)]
+    Access(access::AccessCommand),
+    /// Make, show or replace the cluster's certificate authority
+    #[command(subcommand)]
+    Authority(access::AuthorityCommand),
     /// Run one server of a cluster
     Server(server::ServerArgs),
     /// Run the agent of a node, which carries out the leader's decisions there
@@ -168,6 +182,23 @@ Example:
     Completion(completion::CompletionArgs),
 }
 
+impl Command {
+    /// Whether the command talks to a cluster with the login of this machine.
+    pub fn is_client(&self) -> bool {
+        !matches!(
+            self,
+            Self::Init(_)
+                | Self::Join(_)
+                | Self::Server(_)
+                | Self::Agent(_)
+                | Self::ProbeImage(_)
+                | Self::Dev(_)
+                | Self::DevPart(_)
+                | Self::Completion(_)
+        )
+    }
+}
+
 /// Carries a command out.
 ///
 /// # Errors
@@ -175,6 +206,12 @@ Example:
 pub async fn run(command: Command, context: Context) -> Result<Exit, Failure> {
     match command {
         Command::Server(args) => server::run(args, context.global).await,
+
+        Command::Init(args) => join::init(&args, &context),
+        Command::Invite(args) => access::invite(args, &context).await,
+        Command::Join(args) => join::join(args, &context).await,
+        Command::Access(command) => access::access(command, &context).await,
+        Command::Authority(command) => access::authority(command, &context).await,
         Command::Agent(args) => agent::run(args).await,
         Command::ProbeImage(args) => server::probe_image(&args),
         Command::Dev(args) => dev::run(args, &context).await,

@@ -12,6 +12,7 @@ mod primaries;
 mod ready;
 mod revive;
 mod run;
+mod secure;
 mod seen;
 mod setup;
 mod store;
@@ -72,6 +73,9 @@ pub struct DevArgs {
     )]
     mysql: Option<Option<PathBuf>>,
 
+    /// Use TLS and identities, as a real cluster does
+    #[arg(long)]
+    secure: bool,
     /// Print one line per event instead of the live view; this is the default without a terminal
     #[arg(long)]
     no_view: bool,

@@ -6,7 +6,7 @@ use super::{
     event::{Event, Who},
     revive::revive,
     run::Dev,
-    setup,
+    secure, setup,
     store::{self, Store},
 };
 use crate::{
@@ -35,6 +35,7 @@ impl Dev {
     pub(super) async fn ready(&mut self) -> Result<Cluster, Failure> {
         let global = Global {
             server: self.servers.clone(),
+            login: self.login.clone(),
             json: false,
             deadline: Some(READY_WITHIN),
             actor: Note::new("tenure dev").ok(),
@@ -52,6 +53,11 @@ impl Dev {
         let example = store::topology(kind, &self.folder.nodes);
         let example = topology::parse("the example", &example).map_err(Failure::invalid)?;
         let is_new = self.during(setup::nodes(&cluster, &example)).await?;
+        if self.login.is_some() {
+            let nodes = secure::missing_logins(&self.folder)?;
+            self.during(secure::enrol(&cluster, kind.service(), nodes))
+                .await?;
+        }
         self.supervisor.start_agents(&self.folder)?;
         let served = async {
             if !is_new {

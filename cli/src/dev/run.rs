@@ -24,6 +24,7 @@ use crate::{
     signals,
 };
 use std::{
+    path::PathBuf,
     sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
@@ -38,7 +39,8 @@ pub(super) async fn run(args: DevArgs, context: &Context) -> Result<Exit, Failur
     let (given, wanted) = (args.data_dir.as_deref(), args.wanted());
     let folder = Folder::open(given, args.servers, args.free_ports, &wanted)?;
     folder.check_ports()?;
-    let mut dev = Dev::start(folder, args.no_view, context)?;
+    let login = super::secure::prepare(&folder, args.secure)?;
+    let mut dev = Dev::start(folder, login, args.no_view, context)?;
     let lived = tokio::select! {
         lived = dev.live() => lived,
         _ = stop.next() => Ok(()),
@@ -95,17 +97,25 @@ pub(super) struct Dev {
     pub(super) servers: Vec<Endpoint>,
     /// The address of the page.
     page: String,
+    /// The login of an admin. None in an open cluster.
+    pub(super) login: Option<PathBuf>,
     origin: Instant,
     out: Out,
     no_view: bool,
 }
 
 impl Dev {
-    fn start(folder: Folder, no_view: bool, context: &Context) -> Result<Self, Failure> {
+    fn start(
+        folder: Folder,
+        login: Option<PathBuf>,
+        no_view: bool,
+        context: &Context,
+    ) -> Result<Self, Failure> {
         let servers = endpoints(&folder)?;
         let program = std::env::args_os().next();
         let named = unless_default(&servers);
-        let invocation = Invocation::new(program.as_deref(), named.as_deref(), &folder.topology());
+        let invocation = Invocation::new(program.as_deref(), named.as_deref(), &folder.topology())
+            .with_login(login.as_deref());
         let processes = Processes::begin(folder.path(), folder.store.kind())?;
         let supervisor = Supervisor::start(&folder)?;
         output::remark(&format!(
@@ -123,6 +133,7 @@ impl Dev {
             screen: None,
             invocation,
             servers,
+            login,
             origin: Instant::now(),
             out: context.out,
             // Without a terminal, the live view would be invisible.
@@ -264,5 +275,8 @@ fn unless_default(servers: &[Endpoint]) -> Option<String> {
     let is_default = SERVERS_DEFAULT
         .split(',')
         .any(|server| named.contains(&server));
-    (!is_default).then(|| named.join(","))
+    // Without `--server`, a pasted command would go to the real cluster of this machine.
+    let has_login = std::env::var_os("TENURE_LOGIN").is_some()
+        || crate::home::Home::find().any_login().is_some();
+    (!is_default || has_login).then(|| named.join(","))
 }

@@ -14,6 +14,14 @@ pub struct Invocation {
 }
 
 impl Invocation {
+    /// Adds the login of a secure cluster.
+    pub fn with_login(mut self, login: Option<&Path>) -> Self {
+        if let Some(login) = login {
+            self.tenure += &format!(" --login {}", shell(&login.to_string_lossy()));
+        }
+        self
+    }
+
     /// `program` is the name as it was typed. `servers` is None for the default servers.
     pub fn new(program: Option<&OsStr>, servers: Option<&str>, topology: &Path) -> Self {
         let program = program.map_or_else(|| "tenure".into(), |program| program.to_string_lossy());

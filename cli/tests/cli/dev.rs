@@ -291,3 +291,20 @@ fn a_topology_file_is_compared_and_applied() {
     );
     assert_eq!(plan["steps"], serde_json::json!(["remove node db-4"]));
 }
+
+#[test]
+fn the_secure_cluster_serves_only_logins() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let dev = Dev::start_with(Some(folder.path()), &["--secure", "--servers", "1"]);
+    let refused = dev.ask(&["status"]);
+    assert_eq!(refused.status.code(), Some(3));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("it has no login"));
+    let login = folder.path().join("server-1/data/access/login.pem");
+    let primary = dev.ask(&[
+        "primary",
+        "redis-server",
+        "--login",
+        login.to_str().unwrap(),
+    ]);
+    assert!(primary.status.success(), "{primary:?}");
+}

@@ -20,6 +20,8 @@ pub fn tenure() -> Command {
     command
         .env_remove("TENURE_SERVERS")
         .env_remove("TENURE_ACTOR")
+        .env_remove("TENURE_LOGIN")
+        .env("TENURE_DIR", "/nonexistent")
         .stdin(Stdio::null());
     command
 }

@@ -4,4 +4,3 @@ mod dev;
 mod exit_codes;
 mod failover;
 mod launch;
-mod site;

@@ -159,6 +159,7 @@ impl Admin {
             | Record::Pause(_)
             | Record::Receipt(_)
             | Record::Store(_)
+            | Record::Access(_)
             | Record::Rebalance(_)
             | Record::Item(_) => None,
         });
@@ -202,6 +203,7 @@ impl Admin {
             | Record::Automation(_)
             | Record::Receipt(_)
             | Record::Store(_)
+            | Record::Access(_)
             | Record::Rebalance(_)
             | Record::Item(_) => None,
         };

@@ -61,6 +61,7 @@ impl Cache {
             | Record::Pause(_)
             | Record::Receipt(_)
             | Record::Store(_)
+            | Record::Access(_)
             | Record::Rebalance(_)
             | Record::Item(_) => {}
         }
@@ -81,6 +82,7 @@ impl Cache {
             | Key::Pause(_)
             | Key::Receipt(..)
             | Key::Store(..)
+            | Key::Access(_)
             | Key::Rebalance(_)
             | Key::Item(..) => {}
         }

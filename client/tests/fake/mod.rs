@@ -140,6 +140,7 @@ impl Inner {
     pub fn apply(&mut self, command: Command, request: Option<RequestId>) -> Outcome {
         self.index += 1;
         let envelope = Envelope {
+            by: None,
             request,
             actor: Note::default(),
             stamp: Timestamp(self.index),

@@ -4,6 +4,7 @@ use super::Verdict;
 use crate::{
     Client, ClientId, Created, Detail, Key, LogIndex, Outcome, Record, Reject, RejectCode,
     RequestId, State, Subject,
+    access::Principal,
     change::Change,
     limits::{CLIENT_TEXT_BYTES_MAX, CLIENT_WINDOW_MAX, NOTE_BYTES_MAX},
 };
@@ -12,7 +13,7 @@ use std::{collections::BTreeMap, sync::Arc};
 /// The most text that one answer can hold: the subject and the detail of a reject.
 const ANSWER_TEXT_BYTES_MAX: usize = 2 * NOTE_BYTES_MAX;
 
-pub(super) fn open(change: &mut Change<'_>) -> Verdict {
+pub(super) fn open(change: &mut Change<'_>, owner: Option<Principal>) -> Verdict {
     let index = LogIndex(change.revision.0);
     let id = ClientId(index.0);
     let others = change.state.settings.clients_max.saturating_sub(1);
@@ -22,6 +23,7 @@ pub(super) fn open(change: &mut Change<'_>) -> Verdict {
         last_active: index,
         first_incomplete: 1,
         answers: BTreeMap::new(),
+        owner,
     };
     change.put(Record::Client(Arc::new(client)));
     Ok(Some(Created::Client(id)))

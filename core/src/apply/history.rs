@@ -1,8 +1,9 @@
 //! The entry that a command leaves in the history.
 
+use crate::access::AccessCommand;
 use crate::copies::CopiesCommand;
 use crate::{
-    Command, Envelope, HistoryEntry, HistoryEvent as Event, NodeRef, Note, State, Subject,
+    Command, Detail, Envelope, HistoryEntry, HistoryEvent as Event, NodeRef, Note, State, Subject,
 };
 
 /// The entry for a command that has changed the state.
@@ -71,6 +72,7 @@ fn event(state: &State, command: &Command) -> Option<Event> {
             let store = instance(service, &NodeRef::Id(*node));
             Event::Emptied { store, accept_loss: *accept_loss }
         }
+        Command::Access(what) => return access_event(state, what),
         Command::Batch(_)
         | Command::Copies { .. }
         | Command::OpenClient
@@ -82,6 +84,32 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         | Command::CompleteReceipt { .. }
         | Command::NoteReturn { .. }
         | Command::Acknowledge { .. } => return None,
+    })
+}
+
+fn access_event(state: &State, what: &AccessCommand) -> Option<Event> {
+    Some(match what {
+        AccessCommand::AddAuthority { succeeds: None, .. } => Event::Added(Subject::Authority),
+        AccessCommand::AddAuthority { .. } => Event::Changed(Subject::Authority),
+        AccessCommand::RetireAuthorities { .. } => Event::RotationFinished,
+        AccessCommand::BindServer { id, .. } => Event::Enrolled(Subject::Server(*id)),
+        AccessCommand::Invite(it) => Event::Invited {
+            role: it.rights.role,
+            name: it.name.clone(),
+            uses: it.uses,
+        },
+        AccessCommand::Withdraw(_) => Event::Revoked(Subject::Invite),
+        AccessCommand::Redeem { invite, key, .. } => {
+            Event::Enrolled(state.subject(&state.access.redeemed(invite, &key.key)?.principal))
+        }
+        AccessCommand::Renew { .. } => return None,
+        AccessCommand::Confirm { of, .. } => Event::KeyRenewed(state.subject(of)),
+        AccessCommand::Revoke { of, .. } => Event::Revoked(state.subject(of)),
+        AccessCommand::SetRights { of, rights, .. } => Event::RightsSet {
+            of: state.subject(of),
+            role: rights.role,
+            services: Detail::first(&rights.services),
+        },
     })
 }
 

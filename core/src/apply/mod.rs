@@ -1,6 +1,7 @@
 //! `apply` is the only way to change the state. It is total and deterministic: every entry has an
 //! outcome, and the outcome is the same on every server.
 
+mod access;
 mod assignment;
 mod automation;
 mod client;
@@ -15,9 +16,9 @@ mod service;
 mod settings;
 
 use crate::{
-    Applied, Command, Created, Detail, Done, Envelope, Key, LogIndex, Node, NodeRef, Outcome,
-    Record, Reject, RejectCode, Revision, Service, ServiceName, State, Subject, Timestamp,
-    change::Change, limits::BATCH_COMMANDS_MAX,
+    Applied, Ask, Command, Created, Detail, Done, Envelope, Key, LogIndex, Node, NodeRef, Outcome,
+    Record, Reject, RejectCode, Revision, Service, ServiceName, State, Subject, change::Change,
+    limits::BATCH_COMMANDS_MAX,
 };
 use std::sync::Arc;
 
@@ -38,9 +39,19 @@ impl State {
             self.applied
         );
         self.applied = index;
-        if let Some(request) = &envelope.request
-            && let Some(outcome) = self.answer_known(request)
-        {
+        // The caller may have lost its rights while the command was under way.
+        let known = envelope
+            .request
+            .as_ref()
+            .and_then(|it| self.answer_known(it));
+        let early = match self.permits(envelope) {
+            // Promise 6: the retry of a command that took effect must not hear that nothing changed.
+            Err(reject) => known
+                .filter(|it| matches!(it, Outcome::Done(_)))
+                .or(Some(Outcome::Rejected(reject))),
+            Ok(()) => known,
+        };
+        if let Some(outcome) = early {
             return Applied {
                 outcome,
                 events: vec![],
@@ -70,9 +81,23 @@ impl State {
         applied
     }
 
+    /// Checks that the caller of an entry may commit it.
+    ///
+    /// # Errors
+    /// A reject with the code `NotAllowed`.
+    pub fn permits(&self, envelope: &Envelope) -> Result<(), Reject> {
+        let Some(by) = &envelope.by else {
+            return Ok(());
+        };
+        let client = envelope.request.map(|it| Ask::Client(it.client));
+        let mut asks = [Ask::Command(&envelope.command)].into_iter().chain(client);
+        let allowed = asks.try_for_each(|ask| self.may(by, ask, envelope.stamp));
+        allowed.map_err(|why| Reject::denied(self.subject(by), why))
+    }
+
     fn execute(&mut self, index: LogIndex, envelope: &Envelope) -> Applied {
         let mut change = Change::new(self, index);
-        let created = match run(&mut change, envelope.stamp, &envelope.command) {
+        let created = match run(&mut change, envelope, &envelope.command) {
             Ok(created) => created,
             Err(reject) => {
                 change.roll_back();
@@ -122,7 +147,7 @@ impl State {
     }
 }
 
-fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) -> Verdict {
+fn run(change: &mut Change<'_>, envelope: &Envelope, command: &Command) -> Verdict {
     let needed = command.feature_level();
     let active = change.state.settings.feature_level;
     if needed > active {
@@ -132,9 +157,10 @@ fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) -> Verdict 
         );
     }
     match command {
-        Command::OpenClient => client::open(change),
+        Command::OpenClient => client::open(change, envelope.by.clone()),
+        Command::Access(what) => access::run(change, envelope.stamp, what),
         Command::CloseClient { client } => client::close(change, *client),
-        Command::Batch(commands) => batch(change, stamp, commands),
+        Command::Batch(commands) => batch(change, envelope, commands),
         Command::SetSettings { .. } | Command::RaiseFeatureLevel { .. } => {
             settings::run(change, command)
         }
@@ -162,23 +188,26 @@ fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) -> Verdict 
         | Command::SetMembers { .. }
         | Command::CompleteReceipt { .. }
         | Command::NoteReturn { .. }
-        | Command::Acknowledge { .. } => failover::run(change, stamp, command),
+        | Command::Acknowledge { .. } => failover::run(change, envelope.stamp, command),
         Command::Copies { service, what } => copies::run(change, service, what),
     }
 }
 
-fn batch(change: &mut Change<'_>, stamp: Timestamp, commands: &[Command]) -> Verdict {
+fn batch(change: &mut Change<'_>, envelope: &Envelope, commands: &[Command]) -> Verdict {
     at_most(Subject::Batch, commands.len(), BATCH_COMMANDS_MAX)?;
     for (step, command) in (0..).zip(commands) {
         let of_items = matches!(command, Command::Copies { what, .. } if what.changes_items());
         let alone = matches!(
             command,
-            Command::Batch(_) | Command::OpenClient | Command::CloseClient { .. }
+            Command::Access(_)
+                | Command::Batch(_)
+                | Command::OpenClient
+                | Command::CloseClient { .. }
         );
         if of_items || alone {
             return Err(Reject::new(RejectCode::NotInBatch, Subject::Command).step(step));
         }
-        run(change, stamp, command).map_err(|reject| reject.step(step))?;
+        run(change, envelope, command).map_err(|reject| reject.step(step))?;
     }
     Ok(None)
 }

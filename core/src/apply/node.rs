@@ -51,7 +51,7 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
     }
 }
 
-fn add(
+pub(super) fn add(
     change: &mut Change<'_>,
     name: &NodeName,
     zone: Option<&Zone>,
@@ -155,7 +155,7 @@ fn set_lifecycle(
 
 /// A primary on a node under maintenance would fail unnoticed, because the node's silence raises no
 /// alarm. So the node must hand its primaries over first.
-fn holds_no_primary(change: &Change<'_>, node: &Node) -> Result<(), Reject> {
+pub(super) fn holds_no_primary(change: &Change<'_>, node: &Node) -> Result<(), Reject> {
     let is_primary = |name: &&ServiceName| {
         let primary = change.state.assignment(name).and_then(|now| now.primary);
         primary.is_some_and(|primary| primary.node == node.id)

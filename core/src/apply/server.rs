@@ -20,7 +20,12 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
     }
 }
 
-fn admit(change: &mut Change<'_>, id: ServerId, raft: &Endpoint, api: &Endpoint) -> Verdict {
+pub(super) fn admit(
+    change: &mut Change<'_>,
+    id: ServerId,
+    raft: &Endpoint,
+    api: &Endpoint,
+) -> Verdict {
     let store = match change.state.servers.get(&id) {
         Some(known) if known.status == ServerStatus::Retired => return Err(used(id)),
         Some(known) if (&known.raft, &known.api) == (raft, api) => return Ok(None),
@@ -74,7 +79,7 @@ fn retire(change: &mut Change<'_>, id: ServerId) -> Verdict {
     Ok(None)
 }
 
-fn admitted(change: &Change<'_>, id: ServerId) -> Result<Arc<ServerRecord>, Reject> {
+pub(super) fn admitted(change: &Change<'_>, id: ServerId) -> Result<Arc<ServerRecord>, Reject> {
     match change.state.servers.get(&id) {
         Some(known) if known.status == ServerStatus::Admitted => Ok(known.clone()),
         Some(_) => Err(used(id)),

@@ -2,7 +2,7 @@
 
 use crate::{
     FenceProof, Kind, Lifecycle, LossPolicy, Millis, NodeId, Note, PinKind, PolicyError, Revision,
-    ServiceName, copies::ItemName, limits::NOTE_BYTES_MAX,
+    ServiceName, access::Denied, copies::ItemName, limits::NOTE_BYTES_MAX,
 };
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -75,6 +75,8 @@ pub enum Detail {
     #[n(29)] AgentHeard(#[n(0)] Millis),
     /// The leader was elected this long ago, and may still hear another agent.
     #[n(30)] LeaderIsNew(#[n(0)] Millis),
+    /// The rule of access that forbids the command.
+    #[n(31)] Denied(#[n(0)] Denied),
 }
 
 impl Detail {

@@ -48,6 +48,22 @@ impl fmt::Display for HistoryEvent {
                 write!(f, "{to} became primary of {service} after epoch {succeeds}")?;
                 cause.map_or(Ok(()), |cause| write!(f, " ({cause})"))
             }
+            Self::Invited {
+                role,
+                name: Some(name),
+                ..
+            } => write!(f, "{name} was invited as {role}"),
+            Self::Invited { role, uses, .. } => {
+                write!(f, "an invite was made for {uses} {role}(s)")
+            }
+            Self::Enrolled(subject) => write!(f, "{subject} got its identity"),
+            Self::Revoked(subject) => write!(f, "{subject} was revoked"),
+            Self::RightsSet { of, role, services } => {
+                let services = super::join(services, ", ");
+                write!(f, "{of} has the role {role} and the services [{services}]")
+            }
+            Self::KeyRenewed(subject) => write!(f, "{subject} replaced its key"),
+            Self::RotationFinished => write!(f, "the old authorities were retired"),
             Self::Emptied { store, accept_loss } => {
                 write!(f, "copies of {store} were given up")?;
                 if *accept_loss {

@@ -12,6 +12,7 @@
 //!
 //! `core/tests/reasons` has an example of every reason.
 
+mod access;
 mod copies;
 mod explanation;
 mod hearing;

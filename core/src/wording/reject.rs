@@ -64,6 +64,7 @@ fn predicate(code: RejectCode) -> &'static str {
         RejectCode::ServiceHasItems => "still has items",
         RejectCode::NotACopiesService => "is not a service that stores copies of items",
         RejectCode::NodeIsHeard => "has a running agent already",
+        RejectCode::NotAllowed => "is refused",
     }
 }
 
@@ -83,6 +84,12 @@ fn advice(reject: &Reject) -> &'static str {
             "drain the node and wait, or first empty it (which shows what is lost)"
         }
         (RejectCode::ServiceHasItems, _) => "remove its items first",
+        (RejectCode::Invalid, Subject::Invite) => {
+            "a login needs a name, an invite with a name is for one, and only logins end"
+        }
+        (RejectCode::AlreadyExists, Subject::Server(_)) => {
+            "to replace it, run `tenure raft remove` first"
+        }
         (_, _) => "",
     }
 }
@@ -92,6 +99,7 @@ impl fmt::Display for Detail {
         match self {
             Self::Lifecycle(Lifecycle::Removed) => write!(f, "it was removed"),
             Self::Setting(error) => error.fmt(f),
+            Self::Denied(why) => why.fmt(f),
             Self::Lifecycle(now) => write!(f, "it is {now}"),
             Self::Transition { from, to } => {
                 write!(f, "it is {from}, and this command cannot make it {to}")

@@ -7,6 +7,7 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown(unknown) => unknown.fmt(f),
+            Self::Access(concern) => concern.fmt(f),
             Self::NoPrimary => write!(f, "has no primary"),
             Self::PrimaryUnhealthy { node, health } => {
                 write!(f, "its primary, node {node}, is {health}")

@@ -38,6 +38,10 @@ impl fmt::Display for Subject {
             Self::Batch => write!(f, "the batch"),
             Self::Evidence => write!(f, "the evidence"),
             Self::Candidates => write!(f, "the candidates"),
+            Self::Login(name) => write!(f, "login {name}"),
+            Self::Invite => write!(f, "the invite"),
+            Self::Authority => write!(f, "the authority"),
+            Self::Caller => write!(f, "the caller"),
         }
     }
 }

@@ -150,9 +150,10 @@ impl Counts {
             .filter(|what| !self.happened.contains_key(*what));
         let missing: Vec<_> = missing.collect();
         assert!(missing.is_empty(), "never happened: {missing:?}");
-        // The leader alone knows which agents it hears.
+        // The leader alone knows which agents it hears. The walk has no callers; `access.rs` has.
         let met = |code: &&RejectCode| {
-            **code == RejectCode::NodeIsHeard || self.rejects.contains_key(code)
+            matches!(code, RejectCode::NodeIsHeard | RejectCode::NotAllowed)
+                || self.rejects.contains_key(code)
         };
         let missing: Vec<_> = RejectCode::ALL.iter().filter(|code| !met(code)).collect();
         assert!(missing.is_empty(), "never rejected with: {missing:?}");

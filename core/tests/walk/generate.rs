@@ -382,6 +382,7 @@ fn modified(record: &Record) -> Option<Revision> {
         | Record::Client(_)
         | Record::Receipt(_)
         | Record::Store(_)
+        | Record::Access(_)
         | Record::Rebalance(_)
         | Record::Item(_) => return None,
     })

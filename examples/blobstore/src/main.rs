@@ -56,10 +56,12 @@ async fn serve_items(config: Config) -> Result<(), Box<dyn Error>> {
     tracing::info!(%endpoint, items, bytes, "opened");
     let options = Options {
         actor: format!("blobstore on {}", config.node),
+        login: tenure_client::Login::from_env()?,
         ..Options::default()
     };
     let servers = config.servers.iter().map(Endpoint::to_string);
     let client = Client::new(servers, options)?;
+    tokio::spawn(client.access().keep_login());
     let copies = client.copies(config.service.clone());
     let options = HolderOptions {
         cluster: config.cluster,

@@ -9,13 +9,14 @@ use std::path::{Path, PathBuf};
 
 use prost::Message;
 
-const API: [&str; 6] = [
+const API: [&str; 7] = [
     "tenure/v1/types.proto",
     "tenure/v1/discovery.proto",
     "tenure/v1/admin.proto",
     "tenure/v1/session.proto",
     "tenure/v1/operate.proto",
     "tenure/v1/copies.proto",
+    "tenure/v1/access.proto",
 ];
 const RAFT: [&str; 1] = ["tenure/raft/v1/raft.proto"];
 

@@ -23,15 +23,6 @@ impl From<ServerStatus> for v1::ServerStatus {
     }
 }
 
-fn store(bytes: &[u8]) -> Result<Option<u128>, ParseError> {
-    if bytes.is_empty() {
-        return Ok(None);
-    }
-    let wrong = |_| ParseError::new("store", format!("has {} bytes, not 16", bytes.len()));
-    let id = <[u8; 16]>::try_from(bytes).map_err(wrong)?;
-    Ok(Some(u128::from_be_bytes(id)))
-}
-
 pub(super) fn server_id(field: &str, id: u64) -> Result<ServerId, ParseError> {
     if id == 0 {
         return Err(ParseError::new(field, "is 0, which is no server's id"));
@@ -47,7 +38,7 @@ impl TryFrom<v1::ServerRecord> for ServerRecord {
             id: server_id("id", wire.id)?,
             raft: field::endpoint("raft", &wire.raft)?,
             api: field::endpoint("api", &wire.api)?,
-            store: store(&wire.store)?,
+            store: wire.bound.then_some(0),
             status: status("status", wire.status)?,
             modified: Revision(wire.modified),
         })
@@ -56,12 +47,12 @@ impl TryFrom<v1::ServerRecord> for ServerRecord {
 
 impl From<&ServerRecord> for v1::ServerRecord {
     fn from(server: &ServerRecord) -> Self {
-        let store = server.store.map(|id| id.to_be_bytes().to_vec());
         Self {
             id: server.id.0,
             raft: server.raft.as_str().to_owned(),
             api: server.api.as_str().to_owned(),
-            store: store.unwrap_or_default().into(),
+            // In an open cluster, the id of its folder is all that proves a server. So clients do not get it.
+            bound: server.store.is_some(),
             status: v1::ServerStatus::from(server.status).into(),
             modified: server.modified.0,
         }

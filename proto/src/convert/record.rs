@@ -10,6 +10,8 @@ const REGISTRATION: NotOnWire = NotOnWire("a client's registration");
 const RECEIPT: NotOnWire = NotOnWire("a receipt among records");
 /// Watchers are told of services, nodes and instances; items are asked for.
 const COPIES: NotOnWire = NotOnWire("an item among records");
+/// Only operators see identities, by a call of their own.
+const ACCESS: NotOnWire = NotOnWire("an identity among records");
 
 impl TryFrom<v1::Record> for Record {
     type Error = ParseError;
@@ -59,6 +61,7 @@ impl TryFrom<&Record> for v1::Record {
             Record::Pause(pause) => Kind::Pause(pause.as_ref().into()),
             Record::Client(_) => return Err(REGISTRATION),
             Record::Receipt(_) => return Err(RECEIPT),
+            Record::Access(_) => return Err(ACCESS),
             Record::Store(_) | Record::Rebalance(_) | Record::Item(_) => return Err(COPIES),
         };
         Ok(Self { kind: Some(kind) })
@@ -112,6 +115,7 @@ impl TryFrom<&Key> for v1::Key {
             Key::Pause(scope) => Kind::Pause(scope.into()),
             Key::Client(_) => return Err(REGISTRATION),
             Key::Receipt(..) => return Err(RECEIPT),
+            Key::Access(_) => return Err(ACCESS),
             Key::Store(..) | Key::Rebalance(_) | Key::Item(..) => return Err(COPIES),
         };
         Ok(Self { kind: Some(kind) })

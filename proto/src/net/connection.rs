@@ -1,95 +1,162 @@
 //! One connection that came in.
 
 use std::io::{self, IoSlice};
+use std::net::{IpAddr, Ipv4Addr};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::time::{Sleep, sleep};
 use tonic::transport::server::Connected;
 
-use super::Wire;
+use super::visitors::Visit;
+use super::{Remote, Wire};
+
+/// How long a stranger's connection lasts. This one limit ends every slow trick.
+const STRANGER_LASTS: Duration = Duration::from_secs(10);
+/// How many bytes a stranger may send. To join takes a few hundred.
+const STRANGER_BYTES: usize = 32 << 10;
 
 /// A connection that came in.
-pub struct Connection(Kind);
+pub struct Connection {
+    wire: Box<dyn Wire>,
+    address: Option<IpAddr>,
+    /// A byte that was read ahead.
+    first: Option<u8>,
+    /// None at a port without identities.
+    guard: Option<Guard>,
+}
 
-enum Kind {
-    Tcp(TcpStream),
-    Simulated(Box<dyn Wire>),
+/// Ends a connection that was cut, or that is beyond the limits for strangers.
+struct Guard {
+    visit: Visit,
+    until: Pin<Box<Sleep>>,
+    received: usize,
+    is_over: bool,
 }
 
 impl Connection {
     pub(super) fn from_tcp(stream: TcpStream) -> Self {
         // Without it small messages wait for more; a connection that is gone does not care.
         let _gone = stream.set_nodelay(true);
-        Self(Kind::Tcp(stream))
+        let address = stream.peer_addr().ok().map(|it| it.ip().to_canonical());
+        Self::new(Box::new(stream), address, None)
     }
 
     pub(super) fn from_simulated(wire: Box<dyn Wire>) -> Self {
-        Self(Kind::Simulated(wire))
+        Self::new(wire, Some(Ipv4Addr::UNSPECIFIED.into()), None)
+    }
+
+    pub(super) fn admitted(wire: Box<dyn Wire>, visit: Visit) -> Self {
+        let address = visit.remote.address();
+        let until = Box::pin(sleep(STRANGER_LASTS));
+        let guard = Guard {
+            visit,
+            until,
+            received: 0,
+            is_over: false,
+        };
+        Self::new(wire, Some(address), Some(guard))
+    }
+
+    fn new(wire: Box<dyn Wire>, address: Option<IpAddr>, guard: Option<Guard>) -> Self {
+        Self {
+            wire,
+            address,
+            first: None,
+            guard,
+        }
+    }
+
+    /// Where it comes from. None if it was closed before it was accepted.
+    #[must_use]
+    pub fn address(&self) -> Option<IpAddr> {
+        self.address
+    }
+
+    /// Who is at the other end. None at a port without identities.
+    #[must_use]
+    pub fn remote(&self) -> Option<Arc<Remote>> {
+        Some(self.guard.as_ref()?.visit.remote.clone())
+    }
+
+    /// Waits for the first byte. The next read gets it again.
+    pub(super) async fn first_byte(&mut self) -> io::Result<u8> {
+        let byte = self.wire.read_u8().await?;
+        self.first = Some(byte);
+        Ok(byte)
+    }
+
+    /// The wire, unless the connection is over. Writes ask too: a caller that reads nothing must not stay.
+    fn wire(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut Box<dyn Wire>>> {
+        if let Some(guard) = &mut self.guard {
+            let is_beyond = !guard.visit.remote.stays()
+                && (guard.received > STRANGER_BYTES || guard.until.as_mut().poll(cx).is_ready());
+            if guard.is_over || is_beyond || Pin::new(&mut guard.visit.cut).poll(cx).is_ready() {
+                guard.is_over = true;
+                return Err(io::ErrorKind::ConnectionAborted.into());
+            }
+        }
+        Ok(Pin::new(&mut self.wire))
     }
 }
 
 impl Connected for Connection {
-    type ConnectInfo = ();
+    type ConnectInfo = Option<Arc<Remote>>;
 
-    fn connect_info(&self) {}
+    fn connect_info(&self) -> Self::ConnectInfo {
+        self.remote()
+    }
 }
 
 impl AsyncRead for Connection {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().0 {
-            Kind::Tcp(stream) => Pin::new(stream).poll_read(cx, into),
-            Kind::Simulated(wire) => Pin::new(wire).poll_read(cx, into),
+        if let Some(byte) = self.first.take_if(|_| into.remaining() > 0) {
+            into.put_slice(&[byte]);
+            return Poll::Ready(Ok(()));
         }
+        let before = into.filled().len();
+        ready!(self.wire(cx)?.poll_read(cx, into))?;
+        if let Some(guard) = &mut self.guard {
+            guard.received = guard.received.saturating_add(into.filled().len() - before);
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for Connection {
     fn poll_write(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.get_mut().0 {
-            Kind::Tcp(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Kind::Simulated(wire) => Pin::new(wire).poll_write(cx, bytes),
-        }
+        self.wire(cx)?.poll_write(cx, bytes)
     }
 
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().0 {
-            Kind::Tcp(stream) => Pin::new(stream).poll_flush(cx),
-            Kind::Simulated(wire) => Pin::new(wire).poll_flush(cx),
-        }
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.wire(cx)?.poll_flush(cx)
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().0 {
-            Kind::Tcp(stream) => Pin::new(stream).poll_shutdown(cx),
-            Kind::Simulated(wire) => Pin::new(wire).poll_shutdown(cx),
-        }
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.wire(cx)?.poll_shutdown(cx)
     }
 
     fn poll_write_vectored(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.get_mut().0 {
-            Kind::Tcp(stream) => Pin::new(stream).poll_write_vectored(cx, pieces),
-            Kind::Simulated(wire) => Pin::new(wire).poll_write_vectored(cx, pieces),
-        }
+        self.wire(cx)?.poll_write_vectored(cx, pieces)
     }
 
     fn is_write_vectored(&self) -> bool {
-        match &self.0 {
-            Kind::Tcp(stream) => stream.is_write_vectored(),
-            Kind::Simulated(wire) => wire.is_write_vectored(),
-        }
+        self.wire.is_write_vectored()
     }
 }

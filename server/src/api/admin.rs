@@ -3,7 +3,7 @@
 use super::{parse, read::Reads, refusal};
 use crate::consensus::{Consensus, GroupStatus, Peer, PeerStatus};
 use crate::control::Control;
-use tenure_core::{Endpoint, ServerId, State, Topology, topology};
+use tenure_core::{Endpoint, ServerId, State, Subject, Topology, access::Concern, topology};
 use tenure_proto::{NotOnWire, v1};
 use tonic::{Request, Response, Status};
 
@@ -66,16 +66,25 @@ fn server_state(status: PeerStatus) -> v1::ServerState {
     }
 }
 
-fn status(state: &State, group: GroupStatus, cluster: &str) -> v1::StatusResponse {
+fn status(state: &State, group: GroupStatus, consensus: &Consensus) -> v1::StatusResponse {
+    let mut findings = state.findings();
+    match consensus.access() {
+        Some(access) => findings.extend(access.findings(state)),
+        None if consensus.links().peers.is_exposed => {
+            findings.push(Concern::Open.about(Subject::Cluster))
+        }
+        None => {}
+    }
+    findings.sort_by_key(|it| std::cmp::Reverse(it.severity));
     let count = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);
     v1::StatusResponse {
         header: None,
-        cluster: cluster.to_owned(),
+        cluster: consensus.cluster().to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         leader: group.leader.map_or(0, |id| id.0),
         term: group.term,
         servers: group.servers.into_iter().map(server_state).collect(),
-        findings: state.findings().iter().map(Into::into).collect(),
+        findings: findings.iter().map(Into::into).collect(),
         nodes: count(
             state
                 .nodes()
@@ -94,7 +103,8 @@ impl v1::admin_server::Admin for Service {
         &self,
         request: Request<v1::ExecuteRequest>,
     ) -> Result<Response<v1::ExecuteResponse>, Status> {
-        let done = self.commit(request.into_inner()).await?;
+        let author = parse::author(&request, &request.get_ref().actor)?;
+        let done = self.commit(author, request.into_inner()).await?;
         Ok(Response::new(done.into()))
     }
 
@@ -103,8 +113,8 @@ impl v1::admin_server::Admin for Service {
         request: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusResponse>, Status> {
         let group = self.consensus.group();
-        let cluster = self.consensus.cluster();
-        let look = |state: &State| status(state, group, cluster);
+
+        let look = |state: &State| status(state, group, &self.consensus);
         let (header, status) = self
             .reads
             .read(request.into_inner().consistency, look)
@@ -178,17 +188,18 @@ impl v1::admin_server::Admin for Service {
         &self,
         request: Request<v1::AddServerRequest>,
     ) -> Result<Response<v1::AddServerResponse>, Status> {
+        let consensus = self.consensus.acting_for(parse::author(&request, "")?);
         let request = request.into_inner();
         let peer = self.peer(&request)?;
         if request.moved {
             let id = peer.id;
-            let moved = self.consensus.move_server(peer).await;
+            let moved = consensus.move_server(peer).await;
             moved.map_err(refusal::membership)?;
             let servers = self.consensus.group().servers;
             let voter = servers.iter().any(|it| it.peer.id == id && it.voter);
             return Ok(Response::new(v1::AddServerResponse { voter }));
         }
-        let added = self.consensus.add_server(peer, request.learner).await;
+        let added = consensus.add_server(peer, request.learner).await;
         let voter = added.map_err(refusal::membership)?;
         Ok(Response::new(v1::AddServerResponse { voter }))
     }
@@ -197,8 +208,9 @@ impl v1::admin_server::Admin for Service {
         &self,
         request: Request<v1::RemoveServerRequest>,
     ) -> Result<Response<v1::RemoveServerResponse>, Status> {
+        let consensus = self.consensus.acting_for(parse::author(&request, "")?);
         let id = server_id(request.into_inner().id)?;
-        self.consensus
+        consensus
             .remove_server(id)
             .await
             .map_err(refusal::membership)?;
@@ -252,7 +264,8 @@ impl v1::admin_server::Admin for Service {
         &self,
         request: Request<v1::SwitchoverRequest>,
     ) -> Result<Response<v1::MovedResponse>, Status> {
-        let moved = self.switch_over(request.into_inner()).await;
+        let author = parse::author(&request, &request.get_ref().actor)?;
+        let moved = self.switch_over(author, request.into_inner()).await;
         moved.map(Response::new)
     }
 
@@ -260,7 +273,8 @@ impl v1::admin_server::Admin for Service {
         &self,
         request: Request<v1::FailoverRequest>,
     ) -> Result<Response<v1::MovedResponse>, Status> {
-        let moved = self.fail_over(request.into_inner()).await;
+        let author = parse::author(&request, &request.get_ref().actor)?;
+        let moved = self.fail_over(author, request.into_inner()).await;
         moved.map(Response::new)
     }
 

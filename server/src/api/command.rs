@@ -1,10 +1,8 @@
 //! From a command to a log entry: stamp, encode, propose.
 
 use super::refusal;
-use crate::{clock, consensus::Consensus};
-use tenure_core::{
-    Command, Envelope, Note, Outcome, RequestId, ServiceName, copies::CopiesCommand,
-};
+use crate::{caller::Author, clock, consensus::Consensus};
+use tenure_core::{Ask, Command, Envelope, Outcome, RequestId, ServiceName, copies::CopiesCommand};
 use tenure_storage::format::encode_command;
 use tenure_storage::types::Payload;
 use tonic::Status;
@@ -15,15 +13,42 @@ const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// Commits a command for the copies of a service. Repeating it is harmless, so it carries no request id.
 pub(super) async fn on_copies(
     consensus: &Consensus,
-    actor: &Note,
+    author: &Author,
     service: ServiceName,
     what: CopiesCommand,
 ) -> Result<Outcome, Status> {
     let command = Command::Copies { service, what };
-    match commit(consensus, "items", None, actor.clone(), command).await? {
+    match commit(consensus, "items", None, author, command).await? {
         Outcome::Rejected(reject) => Err(refusal::rejected(&reject)),
         other @ (Outcome::Done(_) | Outcome::Answered { .. }) => Ok(other),
     }
+}
+
+/// Refuses a command that its author may not commit. `apply` checks again, but that costs an entry in the log.
+pub(super) fn permit(
+    consensus: &Consensus,
+    author: &Author,
+    command: &Command,
+) -> Result<(), Status> {
+    let Some(by) = &author.by else {
+        return Ok(());
+    };
+    let allowed = consensus.reader().read(|state| {
+        let allowed = state.may(by, Ask::Command(command), clock::wall());
+        allowed.map_err(|why| (state.subject(by), why))
+    });
+    let Err((who, why)) = allowed else {
+        return Ok(());
+    };
+    // A follower may not know a new right yet.
+    refusal::unless_leading(consensus)?;
+    Err(refusal::denied(
+        consensus,
+        author.from,
+        who,
+        "a command",
+        why,
+    ))
 }
 
 /// Commits a command. `field` is the field of the request that has its content.
@@ -31,12 +56,14 @@ pub(super) async fn commit(
     consensus: &Consensus,
     field: &str,
     request: Option<RequestId>,
-    actor: Note,
+    author: &Author,
     command: Command,
 ) -> Result<Outcome, Status> {
+    permit(consensus, author, &command)?;
     let payload = encode_command(&Envelope {
+        by: author.by.clone(),
         request,
-        actor,
+        actor: author.actor.clone(),
         stamp: clock::wall(),
         command,
     });

@@ -2,6 +2,7 @@
 //! and answered separately.
 
 use super::{command, parse, read::Reads, refusal};
+use crate::caller::{Author, Caller};
 use crate::consensus::Consensus;
 use crate::control::Control;
 use crate::hub::HeartbeatHub;
@@ -10,7 +11,7 @@ use tenure_core::copies::{
     Accepted, CopiesCommand, ITEMS_PER_REQUEST_MAX, ItemName, Placing, RebalanceStep, Refusal,
     Removing, Reported,
 };
-use tenure_core::{Kind, Note, Outcome, ServiceName, State};
+use tenure_core::{Ask, Kind, Outcome, ServiceName, State};
 use tenure_proto::{copies as wire, v1};
 use tonic::{Request, Response, Status};
 
@@ -50,7 +51,7 @@ impl Service {
     /// may ask for every item again.
     async fn commit<T>(
         &self,
-        actor: &Note,
+        author: &Author,
         service: &ServiceName,
         items: Vec<Result<T, Refusal>>,
         ask: impl Fn(Vec<T>) -> CopiesCommand,
@@ -71,7 +72,8 @@ impl Service {
         while good.peek().is_some() {
             let part: Vec<T> = good.by_ref().take(ITEMS_PER_ENTRY).collect();
             let what = ask(part);
-            let outcome = command::on_copies(&self.consensus, actor, service.clone(), what).await?;
+            let outcome =
+                command::on_copies(&self.consensus, author, service.clone(), what).await?;
             if let Outcome::Answered { answers, .. } = outcome {
                 taken.extend(answers);
             }
@@ -121,11 +123,10 @@ impl v1::copies_server::Copies for Service {
         &self,
         request: Request<v1::PlaceItemsRequest>,
     ) -> Result<Response<v1::PlaceItemsResponse>, Status> {
-        let request = request.into_inner();
+        let author = parse::author(&request, &request.get_ref().actor)?;
+        let (caller, request) = (Caller::of(&request), request.into_inner());
         bounded(request.items.len())?;
-        let service = parse::service(&request.service)?;
-        let actor = parse::actor(&request.actor)?;
-        refusal::unless_leading(&self.consensus)?;
+        let service = self.writable(&caller, &request.service)?;
         let named = |item: v1::place_items_request::Item| {
             Ok((ItemName::new(&item.name)?, copies_wanted(item.copies)?))
         };
@@ -133,7 +134,7 @@ impl v1::copies_server::Copies for Service {
             request.items.into_iter().map(named).collect();
         let placings = self.propose(&service, &items)?;
         let answers = self
-            .commit(&actor, &service, placings, CopiesCommand::Place)
+            .commit(&author, &service, placings, CopiesCommand::Place)
             .await?;
         let names: Vec<Result<ItemName, Refusal>> = items
             .into_iter()
@@ -152,14 +153,14 @@ impl v1::copies_server::Copies for Service {
         &self,
         request: Request<v1::ReportCopiesRequest>,
     ) -> Result<Response<v1::ReportCopiesResponse>, Status> {
-        let request = request.into_inner();
+        let author = parse::author(&request, &request.get_ref().actor)?;
+        let (caller, request) = (Caller::of(&request), request.into_inner());
         bounded(request.items.len())?;
-        let service = parse::service(&request.service)?;
-        let actor = parse::actor(&request.actor)?;
+        let service = self.writable(&caller, &request.service)?;
         let items: Vec<Result<Reported, Refusal>> =
             request.items.into_iter().map(wire::reported).collect();
         let answers = self
-            .commit(&actor, &service, items, CopiesCommand::Report)
+            .commit(&author, &service, items, CopiesCommand::Report)
             .await?;
         Ok(Response::new(v1::ReportCopiesResponse {
             header: Some(self.header()),
@@ -171,17 +172,17 @@ impl v1::copies_server::Copies for Service {
         &self,
         request: Request<v1::RemoveItemsRequest>,
     ) -> Result<Response<v1::RemoveItemsResponse>, Status> {
-        let request = request.into_inner();
+        let author = parse::author(&request, &request.get_ref().actor)?;
+        let (caller, request) = (Caller::of(&request), request.into_inner());
         bounded(request.items.len())?;
-        let service = parse::service(&request.service)?;
-        let actor = parse::actor(&request.actor)?;
+        let service = self.writable(&caller, &request.service)?;
         let removing = |item: v1::remove_items_request::Item| {
             let (item, version) = (ItemName::new(&item.name)?, item.version);
             Ok(Removing { item, version })
         };
         let items = request.items.into_iter().map(removing).collect();
         let answers = self
-            .commit(&actor, &service, items, CopiesCommand::Remove)
+            .commit(&author, &service, items, CopiesCommand::Remove)
             .await?;
         let result = |answer: &Answer| v1::remove_items_response::Result {
             refusal: answer.as_ref().err().map(Into::into),
@@ -241,7 +242,8 @@ impl v1::copies_server::Copies for Service {
         &self,
         request: Request<v1::RebalanceRequest>,
     ) -> Result<Response<v1::RebalanceResponse>, Status> {
-        self.rebalance_copies(request.into_inner())
+        let author = parse::author(&request, &request.get_ref().actor)?;
+        self.rebalance_copies(author, request.into_inner())
             .await
             .map(Response::new)
     }
@@ -250,13 +252,27 @@ impl v1::copies_server::Copies for Service {
         &self,
         request: Request<v1::EmptyStoreRequest>,
     ) -> Result<Response<v1::EmptyStoreResponse>, Status> {
-        self.empty_copy_store(request.into_inner())
+        let author = parse::author(&request, &request.get_ref().actor)?;
+        self.empty_copy_store(author, request.into_inner())
             .await
             .map(Response::new)
     }
 }
 
 impl Service {
+    /// The service of this name, if the caller may write its items.
+    fn writable(&self, caller: &Caller, service: &str) -> Result<ServiceName, Status> {
+        let service = parse::service(service)?;
+        refusal::unless_leading(&self.consensus)?;
+        refusal::unless_allowed(
+            &self.consensus,
+            caller,
+            Ask::Items(&service),
+            "to write items",
+        )?;
+        Ok(service)
+    }
+
     /// Chooses nodes for the copies of new items, by what this server knows. Items that exist already keep
     /// their nodes.
     fn propose(

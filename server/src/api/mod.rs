@@ -1,10 +1,12 @@
 //! The gRPC API: Discovery, Copies, Admin and Session. Handlers parse a request, ask consensus or the state,
 //! and answer. They decide nothing.
 
+mod access;
 mod admin;
 mod command;
 mod copies;
 mod discovery;
+mod gate;
 pub(crate) mod http;
 mod parse;
 mod portion;
@@ -16,8 +18,8 @@ use crate::{consensus::Consensus, control::Control, hub::HeartbeatHub, session};
 use read::Reads;
 use std::sync::Arc;
 use tenure_proto::v1::{
-    DESCRIPTORS, admin_server::AdminServer, copies_server::CopiesServer,
-    discovery_server::DiscoveryServer, session_server::SessionServer,
+    DESCRIPTORS, access_server::AccessServer, admin_server::AdminServer,
+    copies_server::CopiesServer, discovery_server::DiscoveryServer, session_server::SessionServer,
 };
 use tonic::service::Routes;
 
@@ -37,6 +39,12 @@ pub async fn routes(
     web: http::Mounted,
 ) -> Result<Routes, tonic_reflection::server::Error> {
     let reads = Reads::start(consensus.clone());
+    let gate = gate::Gate::new(consensus.clone(), reads.clone());
+    access::upkeep::start(consensus.clone(), reads.clone());
+    let access = AccessServer::new(access::Service {
+        consensus: consensus.clone(),
+        reads: reads.clone(),
+    });
     let discovery = discovery::Service::new(consensus.clone(), reads.clone());
     let copies = copies::Service::new(
         consensus.clone(),
@@ -64,7 +72,8 @@ pub async fn routes(
             .add_service(AdminServer::new(admin).max_decoding_message_size(REQUEST_BYTES_MAX))
             .add_service(CopiesServer::new(copies).max_decoding_message_size(REQUEST_BYTES_MAX))
             .add_service(SessionServer::new(session).max_decoding_message_size(REQUEST_BYTES_MAX))
-            .add_service(health_service)
+            .add_service(access.max_decoding_message_size(access::REQUEST_BYTES_MAX))
+            .add_service(health_service.max_decoding_message_size(1 << 10))
             .add_service(reflection);
-    Ok(http::beside(grpc, consensus, reads, web))
+    Ok(http::beside(gate.around(grpc), consensus, reads, web))
 }

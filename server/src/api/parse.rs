@@ -1,9 +1,10 @@
 //! Parses fields that several requests have.
 
 use super::refusal;
+use crate::caller::{Author, Caller};
 use tenure_core::{NodeRef, Note, ServiceName};
 use tenure_proto::v1;
-use tonic::Status;
+use tonic::{Request, Status};
 
 /// The name of a service.
 pub(super) fn service(text: &str) -> Result<ServiceName, Status> {
@@ -11,8 +12,9 @@ pub(super) fn service(text: &str) -> Result<ServiceName, Status> {
 }
 
 /// Who asks, as the history shows it.
-pub(super) fn actor(text: &str) -> Result<Note, Status> {
-    Note::new(text).map_err(|why| refusal::invalid(format!("actor: {why}")))
+pub(super) fn author<T>(request: &Request<T>, actor: &str) -> Result<Author, Status> {
+    let remark = Note::new(actor).map_err(|why| refusal::invalid(format!("actor: {why}")))?;
+    Ok(Caller::of(request).author(remark))
 }
 
 /// The node in a field that must be set.

@@ -2,8 +2,11 @@
 
 use crate::consensus::{Consensus, MembershipError, Peer, ProposeError, ReadError};
 use crate::control::ControlError;
+use crate::{caller::Caller, clock};
+use std::net::IpAddr;
 use tenure_core::{
-    Reject,
+    Ask, Reject, Subject,
+    access::Denied,
     controller::{Hold, HoldCode},
 };
 use tenure_proto::{
@@ -43,6 +46,53 @@ pub(crate) fn overloaded(what: impl ToString) -> Status {
 /// The command was committed and changed nothing.
 pub(super) fn rejected(reject: &Reject) -> Status {
     status(Code::FailedPrecondition, refusal::rejected(reject))
+}
+
+/// The caller may not do `what`. Every such refusal of the API passes here, and enters the audit log.
+pub(super) fn denied(
+    consensus: &Consensus,
+    from: IpAddr,
+    who: Subject,
+    what: &str,
+    why: Denied,
+) -> Status {
+    if let Some(access) = consensus.access() {
+        access.audit.refused(from, &who, what, &why);
+    }
+    let is_known = matches!(
+        why,
+        Denied::NeedsRole { .. } | Denied::NotOwn | Denied::OtherService(_) | Denied::LeaderOnly
+    );
+    let (code, reason) = if is_known {
+        (Code::PermissionDenied, Reason::NotAllowed)
+    } else {
+        (Code::Unauthenticated, Reason::UnknownCaller)
+    };
+    let mut told = refusal::rejected(&Reject::denied(who, why));
+    told.set_reason(reason);
+    status(code, told)
+}
+
+/// Refuses unless the caller's key counts and the caller may do this.
+pub(crate) fn unless_allowed(
+    consensus: &Consensus,
+    caller: &Caller,
+    ask: Ask<'_>,
+    what: &str,
+) -> Result<(), Status> {
+    if !consensus.is_secure() {
+        return Ok(());
+    }
+    let now = clock::wall();
+    let allowed = consensus.reader().read(|state| {
+        let who = caller
+            .presented()
+            .ok_or((Subject::Caller, Denied::Stranger))?;
+        let known = state.identify(&who.principal, &who.key, now);
+        let allowed = known.and_then(|_| state.may(&who.principal, ask, now));
+        allowed.map_err(|why| (state.subject(&who.principal), why))
+    });
+    allowed.map_err(|(who, why)| denied(consensus, caller.address(), who, what, why))
 }
 
 /// The leader could not confirm that it still leads.

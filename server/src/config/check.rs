@@ -75,6 +75,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
         servers: servers.collect(),
         timing,
         keeping,
+        access: file.access,
         probe: None,
     })
 }

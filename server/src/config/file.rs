@@ -22,6 +22,8 @@ pub(super) struct File {
     pub(super) timing: Timing,
     #[serde(default)]
     pub(super) storage: Storage,
+    #[serde(default)]
+    pub(super) access: super::access::AccessConfig,
 }
 
 #[derive(Debug, Deserialize)]

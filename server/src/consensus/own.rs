@@ -1,6 +1,6 @@
 //! The server's own commands. Repeating one is harmless, so it needs no request id.
 
-use tenure_core::{Command, Envelope, Note, Outcome};
+use tenure_core::{Command, Envelope, Note, Outcome, access::Principal};
 use tenure_storage::format::encode_command;
 use tenure_storage::types::Payload;
 
@@ -14,9 +14,14 @@ pub(super) const LEADER: &str = "leader";
 const BYTES_MAX: usize = 16 << 20;
 
 /// The log entry for a command.
-pub(super) fn payload(actor: &str, command: Command) -> Result<Payload, String> {
+pub(super) fn payload(
+    actor: &str,
+    by: Option<Principal>,
+    command: Command,
+) -> Result<Payload, String> {
     let actor = Note::new(actor).map_err(|error| error.to_string())?;
     let entry = encode_command(&Envelope {
+        by,
         request: None,
         actor,
         stamp: clock::wall(),
@@ -33,7 +38,9 @@ pub(super) fn payload(actor: &str, command: Command) -> Result<Payload, String> 
 
 /// Commits a command.
 pub(super) async fn commit(consensus: &Consensus, command: Command) -> Result<(), MembershipError> {
-    let payload = payload(LEADER, command).map_err(MembershipError::Invalid)?;
+    let author = consensus.1.as_deref();
+    let (actor, by) = author.map_or((LEADER, None), |it| (it.actor.as_str(), it.by.clone()));
+    let payload = payload(actor, by, command).map_err(MembershipError::Invalid)?;
     match consensus.propose(payload).await? {
         Outcome::Done(_) | Outcome::Answered { .. } => Ok(()),
         Outcome::Rejected(reject) => Err(MembershipError::Rejected(reject)),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config as RaftConfig, SnapshotPolicy};
-use tenure_proto::net::Listener;
+use tenure_proto::net::{Door, Listener};
 use tenure_storage::{Checkpoints, DataFolder, FolderHistory, OpenError, Store};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -55,7 +55,9 @@ pub(super) async fn assemble(
     let listener = adopt(listener)?;
     let known = Arc::new(RollbackGuard::new(store_id, store.log.reader(), past));
     let listed = config.servers.iter();
-    let links = Links::new(Peers::new(
+    let access = super::secure::access(&config, &own.api, &store.reader).await?;
+    let door = access.as_ref().map(|it| it.raft_door());
+    let peers = Peers::new(
         config.cluster.clone(),
         id,
         store_id,
@@ -63,7 +65,8 @@ pub(super) async fn assemble(
         config.timing.election_max,
         known,
         listed.map(|it| (it.id.0, it.raft.clone())).collect(),
-    ));
+    );
+    let links = Links::new(peers.secured(access, config.is_exposed()));
     let peers = links.peers.clone();
     let hub = HeartbeatHub::new(config.server);
     let raft = Raft::new(
@@ -77,7 +80,7 @@ pub(super) async fn assemble(
     .map_err(|error| StartError::Consensus(error.to_string()))?;
     peers.attach(raft.clone());
     let service = Service::new(peers.clone(), raft.clone(), store.inbox, hub.clone());
-    tokio::spawn(serve_raft(service, listener));
+    tokio::spawn(serve_raft(service, listener, door));
     let (end, ended) = watch::channel(None);
     tokio::spawn(watch_end(raft.clone(), end.clone()));
     tokio::spawn(positions(links.clone(), raft.clone()));
@@ -159,7 +162,7 @@ fn raft_config(config: &Config) -> Result<RaftConfig, StartError> {
     .map_err(|error| StartError::Consensus(error.to_string()))
 }
 
-async fn serve_raft(service: Service, listener: Listener) {
+async fn serve_raft(service: Service, listener: Listener, door: Option<Door>) {
     let served = tonic::transport::Server::builder()
         .tcp_nodelay(true)
         .initial_stream_window_size(8 << 20)
@@ -167,7 +170,7 @@ async fn serve_raft(service: Service, listener: Listener) {
         .http2_keepalive_interval(Some(Duration::from_secs(1)))
         .http2_keepalive_timeout(Some(Duration::from_secs(2)))
         .add_service(service.into_server())
-        .serve_with_incoming(limited(listener.incoming(), Limit::raft()))
+        .serve_with_incoming(limited(listener.incoming().through(door), Limit::raft()))
         .await;
     if let Err(error) = served {
         tracing::error!(%error, "the port of consensus is closed");
@@ -177,6 +180,7 @@ async fn serve_raft(service: Service, listener: Listener) {
 pub(super) async fn serve_api(
     routes: tonic::service::Routes,
     listener: Listener,
+    door: Option<Door>,
     stop: CancellationToken,
 ) {
     let listener = match adopt(listener) {
@@ -189,7 +193,7 @@ pub(super) async fn serve_api(
         .http2_keepalive_timeout(Some(Duration::from_secs(10)))
         .add_routes(routes)
         .serve_with_incoming_shutdown(
-            limited(listener.incoming(), Limit::api()),
+            limited(listener.incoming().through(door), Limit::api()),
             stop.cancelled_owned(),
         )
         .await;

@@ -26,6 +26,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, Sleep, sleep};
 use tonic::transport::server::Connected;
 
+use crate::caller::Caller;
 use crate::pass::Pass;
 
 /// How long a new connection may send nothing.
@@ -65,6 +66,12 @@ impl Limit {
             known,
             guests: 32,
         }
+    }
+
+    /// How many connections of strangers a secure port keeps. They leave most of the reserve free.
+    pub(super) fn strangers() -> usize {
+        let api = Limit::api();
+        (api.known / 3).clamp(16, 1_024)
     }
 
     /// The limits of the port for other servers, which need a few connections each.
@@ -268,11 +275,15 @@ impl<C: AsyncWrite + Unpin> AsyncWrite for LimitedConnection<C> {
     }
 }
 
-impl<C> Connected for LimitedConnection<C> {
-    type ConnectInfo = Pass;
+impl Connected for LimitedConnection<Connection> {
+    type ConnectInfo = Caller;
 
-    fn connect_info(&self) -> Pass {
-        self.pass.clone()
+    fn connect_info(&self) -> Caller {
+        Caller {
+            pass: Some(self.pass.clone()),
+            remote: self.connection.remote(),
+            ..Caller::default()
+        }
     }
 }
 
@@ -335,7 +346,7 @@ mod tests {
     async fn a_known_caller_stays_and_strangers_that_spoke_do_not() {
         let mut limiter = limiter(0);
         let (mut server, mut known) = connect(&mut limiter);
-        assert!(known.connect_info().keep());
+        assert!(known.pass.keep());
         let mut strangers: Vec<_> = (0..=8).map(|_| connect(&mut limiter)).collect();
         for (client, _) in &mut strangers {
             client.write_all(b"x").await.expect("written");
@@ -354,14 +365,14 @@ mod tests {
         let mut limiter = limiter(1);
         let (mut client, mut agent) = connect(&mut limiter);
         assert_eq!(limiter.open.available_permits(), 0);
-        assert!(agent.connect_info().keep());
+        assert!(agent.pass.keep());
         client.write_all(b"x").await.expect("written");
         agent.read_u8().await.expect("read");
         assert_eq!(limiter.open.available_permits(), 1);
         let (_client, second) = connect(&mut limiter);
-        assert!(!second.connect_info().keep(), "one place for known callers");
+        assert!(!second.pass.keep(), "one place for known callers");
         drop(agent);
-        assert!(second.connect_info().keep());
+        assert!(second.pass.keep());
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_proto::net;
+use tenure_core::ServerId;
 use tenure_proto::raft as pb;
 use tenure_proto::raft::raft_client::RaftClient;
 use tenure_proto::v1::{self, admin_client::AdminClient};
@@ -13,7 +13,7 @@ use super::MESSAGE_MAX;
 use super::error::LinkError;
 use super::peers::{Hello, Peers};
 
-/// Time limit for the TCP connection: servers are close together.
+/// Time limit for the TCP connection and its TLS handshake: servers are close together.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// Time limit for a server's hello. The server answers without touching its disk.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
@@ -27,7 +27,11 @@ const STREAM_WINDOW: u32 = 8 << 20;
 const CONNECTION_WINDOW: u32 = 32 << 20;
 
 /// Opens a connection.
-async fn connect(address: &str) -> Result<Channel, LinkError> {
+async fn connect(peers: &Peers, target: u64, address: &str) -> Result<Channel, LinkError> {
+    let security = peers
+        .access
+        .as_ref()
+        .map(|it| it.to_server(ServerId(target)));
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| LinkError::Unreachable(format!("{address} is invalid: {error}")))?
         .connect_timeout(CONNECT_TIMEOUT)
@@ -37,11 +41,14 @@ async fn connect(address: &str) -> Result<Channel, LinkError> {
         .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
-    // The endpoint's own limit covers only the TCP connection, not the HTTP/2 handshake after it.
-    timeout(HELLO_TIMEOUT, net::connect(&endpoint))
-        .await
-        .map_err(|_| LinkError::Unreachable(format!("{address} does not answer")))?
-        .map_err(|error| LinkError::Unreachable(format!("{address}: {}", deepest(&error))))
+    // The endpoint's own limit does not cover the HTTP/2 handshake.
+    timeout(
+        HELLO_TIMEOUT,
+        security.unwrap_or_default().connect(&endpoint),
+    )
+    .await
+    .map_err(|_| LinkError::Unreachable(format!("{address} does not answer")))?
+    .map_err(|error| LinkError::Unreachable(format!("{address}: {}", deepest(&error))))
 }
 
 /// The innermost error: "connection refused" says more than "transport error".
@@ -59,7 +66,7 @@ pub(super) async fn hello(
     target: u64,
     address: &str,
 ) -> Result<(RaftClient<Channel>, Hello), LinkError> {
-    let mut client = RaftClient::new(connect(address).await?)
+    let mut client = RaftClient::new(connect(peers, target, address).await?)
         .max_decoding_message_size(MESSAGE_MAX)
         .max_encoding_message_size(MESSAGE_MAX);
     let request = pb::HelloRequest {
@@ -76,9 +83,25 @@ pub(super) async fn hello(
     Ok((client, hello))
 }
 
+/// Connects, and asks which keys of authorities the server has.
+pub(super) async fn keys(
+    peers: &Peers,
+    target: u64,
+    address: &str,
+    request: pb::KeysRequest,
+) -> Result<pb::KeysResponse, LinkError> {
+    let mut client = RaftClient::new(connect(peers, target, address).await?);
+    let answer = timeout(HELLO_TIMEOUT, client.keys(request))
+        .await
+        .map_err(|_| LinkError::Unreachable(format!("{address} does not answer")))?;
+    Ok(answer
+        .map_err(|status| refused(address, &status))?
+        .into_inner())
+}
+
 /// Connects to an API, and checks which server it belongs to.
 pub(super) async fn api(peers: &Peers, target: u64, address: &str) -> Result<(), LinkError> {
-    let client = AdminClient::new(connect(address).await?);
+    let client = AdminClient::new(connect(peers, target, address).await?);
     let mut client = client.max_decoding_message_size(MESSAGE_MAX);
     // The server's own view needs no leader.
     let own_view = v1::Consistency {

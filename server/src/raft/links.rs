@@ -5,14 +5,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tenure_core::Settings;
-use tenure_proto::raft::ReadIndexRequest;
+use tenure_core::access::Fingerprint;
 use tenure_proto::raft::link_request::Body as Ask;
 use tenure_proto::raft::link_response::Body as Answer;
+use tenure_proto::raft::{KeysRequest, KeysResponse, ReadIndexRequest};
 
 use super::dial;
 use super::error::LinkError;
 use super::link::Link;
 use super::peers::{Hello, Peers};
+use crate::error::Peer;
 use crate::lock;
 
 /// Time limit for asking the leader for a read index.
@@ -68,6 +70,16 @@ impl Links {
     pub(crate) async fn hello(&self, target: u64, address: &str) -> Result<Hello, LinkError> {
         let (_, hello) = dial::hello(&self.peers, target, address).await?;
         Ok(hello)
+    }
+
+    /// Asks a server which keys of authorities it has, and for the key `wanted`.
+    pub(crate) async fn keys(
+        &self,
+        of: &Peer,
+        wanted: Option<Fingerprint>,
+    ) -> Result<KeysResponse, LinkError> {
+        let wanted = wanted.map(|it| it.0.to_vec().into()).unwrap_or_default();
+        dial::keys(&self.peers, of.id.0, &of.raft, KeysRequest { wanted }).await
     }
 
     /// Checks that the API at an address belongs to a server.

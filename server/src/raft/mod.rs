@@ -12,6 +12,7 @@
 //! | `snapshot` | sends snapshots in chunks, beside the stream |
 //! | `rollback`, `positions` | keep a server from running on an old data folder |
 //! | `relay` | carries heartbeats from followers to the leader, and grants back |
+//! | `keys` | hands the keys of authorities to other servers |
 //! | `leadership` | who leads, as plain values |
 //! | `read_index` | confirms that this server leads, for linearizable reads |
 
@@ -21,6 +22,7 @@ mod ends;
 mod error;
 #[cfg(test)]
 mod garbage;
+mod keys;
 mod leadership;
 mod link;
 mod links;

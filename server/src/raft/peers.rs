@@ -10,7 +10,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use tenure_core::access::Denied;
 use tenure_core::{ServerId, ServerRecord, ServerStatus, Settings};
+use tenure_proto::identity::Presented;
 use tenure_proto::raft as pb;
 use tenure_storage::StateReader;
 use tokio::sync::watch;
@@ -21,6 +23,7 @@ use super::Raft;
 use super::refusal::Refusal;
 use super::rollback::RollbackGuard;
 use super::wire::{store_id, store_to_wire};
+use crate::access::Access;
 use crate::lock;
 
 /// A server's answer to a hello.
@@ -60,6 +63,10 @@ pub(crate) struct Peers {
     logged: Mutex<BTreeMap<u64, String>>,
     /// Cancelled when the Raft core is about to stop. From then on this server refuses messages of others.
     pub(crate) closing: CancellationToken,
+    /// None in an open cluster.
+    pub(crate) access: Option<Arc<Access>>,
+    /// Whether other machines can reach this server.
+    pub(crate) is_exposed: bool,
 }
 
 impl Peers {
@@ -90,7 +97,33 @@ impl Peers {
             quiet_until: Instant::now() + quiet,
             logged: Mutex::default(),
             closing: CancellationToken::new(),
+            access: None,
+            is_exposed: false,
         }
+    }
+
+    pub(crate) fn secured(self, access: Option<Arc<Access>>, is_exposed: bool) -> Peers {
+        Peers {
+            access,
+            is_exposed,
+            ..self
+        }
+    }
+
+    /// Checks that a caller is server `id`, and still belongs to the group. An open cluster believes the caller.
+    pub(crate) fn check_certificate(
+        &self,
+        id: u64,
+        who: Option<&Presented>,
+    ) -> Result<(), Refusal> {
+        let Some(access) = &self.access else {
+            return Ok(());
+        };
+        let counts = who.map_or(Err(Denied::Stranger), |who| {
+            access.is_server(ServerId(id), who)
+        });
+        counts.map_err(|why| Refusal::Certificate(id, why))?;
+        self.check_known(id, None)
     }
 
     pub(crate) fn id(&self) -> u64 {

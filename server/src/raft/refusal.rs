@@ -1,5 +1,6 @@
 //! Why two servers refuse to talk to each other.
 
+use tenure_core::access::Denied;
 use thiserror::Error;
 
 /// Why a server is refused.
@@ -48,6 +49,9 @@ pub(crate) enum Refusal {
     /// The server has restarted since it last identified itself.
     #[error("server {0} has restarted and must identify itself again")]
     Unvouched(u64),
+    /// The caller's certificate is not that of the server that it claims to be.
+    #[error("the caller does not count as server {0}: {1}")]
+    Certificate(u64, Denied),
     /// The caller did not identify itself.
     #[error("the caller did not say which server it is")]
     Nameless,

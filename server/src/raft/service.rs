@@ -22,9 +22,9 @@ use tonic::{Request, Response, Status, Streaming};
 use super::peers::Peers;
 use super::read_index::{Unconfirmed, confirm};
 use super::refusal::Refusal;
-use super::{APPEND_WINDOW, MESSAGE_MAX, Raft, relay, snapshot, wire};
+use super::{APPEND_WINDOW, MESSAGE_MAX, Raft, keys, relay, snapshot, wire};
+use crate::caller::Caller;
 use crate::hub::HeartbeatHub;
-use crate::pass::Pass;
 
 /// Time limit for the caller to identify itself.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -63,12 +63,17 @@ impl Service {
     }
 
     /// Checks the caller. Only then its connection may stay, because strangers connect to this port too.
-    fn admit(&self, identity: Option<&pb::Identity>, pass: Option<Pass>) -> Result<u64, Status> {
-        let from = self.peers.check_caller(identity).map_err(|refusal| {
-            let from = identity.map_or(0, |identity| identity.from);
-            self.refuse(from, &refusal)
-        })?;
-        if !pass.is_some_and(|pass| pass.keep()) {
+    fn admit(&self, identity: Option<&pb::Identity>, caller: Caller) -> Result<u64, Status> {
+        let from = identity.map_or(0, |identity| identity.from);
+        // The id of a refused certificate is only a claim, so the log does not keep track of it.
+        self.peers
+            .check_certificate(from, caller.presented())
+            .map_err(|refusal| self.refuse(0, &refusal))?;
+        self.peers
+            .check_caller(identity)
+            .map_err(|refusal| self.refuse(from, &refusal))?;
+        caller.remote.iter().for_each(|it| it.welcome());
+        if !caller.pass.is_some_and(|pass| pass.keep()) {
             self.peers.log_trouble(
                 from,
                 "its connection is closed soon, because other servers have all places: let this server open \
@@ -91,16 +96,35 @@ impl Rpc for Service {
         &self,
         request: Request<pb::HelloRequest>,
     ) -> Result<Response<pb::HelloResponse>, Status> {
+        let caller = Caller::of(&request);
         let identity = request.into_inner().identity;
         let identity = identity.ok_or_else(|| self.refuse(0, &Refusal::Nameless))?;
-        self.peers
-            .check_addressed(&identity)
-            .map_err(|refusal| self.refuse(identity.from, &refusal))?;
+        // A claim about this server's log can stop it. So a removed or false server only gets the answer.
+        let proven = self
+            .peers
+            .check_certificate(identity.from, caller.presented());
+        if proven.is_ok() {
+            self.peers
+                .check_addressed(&identity)
+                .map_err(|refusal| self.refuse(identity.from, &refusal))?;
+        }
         if self.peers.closing.is_cancelled() {
             return Err(stopped("it is shutting down"));
         }
         let formed = self.raft.is_initialized().await.map_err(stopped)?;
         Ok(Response::new(self.peers.describe(identity.from, formed)))
+    }
+
+    async fn keys(
+        &self,
+        request: Request<pb::KeysRequest>,
+    ) -> Result<Response<pb::KeysResponse>, Status> {
+        keys::answer(
+            &self.peers,
+            &Caller::of(&request),
+            &request.get_ref().wanted,
+        )
+        .map(Response::new)
     }
 
     type LinkStream = ReceiverStream<Result<pb::LinkResponse, Status>>;
@@ -109,12 +133,12 @@ impl Rpc for Service {
         &self,
         request: Request<Streaming<pb::LinkRequest>>,
     ) -> Result<Response<Self::LinkStream>, Status> {
-        let pass = Pass::of(&request);
+        let caller = Caller::of(&request);
         let mut requests = request.into_inner();
         let first = timeout(IDENTIFY_TIMEOUT, requests.message())
             .await
             .map_err(|_| Status::deadline_exceeded("the caller did not say who it is"))??;
-        let from = self.admit(first.and_then(|first| first.identity).as_ref(), pass)?;
+        let from = self.admit(first.and_then(|first| first.identity).as_ref(), caller)?;
         let (answers, queued) = mpsc::channel(ANSWERS_MAX);
         let session = Session {
             service: self.clone(),
@@ -132,12 +156,12 @@ impl Rpc for Service {
         &self,
         request: Request<Streaming<pb::RelayUp>>,
     ) -> Result<Response<relay::Answers>, Status> {
-        let pass = Pass::of(&request);
+        let caller = Caller::of(&request);
         let mut ups = request.into_inner();
         let first = timeout(IDENTIFY_TIMEOUT, ups.message())
             .await
             .map_err(|_| Status::deadline_exceeded("the caller did not say who it is"))??;
-        let from = self.admit(first.and_then(|first| first.identity).as_ref(), pass)?;
+        let from = self.admit(first.and_then(|first| first.identity).as_ref(), caller)?;
         let (peers, hub) = (self.peers.clone(), self.hub.clone());
         Ok(Response::new(relay::answer(peers, hub, from, ups)))
     }
@@ -146,10 +170,10 @@ impl Rpc for Service {
         &self,
         request: Request<Streaming<pb::SnapshotChunk>>,
     ) -> Result<Response<pb::SnapshotResponse>, Status> {
-        let pass = Pass::of(&request);
+        let caller = Caller::of(&request);
         let mut chunks = request.into_inner();
         let start = snapshot::start(&mut chunks).await?;
-        self.admit(start.identity.as_ref(), pass)?;
+        self.admit(start.identity.as_ref(), caller)?;
         let response = snapshot::receive(&self.raft, &self.inbox, start, chunks).await?;
         Ok(Response::new(response))
     }

@@ -216,6 +216,7 @@ pub fn add_node(name: &str) -> Payload {
 
 pub fn payload(command: Command) -> Payload {
     Payload(encode_command(&Envelope {
+        by: None,
         request: None,
         actor: Note::default(),
         stamp: Timestamp(0),

@@ -1,6 +1,7 @@
 //! Keys of rows: a byte for the kind, then what identifies the record within its kind. No key is a prefix of
 //! another one. Keys sort like the core's keys.
 
+use tenure_core::access::{AccessKey, Principal};
 use tenure_core::copies::ItemName;
 use tenure_core::{ClientId, Epoch, Key, NodeId, Revision, Scope, ServerId, ServiceName};
 
@@ -21,6 +22,14 @@ const RECEIPT: u8 = 12;
 const STORE: u8 = 13;
 const REBALANCE: u8 = 14;
 const ITEM: u8 = 15;
+const ACCESS: u8 = 16;
+
+/// The records about access, in the order of the core's keys.
+const AUTHORITIES: u8 = 1;
+const SERVER_IDENTITY: u8 = 2;
+const NODE_IDENTITY: u8 = 3;
+const LOGIN: u8 = 4;
+const INVITE: u8 = 5;
 
 /// The scopes of a pause, in the order of the core's scopes.
 const CLUSTER: u8 = 1;
@@ -48,12 +57,25 @@ pub fn encode_key(key: &Key) -> Vec<u8> {
         Key::Receipt(service, epoch) => numbered(RECEIPT, service, epoch.0),
         Key::Store(service, node) => numbered(STORE, service, node.0),
         Key::Rebalance(service) => named(REBALANCE, service),
+        Key::Access(key) => [vec![ACCESS], encode_access(key)].concat(),
         Key::Item(service, item) => {
             let mut bytes = named(ITEM, service);
             bytes.extend_from_slice(item.as_str().as_bytes());
             bytes.push(END);
             bytes
         }
+    }
+}
+
+fn encode_access(key: &AccessKey) -> Vec<u8> {
+    match key {
+        AccessKey::Authorities => vec![AUTHORITIES],
+        AccessKey::Identity(Principal::Server(id)) => number(SERVER_IDENTITY, id.0),
+        AccessKey::Identity(Principal::Node(id)) => number(NODE_IDENTITY, id.0),
+        AccessKey::Identity(Principal::Login(name)) => {
+            [&[LOGIN], name.as_str().as_bytes(), &[END]].concat()
+        }
+        AccessKey::Invite(id) => [&[INVITE], &id[..]].concat(),
     }
 }
 
@@ -98,6 +120,7 @@ pub fn decode_key(bytes: &[u8]) -> Result<(Key, &[u8]), FormatError> {
             Ok((Key::Store(service, NodeId(node)), rest))
         }
         REBALANCE => read_name(rest).map(|(name, rest)| (Key::Rebalance(name), rest)),
+        ACCESS => read_access(rest).map(|(key, rest)| (Key::Access(key), rest)),
         ITEM => {
             let (service, rest) = read_name(rest)?;
             let (item, rest) = read_text(rest)?;
@@ -106,6 +129,36 @@ pub fn decode_key(bytes: &[u8]) -> Result<(Key, &[u8]), FormatError> {
         }
         other => Err(FormatError::UnknownRecord(other)),
     }
+}
+
+fn read_access(bytes: &[u8]) -> Result<(AccessKey, &[u8]), FormatError> {
+    let missing = || FormatError::Missing("rest of a key about access");
+    let (kind, rest) = bytes.split_first().ok_or_else(missing)?;
+    let (principal, rest) = match *kind {
+        AUTHORITIES => return Ok((AccessKey::Authorities, rest)),
+        INVITE => {
+            let (id, rest) = rest.split_first_chunk().ok_or_else(missing)?;
+            return Ok((AccessKey::Invite(*id), rest));
+        }
+        SERVER_IDENTITY => {
+            read_number(rest).map(|(id, rest)| (Principal::Server(ServerId(id)), rest))?
+        }
+        NODE_IDENTITY => read_number(rest).map(|(id, rest)| (Principal::Node(NodeId(id)), rest))?,
+        LOGIN => {
+            let (name, rest) = read_text(rest)?;
+            let name = name
+                .parse()
+                .map_err(|e| FormatError::invalid("name in a key", e))?;
+            (Principal::Login(name), rest)
+        }
+        other => {
+            return Err(FormatError::UnknownValue {
+                what: "record about access",
+                number: other.into(),
+            });
+        }
+    };
+    Ok((AccessKey::Identity(principal), rest))
 }
 
 fn read_scope(bytes: &[u8]) -> Result<(Scope, &[u8]), FormatError> {

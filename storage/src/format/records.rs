@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tenure_core::access::{AccessKey, AccessRecord};
 use tenure_core::{Key, Record};
 
 use super::{FormatError, open, seal};
@@ -25,6 +26,9 @@ pub fn encode_record(record: &Record) -> Vec<u8> {
         Record::Store(record) => seal(&**record),
         Record::Rebalance(record) => seal(&**record),
         Record::Item(record) => seal(&**record),
+        Record::Access(AccessRecord::Authorities(record)) => seal(&**record),
+        Record::Access(AccessRecord::Identity(record)) => seal(&**record),
+        Record::Access(AccessRecord::Invite(record)) => seal(&**record),
     }
 }
 
@@ -49,6 +53,11 @@ pub fn decode_record(key: &Key, bytes: &[u8]) -> Result<Record, FormatError> {
         Key::Store(..) => Record::Store(Arc::new(open(bytes)?)),
         Key::Rebalance(_) => Record::Rebalance(Arc::new(open(bytes)?)),
         Key::Item(..) => Record::Item(Arc::new(open(bytes)?)),
+        Key::Access(key) => Record::Access(match key {
+            AccessKey::Authorities => AccessRecord::Authorities(Arc::new(open(bytes)?)),
+            AccessKey::Identity(_) => AccessRecord::Identity(Arc::new(open(bytes)?)),
+            AccessKey::Invite(_) => AccessRecord::Invite(Arc::new(open(bytes)?)),
+        }),
     };
     if matches!(&record, Record::Item(record) if !record.item.has_stored_form()) {
         return Err(FormatError::invalid(

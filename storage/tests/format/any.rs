@@ -236,6 +236,7 @@ pub fn envelope() -> impl Strategy<Value = Envelope> {
     );
     (request, note(), any::<u64>(), command()).prop_map(|(request, actor, stamp, command)| {
         Envelope {
+            by: None,
             request,
             actor,
             stamp: Timestamp(stamp),

@@ -88,6 +88,7 @@ pub fn commands() -> Vec<(&'static str, Command)> {
     all.push(("Batch", Command::Batch(inner)));
     all.extend(failover::commands());
     all.extend(super::copies::commands());
+    all.extend(super::access::commands());
     all
 }
 
@@ -285,6 +286,7 @@ fn role_commands() -> Vec<(&'static str, Command)> {
 
 pub fn envelope(command: Command) -> Envelope {
     Envelope {
+        by: None,
         request: Some(RequestId {
             client: ClientId(42),
             sequence: 7,
@@ -359,9 +361,15 @@ pub fn records() -> Vec<Record> {
             modified,
         })),
         Record::History(Arc::new(history(modified))),
-        Record::Client(Arc::new(client())),
+        Record::Client(Arc::new(super::access::client())),
     ];
-    [all, failover::records(), super::copies::records()].concat()
+    [
+        all,
+        failover::records(),
+        super::copies::records(),
+        super::access::records(),
+    ]
+    .concat()
 }
 
 fn history(revision: Revision) -> HistoryEntry {
@@ -372,30 +380,5 @@ fn history(revision: Revision) -> HistoryEntry {
         what: HistoryEvent::Removed(Subject::Node(NodeId(7).into())),
         reason: note("sold"),
         more: 2,
-    }
-}
-
-fn client() -> Client {
-    let done = |created| {
-        Outcome::Done(Done {
-            revision: Revision(8),
-            created,
-        })
-    };
-    let reject = Reject::new(RejectCode::WrongEpoch, Subject::Pin(NodeId(7)))
-        .values(3, 4)
-        .detail(Detail::NameOf(NodeId(8)))
-        .step(2);
-    Client {
-        id: ClientId(42),
-        last_active: LogIndex(99),
-        first_incomplete: 5,
-        answers: BTreeMap::from([
-            (5, done(None)),
-            (6, done(Some(Created::Node(NodeId(300))))),
-            (7, done(Some(Created::Client(ClientId(42))))),
-            (8, done(Some(Created::Epoch(Epoch(7))))),
-            (9, Outcome::Rejected(reject)),
-        ]),
     }
 }

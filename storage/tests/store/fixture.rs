@@ -115,6 +115,7 @@ pub fn entry(index: u64, envelope: &Envelope) -> Entry {
 
 pub fn envelope(command: Command) -> Envelope {
     Envelope {
+        by: None,
         request: None,
         actor: Note::new("test").expect("note"),
         stamp: Timestamp(1),
@@ -124,6 +125,7 @@ pub fn envelope(command: Command) -> Envelope {
 
 pub fn request(client: u64, sequence: u64, command: Command) -> Envelope {
     Envelope {
+        by: None,
         request: Some(RequestId {
             client: ClientId(client),
             sequence,

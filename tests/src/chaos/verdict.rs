@@ -175,6 +175,7 @@ mod tests {
 
     fn apply(state: &mut State, command: Command) -> Option<Created> {
         let envelope = Envelope {
+            by: None,
             request: None,
             actor: Note::default(),
             stamp: Timestamp(0),

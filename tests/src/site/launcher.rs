@@ -3,10 +3,13 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use tenure_client::Login;
+
 use super::config::{self, AgentConfig};
 use crate::Error;
 use crate::failover::network::Host;
 use crate::process::Process;
+use crate::wait::Wait;
 
 /// The settings that all processes of a site share.
 #[derive(Clone, Debug)]
@@ -19,6 +22,8 @@ pub struct Launcher {
     pub group: Option<i32>,
     /// The log level of servers and agents.
     pub log: &'static str,
+    /// Whether the site uses TLS and identities.
+    pub secure: bool,
 }
 
 impl Launcher {
@@ -30,6 +35,7 @@ impl Launcher {
             agents_dir: dir.to_path_buf(),
             group,
             log: "warn",
+            secure: false,
         }
     }
 
@@ -72,11 +78,47 @@ impl Launcher {
     ) -> Result<(Vec<Process>, Vec<SocketAddr>), Error> {
         let (texts, apis) = config::servers(hosts, &self.dir)?;
         let args = ["server", "--log", self.log, "--config"];
+        let authority = self.dir.join("authority.pem");
+        let access = if self.secure {
+            tenure_server::new_authority(&authority).map_err(Error::file("write", &authority))?;
+            format!("access.authority_file = {authority:?}\n")
+        } else {
+            "access.open = true\n".to_owned()
+        };
         let mut servers = Vec::new();
         for ((id, host), text) in (1..).zip(hosts).zip(texts) {
+            let text = access.clone() + &text;
             servers.push(self.start(host, &format!("server-{id}.toml"), tenure, &args, &text)?);
         }
         Ok((servers, apis))
+    }
+
+    /// Waits for the login of server 1, which is an admin. None for an open site.
+    pub async fn admin(&self) -> Result<Option<Login>, Error> {
+        let file = tenure_server::Config::login_file_in(&self.dir.join("server-1"));
+        let load = async || {
+            self.secure
+                .then(|| Login::load(&file))
+                .transpose()
+                .map_err(|it| it.to_string())
+        };
+        Wait::DEFAULT.until("the login of server 1", load).await
+    }
+
+    /// Every address at which a server or an agent of this site listens.
+    pub fn ports(&self) -> Result<Vec<SocketAddr>, Error> {
+        let mut ports = Vec::new();
+        let files = std::fs::read_dir(&self.dir).map_err(Error::file("list", &self.dir))?;
+        for file in files
+            .flatten()
+            .map(|it| it.path())
+            .filter(|it| it.extension() == Some("toml".as_ref()))
+        {
+            let text = std::fs::read_to_string(&file).map_err(Error::file("read", &file))?;
+            let values = text.lines().filter_map(|it| it.strip_prefix("listen = "));
+            ports.extend(values.filter_map(|it| it.trim_matches('"').parse::<SocketAddr>().ok()));
+        }
+        Ok(ports)
     }
 
     /// Starts the agent of the node with this number. `services` are its `[[services]]` tables.

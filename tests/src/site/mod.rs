@@ -5,6 +5,7 @@ pub mod in_process;
 pub mod launcher;
 pub mod operator;
 pub mod processes;
+pub mod secure;
 
 /// The number of servers.
 pub const SERVERS: usize = 3;

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use tenure_client::{Client, Consistency, FailoverOptions, Options, Resolved};
+use tenure_client::{Client, Consistency, FailoverOptions, Login, Options, Resolved};
 use tenure_core::{
     Epoch, LossPolicy, Millis, NodeRef, Policy, PrimaryPolicy, Receipt, ServiceName,
 };
@@ -25,9 +25,25 @@ pub fn lossless_policy() -> Policy {
 
 /// Connects a client as soon as a server answers.
 pub async fn connect(servers: &[SocketAddr], wait: Wait) -> Result<Client, Error> {
+    connect_as(servers, None, wait).await
+}
+
+/// Like [`connect`], with a login for a secure site.
+pub async fn connect_as(
+    servers: &[SocketAddr],
+    login: Option<Login>,
+    wait: Wait,
+) -> Result<Client, Error> {
     let connect = async || {
         let endpoints = servers.iter().map(ToString::to_string);
-        let client = Client::connect(endpoints, Options::default()).await;
+        let client = Client::connect(
+            endpoints,
+            Options {
+                login: login.clone(),
+                ..Options::default()
+            },
+        )
+        .await;
         client.map_err(|error| error.to_string())
     };
     wait.until("an answer from a server", connect).await

@@ -5,9 +5,10 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use tenure_client::{Client, Consistency};
+use tenure_client::{Client, Consistency, access::Terms};
 use tenure_core::{Epoch, Receipt, Role, ServiceName};
 
+use super::config::AgentConfig;
 use super::launcher::Launcher;
 use super::{NODES, operator};
 use crate::Error;
@@ -50,7 +51,7 @@ impl<S: Store> Site<S> {
         mut stores: Vec<Vec<S>>,
         wait: Wait,
     ) -> Result<Self, Error> {
-        let client = operator::connect(servers, wait).await?;
+        let client = operator::connect_as(servers, launcher.admin().await?, wait).await?;
         let services: Vec<_> = (0..stores.len()).map(Self::service_name).collect();
         for service in &services {
             operator::add_service(&client, service, operator::lossless_policy(), wait).await?;
@@ -60,6 +61,16 @@ impl<S: Store> Site<S> {
             let stores: Vec<S> = stores.iter_mut().map(|all| all.remove(0)).collect();
             let table = |(store, name): (&S, &ServiceName)| store.agent_config(name.as_str());
             let tables: String = stores.iter().zip(&services).map(table).collect();
+            if launcher.secure {
+                let AgentConfig {
+                    node, state_dir, ..
+                } = AgentConfig::new(number, servers, &launcher.agents_dir);
+                let terms = Terms {
+                    services: services.clone(),
+                    ..Terms::new(tenure_core::access::Role::Node, node.as_str())
+                };
+                super::secure::enrol(&client, &terms, &state_dir.join("login.pem")).await?;
+            }
             let agent = launcher.agent(tenure, host, number, servers, &tables)?;
             nodes.push(Node { stores, agent });
         }

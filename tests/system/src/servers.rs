@@ -39,7 +39,7 @@ pub struct Keeping {
 pub fn config(server: usize, folder: &Path, keeping: Keeping) -> Config {
     let listed = (0..SERVERS).map(|at| {
         let (id, host) = (at + 1, host(at));
-        format!("[[servers]]\nid = {id}\nraft = \"{host}:{RAFT}\"\napi = \"{host}:{API}\"\n")
+        format!("[[servers]]\nid = {id}\nraft = \"{host}:{RAFT}\"\napi = \"{host}:{API}\"\naccess.open = true\n")
     });
     let Keeping { checkpoint, log } = keeping;
     let text = format!(

@@ -55,6 +55,7 @@ pub(super) fn key(state: &State, key: &Key) -> String {
         | Key::Automation
         | Key::Receipt(..)
         | Key::Store(..)
+        | Key::Access(_)
         | Key::Rebalance(_)
         | Key::Item(..) => key.to_string(),
     }
@@ -76,6 +77,7 @@ pub(super) fn shape(state: &State, record: &Record) -> Option<RecordShape> {
         | Record::Client(_)
         | Record::Receipt(_)
         | Record::Store(_)
+        | Record::Access(_)
         | Record::Rebalance(_)
         | Record::Item(_) => return None,
     })
@@ -114,6 +116,7 @@ pub(super) fn sentence(state: &State, record: &Record, before: Option<&Record>) 
         | Record::Client(_)
         | Record::Receipt(_)
         | Record::Store(_)
+        | Record::Access(_)
         | Record::Rebalance(_)
         | Record::Item(_) => name,
     }

@@ -178,6 +178,7 @@ impl Bench {
 
     pub fn apply(&mut self, command: Command) -> Outcome {
         let envelope = Envelope {
+            by: None,
             request: None,
             actor: note("bench"),
             stamp: Timestamp(0),

@@ -140,6 +140,7 @@ impl World {
     pub fn commit(&mut self, command: Command) -> Outcome {
         let before = self.state.clone();
         let envelope = Envelope {
+            by: None,
             request: None,
             actor: Note::default(),
             stamp: self.wall(),

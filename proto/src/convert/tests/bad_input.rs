@@ -261,13 +261,6 @@ fn bad_records_are_refused_with_the_field() {
         ),
         (
             Some(Kind::Server(v1::ServerRecord {
-                store: vec![1; 15].into(),
-                ..server.clone()
-            })),
-            "server.store",
-        ),
-        (
-            Some(Kind::Server(v1::ServerRecord {
                 status: 0,
                 ..server.clone()
             })),

@@ -156,7 +156,7 @@ pub(super) fn servers() -> Vec<ServerRecord> {
     };
     vec![
         with(None, ServerStatus::Admitted),
-        with(Some(0x0102_0304), ServerStatus::Retired),
+        with(Some(0), ServerStatus::Retired),
     ]
 }
 

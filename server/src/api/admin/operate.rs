@@ -2,6 +2,7 @@
 
 use super::Service;
 use crate::api::{command, parse, refusal};
+use crate::caller::Author;
 use crate::control::ControlError;
 use std::{sync::Arc, time::Duration};
 use tenure_core::{
@@ -32,34 +33,39 @@ fn said(actor: &str, reason: String) -> String {
 
 impl Service {
     /// Commits the command of a request.
-    pub(super) async fn commit(&self, request: v1::ExecuteRequest) -> Result<Done, Status> {
+    pub(super) async fn commit(
+        &self,
+        author: Author,
+        request: v1::ExecuteRequest,
+    ) -> Result<Done, Status> {
         let wanted = request
             .command
             .ok_or_else(|| refusal::invalid("command: is missing"))?;
         let command = Command::try_from(wanted).map_err(refusal::invalid)?;
-        self.admit(&command).await?;
-        let actor = parse::actor(&request.actor)?;
+        self.admit(&author, &command).await?;
         let id = request.request.map(RequestId::try_from).transpose();
         let id = id.map_err(|error| refusal::invalid(error.within("request")))?;
-        let outcome = command::commit(&self.consensus, "command", id, actor, command).await?;
+        let outcome = command::commit(&self.consensus, "command", id, &author, command).await?;
         let done = outcome.into_result();
         done.map_err(|reject| refusal::rejected(&reject))
     }
 
     pub(super) async fn switch_over(
         &self,
+        author: Author,
         request: v1::SwitchoverRequest,
     ) -> Result<v1::MovedResponse, Status> {
-        let reason = said(&request.actor, request.reason);
+        let reason = said(author.actor.as_str(), request.reason);
         let request = OperatorRequest::try_from(v1::SwitchoverRequest { reason, ..request });
         self.move_primary(request.map_err(refusal::invalid)?).await
     }
 
     pub(super) async fn fail_over(
         &self,
+        author: Author,
         request: v1::FailoverRequest,
     ) -> Result<v1::MovedResponse, Status> {
-        let reason = said(&request.actor, request.reason);
+        let reason = said(author.actor.as_str(), request.reason);
         let request = OperatorRequest::try_from(v1::FailoverRequest { reason, ..request });
         self.move_primary(request.map_err(refusal::invalid)?).await
     }
@@ -150,11 +156,13 @@ impl Service {
     }
 
     /// Refuses a command with which a second agent would take over a node whose own agent is still heard.
-    async fn admit(&self, command: &Command) -> Result<(), Status> {
+    async fn admit(&self, author: &Author, command: &Command) -> Result<(), Status> {
         if !matches!(command, Command::JoinNode { .. } | Command::Batch(_)) {
             return Ok(());
         }
         refusal::unless_leading(&self.consensus)?;
+        // The controller notes the attempt, so the rights come first.
+        command::permit(&self.consensus, author, command)?;
         let admitted = self.answered(self.control.admit(command.clone()).await)?;
         admitted.map_err(|reject| refusal::rejected(&reject))
     }

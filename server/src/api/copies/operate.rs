@@ -2,6 +2,7 @@
 
 use super::{Service, bounded, check_kind, rebalance_step};
 use crate::api::{command, parse, refusal};
+use crate::caller::Author;
 use std::collections::BTreeMap;
 use tenure_core::copies::{CopiesCommand, ItemId, ItemName, rebalance::rebalance};
 use tenure_core::{NodeId, ServiceName, State};
@@ -58,15 +59,15 @@ impl Service {
 
     pub(super) async fn rebalance_copies(
         &self,
+        author: Author,
         request: v1::RebalanceRequest,
     ) -> Result<v1::RebalanceResponse, Status> {
         let service = parse::service(&request.service)?;
-        let actor = parse::actor(&request.actor)?;
         let Some(step) = rebalance_step(request.action)? else {
             return self.dry_run(&service).await;
         };
         let what = CopiesCommand::Rebalance(step);
-        let _done = command::on_copies(&self.consensus, &actor, service, what).await?;
+        let _done = command::on_copies(&self.consensus, &author, service, what).await?;
         Ok(v1::RebalanceResponse::default())
     }
 
@@ -119,10 +120,10 @@ impl Service {
 
     pub(super) async fn empty_copy_store(
         &self,
+        author: Author,
         request: v1::EmptyStoreRequest,
     ) -> Result<v1::EmptyStoreResponse, Status> {
         let service = parse::service(&request.service)?;
-        let actor = parse::actor(&request.actor)?;
         let node = parse::node("node", request.node)?;
         let find = |state: &State| {
             check_kind(state, &service)?;
@@ -132,7 +133,7 @@ impl Service {
         let node = found?.ok_or_else(|| refusal::not_found(format!("node {node}")))?;
         let accept_loss = request.accept_loss;
         let what = CopiesCommand::Empty { node, accept_loss };
-        let _done = command::on_copies(&self.consensus, &actor, service, what).await?;
+        let _done = command::on_copies(&self.consensus, &author, service, what).await?;
         Ok(v1::EmptyStoreResponse {
             header: Some(self.header()),
         })

@@ -231,6 +231,7 @@ impl Author {
         };
         let actor = Note::new("power loss").expect("a good note");
         let envelope = Envelope {
+            by: None,
             request: None,
             actor,
             stamp: Timestamp(index),

@@ -1,0 +1,349 @@
+//! `init` and `join`: give this machine an identity, and write its configuration.
+
+use super::Context;
+use crate::{
+    exit::{Exit, Failure},
+    home::Home,
+};
+use clap::Args;
+use serde_json::json;
+use std::{
+    fs,
+    io::Write,
+    net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket},
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+};
+use tenure_client::access::{Enrolled, Invitation, Place};
+use tenure_client::{Login, Options};
+use tenure_core::access::{Principal, Role};
+use tenure_core::{Endpoint, NodeName};
+
+/// The usual ports of a server's API, and of an agent's pledges.
+const API_PORT: u16 = 7400;
+const PLEDGE_PORT: u16 = 7421;
+
+/// A new cluster.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+This makes the cluster's authority, and writes server.toml. Root's files go to /etc/tenure and
+/var/lib/tenure, those of other users below their home. TENURE_DIR names another folder for both.
+
+Example:
+  tenure init site-1 --address 10.0.0.1")]
+pub struct InitArgs {
+    /// Name of the cluster
+    cluster: NodeName,
+    /// IP address at which other machines reach this one
+    #[arg(long, value_name = "IP")]
+    address: IpAddr,
+    /// Port for clients; other servers use the next one
+    #[arg(long, default_value_t = API_PORT, value_parser = clap::value_parser!(u16).range(1..65_535))]
+    port: u16,
+}
+
+/// An invite to use.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The line says whether this makes a server, a node or a login. A server gets its server.toml. A node gets an
+agent.toml, unless it has one. If the identity exists already, nothing changes and the exit code is 0. Other
+users can see arguments, so scripts should pass the line in TENURE_INVITE.
+
+Example:
+  tenure join tenure1-AwGx
+  tenure join tenure1-AQFk --out shop.pem")]
+pub struct JoinArgs {
+    /// The line that `tenure invite` has printed
+    #[arg(env = "TENURE_INVITE", hide_env_values = true)]
+    line: String,
+    /// IP address at which other machines reach this one [default: the one that leads to the servers]
+    #[arg(long, value_name = "IP")]
+    address: Option<IpAddr>,
+    /// Port of a server for clients [default: 7400], or of a node for pledges [default: 7421]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..65_535))]
+    port: Option<u16>,
+    /// Name of the node, if neither the invite nor agent.toml has one [default: the host's name]
+    #[arg(long)]
+    name: Option<NodeName>,
+    /// Write the identity of a login or node to this file, and no configuration
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+    /// Replace the identity that a login or node has here
+    #[arg(long)]
+    again: bool,
+}
+
+pub(super) fn init(args: &InitArgs, context: &Context) -> Result<Exit, Failure> {
+    let home = Home::find();
+    let (raft, api) = addresses(args.address, args.port);
+    let text = server_text(&home, args.cluster.as_str(), 1, (raft, api))
+        + &format!("servers = [{{ id = 1, raft = \"{raft}\", api = \"{api}\" }}]\n");
+    let config = tenure_server::Config::parse(&home.server(), &text).map_err(Failure::invalid)?;
+    if home.server().exists() || config.login_file().exists() {
+        return Err(has_server(&home));
+    }
+    // An interrupted run may have left the key.
+    if !config.authority_keys_file().exists() {
+        tenure_server::new_authority(&config.authority_keys_file()).map_err(Failure::local)?;
+    }
+    create(&home.server(), &text)?;
+    let next = format!(
+        "start it: tenure server --config {}\nthen get a line for two more: tenure invite server --uses 2",
+        home.server().display()
+    );
+    tell(
+        context,
+        &format!("server 1 of {}", args.cluster),
+        &home.server(),
+        Some(&next),
+    )
+}
+
+pub(super) async fn join(args: JoinArgs, context: &Context) -> Result<Exit, Failure> {
+    let invitation = Invitation::parse(&args.line)?;
+    let joining = Joining {
+        args,
+        invitation,
+        home: Home::find(),
+        context,
+    };
+    match joining.invitation.role() {
+        Role::Server => joining.server().await,
+        Role::Node => joining.node().await,
+        Role::Reader | Role::Service | Role::Operator | Role::Admin => joining.login().await,
+    }
+}
+
+struct Joining<'a> {
+    args: JoinArgs,
+    invitation: Invitation,
+    home: Home,
+    context: &'a Context,
+}
+
+impl Joining<'_> {
+    async fn server(&self) -> Result<Exit, Failure> {
+        if self.args.out.is_some() || self.args.again {
+            return Err(Failure::invalid(
+                "--out and --again are not for servers: a server joins with an empty folder",
+            ));
+        }
+        let config = self.home.server();
+        let path = tenure_server::Config::login_file_in(&self.home.data.join("server"));
+        if config.exists() {
+            return if path.exists() {
+                self.unchanged(&path)
+            } else {
+                Err(has_server(&self.home))
+            };
+        }
+        let (raft, api) = addresses(self.address()?, self.args.port.unwrap_or(API_PORT));
+        let endpoint = |it: SocketAddr| Endpoint::new(&it.to_string()).map_err(Failure::invalid);
+        // An interrupted run may have left the identity.
+        let login = if path.exists() {
+            Login::load(&path)?
+        } else {
+            let place = Place::Server {
+                raft: endpoint(raft)?,
+                api: endpoint(api)?,
+            };
+            self.enrol(place, &path).await?.login
+        };
+        let Principal::Server(id) = login.principal() else {
+            return Err(Failure::invalid(format!(
+                "{} is not a server's",
+                path.display()
+            )));
+        };
+        let cluster = login.cluster();
+        create(
+            &config,
+            &(server_text(&self.home, &cluster, id.0, (raft, api)) + "join = true\n"),
+        )?;
+        let next = format!("start it: tenure server --config {}", config.display());
+        tell(
+            self.context,
+            &format!("server {id} of {cluster}"),
+            &config,
+            Some(&next),
+        )
+    }
+
+    async fn node(&self) -> Result<Exit, Failure> {
+        let (file, state) = (self.home.agent(), self.home.data.join("agent"));
+        let is_agent = self.args.out.is_none();
+        let config = (is_agent && file.exists()).then(|| tenure_agent::Config::load(&file));
+        let config = config.transpose().map_err(Failure::invalid)?;
+        let path = self
+            .args
+            .out
+            .clone()
+            .or(config.as_ref().map(tenure_agent::Config::login_file));
+        let path = path.unwrap_or_else(|| state.join("login.pem"));
+        if path.exists() && !self.args.again {
+            return self.unchanged(&path);
+        }
+        let place = match config
+            .as_ref()
+            .map(|it| it.node())
+            .or(self.args.name.as_ref())
+        {
+            Some(name) => Place::Node(name.clone()),
+            None if self.invitation.is_named() => Place::Invited,
+            None => Place::Node(host_name()?),
+        };
+        let pledges = SocketAddr::new(self.address()?, self.args.port.unwrap_or(PLEDGE_PORT));
+        let Enrolled { login, name } = self.enrol(place, &path).await?;
+        let cluster = login.cluster();
+        if is_agent && config.is_none() {
+            let servers: Vec<String> = login.servers().into_iter().map(Into::into).collect();
+            let (state, login) = (quoted(&state), quoted(&path));
+            let text = format!(
+                "cluster = {cluster:?}\nservers = {servers:?}\nnode = {name:?}\nstate_dir = {state}\n\
+                 login = {login}\npledge.listen = \"{pledges}\"\n"
+            );
+            create(&file, &text)?;
+        }
+        let next = if is_agent {
+            format!(
+                "list its [[services]] in {0}, then start it: tenure agent --config {0}",
+                file.display()
+            )
+        } else {
+            format!("use it: TENURE_LOGIN={}", path.display())
+        };
+        tell(
+            self.context,
+            &format!("node {name} of {cluster}"),
+            &path,
+            Some(&next),
+        )
+    }
+
+    async fn login(&self) -> Result<Exit, Failure> {
+        let path = self.args.out.clone().unwrap_or_else(|| self.home.login());
+        if path.exists() && !self.args.again {
+            return self.unchanged(&path);
+        }
+        let Enrolled { login, name } = self.enrol(Place::Invited, &path).await?;
+        let next = match self.args.out {
+            Some(_) => format!("use it: TENURE_LOGIN={}", path.display()),
+            None => "try it: tenure status".to_owned(),
+        };
+        tell(
+            self.context,
+            &format!("login {name} of {}", login.cluster()),
+            &path,
+            Some(&next),
+        )
+    }
+
+    async fn enrol(&self, place: Place, path: &Path) -> Result<Enrolled, Failure> {
+        let options = Options {
+            deadline: self.context.global.deadline(),
+            ..Options::default()
+        };
+        Ok(self.invitation.join(place, path, options).await?)
+    }
+
+    fn unchanged(&self, path: &Path) -> Result<Exit, Failure> {
+        let login = Login::load(path)?;
+        tell(
+            self.context,
+            &format!("{} of {}", login.principal(), login.cluster()),
+            path,
+            None,
+        )
+    }
+
+    /// The address of this machine. To connect a UDP socket sends nothing, but chooses the route.
+    fn address(&self) -> Result<IpAddr, Failure> {
+        let towards = |server: &Endpoint| {
+            let server = server.as_str().to_socket_addrs().ok()?.next()?;
+            let socket = UdpSocket::bind(if server.is_ipv4() {
+                "0.0.0.0:0"
+            } else {
+                "[::]:0"
+            })
+            .ok()?;
+            socket.connect(server).ok()?;
+            Some(socket.local_addr().ok()?.ip())
+        };
+        let found = self
+            .args
+            .address
+            .or_else(|| self.invitation.servers().iter().find_map(towards));
+        found.ok_or_else(|| {
+            Failure::local("no route leads to the servers: check the network, or give --address")
+        })
+    }
+}
+
+/// Prints who this machine is. `next` is None if nothing was changed.
+fn tell(context: &Context, who: &str, file: &Path, next: Option<&str>) -> Result<Exit, Failure> {
+    let (who, file) = (crate::output::escape(who), file.display().to_string());
+    let shape = json!({ "identity": who, "file": file, "changed": next.is_some() });
+    context.out.show(&shape, || match next {
+        Some(next) => format!("this is {who} now ({file})\n{next}"),
+        None => format!("this is {who} already ({file}); the invite was not used, see --again"),
+    })?;
+    Ok(Exit::Ok)
+}
+
+/// The Raft and API addresses of a server.
+fn addresses(ip: IpAddr, port: u16) -> (SocketAddr, SocketAddr) {
+    (SocketAddr::new(ip, port + 1), SocketAddr::new(ip, port))
+}
+
+fn server_text(
+    home: &Home,
+    cluster: &str,
+    id: u64,
+    (raft, api): (SocketAddr, SocketAddr),
+) -> String {
+    let data = quoted(&home.data.join("server"));
+    format!(
+        "cluster = {cluster:?}\nserver = {id}\ndata_dir = {data}\nraft.listen = \"{raft}\"\napi.listen = \"{api}\"\n"
+    )
+}
+
+fn has_server(home: &Home) -> Failure {
+    Failure::invalid(format!(
+        "this machine has a server already: to begin again, remove {} and its data folder",
+        home.server().display()
+    ))
+}
+
+fn host_name() -> Result<NodeName, Failure> {
+    let name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let name = name
+        .trim()
+        .split('.')
+        .next()
+        .unwrap_or_default()
+        .to_lowercase();
+    NodeName::new(&name).map_err(|why| {
+        Failure::invalid(format!(
+            "the host's name {name:?} does not fit, so give --name: {why}"
+        ))
+    })
+}
+
+fn quoted(path: &Path) -> toml::Value {
+    toml::Value::String(path.to_string_lossy().into_owned())
+}
+
+/// Writes a new configuration. Only its owner may read it, because people add passwords to it.
+fn create(path: &Path, text: &str) -> Result<(), Failure> {
+    let write = || {
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        let mut file = fs::OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(path)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()
+    };
+    write().map_err(|why| Failure::local(format!("cannot write {}: {why}", path.display())))
+}

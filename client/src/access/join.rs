@@ -1,0 +1,128 @@
+//! Turns the line of an invite into a login.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use tenure_core::access::Role;
+use tenure_core::{Endpoint, NodeName};
+use tenure_proto::identity::{InviteLine, LoginFile, PrivateKey};
+use tenure_proto::net::Security;
+use tenure_proto::{secret, v1};
+
+use super::Access;
+use crate::call::Repeat;
+use crate::login::{local, on_disk};
+use crate::shared::Shared;
+use crate::{Error, Login, Options};
+
+/// The line that `tenure invite` has printed. It is a secret, so it has no `Debug`.
+#[derive(Clone)]
+pub struct Invitation(InviteLine);
+
+/// What the cluster must know of the one that joins.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Place {
+    /// Nothing: the invite names the node or login.
+    Invited,
+    /// The name of a node.
+    Node(NodeName),
+    /// The addresses of a server.
+    Server {
+        /// For other servers.
+        raft: Endpoint,
+        /// For clients.
+        api: Endpoint,
+    },
+}
+
+/// A new identity.
+#[derive(Debug, Clone)]
+pub struct Enrolled {
+    /// Its file.
+    pub login: Login,
+    /// The name of the node or login, or the id of the server.
+    pub name: String,
+}
+
+impl Invitation {
+    /// Reads a line.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the text is no line, or was miscopied.
+    pub fn parse(line: &str) -> Result<Self, Error> {
+        InviteLine::parse(line).map(Self).map_err(local)
+    }
+
+    /// The role of the new identity.
+    #[must_use]
+    pub fn role(&self) -> Role {
+        self.0.role
+    }
+
+    /// Whether the invite names its node or login.
+    #[must_use]
+    pub fn is_named(&self) -> bool {
+        self.0.named
+    }
+
+    /// The servers that the line names.
+    #[must_use]
+    pub fn servers(&self) -> &[Endpoint] {
+        &self.0.servers
+    }
+
+    /// Makes a key, has the cluster accept it, and writes the login to `path`. Only a server of the invite's
+    /// authority gets the secret.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the invite is used up or over. A retry is safe, also after a crash: the key waits beside
+    /// `path`, and the cluster answers the same key again.
+    pub async fn join(
+        &self,
+        place: Place,
+        path: &Path,
+        options: Options,
+    ) -> Result<Enrolled, Error> {
+        let (path, waiting) = (path.to_owned(), secret::beside(path, "key"));
+        let key = on_disk({
+            let waiting = waiting.clone();
+            move || waiting_key(&waiting)
+        })
+        .await?;
+        let mut request = v1::EnrolRequest {
+            secret: self.0.secret.to_vec().into(),
+            public_key: key.public().into_point().into(),
+            ..v1::EnrolRequest::default()
+        };
+        match place {
+            Place::Invited => {}
+            Place::Node(name) => request.node = name.into(),
+            Place::Server { raft, api } => (request.raft, request.api) = (raft.into(), api.into()),
+        }
+        let shared = Arc::new(Shared::secured(
+            &self.0.servers,
+            options,
+            Security::Pinned(self.0.pin),
+        )?);
+        let issued = Access { shared }.ask(Repeat::Harmless, request).await?;
+        let name = issued.name.clone();
+        let path = on_disk(move || {
+            LoginFile::issued(key, issued).write(&path)?;
+            std::fs::remove_file(waiting).map(|()| path)
+        });
+        Ok(Enrolled {
+            login: Login::load(path.await?)?,
+            name,
+        })
+    }
+}
+
+/// The key of an earlier attempt, or a new one. A folder that cannot be written fails here, and not after the
+/// invite is used up.
+fn waiting_key(path: &Path) -> io::Result<PrivateKey> {
+    if !path.exists() {
+        secret::write(path, PrivateKey::generate()?.pem().as_bytes())?;
+    }
+    Ok(PrivateKey::all_in(&secret::read(path)?)?.remove(0))
+}

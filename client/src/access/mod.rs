@@ -1,0 +1,216 @@
+//! Identities of a secure cluster: invite, join, renew, revoke. `docs/security.md` explains them.
+
+mod join;
+mod renew;
+
+pub use join::{Enrolled, Invitation, Place};
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+use tenure_core::access::Role;
+use tenure_core::{Done, Revision, ServiceName, Timestamp};
+use tenure_proto::v1;
+
+use crate::Error;
+use crate::call::{self, Plan, Repeat, Route};
+use crate::rpc::Request;
+use crate::shared::Shared;
+
+/// The calls about identities. [`Client::access`](crate::Client::access) returns it.
+///
+/// Each call fails with [`Error::Refused`] if the caller may not make it, and with [`Error::Invalid`] in an open
+/// cluster.
+#[derive(Clone)]
+pub struct Access {
+    pub(crate) shared: Arc<Shared>,
+}
+
+/// What an invite allows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Terms {
+    /// The role of the new identity.
+    pub role: Role,
+    /// The name of the node or login. Empty for servers, and for nodes that name themselves.
+    pub name: String,
+    /// The services that a node may run, or whose items a service may write.
+    pub services: Vec<ServiceName>,
+    /// How many may join. Must be 1 with a name.
+    pub uses: u32,
+    /// How long the invite is valid, at most a week.
+    pub valid: Duration,
+    /// How long a login lasts. None means for ever.
+    pub lasts: Option<Duration>,
+}
+
+impl Terms {
+    /// An invite for one, valid for an hour.
+    #[must_use]
+    pub fn new(role: Role, name: &str) -> Self {
+        Self {
+            role,
+            name: name.to_owned(),
+            services: Vec::new(),
+            uses: 1,
+            valid: Duration::from_secs(3_600),
+            lasts: None,
+        }
+    }
+}
+
+/// An identity or an open invite.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Entry {
+    /// `server`, `node`, `login` or `invite`.
+    pub kind: String,
+    /// The name of a node or login; the id of a server or invite.
+    pub name: String,
+    /// Its role.
+    pub role: String,
+    /// The services in its rights.
+    pub services: Vec<String>,
+    /// `valid`, `old-authority`, `revoked` or `ended`.
+    pub standing: String,
+    /// When its key was accepted.
+    pub key_since_ms: Option<Timestamp>,
+    /// When it ends.
+    pub until_ms: Option<Timestamp>,
+    /// The addresses from which it is connected to the answering server.
+    pub connected_from: Vec<String>,
+}
+
+impl Access {
+    /// Makes an invite, and returns its secret line.
+    ///
+    /// # Errors
+    /// A retry is safe: nobody has the line of a lost answer.
+    pub async fn invite(&self, terms: &Terms) -> Result<String, Error> {
+        let ms = |time: Duration| u64::try_from(time.as_millis().max(1)).unwrap_or(u64::MAX);
+        let request = v1::InviteRequest {
+            role: terms.role.to_string(),
+            name: terms.name.clone(),
+            services: texts(&terms.services),
+            uses: terms.uses,
+            valid_ms: ms(terms.valid),
+            lasts_ms: terms.lasts.map_or(0, ms),
+            actor: self.shared.options.actor.clone(),
+        };
+        Ok(self.ask(Repeat::Harmless, request).await?.line)
+    }
+
+    /// Ends `node/NAME`, `login/NAME` or `invite/ID`. The servers close its connections.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] for a node that is a primary, unless `now` is set. A retry is safe.
+    pub async fn revoke(&self, target: &str, now: bool) -> Result<Done, Error> {
+        let (target, actor) = (target.to_owned(), self.shared.options.actor.clone());
+        self.ask(Repeat::ById, v1::RevokeRequest { target, now, actor })
+            .await
+            .map(done)
+    }
+
+    /// Changes the role of `node/NAME` or `login/NAME`, adds the services `allow`, and takes `deny` away.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] if the role does not fit. A retry is safe.
+    pub async fn set_rights(
+        &self,
+        target: &str,
+        role: Option<Role>,
+        allow: &[ServiceName],
+        deny: &[ServiceName],
+    ) -> Result<Done, Error> {
+        let request = v1::SetRightsRequest {
+            target: target.to_owned(),
+            role: role.map(|it| it.to_string()).unwrap_or_default(),
+            allow: texts(allow),
+            deny: texts(deny),
+            actor: self.shared.options.actor.clone(),
+        };
+        self.ask(Repeat::ById, request).await.map(done)
+    }
+
+    /// Lists identities and open invites.
+    ///
+    /// # Errors
+    /// A retry is safe.
+    pub async fn who(&self) -> Result<Vec<Entry>, Error> {
+        let plan = Plan {
+            route: Route::Read,
+            ..self.plan(Repeat::Harmless)
+        };
+        let answer = call::ask(&self.shared, &plan, v1::WhoRequest {}).await?;
+        let entries = answer.entries.into_iter().map(|it| Entry {
+            kind: it.kind,
+            name: it.name,
+            role: it.role,
+            services: it.services,
+            standing: it.standing,
+            key_since_ms: it.key_since_ms.map(Timestamp),
+            until_ms: it.until_ms.map(Timestamp),
+            connected_from: it.connected_from,
+        });
+        Ok(entries.collect())
+    }
+
+    /// Adds a new authority. The old one stays trusted until [`Access::finish_rotation`].
+    ///
+    /// # Errors
+    /// After [`Error::OutcomeUnknown`], check the status: a retry adds one more authority.
+    pub async fn rotate_authority(&self) -> Result<Done, Error> {
+        self.rotate(false, false).await
+    }
+
+    /// Retires all authorities but the newest.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] names the nodes that have not renewed, unless `force` is set. A retry is safe.
+    pub async fn finish_rotation(&self, force: bool) -> Result<Done, Error> {
+        self.rotate(true, force).await
+    }
+
+    async fn rotate(&self, finish: bool, force: bool) -> Result<Done, Error> {
+        let actor = self.shared.options.actor.clone();
+        let plan = Plan {
+            attempt: self.shared.options.deadline,
+            ..self.plan(Repeat::Never)
+        };
+        call::ask(
+            &self.shared,
+            &plan,
+            v1::RotateAuthorityRequest {
+                finish,
+                force,
+                actor,
+            },
+        )
+        .await
+        .map(done)
+    }
+
+    fn plan(&self, repeat: Repeat) -> Plan {
+        let options = &self.shared.options;
+        Plan {
+            route: Route::Leader,
+            repeat,
+            deadline: self.shared.until(options.deadline),
+            attempt: options.attempt,
+        }
+    }
+
+    async fn ask<R: Request>(&self, repeat: Repeat, request: R) -> Result<R::Answer, Error> {
+        call::ask(&self.shared, &self.plan(repeat), request).await
+    }
+}
+
+fn texts(names: &[ServiceName]) -> Vec<String> {
+    names.iter().map(ToString::to_string).collect()
+}
+
+fn done(changed: v1::AccessChanged) -> Done {
+    Done {
+        revision: Revision(changed.revision),
+        created: None,
+    }
+}

@@ -1,0 +1,144 @@
+//! Replaces the client's own key. The file holds a key that counts after each step, so a crash locks nobody out.
+//!
+//! 1. The cluster accepts the next key beside the old one.
+//! 2. The client writes the next key to its file.
+//! 3. The client connects with the next key and confirms it. Only then does the cluster strike the old one.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tenure_core::access::Principal;
+use tenure_proto::identity::{LoginFile, PrivateKey};
+use tenure_proto::v1;
+use tokio::time::sleep;
+
+use super::Access;
+use crate::call::Repeat;
+use crate::login::{RELOAD_EVERY, local, on_disk};
+use crate::shared::Shared;
+use crate::{Error, Login};
+
+/// How often [`Access::keep_login`] asks the leader. So long does the news of a rotation take.
+const ASK_EVERY: Duration = Duration::from_secs(3);
+/// The pause after trouble with the file. Each attempt may add an entry to the log.
+const AFTER_TROUBLE: Duration = Duration::from_secs(60);
+
+impl Access {
+    /// Keeps the login current until the future is dropped: see [`Access::renew`]. A failure is logged, and
+    /// changes nothing. Returns at once without a login.
+    ///
+    /// Do not use it with a file that was copied to other machines: their key would stop counting.
+    pub fn keep_login(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            while self.shared.options.login.is_some() {
+                match self.renew(false).await {
+                    Ok(true) => tracing::info!("replaced the key of the login"),
+                    Ok(false) => {}
+                    Err(Error::Invalid(why)) => {
+                        tracing::warn!(why, "the login was not renewed; its old key still counts");
+                        sleep(AFTER_TROUBLE).await;
+                    }
+                    Err(why) => tracing::debug!(%why, "the login was not checked"),
+                }
+                sleep(ASK_EVERY).await;
+            }
+        })
+    }
+
+    /// Updates the authorities and servers in the login's file. Replaces its key if that is due, or if `now` is
+    /// set; this takes two seconds. Returns whether it did.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the file is read-only or cannot be written. A retry is safe.
+    pub fn renew(&self, now: bool) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            let login = self.shared.options.login.as_ref();
+            let login = login.filter(|it| !matches!(it.principal(), Principal::Server(_)));
+            let login = login.ok_or_else(|| local("only nodes and logins have a key to renew"))?;
+            let standing = self.ask(Repeat::Harmless, v1::StandingRequest {}).await?;
+            let trusting = with_new_trust(login, &standing);
+            if !(now || standing.due || is_waiting(login, &standing) || trusting.is_some()) {
+                return Ok(false);
+            }
+            let path = login.path().to_owned();
+            match on_disk(move || lock_file(&path)).await {
+                Ok(_lock) => self.renew_locked(login, now).await,
+                Err(error) => {
+                    // A retired authority must lose this process's trust, even if the file cannot change.
+                    trusting
+                        .map(|it| login.credentials().replace(it))
+                        .transpose()
+                        .map_err(local)?;
+                    Err(error)
+                }
+            }
+        })
+    }
+
+    async fn renew_locked(&self, login: &Login, now: bool) -> Result<bool, Error> {
+        // Another process may have renewed before this one got the lock.
+        login.reload().await?;
+        let standing = self.ask(Repeat::Harmless, v1::StandingRequest {}).await?;
+        if let Some(file) = with_new_trust(login, &standing) {
+            login.save(file).await?;
+        }
+        if !is_waiting(login, &standing) {
+            if !(now || standing.due) {
+                return Ok(false);
+            }
+            let key = PrivateKey::generate().map_err(local)?;
+            let request = v1::RenewRequest {
+                public_key: key.public().into_point().into(),
+                expected: standing.modified,
+            };
+            let issued = self.ask(Repeat::Harmless, request).await?;
+            login.save(LoginFile::issued(key, issued)).await?;
+        }
+        // Other processes with this file must read it before the old key stops counting.
+        sleep(2 * RELOAD_EVERY).await;
+        // The open connections show the old key.
+        let servers: Vec<_> = self
+            .shared
+            .servers
+            .all()
+            .iter()
+            .map(|it| it.endpoint().clone())
+            .collect();
+        let shared = Arc::new(Shared::new(&servers, self.shared.options.clone())?);
+        Access { shared }
+            .ask(Repeat::Harmless, v1::ConfirmRequest {})
+            .await?;
+        Ok(true)
+    }
+}
+
+/// Whether the file has the next key already.
+fn is_waiting(login: &Login, standing: &v1::StandingResponse) -> bool {
+    standing.next_key[..] == login.credentials().own().key.0
+}
+
+/// The file with the cluster's authorities and servers. None if it has them already.
+fn with_new_trust(login: &Login, standing: &v1::StandingResponse) -> Option<LoginFile> {
+    let old = login.credentials().file();
+    let new = old.clone().trusting(standing.trust.clone()?);
+    (new != old).then_some(new)
+}
+
+/// Two renewals at once could leave the file with a key that the cluster has replaced.
+fn lock_file(file: &Path) -> io::Result<File> {
+    let trouble = |why: &str| io::Error::other(format!("{} {why}", file.display()));
+    let found = fs::symlink_metadata(file)?;
+    if found.permissions().readonly() || found.is_symlink() {
+        return Err(trouble("is read-only or a link, so it is left alone"));
+    }
+    // The file is replaced during the renewal, so a lock on it would not last.
+    let lock = tenure_proto::secret::beside(file, "lock");
+    let lock = File::open(&lock).or_else(|_| File::create_new(&lock))?;
+    lock.try_lock()
+        .map_err(|_| trouble("is being renewed by another process"))?;
+    Ok(lock)
+}

@@ -1,0 +1,176 @@
+//! The identity with which a client connects to a secure cluster.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tenure_core::Endpoint;
+use tenure_core::access::Principal;
+use tenure_proto::identity::LoginFile;
+use tenure_proto::net::Credentials;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::{JoinHandle, spawn_blocking};
+
+use crate::{Error, lock};
+
+/// How often a client reads its file again. Another process may have replaced the key.
+pub(crate) const RELOAD_EVERY: Duration = Duration::from_secs(1);
+
+/// Reads a file that holds a secret. Its mode must be 0600 or stricter, or 0640 if root owns it.
+///
+/// # Errors
+/// The system's error, or `PermissionDenied` with the `chmod` that helps. Each names the file.
+pub fn read_secret(path: &Path) -> io::Result<Vec<u8>> {
+    tenure_proto::secret::read(path)
+}
+
+/// The file that `tenure join` has written: a key, its certificate, the authorities and the servers. Clones share
+/// the key. A client notices when the file changes.
+#[derive(Debug, Clone)]
+pub struct Login(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    path: PathBuf,
+    credentials: Credentials,
+    /// The bytes of the file when it was last read. Locked while the file is read or written.
+    loaded: Mutex<Loaded>,
+    reloader: Mutex<Option<JoinHandle<()>>>,
+}
+
+/// The hash of the file's bytes.
+type Loaded = Option<tenure_core::access::Fingerprint>;
+
+impl PartialEq for Login {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.path == other.0.path
+    }
+}
+
+impl Eq for Login {}
+
+impl Login {
+    /// Reads a file.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] when the file is missing, damaged, or open to other users.
+    pub fn load(path: impl Into<PathBuf>) -> Result<Self, Error> {
+        let path = path.into();
+        let credentials = LoginFile::read(&path)
+            .and_then(Credentials::new)
+            .map_err(local)?;
+        Ok(Self(Arc::new(Inner {
+            path,
+            credentials,
+            loaded: Mutex::default(),
+            reloader: Mutex::default(),
+        })))
+    }
+
+    /// Reads the file that the variable `TENURE_LOGIN` names. None if the variable is not set.
+    ///
+    /// # Errors
+    /// As for [`Login::load`].
+    pub fn from_env() -> Result<Option<Self>, Error> {
+        std::env::var_os("TENURE_LOGIN").map(Self::load).transpose()
+    }
+
+    /// The file.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.0.path
+    }
+
+    /// The name of the cluster.
+    #[must_use]
+    pub fn cluster(&self) -> String {
+        self.credentials().own().cluster
+    }
+
+    /// The name in the certificate.
+    #[must_use]
+    pub fn principal(&self) -> Principal {
+        self.credentials().own().principal
+    }
+
+    /// The API addresses of the servers.
+    #[must_use]
+    pub fn servers(&self) -> Vec<Endpoint> {
+        self.credentials().file().servers
+    }
+
+    /// The certificates of the trusted authorities as PEM, for other programs. They are no secret.
+    #[must_use]
+    pub fn authorities_pem(&self) -> String {
+        self.credentials().file().authorities_pem()
+    }
+
+    /// Opens a TLS connection to the server at `HOST:PORT`, for HTTP. It has no time limit.
+    ///
+    /// # Errors
+    /// No server of this cluster answers there. A retry is safe.
+    pub async fn open(
+        &self,
+        server: &str,
+    ) -> io::Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>> {
+        self.follow_file();
+        self.credentials().to_servers().open(server).await
+    }
+
+    pub(crate) fn credentials(&self) -> &Credentials {
+        &self.0.credentials
+    }
+
+    /// Makes sure that a task reads the file again, as long as a clone of this login exists.
+    pub(crate) fn follow_file(&self) {
+        let mut reloader = lock(&self.0.reloader);
+        if reloader.as_ref().is_some_and(|it| !it.is_finished()) {
+            return;
+        }
+        let login = Arc::downgrade(&self.0);
+        *reloader = Some(tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(RELOAD_EVERY).await;
+                let Some(login) = login.upgrade() else { return };
+                // Promise 7: with a missing or damaged file, the key in memory goes on.
+                if let Err(why) = Self(login).reload().await {
+                    tracing::debug!(%why, "the login was not read again");
+                }
+            }
+        }));
+    }
+
+    pub(crate) async fn reload(&self) -> Result<(), Error> {
+        let this = self.0.clone();
+        on_disk(move || {
+            let mut loaded = lock(&this.loaded);
+            let bytes = read_secret(&this.path)?;
+            let now = Some(tenure_proto::identity::fingerprint(&bytes));
+            if *loaded != now {
+                this.credentials.replace(LoginFile::parse(&bytes)?)?;
+                *loaded = now;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Writes the file, and uses it only then.
+    pub(crate) async fn save(&self, file: LoginFile) -> Result<(), Error> {
+        let path = self.0.path.clone();
+        on_disk(move || file.write(&path)).await?;
+        self.reload().await
+    }
+}
+
+/// A disk that hangs must not stop the thread that sends heartbeats.
+pub(crate) async fn on_disk<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, Error> {
+    spawn_blocking(work).await.map_err(local)?.map_err(local)
+}
+
+pub(crate) fn local(why: impl ToString) -> Error {
+    Error::Invalid(why.to_string())
+}

@@ -1,0 +1,37 @@
+//! Commands on identities, invites and authorities. Repeating one is harmless, so none carries a request id.
+
+use super::{Authority, Fingerprint, Invite, KeyEntry, Principal, Rights};
+use crate::{Endpoint, NodeName, Revision, ServerId};
+use minicbor::{Decode, Encode};
+
+/// A command about access.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[allow(missing_docs, reason = "the comment of a variant explains its values")]
+#[rustfmt::skip]
+pub enum AccessCommand {
+    /// Adds the authority that signs from now on. `succeeds` is the newest one so far.
+    #[n(0)] AddAuthority { #[n(0)] succeeds: Option<Fingerprint>, #[n(1)] authority: Authority },
+    /// Ends the trust in all authorities but the newest, `keep`. Without `force`, every node must have renewed.
+    #[n(1)] RetireAuthorities { #[n(0)] keep: Fingerprint, #[n(1)] force: bool },
+    /// Binds a server that had the authority's file to the key that it came with.
+    #[n(2)] BindServer { #[n(0)] id: ServerId, #[n(1)] key: KeyEntry },
+    /// Adds an invite.
+    #[n(3)] Invite(#[n(0)] Invite),
+    /// Removes an invite.
+    #[n(4)] Withdraw(#[n(0)] Fingerprint),
+    /// Makes an identity of an invite. A node may bring its name. A server brings its Raft and API addresses.
+    #[n(5)] Redeem {
+        #[n(0)] invite: Fingerprint,
+        #[n(1)] key: KeyEntry,
+        #[n(2)] name: Option<NodeName>,
+        #[n(3)] addresses: Option<(Endpoint, Endpoint)>,
+    },
+    /// Adds the next key of an identity that is still at the revision `expected`.
+    #[n(6)] Renew { #[n(0)] of: Principal, #[n(1)] expected: Revision, #[n(2)] key: KeyEntry },
+    /// Strikes the old key, because the owner has used the next one.
+    #[n(7)] Confirm { #[n(0)] of: Principal, #[n(1)] key: Fingerprint },
+    /// Ends an identity. Without `now`, a node must not be a primary.
+    #[n(8)] Revoke { #[n(0)] of: Principal, #[n(1)] now: bool },
+    /// Changes the rights of an identity that is still at the revision `expected`.
+    #[n(9)] SetRights { #[n(0)] of: Principal, #[n(1)] expected: Revision, #[n(2)] rights: Rights },
+}

@@ -1,0 +1,32 @@
+//! Who may do what. A certificate says who the caller is. The records here say whether its key counts, and what
+//! the caller may do.
+//!
+//! The core compares fingerprints. It hashes nothing, and holds no secret. [`State::may`](crate::State::may) has
+//! the rules.
+
+mod command;
+mod principal;
+mod reasons;
+mod records;
+mod registry;
+
+pub use command::AccessCommand;
+pub use principal::{Fingerprint, Principal};
+pub use reasons::{Concern, Denied};
+pub use records::{AccessKey, AccessRecord, Authority, Identity, Invite, KeyEntry, Rights, Role};
+pub use registry::Registry;
+
+use crate::Millis;
+
+/// The length of a day.
+pub const DAY: Millis = Millis(86_400_000);
+/// The longest time for which an invite is valid.
+pub const INVITE_LASTS_MAX: Millis = Millis(7 * DAY.0);
+/// Most authorities that the state keeps. A longer chain of endorsements cannot be verified.
+pub const AUTHORITIES_MAX: usize = 6;
+/// Most invites that have not ended.
+pub const INVITES_MAX: usize = 10_000;
+/// Most identities, revoked ones included.
+pub const IDENTITIES_MAX: usize = 200_000;
+/// Most services in the rights of one identity. They fit into one stored row.
+pub const RIGHTS_SERVICES_MAX: usize = 512;

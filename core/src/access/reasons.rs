@@ -1,0 +1,69 @@
+//! Why a caller is refused, and what an admin should look at.
+
+use super::Role;
+use crate::{Millis, NodeName, ServiceName, Timestamp};
+use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+/// Why a caller or its request is refused.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
+#[allow(missing_docs, reason = "the comment of a variant explains its values")]
+#[rustfmt::skip]
+pub enum Denied {
+    /// The caller showed no certificate.
+    #[n(0)] Stranger,
+    /// No authority of this cluster signed the caller's certificate.
+    #[n(1)] Foreign,
+    /// The state has no identity of the caller's name.
+    #[n(2)] UnknownIdentity,
+    /// The identity has another key.
+    #[n(3)] UnknownKey,
+    /// An admin revoked the identity.
+    #[n(4)] Revoked,
+    /// The node or server was removed.
+    #[n(5)] Removed,
+    /// The login or invite has ended by the server's clock.
+    #[n(6)] Ended { #[n(0)] until: Timestamp, #[n(1)] now: Timestamp },
+    /// The caller's role is not enough.
+    #[n(7)] NeedsRole { #[n(0)] has: Role, #[n(1)] needs: Role },
+    /// The caller tried to speak for another one.
+    #[n(8)] NotOwn,
+    /// The service is not among the caller's.
+    #[n(9)] OtherService(#[n(0)] ServiceName),
+    /// Only the leader itself proposes this command.
+    #[n(10)] LeaderOnly,
+    /// The invite never existed, was withdrawn, or has ended.
+    #[n(11)] UnknownInvite,
+    /// Other keys have used the invite up.
+    #[n(12)] InviteUsed,
+    /// The invite does not cover this name, or this kind of identity.
+    #[n(13)] NotInvited,
+    /// These nodes still have a certificate of an old authority.
+    #[n(14)] NotRenewed { #[n(0)] count: u64, #[n(1)] first: Vec<NodeName> },
+}
+
+/// A finding about access.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
+#[allow(missing_docs, reason = "the comment of a variant explains its values")]
+pub enum Concern {
+    /// The server lets everybody in, and does not only listen on loopback.
+    Open,
+    /// The login ends after this time.
+    LoginEnds(Millis),
+    /// The key should have been replaced long ago.
+    OldKey { days: u64 },
+    /// An invite still lets several machines join.
+    InviteForMany { id: String, uses: u32 },
+    /// An old authority is still trusted.
+    RotationUnfinished,
+    /// The server has refused many calls lately, most of them from this address.
+    Refusals { count: u64, from: String },
+    /// A caller at this address came with a key that was replaced. So the key had two owners.
+    ReplacedKeyUsed { from: String },
+    /// The node is connected from several addresses at once.
+    SeveralPlaces(Vec<String>),
+    /// The server's wall clock differs from that of the answering server by this much.
+    ClockApart(Millis),
+}

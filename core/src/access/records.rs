@@ -1,0 +1,210 @@
+//! The records of identities, invites and authorities.
+
+use super::{DAY, Fingerprint, Principal};
+use crate::{LoginName, Millis, Revision, ServiceName, Timestamp};
+use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, fmt, sync::Arc};
+
+/// What an identity is for. The first four are roles of logins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(rename_all = "lowercase")]
+#[cbor(index_only)]
+#[rustfmt::skip]
+pub enum Role {
+    /// Sees topology, history and receipts.
+    #[n(0)] Reader,
+    /// Sees the topology, and writes the items of its own services.
+    #[n(1)] Service,
+    /// Changes nodes and services, and moves primaries.
+    #[n(2)] Operator,
+    /// Also changes identities, servers and the cluster's settings.
+    #[n(3)] Admin,
+    /// Speaks for one node.
+    #[n(4)] Node,
+    /// Takes part in consensus, and is an admin.
+    #[n(5)] Server,
+}
+
+impl Role {
+    /// All of them.
+    pub const ALL: [Self; 6] = [
+        Self::Reader,
+        Self::Service,
+        Self::Operator,
+        Self::Admin,
+        Self::Node,
+        Self::Server,
+    ];
+
+    /// Whether people and programs can have this role.
+    #[must_use]
+    pub fn is_of_logins(self) -> bool {
+        !matches!(self, Self::Node | Self::Server)
+    }
+
+    /// The role of this name.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|role| role.to_string() == text)
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Reader => "reader",
+            Self::Service => "service",
+            Self::Operator => "operator",
+            Self::Admin => "admin",
+            Self::Node => "node",
+            Self::Server => "server",
+        })
+    }
+}
+
+/// What an identity may do.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
+pub struct Rights {
+    /// Its role.
+    #[n(0)] pub role: Role,
+    /// The services that a node may run, or whose items a login of the role `service` may write.
+    #[n(1)] pub services: BTreeSet<ServiceName>,
+}
+
+/// One public key of an identity.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
+pub struct KeyEntry {
+    /// The key.
+    #[n(0)] pub key: Fingerprint,
+    /// The authority that signed its certificate.
+    #[n(1)] pub authority: Fingerprint,
+    /// When the leader accepted the key.
+    #[n(2)] pub since: Timestamp,
+}
+
+impl KeyEntry {
+    /// The key's age in whole days. A date in the future counts too: the leader's clock was wrong then.
+    #[must_use]
+    pub fn days(&self, now: Timestamp) -> u64 {
+        now.0.abs_diff(self.since.0).checked_div(DAY.0).unwrap_or(0)
+    }
+
+    /// Whether the owner should replace the key. That is after 27 to 30 days, so that not all do it on one day.
+    #[must_use]
+    pub fn is_due(&self, now: Timestamp) -> bool {
+        self.days(now).saturating_add((self.key.0[0] % 4).into()) >= 30
+    }
+}
+
+/// A server, node or login that has joined.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
+pub struct Identity {
+    /// Its name.
+    #[n(0)] pub principal: Principal,
+    /// What it may do.
+    #[n(1)] pub rights: Rights,
+    /// Its key.
+    #[n(2)] pub key: KeyEntry,
+    /// The key that is to replace `key`. Both count until the owner has confirmed this one.
+    #[n(3)] pub next: Option<KeyEntry>,
+    /// When a login ends. None means never.
+    #[n(4)] pub until: Option<Timestamp>,
+    /// The record of a revoked identity stays, so that its owner learns why it is refused.
+    #[n(5)] pub revoked: bool,
+    /// The invite by which it joined. None for a server that had the authority's file.
+    #[n(6)] pub invite: Option<Fingerprint>,
+    /// When it was last changed.
+    #[n(7)] pub modified: Revision,
+}
+
+impl Identity {
+    /// Whether this is one of its keys.
+    #[must_use]
+    pub fn has_key(&self, key: &Fingerprint) -> bool {
+        self.key.key == *key || self.next.is_some_and(|next| next.key == *key)
+    }
+}
+
+/// The permission to join.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
+pub struct Invite {
+    /// The hash of its secret.
+    #[n(0)] pub id: Fingerprint,
+    /// The name of the login or node. None for servers, and for nodes that name themselves.
+    #[n(1)] pub name: Option<LoginName>,
+    /// The rights of the new identity.
+    #[n(2)] pub rights: Rights,
+    /// How long a login lasts after it has joined. None means for ever.
+    #[n(3)] pub lasts: Option<Millis>,
+    /// How many more keys may join.
+    #[n(4)] pub uses: u32,
+    /// When the invite ends.
+    #[n(5)] pub until: Timestamp,
+    /// Its author. The invite is void once the author may not invite any more.
+    #[n(6)] pub by: Principal,
+}
+
+/// A certificate authority of the cluster. Its private key is not in the state.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
+pub struct Authority {
+    /// Its key.
+    #[n(0)] pub key: Fingerprint,
+    /// Its self-signed certificate, as DER.
+    #[cbor(n(1), with = "minicbor::bytes")] pub certificate: Vec<u8>,
+    /// A certificate of the same key, signed by the authority before it. So a machine that missed the rotation
+    /// can verify the servers. The first authority signs its own.
+    #[cbor(n(2), with = "minicbor::bytes")] pub endorsement: Vec<u8>,
+    /// False once a rotation has retired it.
+    #[n(3)] pub trusted: bool,
+}
+
+/// Names a record about access.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AccessKey {
+    /// All authorities.
+    Authorities,
+    /// An identity.
+    Identity(Principal),
+    /// An invite, by the bytes of its id.
+    Invite([u8; 32]),
+}
+
+impl fmt::Display for AccessKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Authorities => write!(f, "authorities"),
+            Self::Identity(principal) => write!(f, "identity {principal}"),
+            Self::Invite(id) => write!(f, "invite {}", Fingerprint(*id)),
+        }
+    }
+}
+
+/// A record about access.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AccessRecord {
+    /// All authorities, oldest first.
+    Authorities(Arc<Vec<Authority>>),
+    /// An identity.
+    Identity(Arc<Identity>),
+    /// An invite.
+    Invite(Arc<Invite>),
+}
+
+impl AccessRecord {
+    /// The key of the record.
+    #[must_use]
+    pub fn key(&self) -> AccessKey {
+        match self {
+            Self::Authorities(_) => AccessKey::Authorities,
+            Self::Identity(identity) => AccessKey::Identity(identity.principal.clone()),
+            Self::Invite(invite) => AccessKey::Invite(invite.id.0),
+        }
+    }
+}

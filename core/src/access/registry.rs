@@ -1,0 +1,70 @@
+//! The part of the state that is about access.
+
+use super::{AccessKey, AccessRecord, Authority, Fingerprint, Identity, Invite, Principal};
+use std::{collections::BTreeMap, sync::Arc};
+
+/// Authorities, identities and invites. Empty in an open cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Registry {
+    /// The authorities, oldest first. The last one signs.
+    pub authorities: Arc<Vec<Authority>>,
+    /// The identities, revoked ones included.
+    pub identities: BTreeMap<Principal, Arc<Identity>>,
+    /// The invites. Those that have ended go when the next one is made.
+    pub invites: BTreeMap<Fingerprint, Arc<Invite>>,
+}
+
+impl Registry {
+    /// The identity that joined by this invite with this key.
+    #[must_use]
+    pub fn redeemed(&self, invite: &Fingerprint, key: &Fingerprint) -> Option<&Arc<Identity>> {
+        let mut all = self.identities.values();
+        all.find(|it| it.invite == Some(*invite) && it.key.key == *key && !it.revoked)
+    }
+
+    pub(crate) fn get(&self, key: &AccessKey) -> Option<AccessRecord> {
+        match key {
+            AccessKey::Authorities if self.authorities.is_empty() => None,
+            AccessKey::Authorities => Some(AccessRecord::Authorities(self.authorities.clone())),
+            AccessKey::Identity(name) => self
+                .identities
+                .get(name)
+                .cloned()
+                .map(AccessRecord::Identity),
+            AccessKey::Invite(id) => self
+                .invites
+                .get(&Fingerprint(*id))
+                .cloned()
+                .map(AccessRecord::Invite),
+        }
+    }
+
+    pub(crate) fn put(&mut self, record: AccessRecord) {
+        match record {
+            AccessRecord::Authorities(all) => self.authorities = all,
+            AccessRecord::Identity(it) => drop(self.identities.insert(it.principal.clone(), it)),
+            AccessRecord::Invite(it) => drop(self.invites.insert(it.id, it)),
+        }
+    }
+
+    pub(crate) fn delete(&mut self, key: &AccessKey) {
+        match key {
+            AccessKey::Authorities => self.authorities = Arc::default(),
+            AccessKey::Identity(name) => drop(self.identities.remove(name)),
+            AccessKey::Invite(id) => drop(self.invites.remove(&Fingerprint(*id))),
+        }
+    }
+
+    /// Every record, in key order.
+    pub(crate) fn records(&self) -> impl Iterator<Item = AccessRecord> {
+        let authorities = self.get(&AccessKey::Authorities).into_iter();
+        authorities
+            .chain(
+                self.identities
+                    .values()
+                    .cloned()
+                    .map(AccessRecord::Identity),
+            )
+            .chain(self.invites.values().cloned().map(AccessRecord::Invite))
+    }
+}

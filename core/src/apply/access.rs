@@ -1,0 +1,337 @@
+//! Commands on identities, invites and authorities.
+
+use super::{Verdict, at_most, node, server, unchanged, within_limit};
+use crate::access::{
+    AUTHORITIES_MAX, AccessCommand, AccessKey, AccessRecord, Authority, Denied, Fingerprint,
+    IDENTITIES_MAX, INVITES_MAX, Identity, Invite, KeyEntry, Principal, RIGHTS_SERVICES_MAX,
+    Rights, Role,
+};
+use crate::{
+    Attributes, Detail, Endpoint, Key, NodeName, NodeRef, Record, Reject, RejectCode, ServerId,
+    ServerStatus, Subject, Timestamp, change::Change,
+};
+use std::{collections::BTreeSet, sync::Arc};
+
+/// The weight of a node that an invite adds.
+const USUAL_WEIGHT: u32 = 100;
+
+pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessCommand) -> Verdict {
+    match command {
+        AccessCommand::AddAuthority {
+            succeeds,
+            authority,
+        } => add_authority(change, *succeeds, authority),
+        AccessCommand::RetireAuthorities { keep, force } => retire(change, now, *keep, *force),
+        AccessCommand::BindServer { id, key } => bind(change, *id, *key),
+        AccessCommand::Invite(new) => invite(change, now, new),
+        AccessCommand::Withdraw(id) => {
+            withdraw(change, |it| it.id == *id);
+            Ok(None)
+        }
+        AccessCommand::Redeem {
+            invite,
+            key,
+            name,
+            addresses,
+        } => redeem(change, now, invite, *key, name.as_ref(), addresses.as_ref()),
+        AccessCommand::Renew { of, expected, key } => {
+            let (subject, mut identity) = changeable(change, of)?;
+            if identity
+                .next
+                .is_none_or(|next| (next.key, next.authority) != (key.key, key.authority))
+            {
+                // A late renewal would replace the key that the owner has in its file by now.
+                unchanged(&subject, *expected, identity.modified)?;
+                identity.next = Some(*key);
+            }
+            put(change, identity)
+        }
+        AccessCommand::Confirm { of, key } => {
+            let (_, mut identity) = changeable(change, of)?;
+            if let Some(next) = identity.next.take_if(|next| next.key == *key) {
+                identity.key = next;
+            }
+            put(change, identity)
+        }
+        AccessCommand::Revoke { of, now } => revoke(change, of, *now),
+        AccessCommand::SetRights {
+            of,
+            expected,
+            rights,
+        } => {
+            let (subject, mut identity) = changeable(change, of)?;
+            unchanged(&subject, *expected, identity.modified)?;
+            let (old, new) = (identity.rights.role, rights.role);
+            if old != new && !(old.is_of_logins() && new.is_of_logins()) {
+                return Err(Reject::new(RejectCode::KindIsFixed, subject));
+            }
+            identity.rights = rights.clone();
+            put(change, identity)
+        }
+    }
+}
+
+/// The identity of a node or login. That of a server never changes: an admin removes the server instead.
+fn changeable(change: &Change<'_>, of: &Principal) -> Result<(Subject, Identity), Reject> {
+    let subject = change.state.subject(of);
+    match change.state.access.identities.get(of) {
+        None => Err(Reject::new(RejectCode::NotFound, subject)),
+        Some(it) if it.rights.role == Role::Server => {
+            Err(Reject::new(RejectCode::Invalid, subject))
+        }
+        Some(it) => Ok((subject, (**it).clone())),
+    }
+}
+
+fn put(change: &mut Change<'_>, identity: Identity) -> Verdict {
+    at_most(
+        Subject::Services,
+        identity.rights.services.len(),
+        RIGHTS_SERVICES_MAX,
+    )?;
+    let all = &change.state.access.identities;
+    match all.get(&identity.principal) {
+        Some(known) if **known == identity => return Ok(None),
+        Some(_) => {}
+        None => within_limit(Subject::Cluster, all.len(), IDENTITIES_MAX)?,
+    }
+    let modified = change.revision;
+    let identity = Arc::new(Identity {
+        modified,
+        ..identity
+    });
+    change.put(Record::Access(AccessRecord::Identity(identity)));
+    Ok(None)
+}
+
+/// The authorities, if `newest` is still the newest one.
+fn authorities(change: &Change<'_>, newest: Option<Fingerprint>) -> Result<Vec<Authority>, Reject> {
+    let all = &change.state.access.authorities;
+    if all.last().map(|it| it.key) != newest {
+        return Err(Reject::new(RejectCode::Changed, Subject::Authority));
+    }
+    Ok(all.to_vec())
+}
+
+fn add_authority(
+    change: &mut Change<'_>,
+    succeeds: Option<Fingerprint>,
+    new: &Authority,
+) -> Verdict {
+    let mut all = authorities(change, succeeds)?;
+    if all.len() >= AUTHORITIES_MAX && !all[0].trusted {
+        all.remove(0);
+    }
+    within_limit(Subject::Authority, all.len(), AUTHORITIES_MAX)?;
+    all.push(new.clone());
+    change.put(Record::Access(AccessRecord::Authorities(Arc::new(all))));
+    Ok(None)
+}
+
+/// Other agents would refuse the pledges of a node that has not renewed. A login loses nothing.
+fn retire(change: &mut Change<'_>, now: Timestamp, keep: Fingerprint, force: bool) -> Verdict {
+    let mut all = authorities(change, Some(keep))?;
+    let state = &*change.state;
+    let is_behind = |id| {
+        state
+            .identity(&Principal::Node(id), now)
+            .is_ok_and(|it| it.key.authority != keep)
+    };
+    let behind = state.nodes.values().filter(|it| is_behind(it.id));
+    let behind: Vec<&NodeName> = behind.map(|it| &it.name).collect();
+    if !force && !behind.is_empty() {
+        let (count, first) = (behind.len() as u64, Detail::first(behind));
+        let reject = Reject::new(RejectCode::TransitionNotAllowed, Subject::Authority);
+        return Err(reject.detail(Detail::Denied(Denied::NotRenewed { count, first })));
+    }
+    for authority in &mut all {
+        authority.trusted = authority.key == keep;
+    }
+    change.put(Record::Access(AccessRecord::Authorities(Arc::new(all))));
+    Ok(None)
+}
+
+fn bind(change: &mut Change<'_>, id: ServerId, key: KeyEntry) -> Verdict {
+    server::admitted(change, id)?;
+    let principal = Principal::Server(id);
+    if change.state.access.identities.contains_key(&principal) {
+        return Err(Reject::new(RejectCode::AlreadyExists, Subject::Server(id)));
+    }
+    let (role, services) = (Role::Server, BTreeSet::new());
+    let identity = Identity {
+        principal,
+        rights: Rights { role, services },
+        key,
+        next: None,
+        until: None,
+        revoked: false,
+        invite: None,
+        modified: change.revision,
+    };
+    put(change, identity)
+}
+
+fn invite(change: &mut Change<'_>, now: Timestamp, invite: &Invite) -> Verdict {
+    let role = invite.rights.role;
+    let fits = match invite.name {
+        Some(_) => invite.uses == 1 && role != Role::Server,
+        None => invite.uses > 0 && !role.is_of_logins(),
+    };
+    // Promise 7: no date ever stops a node or a server.
+    if !fits || (invite.lasts.is_some() && !role.is_of_logins()) {
+        return Err(Reject::new(RejectCode::Invalid, Subject::Invite));
+    }
+    if change.state.access.invites.contains_key(&invite.id) {
+        return Ok(None);
+    }
+    at_most(
+        Subject::Services,
+        invite.rights.services.len(),
+        RIGHTS_SERVICES_MAX,
+    )?;
+    withdraw(change, |it| it.until <= now);
+    within_limit(
+        Subject::Invite,
+        change.state.access.invites.len(),
+        INVITES_MAX,
+    )?;
+    change.put(Record::Access(AccessRecord::Invite(Arc::new(
+        invite.clone(),
+    ))));
+    Ok(None)
+}
+
+fn withdraw(change: &mut Change<'_>, is_void: impl Fn(&Invite) -> bool) {
+    let void = change
+        .state
+        .access
+        .invites
+        .values()
+        .filter(|it| is_void(it));
+    for id in void.map(|it| it.id).collect::<Vec<_>>() {
+        change.delete(&Key::Access(AccessKey::Invite(id.0)));
+    }
+}
+
+fn redeem(
+    change: &mut Change<'_>,
+    now: Timestamp,
+    id: &Fingerprint,
+    key: KeyEntry,
+    name: Option<&NodeName>,
+    addresses: Option<&(Endpoint, Endpoint)>,
+) -> Verdict {
+    let refused = |why| Reject::denied(Subject::Invite, why);
+    let mut invite = change.state.invite(id, now).map_err(refused)?.clone();
+    // The answer to an earlier attempt was lost.
+    if change.state.access.redeemed(id, &key.key).is_some() {
+        return Ok(None);
+    }
+    invite.uses = invite
+        .uses
+        .checked_sub(1)
+        .ok_or_else(|| refused(Denied::InviteUsed))?;
+    let principal = match (invite.rights.role, &invite.name, addresses) {
+        (Role::Server, _, Some((raft, api))) => new_server(change, raft, api)?,
+        (Role::Node, _, None) => invited_node(change, &invite, name)?,
+        (role, Some(name), None) if role.is_of_logins() => Principal::Login(name.clone()),
+        (_, _, _) => return Err(Reject::new(RejectCode::Invalid, Subject::Invite)),
+    };
+    // The owner of the replaced key may be a thief, and may have made invites.
+    withdraw(change, |it| it.by == principal);
+    let identity = Identity {
+        principal,
+        rights: invite.rights.clone(),
+        key,
+        next: None,
+        until: invite
+            .lasts
+            .map(|lasts| Timestamp(now.0.saturating_add(lasts.0))),
+        revoked: false,
+        invite: Some(*id),
+        modified: change.revision,
+    };
+    change.put(Record::Access(AccessRecord::Invite(Arc::new(invite))));
+    put(change, identity)
+}
+
+fn new_server(
+    change: &mut Change<'_>,
+    raft: &Endpoint,
+    api: &Endpoint,
+) -> Result<Principal, Reject> {
+    let servers = &change.state.servers;
+    let mut admitted = servers
+        .values()
+        .filter(|it| it.status == ServerStatus::Admitted);
+    if let Some(there) = admitted.find(|it| it.raft == *raft || it.api == *api) {
+        return Err(Reject::new(
+            RejectCode::AlreadyExists,
+            Subject::Server(there.id),
+        ));
+    }
+    // Removed servers stay known, so a free id was never used.
+    let mut id = ServerId(1);
+    while servers.contains_key(&id) {
+        id = id.next();
+    }
+    server::admit(change, id, raft, api)?;
+    Ok(Principal::Server(id))
+}
+
+fn invited_node(
+    change: &mut Change<'_>,
+    invite: &Invite,
+    asked: Option<&NodeName>,
+) -> Result<Principal, Reject> {
+    let invited = invite
+        .name
+        .as_ref()
+        .and_then(|it| NodeName::new(it.as_str()).ok());
+    let nameless = || Reject::new(RejectCode::Invalid, Subject::Invite);
+    let name = asked.or(invited.as_ref()).ok_or_else(nameless)?;
+    let state = &*change.state;
+    let known = state.find_node(&NodeRef::from(name)).map(|it| it.id);
+    // A machine that names itself must not take over another node, nor get the data of other services.
+    let is_free = |id| {
+        !state.access.identities.contains_key(&Principal::Node(id))
+            && state
+                .services_on(id)
+                .all(|it| invite.rights.services.contains(it))
+    };
+    let is_covered = match &invited {
+        Some(invited) => invited == name,
+        None => known.is_none_or(is_free),
+    };
+    if !is_covered {
+        return Err(Reject::denied(name, Denied::NotInvited));
+    }
+    let id = known.unwrap_or_else(|| state.next_node());
+    if known.is_none() {
+        node::add(change, name, None, &Attributes::default(), USUAL_WEIGHT)?;
+    }
+    Ok(Principal::Node(id))
+}
+
+fn revoke(change: &mut Change<'_>, of: &Principal, now: bool) -> Verdict {
+    let (_, mut identity) = changeable(change, of)?;
+    let name = match of {
+        Principal::Node(id) => {
+            let found = node(change.state, &NodeRef::Id(*id))?;
+            if !now {
+                node::holds_no_primary(change, &found)?;
+            }
+            found.name.to_string()
+        }
+        Principal::Login(name) => name.to_string(),
+        Principal::Server(_) => String::new(),
+    };
+    // An open invite for the same name would undo the revocation.
+    let is_login = identity.rights.role.is_of_logins();
+    withdraw(change, |it| {
+        let is_named = it.name.as_ref().is_some_and(|it| it.as_str() == name);
+        it.by == *of || (is_named && it.rights.role.is_of_logins() == is_login)
+    });
+    identity.revoked = true;
+    put(change, identity)
+}

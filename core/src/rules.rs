@@ -1,0 +1,258 @@
+//! The rules of access. A server asks them before it acts or proposes, and `apply` asks them again.
+//!
+//! Everything is denied unless a rule allows it. A new command does not compile without a rule.
+
+use crate::access::{
+    AccessCommand, Denied, Fingerprint, Identity, Invite, Principal, Registry, Role,
+};
+use crate::copies::CopiesCommand;
+use crate::{ClientId, Command, NodeId, NodeRef, ServerStatus, ServiceName, State, Timestamp};
+
+/// What a caller wants to do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ask<'a> {
+    /// Read the topology and the status. Every identity may.
+    Read,
+    /// Read history, receipts, plans and explanations.
+    Inspect,
+    /// Act as an operator.
+    Operate,
+    /// Act as an admin.
+    Administer,
+    /// Send heartbeats for a node.
+    Attend(NodeId),
+    /// Write the items of a service.
+    Items(&'a ServiceName),
+    /// Use the registration of a client.
+    Client(ClientId),
+    /// Commit a command.
+    Command(&'a Command),
+}
+
+impl State {
+    /// Authorities, identities and invites.
+    #[must_use]
+    pub fn access(&self) -> &Registry {
+        &self.access
+    }
+
+    /// The identity of this name, if it counts at the time `now`.
+    ///
+    /// # Errors
+    /// Why it does not count.
+    pub fn identity(&self, who: &Principal, now: Timestamp) -> Result<&Identity, Denied> {
+        let identity = self
+            .access
+            .identities
+            .get(who)
+            .ok_or(Denied::UnknownIdentity)?;
+        let is_present = match who {
+            Principal::Server(id) => self
+                .servers
+                .get(id)
+                .is_some_and(|it| it.status == ServerStatus::Admitted),
+            Principal::Node(id) => self.nodes.get(id).is_some_and(|it| it.is_present()),
+            Principal::Login(_) => true,
+        };
+        require(is_present, Denied::Removed)?;
+        require(!identity.revoked, Denied::Revoked)?;
+        identity.until.map_or(Ok(()), |until| {
+            require(now < until, Denied::Ended { until, now })
+        })?;
+        Ok(identity)
+    }
+
+    /// The identity of a caller that has proven to own `key`.
+    ///
+    /// # Errors
+    /// Why the identity or the key does not count. Only the owner of the key learns more than that.
+    pub fn identify(
+        &self,
+        who: &Principal,
+        key: &Fingerprint,
+        now: Timestamp,
+    ) -> Result<&Identity, Denied> {
+        let known = self.access.identities.get(who);
+        require(known.is_none_or(|it| it.has_key(key)), Denied::UnknownKey)?;
+        self.identity(who, now)
+    }
+
+    /// The invite of this id, if it has not ended and its author may still invite. It may be used up.
+    ///
+    /// # Errors
+    /// Why it is void.
+    pub fn invite(&self, id: &Fingerprint, now: Timestamp) -> Result<&Invite, Denied> {
+        let invite = self.access.invites.get(id).ok_or(Denied::UnknownInvite)?;
+        let until = invite.until;
+        require(now < until, Denied::Ended { until, now })?;
+        require(
+            self.may(&invite.by, Ask::Administer, now).is_ok(),
+            Denied::UnknownInvite,
+        )?;
+        Ok(invite)
+    }
+
+    /// Decides whether `who` may do something at the time `now`.
+    ///
+    /// # Errors
+    /// Why not.
+    pub fn may(&self, who: &Principal, ask: Ask<'_>, now: Timestamp) -> Result<(), Denied> {
+        let caller = self.identity(who, now)?;
+        let rules = Rules {
+            state: self,
+            caller,
+        };
+        match ask {
+            Ask::Read => Ok(()),
+            Ask::Inspect => rules.at_least(Role::Reader),
+            Ask::Operate => rules.at_least(Role::Operator),
+            Ask::Administer => rules.at_least(Role::Admin),
+            Ask::Attend(node) => rules.is(&Principal::Node(node)),
+            Ask::Items(service) => rules.own_service(service),
+            Ask::Client(id) => rules.own_client(id),
+            Ask::Command(command) => rules.command(command),
+        }
+    }
+}
+
+fn require(holds: bool, otherwise: Denied) -> Result<(), Denied> {
+    if holds { Ok(()) } else { Err(otherwise) }
+}
+
+struct Rules<'a> {
+    state: &'a State,
+    caller: &'a Identity,
+}
+
+impl Rules<'_> {
+    fn command(&self, command: &Command) -> Result<(), Denied> {
+        match command {
+            Command::OpenClient => self.writes(),
+            Command::CloseClient { client } => self.own_client(*client),
+            Command::UpdateNode { node, .. }
+            | Command::JoinNode { node, .. }
+            | Command::UpdateInstance { node, .. } => self.own_node(node),
+            Command::ReportInstance { member, .. } => self.own_node(&member.node.into()),
+            Command::AddInstance { service, node, .. } => {
+                self.own_node(node).and(self.own_service(service))
+            }
+            Command::AddNode { .. }
+            | Command::SetLifecycle { .. }
+            | Command::RemoveNode { .. }
+            | Command::AddService { .. }
+            | Command::UpdateService { .. }
+            | Command::RemoveService { .. }
+            | Command::RemoveInstance { .. }
+            | Command::SetPrimary { .. }
+            | Command::SetInSync { .. }
+            | Command::SetPin { .. }
+            | Command::RemovePin { .. }
+            | Command::SetAutomation { .. }
+            | Command::SetPause { .. }
+            | Command::RemovePause { .. }
+            | Command::Acknowledge { .. } => self.at_least(Role::Operator),
+            Command::SetSettings { .. }
+            | Command::RaiseFeatureLevel { .. }
+            | Command::AdmitServer { .. }
+            | Command::RetireServer { .. } => self.at_least(Role::Admin),
+            Command::BindServer { .. }
+            | Command::Promote { .. }
+            | Command::SetMembers { .. }
+            | Command::CompleteReceipt { .. }
+            | Command::NoteReturn { .. } => Err(Denied::LeaderOnly),
+            Command::Copies { service, what } => self.copies(service, what),
+            Command::Access(what) => self.access(what),
+            Command::Batch(parts) => {
+                self.writes()?;
+                parts.iter().try_for_each(|part| self.command(part))
+            }
+        }
+    }
+
+    fn copies(&self, service: &ServiceName, what: &CopiesCommand) -> Result<(), Denied> {
+        match what {
+            CopiesCommand::Place(_) | CopiesCommand::Report(_) | CopiesCommand::Remove(_) => {
+                self.own_service(service)
+            }
+            CopiesCommand::Empty { .. } | CopiesCommand::Rebalance(_) => {
+                self.at_least(Role::Operator)
+            }
+            CopiesCommand::Verify(_)
+            | CopiesCommand::Assign(_)
+            | CopiesCommand::Drop(_)
+            | CopiesCommand::Dropped(_)
+            | CopiesCommand::Lose { .. }
+            | CopiesCommand::Regain { .. }
+            | CopiesCommand::Renew { .. } => Err(Denied::LeaderOnly),
+        }
+    }
+
+    fn access(&self, what: &AccessCommand) -> Result<(), Denied> {
+        match what {
+            AccessCommand::Renew { of, .. } | AccessCommand::Confirm { of, .. } => self.is(of),
+            AccessCommand::Invite(invite) => self.at_least(Role::Admin).and(self.is(&invite.by)),
+            AccessCommand::AddAuthority { .. }
+            | AccessCommand::RetireAuthorities { .. }
+            | AccessCommand::Withdraw(_)
+            | AccessCommand::Revoke { .. }
+            | AccessCommand::SetRights { .. } => self.at_least(Role::Admin),
+            AccessCommand::BindServer { .. } | AccessCommand::Redeem { .. } => {
+                Err(Denied::LeaderOnly)
+            }
+        }
+    }
+
+    fn at_least(&self, needs: Role) -> Result<(), Denied> {
+        let rank = |role| match role {
+            Role::Node | Role::Service => 0,
+            Role::Reader => 1,
+            Role::Operator => 2,
+            Role::Admin | Role::Server => 3,
+        };
+        let has = self.caller.rights.role;
+        require(rank(has) >= rank(needs), Denied::NeedsRole { has, needs })
+    }
+
+    fn is(&self, principal: &Principal) -> Result<(), Denied> {
+        require(self.caller.principal == *principal, Denied::NotOwn)
+    }
+
+    /// Nodes and operators. A reader could otherwise fill the log with commands that change nothing.
+    fn writes(&self) -> Result<(), Denied> {
+        if self.caller.rights.role == Role::Node {
+            return Ok(());
+        }
+        self.at_least(Role::Operator)
+    }
+
+    /// With another caller's registration, a caller could plant answers to that caller's next requests.
+    fn own_client(&self, id: ClientId) -> Result<(), Denied> {
+        self.writes()?;
+        let owner = self.state.clients.get(&id).and_then(|it| it.owner.as_ref());
+        owner.map_or(Ok(()), |owner| self.is(owner))
+    }
+
+    fn own_node(&self, node: &NodeRef) -> Result<(), Denied> {
+        if self.caller.rights.role != Role::Node {
+            return self.at_least(Role::Operator);
+        }
+        let node = self.state.find_node(node).ok_or(Denied::NotOwn)?;
+        self.is(&Principal::Node(node.id))
+    }
+
+    /// A node's services are those in its rights, and those that an operator has placed on it.
+    fn own_service(&self, service: &ServiceName) -> Result<(), Denied> {
+        let Identity {
+            principal, rights, ..
+        } = self.caller;
+        if !matches!(rights.role, Role::Node | Role::Service) {
+            return self.at_least(Role::Operator);
+        }
+        let runs =
+            matches!(principal, Principal::Node(id) if self.state.instance(service, *id).is_some());
+        require(
+            runs || rights.services.contains(service),
+            Denied::OtherService(service.clone()),
+        )
+    }
+}

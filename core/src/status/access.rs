@@ -1,0 +1,70 @@
+//! Findings about identities, invites and authorities.
+
+use super::{Finding, Problem, Severity};
+use crate::access::{Concern, DAY, Identity, Role};
+use crate::{Millis, State, Subject, Timestamp};
+
+/// A key of this age has missed its renewal by a month.
+const OLD_KEY_DAYS: u64 = 60;
+/// A login gets a warning in its last quarter, but no earlier than this before its end.
+const ENDS_SOON: Millis = Millis(14 * DAY.0);
+
+impl Concern {
+    /// The concern as a finding about `subject`.
+    #[must_use]
+    pub fn about(self, subject: Subject) -> Finding {
+        let is_theft = matches!(self, Self::ReplacedKeyUsed { .. });
+        Finding {
+            severity: if is_theft {
+                Severity::Critical
+            } else {
+                Severity::Warning
+            },
+            subject,
+            what: Problem::Access(self),
+        }
+    }
+}
+
+impl State {
+    /// What is wrong with identities, invites and authorities at the time `now`.
+    #[must_use]
+    pub fn access_findings(&self, now: Timestamp) -> Vec<Finding> {
+        let mut found = Vec::new();
+        for who in self.access.identities.keys() {
+            let concern = self.identity(who, now).ok().and_then(|it| concern(it, now));
+            found.extend(concern.map(|it| it.about(self.subject(who))));
+        }
+        for invite in self.access.invites.values() {
+            if invite.uses > 1 && self.invite(&invite.id, now).is_ok() {
+                let (id, uses) = (invite.id.to_string(), invite.uses);
+                found.push(Concern::InviteForMany { id, uses }.about(Subject::Cluster));
+            }
+        }
+        if self
+            .access
+            .authorities
+            .iter()
+            .filter(|it| it.trusted)
+            .count()
+            > 1
+        {
+            found.push(Concern::RotationUnfinished.about(Subject::Authority));
+        }
+        found
+    }
+}
+
+fn concern(identity: &Identity, now: Timestamp) -> Option<Concern> {
+    if let Some(until) = identity.until {
+        let left = Millis(until.0.saturating_sub(now.0));
+        let quarter = Millis(until.0.saturating_sub(identity.key.since.0) / 4);
+        if left < quarter.min(ENDS_SOON) {
+            return Some(Concern::LoginEnds(left));
+        }
+    }
+    // A server's key lies beside the authority's. To replace it would protect nothing.
+    let days = identity.next.unwrap_or(identity.key).days(now);
+    (days >= OLD_KEY_DAYS && identity.rights.role != Role::Server)
+        .then_some(Concern::OldKey { days })
+}

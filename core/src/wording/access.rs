@@ -1,0 +1,97 @@
+//! The sentences about access. Each follows its subject.
+
+use crate::access::{Concern, Denied};
+use std::fmt;
+
+impl fmt::Display for Denied {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const JOIN: &str = "get a line from an admin (`tenure invite`), and run `tenure join`";
+        match self {
+            Self::Stranger => write!(f, "it has no login; {JOIN}"),
+            Self::Foreign => write!(
+                f,
+                "its certificate is not of this cluster's authority; {JOIN}"
+            ),
+            Self::UnknownIdentity => write!(f, "the cluster does not know it; {JOIN}"),
+            Self::UnknownKey => write!(
+                f,
+                "its key was replaced, so its file is an old copy or was stolen; {JOIN}"
+            ),
+            Self::Revoked => write!(f, "an admin has revoked it; {JOIN}"),
+            Self::Removed => write!(f, "it was removed from the cluster"),
+            Self::Ended { until, now } => write!(
+                f,
+                "it ended at Unix time {}, and the server's clock says {}; {JOIN}",
+                until.0 / 1_000,
+                now.0 / 1_000
+            ),
+            Self::NeedsRole { has, needs } => {
+                write!(f, "this needs the role {needs}, and it has the role {has}")
+            }
+            Self::NotOwn => write!(f, "it may only speak for itself"),
+            Self::OtherService(name) => write!(
+                f,
+                "{name} is not one of its services; an admin adds it with `tenure access set`"
+            ),
+            Self::LeaderOnly => write!(f, "only the leader itself does this"),
+            Self::UnknownInvite => {
+                write!(f, "it is unknown, withdrawn or over; ask for a new line")
+            }
+            Self::InviteUsed => write!(
+                f,
+                "another key has used it; if that was not you, tell an admin: `tenure history` shows who"
+            ),
+            Self::NotInvited => write!(
+                f,
+                "the invite does not cover it; ask for a line with its name"
+            ),
+            Self::NotRenewed { count, first } => write!(
+                f,
+                "{count} node(s) still trust the old one; start their agents, or use --force: {}",
+                super::join(first, ", ")
+            ),
+        }
+    }
+}
+
+impl fmt::Display for Concern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Open => write!(f, "is open: everybody who reaches a port may do everything"),
+            Self::LoginEnds(left) => write!(
+                f,
+                "ends within {} h; invite it again",
+                left.0.div_ceil(3_600_000)
+            ),
+            Self::OldKey { days } => write!(
+                f,
+                "its key is {days} days old; run `tenure access renew` with its file, or revoke it"
+            ),
+            Self::InviteForMany { id, uses } => write!(
+                f,
+                "invite {id} lets {uses} more join; end it with `tenure access revoke invite {id}`"
+            ),
+            Self::RotationUnfinished => write!(
+                f,
+                "the old one is still trusted; run `tenure authority rotate --finish`"
+            ),
+            Self::Refusals { count, from } => {
+                write!(f, "has refused {count} calls lately, most from {from}")
+            }
+            Self::ReplacedKeyUsed { from } => write!(
+                f,
+                "its replaced key was used from {from}, so its file was copied; invite it again"
+            ),
+            Self::SeveralPlaces(places) => write!(
+                f,
+                "is connected from {} at once; its file may be stolen",
+                places.join(" and ")
+            ),
+            Self::ClockApart(by) => write!(
+                f,
+                "its clock differs by {} s; invites and logins may end at a wrong time",
+                by.0 / 1_000
+            ),
+        }
+    }
+}

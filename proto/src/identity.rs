@@ -1,0 +1,23 @@
+//! Keys, certificates and invites. This module does the cryptography; the core decides who may do what.
+//!
+//! Nothing here reads a clock. Certificates are valid from 1970 to 9999, and are verified at a fixed date.
+
+mod certificate;
+mod file;
+mod key;
+mod line;
+mod signer;
+#[cfg(test)]
+mod tests;
+
+pub use certificate::Presented;
+pub use file::LoginFile;
+pub use key::{PrivateKey, PublicKey, fingerprint};
+pub use line::InviteLine;
+pub use signer::Signer;
+
+pub(crate) use certificate::key_of;
+
+fn invalid(why: impl ToString) -> std::io::Error {
+    std::io::Error::new(std::io::ErrorKind::InvalidData, why.to_string())
+}

@@ -1,0 +1,67 @@
+//! Reads and verifies certificates.
+
+use std::time::Duration;
+
+use tenure_core::access::{AUTHORITIES_MAX, Fingerprint, Principal};
+use tenure_core::{NodeName, Revision};
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
+use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
+
+use super::fingerprint;
+
+/// The date at which every certificate is verified, in seconds since 1970.
+const ALWAYS: Duration = Duration::from_secs(1_000_000_000);
+
+/// What a certificate claims. Believe the claim only if `vouched` is set, or if the state has `key` for `principal`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Presented {
+    /// The cluster's name.
+    pub cluster: String,
+    /// The owner's name.
+    pub principal: Principal,
+    /// The key. A handshake proves that the other end owns it.
+    pub key: Fingerprint,
+    /// The revision from which the state knows the key. A server that is not there yet cannot judge the key.
+    pub since: Revision,
+    /// Whether a trusted authority signed the certificate, itself or through endorsements.
+    pub vouched: bool,
+}
+
+impl Presented {
+    /// Reads the first certificate of a chain. None if it is not a certificate of Tenure.
+    #[must_use]
+    pub fn of(chain: &[Vec<u8>], authorities: &[Vec<u8>]) -> Option<Self> {
+        let (chain, authorities) = (certificates(chain), certificates(authorities));
+        let (own, endorsements) = chain.split_first()?;
+        let own = EndEntityCert::try_from(own).ok()?;
+        let uri = own.valid_uri_names().next()?;
+        let (cluster, principal) = uri.strip_prefix("spiffe://")?.split_once('/')?;
+        let anchors = authorities
+            .iter()
+            .filter_map(|it| anchor_from_trusted_cert(it).ok());
+        let anchors: Vec<_> = anchors.collect();
+        let algorithms = [webpki::aws_lc_rs::ECDSA_P256_SHA256];
+        let (at, usage) = (UnixTime::since_unix_epoch(ALWAYS), KeyUsage::client_auth());
+        let path = own.verify_for_usage(&algorithms, &anchors, endorsements, at, usage, None, None);
+        Some(Self {
+            cluster: NodeName::new(cluster).ok()?.into(),
+            principal: Principal::parse(principal)?,
+            key: fingerprint(&own.subject_public_key_info()),
+            since: Revision(u64::from_be_bytes(*own.serial().get(1..)?.first_chunk()?)),
+            vouched: path.is_ok(),
+        })
+    }
+}
+
+/// A stranger could send a long chain that takes much time to verify. So the rest is ignored.
+fn certificates(all: &[Vec<u8>]) -> Vec<CertificateDer<'_>> {
+    let first = all.iter().take(AUTHORITIES_MAX + 1);
+    first.map(|der| der.as_slice().into()).collect()
+}
+
+/// The hash of the key in a certificate.
+pub(crate) fn key_of(certificate: &[u8]) -> Option<Fingerprint> {
+    let der = CertificateDer::from(certificate);
+    let parsed = EndEntityCert::try_from(&der).ok()?;
+    Some(fingerprint(&parsed.subject_public_key_info()))
+}

@@ -1,0 +1,137 @@
+//! The file of an identity. It is PEM, so curl and other programs take it as certificate and key.
+
+use std::io;
+use std::path::Path;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use tenure_core::Endpoint;
+use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
+
+use super::{Presented, PrivateKey, invalid};
+use crate::{secret, v1};
+
+const FIRST_LINE: &str = "# Tenure login, version 1. Keep this file secret.\n";
+const SERVER: &str = "# server ";
+const AUTHORITY: &str = "# authority ";
+
+/// Everything that a server, node or login needs to connect.
+#[derive(Debug, Clone, PartialEq)]
+pub struct LoginFile {
+    /// Its key.
+    pub key: PrivateKey,
+    /// Its certificate, then the endorsements of the authorities. All are DER.
+    pub chain: Vec<Vec<u8>>,
+    /// The certificates of the authorities that it trusts.
+    pub authorities: Vec<Vec<u8>>,
+    /// The API addresses of the servers.
+    pub servers: Vec<Endpoint>,
+}
+
+impl LoginFile {
+    /// The file for a server's answer.
+    #[must_use]
+    pub fn issued(key: PrivateKey, issued: v1::Issued) -> Self {
+        let chain = issued.chain.into_iter().map(Into::into).collect();
+        let file = Self {
+            key,
+            chain,
+            authorities: Vec::new(),
+            servers: Vec::new(),
+        };
+        file.trusting(issued.trust.unwrap_or_default())
+    }
+
+    /// The same identity with other authorities and servers.
+    #[must_use]
+    pub fn trusting(self, trust: v1::Trust) -> Self {
+        let servers = trust.servers.iter().filter_map(|it| Endpoint::new(it).ok());
+        Self {
+            servers: servers.collect(),
+            authorities: trust.authorities.into_iter().map(Into::into).collect(),
+            ..self
+        }
+    }
+
+    /// What its own certificate says.
+    ///
+    /// # Errors
+    /// The parts do not fit together.
+    pub fn own(&self) -> io::Result<Presented> {
+        let own = Presented::of(&self.chain, &self.authorities);
+        let own = own.filter(|own| own.key == self.key.public().fingerprint());
+        let own = own.filter(|_| !self.authorities.is_empty());
+        own.ok_or_else(|| invalid("it lacks an authority, or a certificate for its key"))
+    }
+
+    /// Reads the text of a file.
+    ///
+    /// # Errors
+    /// What is wrong with the text.
+    pub fn parse(bytes: &[u8]) -> io::Result<Self> {
+        let text = str::from_utf8(bytes)
+            .ok()
+            .filter(|it| it.starts_with(FIRST_LINE));
+        let text = text
+            .ok_or_else(|| invalid("it is not a login of this version: `tenure join` makes one"))?;
+        let after = |start: &'static str| text.lines().filter_map(move |it| it.strip_prefix(start));
+        let chain = CertificateDer::pem_slice_iter(bytes).map(|der| der.map(|der| der.to_vec()));
+        let authorities = after(AUTHORITY).map(|it| BASE64_STANDARD.decode(it));
+        let file = Self {
+            key: PrivateKey::all_in(bytes)?.remove(0),
+            chain: chain.collect::<Result<_, _>>().map_err(invalid)?,
+            authorities: authorities.collect::<Result<_, _>>().map_err(invalid)?,
+            servers: after(SERVER)
+                .map(Endpoint::new)
+                .collect::<Result<_, _>>()
+                .map_err(invalid)?,
+        };
+        file.own()?;
+        Ok(file)
+    }
+
+    /// The text of the file. The authorities are comments, because other programs would send them as the chain.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let mut text = FIRST_LINE.to_owned();
+        text.extend(self.servers.iter().map(|it| format!("{SERVER}{it}\n")));
+        let authorities = self.authorities.iter().map(|it| BASE64_STANDARD.encode(it));
+        text.extend(authorities.map(|it| format!("{AUTHORITY}{it}\n")));
+        text + &pem(&self.chain) + &self.key.pem()
+    }
+
+    /// The trusted authorities as PEM, for other programs. They are no secret.
+    #[must_use]
+    pub fn authorities_pem(&self) -> String {
+        pem(&self.authorities)
+    }
+
+    /// Reads a file.
+    ///
+    /// # Errors
+    /// The file is missing, damaged, or open to other users. The error names it.
+    pub fn read(path: &Path) -> io::Result<Self> {
+        Self::parse(&secret::read(path)?).map_err(|error| secret::named(path, &error))
+    }
+
+    /// Replaces a file.
+    ///
+    /// # Errors
+    /// The parts do not fit together, or the disk fails. The old file stays then.
+    pub fn write(&self, path: &Path) -> io::Result<()> {
+        self.own()?;
+        secret::write(path, self.text().as_bytes())
+    }
+}
+
+fn pem(certificates: &[Vec<u8>]) -> String {
+    let mut text = String::new();
+    for der in certificates {
+        text += "-----BEGIN CERTIFICATE-----\n";
+        text.extend(
+            der.chunks(48)
+                .map(|line| BASE64_STANDARD.encode(line) + "\n"),
+        );
+        text += "-----END CERTIFICATE-----\n";
+    }
+    text
+}

@@ -1,0 +1,94 @@
+//! The line that `tenure invite` prints and `tenure join` takes.
+
+use std::io;
+
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use tenure_core::Endpoint;
+use tenure_core::access::{Fingerprint, Role};
+
+use super::{fingerprint, invalid};
+
+const START: &str = "tenure1-";
+/// The bytes of the checksum, which tells a miscopied line from a refused one.
+const SUM: usize = 3;
+
+/// An invite as its owner has it. It is a secret, so it has no `Debug`.
+#[derive(Clone, PartialEq, Eq)]
+pub struct InviteLine {
+    /// The role of the new identity. It tells `tenure join` which files to write; the cluster does not ask for it.
+    pub role: Role,
+    /// Whether the invite names its node or login.
+    pub named: bool,
+    /// The secret.
+    pub secret: [u8; 16],
+    /// The first half of the hash of the authority's key. Only a server of that authority gets the secret.
+    pub pin: [u8; 16],
+    /// The API addresses of some servers.
+    pub servers: Vec<Endpoint>,
+}
+
+impl InviteLine {
+    /// A line with a new secret.
+    ///
+    /// # Errors
+    /// The system has no random numbers.
+    pub fn new(
+        role: Role,
+        named: bool,
+        authority: Fingerprint,
+        servers: Vec<Endpoint>,
+    ) -> io::Result<Self> {
+        let (mut secret, mut pin) = ([0; 16], [0; 16]);
+        aws_lc_rs::rand::fill(&mut secret).map_err(|_| io::Error::other("no random numbers"))?;
+        pin.copy_from_slice(&authority.0[..16]);
+        Ok(Self {
+            role,
+            named,
+            secret,
+            pin,
+            servers,
+        })
+    }
+
+    /// The line.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let servers = tenure_core::wording::join(&self.servers, ",");
+        let kind = [self.role as u8, self.named.into()];
+        let mut bytes = [&kind[..], &self.secret, &self.pin, servers.as_bytes()].concat();
+        let sum = fingerprint(&bytes);
+        bytes.extend(&sum.0[..SUM]);
+        START.to_owned() + &BASE64_URL_SAFE_NO_PAD.encode(bytes)
+    }
+
+    /// Reads a line.
+    ///
+    /// # Errors
+    /// The text is no line, or was miscopied. The error does not quote it.
+    pub fn parse(text: &str) -> io::Result<Self> {
+        let Some(rest) = text.trim().strip_prefix(START) else {
+            return Err(invalid(format!(
+                "an invite begins with {START}: `tenure invite` prints one"
+            )));
+        };
+        Self::decode(rest)
+            .ok_or_else(|| invalid("the invite was cut or miscopied: copy the whole line again"))
+    }
+
+    fn decode(text: &str) -> Option<Self> {
+        let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
+        let (body, sum) = bytes.split_last_chunk::<SUM>()?;
+        let ([role, named], rest) = body.split_first_chunk()?;
+        let (secret, rest) = rest.split_first_chunk()?;
+        let (pin, servers) = rest.split_first_chunk()?;
+        let servers = str::from_utf8(servers).ok()?.split(',').map(Endpoint::new);
+        let line = Self {
+            role: Role::ALL.into_iter().find(|it| *it as u8 == *role)?,
+            named: *named != 0,
+            secret: *secret,
+            pin: *pin,
+            servers: servers.collect::<Result<_, _>>().ok()?,
+        };
+        fingerprint(body).0.starts_with(sum).then_some(line)
+    }
+}

@@ -1,0 +1,109 @@
+//! An authority with its private key.
+
+use std::io;
+
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyUsagePurpose, SanType, date_time_ymd,
+};
+use tenure_core::Revision;
+use tenure_core::access::{Authority, Fingerprint, Principal};
+
+use super::{PrivateKey, PublicKey, invalid};
+
+/// Signs the certificates of one cluster.
+#[derive(Debug, Clone)]
+pub struct Signer {
+    /// The cluster's name.
+    pub cluster: String,
+    /// The authority's key.
+    pub key: PrivateKey,
+}
+
+impl Signer {
+    /// The hash of the authority's key.
+    #[must_use]
+    pub fn fingerprint(&self) -> Fingerprint {
+        self.key.public().fingerprint()
+    }
+
+    /// The authority's record, endorsed by the authority before it. The first one endorses itself.
+    ///
+    /// # Errors
+    /// The system has no random numbers.
+    pub fn authority(&self, before: Option<&Signer>) -> io::Result<Authority> {
+        let (params, key) = (self.params(), self.key.public());
+        let certificate = self.sign(&params, &key)?;
+        Ok(Authority {
+            key: self.fingerprint(),
+            endorsement: match before {
+                Some(before) => before.sign(&params, &key)?,
+                None => certificate.clone(),
+            },
+            certificate,
+            trusted: true,
+        })
+    }
+
+    /// A certificate as DER. The state knows `key` from the revision `since` on.
+    ///
+    /// `hosts` are a server's names and addresses. Tenure ignores them, but curl and other programs check them.
+    ///
+    /// # Errors
+    /// A name is not ASCII.
+    pub fn issue(
+        &self,
+        to: &Principal,
+        key: &PublicKey,
+        since: Revision,
+        hosts: &[String],
+    ) -> io::Result<Vec<u8>> {
+        let mut params = undated(&to.to_string());
+        params.subject_alt_names = CertificateParams::new(hosts)
+            .map_err(invalid)?
+            .subject_alt_names;
+        let uri = format!("spiffe://{}/{to}", self.cluster);
+        params
+            .subject_alt_names
+            .push(SanType::URI(uri.try_into().map_err(invalid)?));
+        let serial = [&[1][..], &since.0.to_be_bytes(), &key.fingerprint().0[..8]];
+        params.serial_number = Some(serial.concat().into());
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        // Another program that checks no host name must not take a node or a login for a server.
+        if matches!(to, Principal::Server(_)) {
+            params
+                .extended_key_usages
+                .push(ExtendedKeyUsagePurpose::ServerAuth);
+        }
+        self.sign(&params, key)
+    }
+
+    fn sign(&self, params: &CertificateParams, key: &PublicKey) -> io::Result<Vec<u8>> {
+        let issuer = Issuer::new(self.params(), &*self.key.0);
+        Ok(params
+            .signed_by(key, &issuer)
+            .map_err(invalid)?
+            .der()
+            .to_vec())
+    }
+
+    /// Verifiers find an authority by its name. So the name contains the key's hash.
+    fn params(&self) -> CertificateParams {
+        let mut params = undated(&format!("Tenure authority {}", self.fingerprint()));
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+        params
+    }
+}
+
+fn undated(name: &str) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.not_before = date_time_ymd(1970, 1, 1);
+    params.not_after = date_time_ymd(9999, 12, 31);
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.use_authority_key_identifier_extension = true;
+    params
+}

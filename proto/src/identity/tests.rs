@@ -1,0 +1,104 @@
+use proptest::prelude::*;
+use tenure_core::access::{AUTHORITIES_MAX, Principal, Role};
+use tenure_core::{Endpoint, NodeId, Revision};
+use tenure_garble::{frugally, garbled, garbled_text};
+
+use super::*;
+
+fn signer() -> Signer {
+    Signer {
+        cluster: "site-1".to_owned(),
+        key: PrivateKey::generate().unwrap(),
+    }
+}
+
+fn login(by: &Signer) -> LoginFile {
+    let key = PrivateKey::generate().unwrap();
+    let own = by.issue(
+        &Principal::Node(NodeId(17)),
+        &key.public(),
+        Revision(5),
+        &[],
+    );
+    LoginFile {
+        key,
+        chain: vec![own.unwrap()],
+        authorities: vec![by.authority(None).unwrap().certificate],
+        servers: vec![Endpoint::new("[::1]:7400").unwrap()],
+    }
+}
+
+fn line() -> InviteLine {
+    InviteLine::new(
+        Role::Node,
+        true,
+        fingerprint(b""),
+        vec![Endpoint::new("a:1").unwrap(); 2],
+    )
+    .unwrap()
+}
+
+static LOGIN: std::sync::LazyLock<LoginFile> = std::sync::LazyLock::new(|| login(&signer()));
+
+#[test]
+fn the_oldest_authority_vouches_for_the_newest_and_not_the_reverse() {
+    let all: Vec<Signer> = (0..=AUTHORITIES_MAX).map(|_| signer()).collect();
+    let (mut oldest, mut newest) = (login(&all[0]), login(&all[AUTHORITIES_MAX]));
+    assert!(
+        !Presented::of(&newest.chain, &oldest.authorities)
+            .unwrap()
+            .vouched
+    );
+    for pair in all.windows(2).rev() {
+        newest
+            .chain
+            .push(pair[1].authority(Some(&pair[0])).unwrap().endorsement);
+    }
+    let found = Presented::of(&newest.chain, &oldest.authorities).unwrap();
+    assert_eq!((found.vouched, found.since), (true, Revision(5)));
+    oldest.chain.extend_from_slice(&newest.chain[1..]);
+    assert!(
+        !Presented::of(&oldest.chain, &newest.authorities)
+            .unwrap()
+            .vouched
+    );
+}
+
+#[test]
+fn a_node_cannot_sign_certificates() {
+    let mut params = rcgen::CertificateParams::default();
+    params
+        .distinguished_name
+        .push(rcgen::DnType::CommonName, "node/17");
+    let issuer = rcgen::Issuer::new(params.clone(), &*LOGIN.key.0);
+    params.subject_alt_names = vec![rcgen::SanType::URI(
+        "spiffe://site-1/server/1".try_into().unwrap(),
+    )];
+    let forged = params.signed_by(&signer().key.public(), &issuer).unwrap();
+    let chain = [forged.der().to_vec(), LOGIN.chain[0].clone()];
+    assert!(!Presented::of(&chain, &LOGIN.authorities).unwrap().vouched);
+}
+
+proptest! {
+    #[test]
+    fn garbage_in_a_line_is_refused(text in garbled_text(Just(line().text()).boxed())) {
+        if let Ok(line) = frugally(text.len(), || InviteLine::parse(&text)) {
+            prop_assert_eq!(line.text(), text.trim());
+        }
+    }
+
+    #[test]
+    fn garbage_in_a_login_is_refused(bytes in garbled(Just(LOGIN.text().into_bytes()))) {
+        if let Ok(file) = frugally(bytes.len(), || LoginFile::parse(&bytes)) {
+            prop_assert_eq!(LoginFile::parse(file.text().as_bytes()).unwrap(), file);
+        }
+    }
+
+    #[test]
+    fn garbage_in_a_certificate_changes_no_vouched_claim(bytes in garbled(Just(LOGIN.chain[0].clone()))) {
+        let found = frugally(bytes.len(), || Presented::of(&[bytes], &LOGIN.authorities));
+        if let Some(found) = found.filter(|it| it.vouched) {
+            prop_assert_eq!(found, LOGIN.own().unwrap());
+        }
+    }
+}

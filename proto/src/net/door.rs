@@ -1,0 +1,140 @@
+//! The entrance of a secure port. It makes the handshakes, and bounds what strangers can cost.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::{sleep, timeout};
+use tokio_stream::{Stream, StreamExt};
+
+use super::visitors::{Visit, network};
+use super::{Connection, Credentials, Remote, Visitors, Wire};
+
+/// Time limit for the first byte and the handshake.
+const HANDSHAKE_WITHIN: Duration = Duration::from_secs(2);
+/// Handshakes of one address at a time. More have to wait.
+const TURNS: usize = 32;
+/// A stranger's handshake keeps its turn for this long. So one address costs only [`TURNS`] of them in this time.
+const PENALTY: Duration = Duration::from_secs(1);
+/// Pause when the system has no more files for connections.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The first byte of a TLS connection. No HTTP request begins with it.
+const TLS: u8 = 0x16;
+
+/// What becomes of a connection after its handshake.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Admission {
+    /// It stays as long as it wants.
+    Known,
+    /// It is served for a short time and a few bytes.
+    Stranger,
+    /// It is closed.
+    Refused,
+}
+
+/// The settings of a secure port.
+pub struct Door {
+    /// The identity of this end.
+    pub credentials: Credentials,
+    /// The port's connections, and their limits.
+    pub visitors: Arc<Visitors>,
+    /// Judges each connection, also one without TLS.
+    pub admit: Box<dyn Fn(&Remote) -> Admission + Send + Sync>,
+}
+
+type Admitted = mpsc::Sender<io::Result<Connection>>;
+
+impl Door {
+    /// Passes connections on until `admitted` is closed.
+    pub(super) async fn keep(
+        self,
+        mut arrivals: impl Stream<Item = io::Result<Connection>> + Unpin,
+        admitted: Admitted,
+    ) {
+        let door = Arc::new(self);
+        let mut turns: BTreeMap<IpAddr, Arc<Semaphore>> = BTreeMap::new();
+        let mut tidy_at = 0;
+        loop {
+            let arrival = tokio::select! {
+                arrival = arrivals.next() => arrival,
+                () = admitted.closed() => None,
+            };
+            let Some(arrival) = arrival else { return };
+            let Ok(connection) = arrival else {
+                sleep(PAUSE).await;
+                continue;
+            };
+            let Some(address) = connection.address() else {
+                continue;
+            };
+            if turns.len() > tidy_at {
+                turns.retain(|_, turns| Arc::strong_count(turns) > 1);
+                tidy_at = 2 * turns.len() + 64;
+            }
+            let turns = turns
+                .entry(network(address))
+                .or_insert_with(|| Arc::new(Semaphore::new(TURNS)));
+            let visit = door.visitors.arrive(address);
+            tokio::spawn(
+                door.clone()
+                    .receive(connection, visit, turns.clone(), admitted.clone()),
+            );
+            // In a flood this loop always has work. Heartbeats on the same thread must not wait for it.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    async fn receive(
+        self: Arc<Self>,
+        connection: Connection,
+        mut visit: Visit,
+        turns: Arc<Semaphore>,
+        admitted: Admitted,
+    ) {
+        let mut turn = None;
+        let greeting = self.greet(connection, &visit.remote, turns, &mut turn);
+        let wire = tokio::select! {
+            wire = timeout(HANDSHAKE_WITHIN, greeting) => wire.ok().flatten(),
+            _ = &mut visit.cut => None,
+        };
+        let admission = wire
+            .as_ref()
+            .map_or(Admission::Refused, |_| (self.admit)(&visit.remote));
+        if admission == Admission::Known {
+            visit.remote.welcome();
+            turn = None;
+        }
+        match wire.filter(|_| admission != Admission::Refused) {
+            // The port may have been closed meanwhile.
+            Some(wire) => drop(admitted.send(Ok(Connection::admitted(wire, visit))).await),
+            None => drop(visit),
+        }
+        if turn.is_some() {
+            sleep(PENALTY).await;
+        }
+    }
+
+    async fn greet(
+        &self,
+        mut connection: Connection,
+        remote: &Remote,
+        turns: Arc<Semaphore>,
+        turn: &mut Option<OwnedSemaphorePermit>,
+    ) -> Option<Box<dyn Wire>> {
+        if connection.first_byte().await.ok()? != TLS {
+            return Some(Box::new(connection));
+        }
+        *turn = Some(turns.acquire_owned().await.ok()?);
+        // The box keeps the task of a silent connection small.
+        let (wire, presented) = Box::pin(self.credentials.accept(Box::new(connection)))
+            .await
+            .ok()?;
+        if let Some(presented) = presented {
+            remote.presented.get_or_init(|| presented);
+        }
+        Some(wire)
+    }
+}

@@ -1,0 +1,304 @@
+//! TLS 1.3 between Tenure's parts.
+//!
+//! The handshake proves only that the other end owns the key of its certificate. The certificate is judged right
+//! after it, before any data are sent. So a refusal can say why, and a key in the state counts under any authority.
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use tenure_core::access::Principal;
+use tokio_rustls::rustls::client::Resumption;
+use tokio_rustls::rustls::client::danger::{
+    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
+};
+use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs as provider, verify_tls13_signature};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use tokio_rustls::rustls::{
+    ClientConfig, CommonState, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
+    SignatureScheme, version::TLS13,
+};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use super::Wire;
+use crate::identity::{LoginFile, Presented, key_of};
+
+/// Decides whether the other end is the wanted one. The error is a sentence.
+pub type Expect = Arc<dyn Fn(&Presented) -> Result<(), String> + Send + Sync>;
+
+/// An identity that is ready for handshakes. Clones share it, and see [`Credentials::replace`].
+#[derive(Clone)]
+pub struct Credentials(Arc<RwLock<Arc<Ready>>>);
+
+struct Ready {
+    file: LoginFile,
+    own: Presented,
+    client: Arc<ClientConfig>,
+    server: Arc<ServerConfig>,
+}
+
+impl Ready {
+    fn new(file: LoginFile) -> io::Result<Arc<Self>> {
+        // The first random numbers of a process take many milliseconds. No handshake should wait for them.
+        aws_lc_rs::rand::fill(&mut [0]).map_err(|_| io::Error::other("no random numbers"))?;
+        Ok(Arc::new(Self {
+            own: file.own()?,
+            client: client_config(Some(&file)).map_err(io::Error::other)?,
+            server: server_config(&file).map_err(io::Error::other)?,
+            file,
+        }))
+    }
+
+    /// Two clusters may share an authority by mistake. That authority still vouches for one of them only.
+    fn examine(&self, session: &CommonState) -> Option<Presented> {
+        let mut presented = Presented::of(&chain_of(session), &self.file.authorities)?;
+        presented.vouched &= presented.cluster == self.own.cluster;
+        Some(presented)
+    }
+}
+
+impl Credentials {
+    /// Prepares an identity.
+    ///
+    /// # Errors
+    /// The parts of the file do not fit together.
+    pub fn new(file: LoginFile) -> io::Result<Self> {
+        Ok(Self(Arc::new(RwLock::new(Ready::new(file)?))))
+    }
+
+    /// Uses another key, certificate or authority for new connections. Open connections stay.
+    ///
+    /// # Errors
+    /// As for [`Credentials::new`]. Nothing changes then.
+    pub fn replace(&self, file: LoginFile) -> io::Result<()> {
+        let ready = Ready::new(file)?;
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = ready;
+        Ok(())
+    }
+
+    fn ready(&self) -> Arc<Ready> {
+        self.0
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    /// The present content.
+    #[must_use]
+    pub fn file(&self) -> LoginFile {
+        self.ready().file.clone()
+    }
+
+    /// What the own certificate says.
+    #[must_use]
+    pub fn own(&self) -> Presented {
+        self.ready().own.clone()
+    }
+
+    /// Connects to any server of the cluster.
+    #[must_use]
+    pub fn to_servers(&self) -> Security {
+        Security::Mutual(self.clone(), Arc::new(is_server))
+    }
+
+    pub(super) async fn accept(
+        &self,
+        wire: Box<dyn Wire>,
+    ) -> io::Result<(Box<dyn Wire>, Option<Presented>)> {
+        let ready = self.ready();
+        let stream = TlsAcceptor::from(ready.server.clone()).accept(wire).await?;
+        let presented = ready.examine(stream.get_ref().1);
+        Ok((Box::new(stream), presented))
+    }
+}
+
+impl std::fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Credentials({})", self.own().principal)
+    }
+}
+
+fn is_server(other: &Presented) -> Result<(), String> {
+    let Presented {
+        cluster, principal, ..
+    } = other;
+    match (other.vouched, principal) {
+        (true, Principal::Server(_)) => Ok(()),
+        (true, _) => Err(format!("{principal} answers there, and not a server")),
+        (false, _) => Err(format!(
+            "it claims to be {principal} of cluster {cluster}, but has another authority: check the address, and \
+             which login or invite you use"
+        )),
+    }
+}
+
+/// How a connection is secured.
+#[derive(Clone, Default)]
+pub enum Security {
+    /// Not at all: for open clusters.
+    #[default]
+    Plain,
+    /// Both ends show a certificate.
+    Mutual(Credentials, Expect),
+    /// Only the server shows one. The hash of its authority's key must begin with these bytes.
+    Pinned([u8; 16]),
+}
+
+impl Security {
+    /// Secures a connection that this process has opened.
+    pub(super) async fn secure(&self, wire: Box<dyn Wire>) -> io::Result<Box<dyn Wire>> {
+        let (stream, verdict) = match self {
+            Self::Plain => return Ok(wire),
+            Self::Mutual(credentials, expect) => {
+                let ready = credentials.ready();
+                let stream = handshake(ready.client.clone(), wire).await?;
+                let verdict = ready.examine(stream.get_ref().1).map(|it| expect(&it));
+                (stream, verdict)
+            }
+            Self::Pinned(pin) => {
+                let stream =
+                    handshake(client_config(None).map_err(io::Error::other)?, wire).await?;
+                let chain = chain_of(stream.get_ref().1);
+                let mut pinned = chain.clone();
+                pinned.retain(|it| key_of(it).is_some_and(|key| key.0.starts_with(pin)));
+                (
+                    stream,
+                    Presented::of(&chain, &pinned).map(|it| is_server(&it)),
+                )
+            }
+        };
+        let verdict =
+            verdict.unwrap_or_else(|| Err("its certificate is not one of Tenure".to_owned()));
+        verdict.map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, why))?;
+        Ok(Box::new(stream))
+    }
+}
+
+async fn handshake(
+    config: Arc<ClientConfig>,
+    wire: Box<dyn Wire>,
+) -> io::Result<tokio_rustls::client::TlsStream<Box<dyn Wire>>> {
+    // Identities are compared, and not names. With an address as its name, the client sends no name.
+    let name = ServerName::from(Ipv4Addr::UNSPECIFIED);
+    let connected = TlsConnector::from(config).connect(name, wire).await;
+    connected.map_err(|error| {
+        let why = format!("the TLS handshake failed (an open cluster takes no login): {error}");
+        io::Error::new(error.kind(), why)
+    })
+}
+
+fn chain_of(session: &CommonState) -> Vec<Vec<u8>> {
+    let chain = session.peer_certificates().unwrap_or_default();
+    chain.iter().map(|der| der.to_vec()).collect()
+}
+
+fn parts(file: &LoginFile) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
+    let chain = file.chain.iter().cloned().map(Into::into).collect();
+    (
+        chain,
+        PrivateKeyDer::Pkcs8(file.key.0.serialize_der().into()),
+    )
+}
+
+fn client_config(file: Option<&LoginFile>) -> Result<Arc<ClientConfig>, Error> {
+    let provider = Arc::new(provider::default_provider());
+    let builder = ClientConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(&[&TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(KeyOwnership(provider)));
+    let mut config = match file.map(parts) {
+        Some((chain, key)) => builder.with_client_auth_cert(chain, key)?,
+        None => builder.with_no_client_auth(),
+    };
+    // A resumed session would depend on clocks, and would not prove the key again.
+    config.resumption = Resumption::disabled();
+    Ok(Arc::new(config))
+}
+
+fn server_config(file: &LoginFile) -> Result<Arc<ServerConfig>, Error> {
+    let provider = Arc::new(provider::default_provider());
+    let (chain, key) = parts(file);
+    let mut config = ServerConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(&[&TLS13])?
+        .with_client_cert_verifier(Arc::new(KeyOwnership(provider)))
+        .with_single_cert(chain, key)?;
+    config.send_tls13_tickets = 0;
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(Arc::new(config))
+}
+
+/// Verifies the signature of the handshake, and leaves the certificate to [`Presented::of`].
+#[derive(Debug)]
+struct KeyOwnership(Arc<CryptoProvider>);
+
+/// The methods that both verifiers share.
+macro_rules! signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            _: &[u8],
+            _: &CertificateDer<'_>,
+            _: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            Err(Error::General("TLS 1.2 is off".to_owned()))
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls13_signature(
+                message,
+                certificate,
+                signed,
+                &self.0.signature_verification_algorithms,
+            )
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            vec![SignatureScheme::ECDSA_NISTP256_SHA256]
+        }
+    };
+}
+
+impl ServerCertVerifier for KeyOwnership {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    signatures!();
+}
+
+impl ClientCertVerifier for KeyOwnership {
+    fn verify_client_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    signatures!();
+}
+
+#[cfg(test)]
+mod tests;

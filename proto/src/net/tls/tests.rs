@@ -1,0 +1,107 @@
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use tenure_core::access::Principal;
+use tenure_core::{Revision, ServerId};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+
+use super::*;
+use crate::identity::{PrivateKey, Signer};
+use crate::net::{Connection, Visitors};
+
+fn file() -> LoginFile {
+    let [authority, key] = [(); 2].map(|()| PrivateKey::generate().unwrap());
+    let signer = Signer {
+        cluster: "x".to_owned(),
+        key: authority,
+    };
+    let own = signer.issue(
+        &Principal::Server(ServerId(1)),
+        &key.public(),
+        Revision(0),
+        &[],
+    );
+    let authorities = vec![signer.authority(None).unwrap().certificate];
+    LoginFile {
+        key,
+        chain: vec![own.unwrap()],
+        authorities,
+        servers: Vec::new(),
+    }
+}
+
+/// Every stranger can get a server's certificate from a handshake.
+#[tokio::test]
+async fn a_certificate_is_worth_nothing_without_its_key() {
+    let real = file();
+    let honest = Credentials::new(real.clone()).unwrap();
+    for (key, counts) in [(parts(&real).1, true), (parts(&file()).1, false)] {
+        let key = default_provider()
+            .key_provider
+            .load_private_key(key)
+            .unwrap();
+        let shown = Arc::new(SingleCertAndKey::from(CertifiedKey::new(
+            parts(&real).0,
+            key,
+        )));
+
+        let mut client = (*client_config(None).unwrap()).clone();
+        client.client_auth_cert_resolver = shown.clone();
+        let (here, there) = duplex(1 << 16);
+        let (accepted, _) = tokio::join!(
+            honest.accept(Box::new(here)),
+            handshake(client.into(), Box::new(there))
+        );
+        assert_eq!(accepted.is_ok(), counts);
+
+        let mut server = (*server_config(&real).unwrap()).clone();
+        server.cert_resolver = shown;
+        let ((here, there), security) = (duplex(1 << 16), honest.to_servers());
+        let (opened, _) = tokio::join!(
+            security.secure(Box::new(here)),
+            TlsAcceptor::from(Arc::new(server)).accept(there)
+        );
+        assert_eq!(opened.is_ok(), counts);
+    }
+}
+
+#[test]
+fn a_flood_pushes_out_only_its_own_connections() {
+    let (visitors, own) = (Visitors::new(4, 2), file().own().unwrap());
+    let arrive = |last| visitors.arrive(IpAddr::from([10, 0, 0, last]));
+    let known = || {
+        let visit = arrive(66);
+        visit.remote.presented.set(own.clone()).unwrap();
+        visit.remote.welcome();
+        visit
+    };
+    let mut all = vec![arrive(1), known(), known(), known()];
+    all.extend((0..5).map(|_| arrive(66)));
+    let open = all
+        .iter_mut()
+        .map(|it| it.cut.try_recv() == Err(tokio::sync::oneshot::error::TryRecvError::Empty));
+    assert_eq!(
+        open.map(u8::from).collect::<Vec<_>>(),
+        [1, 0, 1, 1, 0, 0, 1, 1, 1]
+    );
+    drop(all);
+    assert!(visitors.known().is_empty());
+}
+
+#[tokio::test]
+async fn a_stranger_can_send_only_a_few_bytes() {
+    let visitors = Visitors::new(4, 2);
+    for stays in [true, false] {
+        let ((here, mut there), visit) = (duplex(1 << 10), visitors.arrive([10, 0, 0, 1].into()));
+        if stays {
+            visit.remote.let_stay();
+        }
+        tokio::spawn(async move { there.write_all(&vec![0; 1 << 16]).await });
+        let read = Connection::admitted(Box::new(here), visit)
+            .read_to_end(&mut Vec::new())
+            .await;
+        assert_eq!(read.is_ok(), stays);
+    }
+}

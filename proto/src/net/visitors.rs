@@ -1,0 +1,228 @@
+//! The open connections of a secure port, and who is at their other end.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+
+use tenure_core::access::Fingerprint;
+use tokio::sync::oneshot;
+
+use crate::identity::Presented;
+
+/// The other end of one connection.
+#[derive(Debug)]
+pub struct Remote {
+    number: u64,
+    address: IpAddr,
+    pub(super) presented: OnceLock<Presented>,
+    /// Whether the limits of time and bytes for strangers are lifted.
+    stays: AtomicBool,
+    known: AtomicBool,
+    /// Dropping the sender closes the connection.
+    open: Mutex<Option<oneshot::Sender<()>>>,
+    visitors: Weak<Visitors>,
+}
+
+impl Remote {
+    /// Where the connection comes from.
+    #[must_use]
+    pub fn address(&self) -> IpAddr {
+        self.address
+    }
+
+    /// What its certificate claims. None without TLS, or without a certificate of Tenure.
+    #[must_use]
+    pub fn presented(&self) -> Option<&Presented> {
+        self.presented.get()
+    }
+
+    /// Closes the connection.
+    pub fn cut(&self) {
+        lock(&self.open).take();
+    }
+
+    /// Lets a stranger's connection stay, until newer strangers need its place.
+    pub fn let_stay(&self) {
+        self.stays.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn stays(&self) -> bool {
+        self.stays.load(Ordering::Relaxed)
+    }
+
+    /// Whether the connection was [welcomed](Self::welcome).
+    #[must_use]
+    pub fn is_known(&self) -> bool {
+        self.known.load(Ordering::Relaxed)
+    }
+
+    /// Notes that its key counts. From now on no stranger can push the connection out.
+    pub fn welcome(&self) {
+        if self.is_known() {
+            return;
+        }
+        let Some((visitors, presented)) = self.visitors.upgrade().zip(self.presented()) else {
+            return;
+        };
+        let mut lists = lock(&visitors.lists);
+        let Some(this) = lists.strangers.remove(network(self.address), self.number) else {
+            return;
+        };
+        self.known.store(true, Ordering::Relaxed);
+        self.let_stay();
+        if lists.known.insert(presented.key, this) > visitors.per_key {
+            lists.known.cut_oldest(presented.key);
+        }
+    }
+}
+
+/// One machine usually has a whole /64 of IPv6 addresses. So they count as one address.
+pub(super) fn network(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V4(_) => address,
+        IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64).into(),
+    }
+}
+
+/// The open connections of one secure port.
+#[derive(Debug)]
+pub struct Visitors {
+    strangers_max: usize,
+    per_key: usize,
+    lists: Mutex<Lists>,
+}
+
+#[derive(Debug)]
+struct Lists {
+    numbered: u64,
+    strangers: Groups<IpAddr>,
+    known: Groups<Fingerprint>,
+}
+
+impl Visitors {
+    /// Makes room for this many connections of all strangers together, and of each known key.
+    #[must_use]
+    pub fn new(strangers_max: usize, per_key: usize) -> Arc<Self> {
+        let lists = Mutex::new(Lists {
+            numbered: 0,
+            strangers: Groups::new(),
+            known: Groups::new(),
+        });
+        Arc::new(Self {
+            strangers_max,
+            per_key,
+            lists,
+        })
+    }
+
+    /// The connections whose key counted when it was last judged.
+    #[must_use]
+    pub fn known(&self) -> Vec<Arc<Remote>> {
+        let lists = lock(&self.lists);
+        lists
+            .known
+            .groups
+            .values()
+            .flat_map(BTreeMap::values)
+            .cloned()
+            .collect()
+    }
+
+    /// Every connection begins as a stranger's. On a full port the address with the most of them loses its oldest.
+    /// So a flood from some addresses does not keep the others out.
+    pub(super) fn arrive(self: &Arc<Self>, address: IpAddr) -> Visit {
+        let mut lists = lock(&self.lists);
+        if lists.strangers.count >= self.strangers_max {
+            let groups = lists.strangers.groups.iter();
+            let largest = groups
+                .max_by_key(|(_, all)| (all.len(), std::cmp::Reverse(all.keys().next().copied())));
+            if let Some(largest) = largest.map(|(address, _)| *address) {
+                lists.strangers.cut_oldest(largest);
+            }
+        }
+        lists.numbered += 1;
+        let (open, cut) = oneshot::channel();
+        let remote = Arc::new(Remote {
+            number: lists.numbered,
+            address,
+            presented: OnceLock::new(),
+            stays: AtomicBool::new(false),
+            known: AtomicBool::new(false),
+            open: Mutex::new(Some(open)),
+            visitors: Arc::downgrade(self),
+        });
+        lists.strangers.insert(network(address), remote.clone());
+        Visit { remote, cut }
+    }
+}
+
+/// A connection's entry among the visitors. Dropping it removes the entry.
+pub(super) struct Visit {
+    pub(super) remote: Arc<Remote>,
+    /// Ends when the connection is to be closed.
+    pub(super) cut: oneshot::Receiver<()>,
+}
+
+impl Drop for Visit {
+    fn drop(&mut self) {
+        let remote = &self.remote;
+        if let Some(visitors) = remote.visitors.upgrade() {
+            let mut lists = lock(&visitors.lists);
+            lists
+                .strangers
+                .remove(network(remote.address), remote.number);
+            if let Some(presented) = remote.presented() {
+                lists.known.remove(presented.key, remote.number);
+            }
+        }
+    }
+}
+
+/// Connections in groups, each in the order of arrival.
+#[derive(Debug)]
+struct Groups<K> {
+    groups: BTreeMap<K, BTreeMap<u64, Arc<Remote>>>,
+    count: usize,
+}
+
+impl<K: Ord + Copy> Groups<K> {
+    fn new() -> Self {
+        Self {
+            groups: BTreeMap::new(),
+            count: 0,
+        }
+    }
+
+    /// Returns the size of the group.
+    fn insert(&mut self, key: K, remote: Arc<Remote>) -> usize {
+        self.count += 1;
+        let group = self.groups.entry(key).or_default();
+        group.insert(remote.number, remote);
+        group.len()
+    }
+
+    fn remove(&mut self, key: K, number: u64) -> Option<Arc<Remote>> {
+        let group = self.groups.get_mut(&key)?;
+        let remote = group.remove(&number)?;
+        self.count -= 1;
+        if group.is_empty() {
+            self.groups.remove(&key);
+        }
+        Some(remote)
+    }
+
+    fn cut_oldest(&mut self, key: K) {
+        let oldest = self
+            .groups
+            .get(&key)
+            .and_then(|all| all.keys().next().copied());
+        if let Some(remote) = oldest.and_then(|number| self.remove(key, number)) {
+            remote.cut();
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,74 @@
+//! Files that hold a secret.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
+use std::path::{Path, PathBuf};
+
+/// Only this many bytes of a file are read.
+const BYTES_MAX: u64 = 1 << 20;
+
+/// Reads a file that other users cannot read or write. The group may read a file of root, as containers need it.
+///
+/// # Errors
+/// The system's error, or `PermissionDenied` with the `chmod` that helps. Each names the file.
+pub fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let read = || {
+        let file = File::open(path)?;
+        let found = file.metadata()?;
+        let forbidden = if found.uid() == 0 { 0o037 } else { 0o077 };
+        if found.mode() & forbidden != 0 {
+            let why = format!(
+                "other users have access to this secret: run `chmod 600 {}`",
+                path.display()
+            );
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+        }
+        let mut bytes = Vec::new();
+        file.take(BYTES_MAX).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    };
+    read().map_err(|error| named(path, &error))
+}
+
+/// Replaces a file by one that only its owner can read. After a crash, the old or the new file is there.
+///
+/// # Errors
+/// The system's error, with the file's name. A retry is safe.
+pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let write = || {
+        let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
+        let folder = folder.unwrap_or(Path::new("."));
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(folder)?;
+        let new = beside(path, "new");
+        // A file or link that somebody has put there must not get the secret.
+        let _missing = fs::remove_file(&new);
+        let mut file = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&new)?;
+        // Root may renew the file of another user, who must still be able to read it.
+        if let Ok(old) = fs::metadata(path) {
+            fchown(&file, Some(old.uid()), None)?;
+        }
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        fs::rename(&new, path)?;
+        File::open(folder)?.sync_all()
+    };
+    write().map_err(|error| named(path, &error))
+}
+
+/// The path with one more extension.
+#[must_use]
+pub fn beside(path: &Path, extension: &str) -> PathBuf {
+    path.with_added_extension(extension)
+}
+
+pub(crate) fn named(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}

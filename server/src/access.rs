@@ -1,0 +1,196 @@
+//! What a server of a secure cluster has besides: its keys, its visitors, and its record of refusals.
+//!
+//! `api/gate.rs` judges requests with these parts, and `api/access/upkeep.rs` keeps them current.
+
+mod audit;
+mod keyring;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use tenure_core::access::{Concern, Denied, Fingerprint, Principal};
+use tenure_core::{Finding, Millis, ServerId, State, Subject};
+use tenure_proto::identity::Presented;
+use tenure_proto::net::{Admission, Door, Remote, Security, Visitors};
+use tenure_storage::StateReader;
+
+use crate::config::Surface;
+use crate::{clock, lock};
+use audit::Audit;
+pub use keyring::new_authority;
+pub(crate) use keyring::{Keyring, trust};
+
+/// Connections of one key to the API. Beyond that the oldest is closed.
+const API_PER_KEY: usize = 4_096;
+/// Connections of one server to the port for servers.
+const RAFT_PER_KEY: usize = 32;
+/// Wall clocks of servers may differ by this much without a warning.
+const CLOCKS_APART_MAX: Millis = Millis(5_000);
+
+/// The secure side of one server.
+pub(crate) struct Access {
+    pub(crate) keyring: Keyring,
+    pub(crate) audit: Audit,
+    pub(crate) strangers_may_see: Vec<Surface>,
+    /// The connections to the API.
+    pub(crate) api: Arc<Visitors>,
+    /// The connections to the port for servers.
+    pub(crate) raft: Arc<Visitors>,
+    /// The keys that this server has found at the addresses of other servers.
+    pub(crate) seen: Mutex<BTreeMap<ServerId, Fingerprint>>,
+    /// How far the wall clocks of other servers are from this one's.
+    pub(crate) clocks: Mutex<BTreeMap<ServerId, Millis>>,
+    /// Whether a quorum has lately confirmed that this server's state is complete.
+    pub(crate) is_current: AtomicBool,
+    reader: StateReader,
+}
+
+impl Access {
+    /// `strangers` is how many connections of strangers each port keeps.
+    pub(crate) fn new(
+        keyring: Keyring,
+        reader: StateReader,
+        strangers_may_see: Vec<Surface>,
+        strangers: usize,
+    ) -> Arc<Access> {
+        Arc::new(Access {
+            keyring,
+            audit: Audit::default(),
+            strangers_may_see,
+            api: Visitors::new(strangers, API_PER_KEY),
+            raft: Visitors::new(strangers.min(128), RAFT_PER_KEY),
+            seen: Mutex::default(),
+            clocks: Mutex::default(),
+            is_current: AtomicBool::new(false),
+            reader,
+        })
+    }
+
+    /// Checks a key against this server's state.
+    pub(crate) fn identify(&self, who: &Presented) -> Result<(), Denied> {
+        self.reader.read(|state| {
+            state
+                .identify(&who.principal, &who.key, clock::wall())
+                .map(drop)
+        })
+    }
+
+    /// The API serves strangers too: they may join, and they learn why they are refused.
+    pub(crate) fn api_door(self: &Arc<Self>) -> Door {
+        self.door(&self.api, |access, remote| {
+            match remote.presented().map(|who| access.identify(who)) {
+                Some(Ok(())) => Admission::Known,
+                Some(Err(_)) | None => Admission::Stranger,
+            }
+        })
+    }
+
+    /// The port for servers reads no request of anybody else.
+    pub(crate) fn raft_door(self: &Arc<Self>) -> Door {
+        self.door(&self.raft, |access, remote| {
+            let why = match remote.presented().map(|who| (who, &who.principal)) {
+                Some((who, Principal::Server(id))) => match access.is_server(*id, who) {
+                    Ok(()) => return Admission::Known,
+                    // A server that has lost its disk must learn that from `Hello`.
+                    Err(_) if who.vouched => return Admission::Stranger,
+                    Err(why) => why,
+                },
+                Some(_) => Denied::NotOwn,
+                None => Denied::Stranger,
+            };
+            access.audit.refused(
+                remote.address(),
+                &Subject::Caller,
+                "the port for servers",
+                &why,
+            );
+            Admission::Refused
+        })
+    }
+
+    fn door(
+        self: &Arc<Self>,
+        visitors: &Arc<Visitors>,
+        admit: fn(&Access, &Remote) -> Admission,
+    ) -> Door {
+        let access = self.clone();
+        Door {
+            credentials: self.keyring.credentials.clone(),
+            visitors: visitors.clone(),
+            admit: Box::new(move |remote| admit(&access, remote)),
+        }
+    }
+
+    /// Checks that a certificate is that of server `id`.
+    ///
+    /// The key in the state decides. The authority's word is enough only while the state cannot have the key: the
+    /// server is new, or this one is behind. Otherwise a follower could never learn of a new leader.
+    pub(crate) fn is_server(&self, id: ServerId, who: &Presented) -> Result<(), Denied> {
+        if who.principal != Principal::Server(id) {
+            return Err(Denied::NotOwn);
+        }
+        self.reader.read(|state| {
+            let knows_all =
+                self.is_current.load(Ordering::Relaxed) && !state.access().authorities.is_empty();
+            match state.access().identities.get(&who.principal) {
+                Some(known) if known.has_key(&who.key) => Ok(()),
+                _ if !who.vouched => Err(Denied::Foreign),
+                Some(_) => Err(Denied::UnknownKey),
+                None if knows_all && !state.servers().contains_key(&id) => {
+                    Err(Denied::UnknownIdentity)
+                }
+                None => Ok(()),
+            }
+        })
+    }
+
+    /// Connects to server `id` and to no other.
+    pub(crate) fn to_server(self: &Arc<Self>, id: ServerId) -> Security {
+        let access = self.clone();
+        let expect = move |who: &Presented| {
+            let refused = |why| {
+                format!(
+                    "{} answers, and does not count as server {id}: {why}",
+                    who.principal
+                )
+            };
+            access.is_server(id, who).map_err(refused)?;
+            lock(&access.seen).insert(id, who.key);
+            Ok(())
+        };
+        Security::Mutual(self.keyring.credentials.clone(), Arc::new(expect))
+    }
+
+    /// The addresses from which each identity is connected to the API.
+    pub(crate) fn places(&self) -> BTreeMap<Principal, BTreeSet<String>> {
+        let mut places: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for remote in self.api.known() {
+            if let Some(who) = remote.presented() {
+                places
+                    .entry(who.principal.clone())
+                    .or_default()
+                    .insert(remote.address().to_string());
+            }
+        }
+        places
+    }
+
+    /// The findings in the state, and those that only this server can make.
+    pub(crate) fn findings(&self, state: &State) -> Vec<Finding> {
+        let mut found = state.access_findings(clock::wall());
+        found.extend(self.audit.findings(self.keyring.id));
+        for (who, places) in self.places() {
+            if matches!(who, Principal::Node(_)) && places.len() > 1 {
+                found.push(
+                    Concern::SeveralPlaces(places.into_iter().take(4).collect())
+                        .about(state.subject(&who)),
+                );
+            }
+        }
+        let clocks = lock(&self.clocks);
+        let apart = clocks.iter().filter(|(_, by)| **by > CLOCKS_APART_MAX);
+        found.extend(apart.map(|(id, by)| Concern::ClockApart(*by).about(Subject::Server(*id))));
+        found
+    }
+}

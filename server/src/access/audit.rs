@@ -1,0 +1,82 @@
+//! Logs and counts refusals. They stay on this server, because strangers must not write to the replicated log.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tenure_core::access::{Concern, Denied};
+use tenure_core::{Finding, ServerId, Subject};
+use tokio::time::Instant;
+
+use crate::lock;
+
+/// A caller's refusals are counted for this long.
+const COUNTED_FOR: Duration = Duration::from_secs(600);
+/// The log gets one line for each caller in this time.
+const LOGGED_EVERY: Duration = Duration::from_secs(60);
+/// More refusals than this are a finding.
+const USUAL_MAX: u64 = 20;
+/// Most strangers that are told apart. As many places again are kept for callers with a name.
+const CALLERS_MAX: usize = 256;
+
+/// The recent refusals of one server, by address and name.
+#[derive(Default)]
+pub(crate) struct Audit(Mutex<BTreeMap<(IpAddr, Subject), Tally>>);
+
+struct Tally {
+    since: Instant,
+    logged: Option<Instant>,
+    count: u64,
+    used_replaced_key: bool,
+}
+
+impl Audit {
+    /// Notes a refusal. `who` is [`Subject::Caller`] unless the name is proven.
+    pub(crate) fn refused(&self, from: IpAddr, who: &Subject, what: &str, why: &Denied) {
+        let now = Instant::now();
+        let mut recent = lock(&self.0);
+        recent.retain(|_, it| now < it.since + COUNTED_FOR);
+        let room = if *who == Subject::Caller {
+            CALLERS_MAX
+        } else {
+            2 * CALLERS_MAX
+        };
+        let key = (from, who.clone());
+        if recent.len() >= room && !recent.contains_key(&key) {
+            return;
+        }
+        let tally = recent.entry(key).or_insert(Tally {
+            since: now,
+            logged: None,
+            count: 0,
+            used_replaced_key: false,
+        });
+        tally.count += 1;
+        tally.used_replaced_key |= *why == Denied::UnknownKey;
+        if tally.logged.is_none_or(|at| now >= at + LOGGED_EVERY) {
+            tally.logged = Some(now);
+            let count = tally.count;
+            drop(recent);
+            tracing::warn!(target: "audit", %from, what, count, "{who} is refused: {why}");
+        }
+    }
+
+    pub(super) fn findings(&self, own: ServerId) -> Vec<Finding> {
+        let mut recent = lock(&self.0);
+        recent.retain(|_, it| it.since.elapsed() < COUNTED_FOR);
+        let mut found = Vec::new();
+        for ((from, who), _) in recent.iter().filter(|(_, it)| it.used_replaced_key) {
+            let from = from.to_string();
+            found.push(Concern::ReplacedKeyUsed { from }.about(who.clone()));
+        }
+        let count = recent.values().map(|it| it.count).sum();
+        if let Some(((from, who), _)) = recent.iter().max_by_key(|(_, it)| it.count)
+            && count > USUAL_MAX
+        {
+            let from = format!("{who} at {from}");
+            found.push(Concern::Refusals { count, from }.about(Subject::Server(own)));
+        }
+        found
+    }
+}

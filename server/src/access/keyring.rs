@@ -1,0 +1,161 @@
+//! A server's secrets, in `access` in its data folder: its own login, and the keys of the authorities.
+//!
+//! They never enter log, image or snapshot. Functions that change them wait for the disk.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+
+use tenure_core::access::{Authority, Fingerprint, Principal};
+use tenure_core::{Endpoint, Revision, ServerId, ServerStatus, State};
+use tenure_proto::identity::{LoginFile, PrivateKey, Signer};
+use tenure_proto::net::Credentials;
+use tenure_proto::{secret, v1};
+
+use crate::config::Config;
+use crate::lock;
+
+/// Writes the key of a new authority to a file that does not exist yet.
+///
+/// # Errors
+/// The file exists, or cannot be written.
+pub fn new_authority(path: &Path) -> io::Result<()> {
+    if path.exists() {
+        let why = format!("{} exists already", path.display());
+        return Err(io::Error::new(io::ErrorKind::AlreadyExists, why));
+    }
+    secret::write(path, PrivateKey::generate()?.pem().as_bytes())
+}
+
+/// The authorities that count, and the servers.
+pub(crate) fn trust(state: &State) -> v1::Trust {
+    let trusted = state.access().authorities.iter().filter(|it| it.trusted);
+    let admitted = state
+        .servers()
+        .values()
+        .filter(|it| it.status == ServerStatus::Admitted);
+    v1::Trust {
+        authorities: trusted.map(|it| it.certificate.clone().into()).collect(),
+        servers: admitted.map(|it| it.api.to_string()).collect(),
+    }
+}
+
+pub(crate) struct Keyring {
+    pub(crate) id: ServerId,
+    pub(crate) credentials: Credentials,
+    cluster: String,
+    /// The names in the server's certificate.
+    hosts: Vec<String>,
+    login_file: PathBuf,
+    keys_file: PathBuf,
+    /// The keys of authorities that are on disk.
+    keys: Mutex<Vec<PrivateKey>>,
+    /// Locked during a write. `keys` is not, so that a slow disk delays no request.
+    writing: Mutex<()>,
+}
+
+impl Keyring {
+    /// Reads the secrets. A server that has only the authority's key makes its own login. `api` is its address.
+    pub(crate) fn open(config: &Config, api: &str) -> io::Result<Keyring> {
+        let (login_file, keys_file) = (config.login_file(), config.authority_keys_file());
+        let is_new = !login_file.exists();
+        let given = config.access.authority_file.as_ref().filter(|_| is_new);
+        let source = given.or(keys_file.exists().then_some(&keys_file));
+        let keys = source
+            .map(|it| read_keys(it))
+            .transpose()?
+            .unwrap_or_default();
+        let host = api
+            .rsplit_once(':')
+            .map_or(api, |(host, _)| host)
+            .trim_matches(['[', ']']);
+        let hosts = vec![format!("{}.tenure", config.cluster), host.to_owned()];
+        let (cluster, own) = (config.cluster.clone(), Principal::Server(config.server));
+        if let Some(key) = keys.last().filter(|_| is_new) {
+            secret::write(&keys_file, key.pem().as_bytes())?;
+            let signer = Signer {
+                cluster: cluster.clone(),
+                key: key.clone(),
+            };
+            let (authority, key) = (signer.authority(None)?, PrivateKey::generate()?);
+            let certificate = signer.issue(&own, &key.public(), Revision(0), &hosts)?;
+            let file = LoginFile {
+                key,
+                chain: vec![certificate, authority.endorsement],
+                authorities: vec![authority.certificate],
+                servers: Endpoint::new(api).into_iter().collect(),
+            };
+            file.write(&login_file)?;
+        }
+        let credentials = Credentials::new(LoginFile::read(&login_file)?)?;
+        let found = credentials.own();
+        if (&found.cluster, &found.principal) != (&cluster, &own) {
+            return Err(io::Error::other(format!(
+                "{} belongs to {} of cluster {}, and the configuration says {own} of {cluster}",
+                login_file.display(),
+                found.principal,
+                found.cluster
+            )));
+        }
+        Ok(Keyring {
+            id: config.server,
+            credentials,
+            cluster,
+            hosts,
+            login_file,
+            keys_file,
+            keys: Mutex::new(keys),
+            writing: Mutex::new(()),
+        })
+    }
+
+    /// The authorities whose keys this server has, oldest first.
+    pub(crate) fn signers(&self) -> Vec<Signer> {
+        let signer = |key: &PrivateKey| Signer {
+            cluster: self.cluster.clone(),
+            key: key.clone(),
+        };
+        lock(&self.keys).iter().map(signer).collect()
+    }
+
+    pub(crate) fn holds(&self, authority: Fingerprint) -> Option<Signer> {
+        self.signers()
+            .into_iter()
+            .find(|it| it.fingerprint() == authority)
+    }
+
+    /// The newest trusted authority whose key this server has.
+    pub(crate) fn signer(&self, authorities: &[Authority]) -> Option<Signer> {
+        let mut trusted = authorities.iter().rev().filter(|it| it.trusted);
+        trusted.find_map(|it| self.holds(it.key))
+    }
+
+    /// Adds the key of an authority. It is on disk when this returns.
+    pub(crate) fn add(&self, key: PrivateKey) -> io::Result<()> {
+        let _writing = lock(&self.writing);
+        let mut keys = lock(&self.keys).clone();
+        keys.push(key);
+        let text: String = keys.iter().map(PrivateKey::pem).collect();
+        secret::write(&self.keys_file, text.as_bytes())?;
+        *lock(&self.keys) = keys;
+        Ok(())
+    }
+
+    /// Makes the server's own login fit these authorities. New connections use it even if the disk fails.
+    pub(crate) fn follow(&self, authorities: &[Authority], trust: v1::Trust) -> io::Result<()> {
+        let mut file = self.credentials.file().trusting(trust);
+        if let Some(signer) = self.signer(authorities) {
+            let own = Principal::Server(self.id);
+            file.chain = vec![signer.issue(&own, &file.key.public(), Revision(0), &self.hosts)?];
+            file.chain
+                .extend(authorities.iter().rev().map(|it| it.endorsement.clone()));
+        }
+        self.credentials.replace(file.clone())?;
+        file.write(&self.login_file)
+    }
+}
+
+fn read_keys(path: &Path) -> io::Result<Vec<PrivateKey>> {
+    let keys = PrivateKey::all_in(&secret::read(path)?);
+    keys.map_err(|why| io::Error::other(format!("{}: {why}", path.display())))
+}

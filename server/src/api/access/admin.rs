@@ -1,0 +1,183 @@
+//! Turns the requests of admins into commands.
+
+use std::collections::BTreeSet;
+
+use tenure_core::access::{
+    AccessCommand, Fingerprint, INVITE_LASTS_MAX, Identity, Invite, Principal, Rights, Role,
+};
+use tenure_core::{Endpoint, LoginName, Millis, NodeRef, ServiceName, State, Timestamp};
+use tenure_proto::identity::{InviteLine, PrivateKey, Signer, fingerprint};
+use tenure_proto::v1;
+use tenure_storage::work;
+use tonic::Status;
+
+use super::{Service, failed};
+use crate::api::{parse, refusal};
+use crate::caller::Author;
+use crate::clock;
+use crate::consensus::MembershipError;
+
+/// Addresses in the line of an invite. One server that answers is enough.
+const ADDRESSES: usize = 3;
+
+impl Service {
+    pub(super) async fn new_invite(
+        &self,
+        author: &Author,
+        request: v1::InviteRequest,
+    ) -> Result<String, Status> {
+        let (role, services) = (role(&request.role)?, services(&request.services)?);
+        let name = parse::optional(&request.name, |it| {
+            LoginName::new(it).map_err(refusal::invalid)
+        })?;
+        if !(1..=INVITE_LASTS_MAX.0).contains(&request.valid_ms) {
+            return Err(refusal::invalid(
+                "valid_ms: an invite lasts from 1 ms to a week",
+            ));
+        }
+        let authority = self.signer().await?.fingerprint();
+        let mut group = self.consensus.group().servers;
+        group.sort_by_key(|it| (!it.leader, !it.voter));
+        let servers = group
+            .iter()
+            .filter_map(|it| Endpoint::new(&it.peer.api).ok());
+        let line = InviteLine::new(
+            role,
+            name.is_some(),
+            authority,
+            servers.take(ADDRESSES).collect(),
+        )
+        .map_err(failed)?;
+        let invite = Invite {
+            id: fingerprint(&line.secret),
+            name,
+            rights: Rights { role, services },
+            lasts: (request.lasts_ms > 0).then_some(Millis(request.lasts_ms)),
+            uses: request.uses,
+            until: Timestamp(clock::wall().0.saturating_add(request.valid_ms)),
+            by: author
+                .by
+                .clone()
+                .ok_or_else(|| failed("the invite has no author"))?,
+        };
+        self.commit(author, AccessCommand::Invite(invite)).await?;
+        Ok(line.text())
+    }
+
+    fn newest(&self) -> Option<Fingerprint> {
+        self.consensus
+            .reader()
+            .read(|state| Some(state.access().authorities.last()?.key))
+    }
+
+    /// Makes a new authority. Its key is on this server's disk before the log names it.
+    pub(super) async fn next_authority(&self) -> Result<AccessCommand, Status> {
+        let before = self.signer().await?;
+        let key = PrivateKey::generate().map_err(failed)?;
+        let next = Signer {
+            key: key.clone(),
+            ..before.clone()
+        };
+        let authority = next.authority(Some(&before)).map_err(failed)?;
+        let (access, succeeds) = (self.access()?.clone(), self.newest());
+        work::blocking(move || access.keyring.add(key))
+            .await
+            .map_err(failed)?
+            .map_err(failed)?;
+        Ok(AccessCommand::AddAuthority {
+            succeeds,
+            authority,
+        })
+    }
+
+    /// Every server must have the new key first. Otherwise the loss of one disk could lock everybody out.
+    pub(super) async fn retirement(&self, force: bool) -> Result<AccessCommand, Status> {
+        let access = self.lead().await?;
+        let keep = self
+            .newest()
+            .ok_or_else(|| refusal::no_quorum("the cluster has no authority yet"))?;
+        for peer in self.consensus.group().servers.into_iter().map(|it| it.peer) {
+            let has_it = if peer.id == self.consensus.id() {
+                access.keyring.holds(keep).is_some()
+            } else {
+                let answer = self.consensus.links().keys(&peer, None).await;
+                answer.is_ok_and(|it| it.held.iter().any(|held| held[..] == keep.0))
+            };
+            if !has_it {
+                return Err(refusal::membership(MembershipError::Invalid(format!(
+                    "server {} does not have the new authority's key yet: start it, or remove it",
+                    peer.id
+                ))));
+            }
+        }
+        Ok(AccessCommand::RetireAuthorities { keep, force })
+    }
+}
+
+pub(super) fn revocation(
+    state: &State,
+    request: &v1::RevokeRequest,
+) -> Result<AccessCommand, Status> {
+    if let Some(id) = request.target.strip_prefix("invite/") {
+        let found = state
+            .access()
+            .invites
+            .keys()
+            .find(|it| it.to_string() == id);
+        return found
+            .copied()
+            .map(AccessCommand::Withdraw)
+            .ok_or_else(missing);
+    }
+    let of = find(state, &request.target)
+        .ok_or_else(missing)?
+        .principal
+        .clone();
+    Ok(AccessCommand::Revoke {
+        of,
+        now: request.now,
+    })
+}
+
+pub(super) fn new_rights(
+    state: &State,
+    request: &v1::SetRightsRequest,
+) -> Result<AccessCommand, Status> {
+    let identity = find(state, &request.target).ok_or_else(missing)?;
+    let rights = Rights {
+        role: parse::optional(&request.role, role)?.unwrap_or(identity.rights.role),
+        services: &(&identity.rights.services | &services(&request.allow)?)
+            - &services(&request.deny)?,
+    };
+    Ok(AccessCommand::SetRights {
+        of: identity.principal.clone(),
+        expected: identity.modified,
+        rights,
+    })
+}
+
+fn find<'a>(state: &'a State, target: &str) -> Option<&'a Identity> {
+    let principal = match target.split_once('/')? {
+        ("node", name) => Principal::Node(state.find_node(&NodeRef::Name(name.parse().ok()?))?.id),
+        ("login", name) => Principal::Login(name.parse().ok()?),
+        (_, _) => return None,
+    };
+    state.access().identities.get(&principal).map(AsRef::as_ref)
+}
+
+fn missing() -> Status {
+    refusal::not_found("there is no such node, login or invite: `tenure access who` lists them")
+}
+
+fn role(text: &str) -> Result<Role, Status> {
+    Role::parse(text).ok_or_else(|| {
+        refusal::invalid(format!(
+            "role: must be one of {}",
+            tenure_core::wording::join(&Role::ALL, ", ")
+        ))
+    })
+}
+
+fn services(names: &[String]) -> Result<BTreeSet<ServiceName>, Status> {
+    names.iter().map(|it| parse::service(it)).collect()
+}

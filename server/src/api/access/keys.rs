@@ -1,0 +1,162 @@
+//! Accepts keys and signs their certificates. The leader signs only after the state has the key.
+
+use tenure_core::access::{AccessCommand, Denied, Fingerprint, KeyEntry, Principal, Role};
+use tenure_core::{Endpoint, NodeName, Note, Revision, State, Subject};
+use tenure_proto::identity::{Presented, PublicKey, Signer, fingerprint};
+use tenure_proto::v1;
+use tonic::Status;
+
+use super::{Service, failed, who};
+use crate::access::trust;
+use crate::api::{parse, refusal};
+use crate::caller::{Author, Caller};
+use crate::clock;
+
+impl Service {
+    pub(super) async fn redeem(
+        &self,
+        caller: Caller,
+        request: v1::EnrolRequest,
+    ) -> Result<v1::Issued, Status> {
+        let public = public_key(&request.public_key)?;
+        let name = parse::optional(&request.node, |it| {
+            NodeName::new(it).map_err(refusal::invalid)
+        })?;
+        let address =
+            |text| parse::optional(text, |it| Endpoint::new(it).map_err(refusal::invalid));
+        let addresses = address(&request.raft)?.zip(address(&request.api)?);
+        let signer = self.signer().await?;
+        let (invite, key, from) = (
+            fingerprint(&request.secret),
+            entry(&public, &signer),
+            caller.address(),
+        );
+        let refuse = |why| refusal::denied(&self.consensus, from, Subject::Invite, "to join", why);
+        let reader = self.consensus.reader();
+        // A stranger without a valid invite must not cause an entry in the log.
+        let inviter = reader
+            .read(|state| inviter(state, &invite, &key))
+            .map_err(refuse)?;
+        let actor = Note::truncated(&format!("invite {invite} of {inviter}, from {from}"));
+        let what = AccessCommand::Redeem {
+            invite,
+            key,
+            name,
+            addresses,
+        };
+        let since = self
+            .commit(
+                &Author {
+                    by: None,
+                    actor,
+                    from,
+                },
+                what,
+            )
+            .await?;
+        let identity = reader.read(|state| state.access().redeemed(&invite, &key.key).cloned());
+        let identity = identity.ok_or_else(|| refuse(Denied::InviteUsed))?;
+        self.issue(&signer, &identity.principal, &public, since)
+    }
+
+    /// The caller of a method about its own key.
+    pub(super) fn owner(&self, caller: &Caller) -> Result<Presented, Status> {
+        self.access()?;
+        caller
+            .presented()
+            .cloned()
+            .ok_or_else(|| failed("the gate has let a stranger through"))
+    }
+
+    /// The read is linearizable. An old state would make the caller trust a retired authority again.
+    pub(super) async fn standing_of(&self, caller: Caller) -> Result<v1::StandingResponse, Status> {
+        let (who, keyring) = (self.owner(&caller)?, &self.access()?.keyring);
+        let look = |state: &State| {
+            let identity = state.access().identities.get(&who.principal)?;
+            let newest = state.access().authorities.last()?.key;
+            let is_rotated = identity.key.authority != newest && keyring.holds(newest).is_some();
+            let is_due = is_rotated || identity.key.is_due(clock::wall());
+            Some(v1::StandingResponse {
+                trust: Some(trust(state)),
+                modified: identity.modified.0,
+                due: is_due && identity.rights.role != Role::Server,
+                next_key: identity
+                    .next
+                    .map(|it| it.key.0.to_vec().into())
+                    .unwrap_or_default(),
+            })
+        };
+        // The leader's clock has dated the key, so only that clock can tell its age.
+        refusal::unless_leading(&self.consensus)?;
+        let (_, standing) = self.reads.read(None, look).await?;
+        standing.ok_or_else(|| refusal::not_found(&who.principal))
+    }
+
+    pub(super) async fn add_key(
+        &self,
+        caller: Caller,
+        request: v1::RenewRequest,
+    ) -> Result<v1::Issued, Status> {
+        let of = self.owner(&caller)?.principal;
+        let public = public_key(&request.public_key)?;
+        let signer = self.signer().await?;
+        // A thief could begin this request early, and end it after its key was replaced.
+        refusal::unless_allowed(&self.consensus, &caller, tenure_core::Ask::Read, "to renew")?;
+        let what = AccessCommand::Renew {
+            of: of.clone(),
+            expected: Revision(request.expected),
+            key: entry(&public, &signer),
+        };
+        let since = self.commit(&caller.author(Note::default()), what).await?;
+        self.issue(&signer, &of, &public, since)
+    }
+
+    fn issue(
+        &self,
+        signer: &Signer,
+        to: &Principal,
+        key: &PublicKey,
+        since: Revision,
+    ) -> Result<v1::Issued, Status> {
+        let own = signer.issue(to, key, since, &[]).map_err(failed)?;
+        Ok(self.consensus.reader().read(|state| {
+            let endorsements = state
+                .access()
+                .authorities
+                .iter()
+                .rev()
+                .map(|it| it.endorsement.clone());
+            v1::Issued {
+                chain: [own]
+                    .into_iter()
+                    .chain(endorsements)
+                    .map(Into::into)
+                    .collect(),
+                trust: Some(trust(state)),
+                name: who::named(state, to).1,
+            }
+        }))
+    }
+}
+
+/// The author of an invite that this key may use.
+fn inviter(state: &State, id: &Fingerprint, key: &KeyEntry) -> Result<Subject, Denied> {
+    let invite = state.invite(id, key.since)?;
+    if invite.uses == 0 && state.access().redeemed(id, &key.key).is_none() {
+        return Err(Denied::InviteUsed);
+    }
+    Ok(state.subject(&invite.by))
+}
+
+fn public_key(point: &[u8]) -> Result<PublicKey, Status> {
+    PublicKey::new(point)
+        .ok_or_else(|| refusal::invalid("public_key: is not a point on P-256 of 65 bytes"))
+}
+
+fn entry(key: &PublicKey, signer: &Signer) -> KeyEntry {
+    KeyEntry {
+        key: key.fingerprint(),
+        authority: signer.fingerprint(),
+        since: clock::wall(),
+    }
+}

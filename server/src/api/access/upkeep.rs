@@ -1,0 +1,292 @@
+//! The background work of a secure server. Each task compares what should be with what is, again and again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tenure_core::access::{AccessCommand, Denied, Fingerprint, KeyEntry, Principal};
+use tenure_core::{Command, Millis, ServerStatus, State};
+use tenure_proto::identity::PrivateKey;
+use tenure_storage::work;
+use tokio::time::{Instant, sleep};
+
+use crate::access::{Access, trust};
+use crate::api::read::Reads;
+use crate::consensus::{Consensus, Peer};
+use crate::{clock, lock};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// The pause between two rounds of a task.
+const ROUND: Duration = Duration::from_millis(200);
+/// A revoked identity keeps its streams for this long at most. Its requests are refused at once.
+const CUT_WITHIN: Duration = Duration::from_millis(50);
+/// How often the servers compare their wall clocks.
+const CLOCKS_EVERY: Duration = Duration::from_secs(30);
+
+#[derive(Clone)]
+struct Upkeep {
+    consensus: Consensus,
+    access: Arc<Access>,
+    reads: Reads,
+}
+
+/// Starts the tasks. They end when the server stops.
+pub(in crate::api) fn start(consensus: Consensus, reads: Reads) {
+    let Some(access) = consensus.access().cloned() else {
+        return;
+    };
+    let this = Upkeep {
+        consensus,
+        access,
+        reads,
+    };
+    tokio::spawn(async move {
+        tokio::select! {
+            () = this.consensus.closed() => {}
+            () = this.cut_connections() => {}
+            () = this.follow_authorities() => {}
+            () = this.record_servers() => {}
+            () = this.add_servers() => {}
+            () = this.compare_clocks() => {}
+        }
+    });
+}
+
+impl Upkeep {
+    fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        self.consensus.reader().read(read)
+    }
+
+    fn is_current(&self) -> bool {
+        self.reads.age() < SECOND
+    }
+
+    fn others(&self) -> Vec<Peer> {
+        let all = self.consensus.group().servers.into_iter().map(|it| it.peer);
+        all.filter(|it| it.id != self.consensus.id()).collect()
+    }
+
+    /// Closes the connections whose key no longer counts: after each entry in the history, and every second.
+    async fn cut_connections(&self) {
+        let (mut seen, mut at) = (None, Instant::now());
+        loop {
+            sleep(CUT_WITHIN).await;
+            self.access
+                .is_current
+                .store(self.is_current(), Ordering::Relaxed);
+            let latest = self.read(|state| state.history().keys().next_back().copied());
+            if latest != seen || at.elapsed() >= SECOND {
+                (seen, at) = (latest, Instant::now());
+                self.cut();
+            }
+        }
+    }
+
+    fn cut(&self) {
+        for remote in self.access.api.known() {
+            match remote.presented().map(|who| self.access.identify(who)) {
+                Some(Ok(())) => {}
+                Some(Err(Denied::UnknownKey)) => {
+                    // An agent has renewed its key. The servers take turns, so that it always has a session.
+                    let before = self
+                        .others()
+                        .iter()
+                        .filter(|it| it.id < self.consensus.id())
+                        .count();
+                    tokio::spawn(async move {
+                        sleep(ROUND * u32::try_from(before).unwrap_or(0)).await;
+                        remote.cut();
+                    });
+                }
+                Some(Err(_)) | None => remote.cut(),
+            }
+        }
+        let peers = &self.consensus.links().peers;
+        for remote in self.access.raft.known() {
+            if let Some(who) = remote.presented()
+                && let Principal::Server(id) = who.principal
+                && peers.check_certificate(id.0, Some(who)).is_err()
+            {
+                remote.cut();
+            }
+        }
+    }
+
+    /// Fetches the newest authority's key, and makes this server's certificate and trust fit the state.
+    async fn follow_authorities(&self) {
+        let mut followed = None;
+        loop {
+            sleep(ROUND).await;
+            // A server that replays its log would trust retired authorities again.
+            if !self.is_current() {
+                continue;
+            }
+            let (all, trust) =
+                self.read(|state| (state.access().authorities.clone(), trust(state)));
+            let Some(newest) = all.last().map(|it| it.key) else {
+                continue;
+            };
+            // If the newest key was lost with its leader, an older one must endorse the next.
+            for wanted in all.iter().rev().filter(|it| it.trusted) {
+                if self.access.keyring.holds(wanted.key).is_some() || self.fetch(wanted.key).await {
+                    break;
+                }
+            }
+            let signer = self.access.keyring.signer(&all).map(|it| it.fingerprint());
+            let wanted = Some((newest, signer, trust.clone()));
+            if wanted != followed && self.save(move |it| it.keyring.follow(&all, trust)).await {
+                followed = wanted;
+            }
+        }
+    }
+
+    async fn fetch(&self, wanted: Fingerprint) -> bool {
+        for peer in self.others() {
+            let answer = self
+                .consensus
+                .links()
+                .keys(&peer, Some(wanted))
+                .await
+                .unwrap_or_default();
+            let mut keys = PrivateKey::all_in(answer.key.as_bytes())
+                .into_iter()
+                .flatten();
+            if let Some(key) = keys.find(|it| it.public().fingerprint() == wanted) {
+                return self.save(move |it| it.keyring.add(key)).await;
+            }
+        }
+        false
+    }
+
+    async fn save(
+        &self,
+        write: impl FnOnce(&Access) -> std::io::Result<()> + Send + 'static,
+    ) -> bool {
+        let access = self.access.clone();
+        let written = work::blocking(move || write(&access)).await;
+        if let Ok(Err(error)) = &written {
+            tracing::warn!(%error, "the server's keys were not saved; it tries again");
+            sleep(5 * SECOND).await;
+        }
+        matches!(written, Ok(Ok(())))
+    }
+
+    /// As leader, records the first authority, and the keys of servers that had its file.
+    async fn record_servers(&self) {
+        loop {
+            let due = (self.consensus.leads() && self.is_current()).then(|| self.unrecorded());
+            let command = due.flatten().map(|it| Command::Access(Box::new(it)));
+            let is_done = match command.map(|it| self.consensus.submit_own("leader", it)) {
+                Some(Ok(outcome)) => outcome.await.is_ok_and(|it| it.into_result().is_ok()),
+                Some(Err(_)) | None => false,
+            };
+            if !is_done {
+                sleep(ROUND).await;
+            }
+        }
+    }
+
+    fn unrecorded(&self) -> Option<AccessCommand> {
+        let (keyring, group) = (&self.access.keyring, self.consensus.group().servers);
+        let mut seen = lock(&self.access.seen).clone();
+        seen.insert(keyring.id, keyring.credentials.own().key);
+        self.read(|state| {
+            let Some(newest) = state.access().authorities.last() else {
+                // From this entry on, a server without a record is refused. So all need theirs first.
+                group
+                    .iter()
+                    .all(|it| state.servers().contains_key(&it.peer.id))
+                    .then_some(())?;
+                let authority = keyring.signers().last()?.authority(None).ok()?;
+                return Some(AccessCommand::AddAuthority {
+                    succeeds: None,
+                    authority,
+                });
+            };
+            let (id, key) = seen.into_iter().find(|(id, _)| {
+                state
+                    .servers()
+                    .get(id)
+                    .is_some_and(|it| it.status == ServerStatus::Admitted)
+                    && !state
+                        .access()
+                        .identities
+                        .contains_key(&Principal::Server(*id))
+            })?;
+            let key = KeyEntry {
+                key,
+                authority: newest.key,
+                since: clock::wall(),
+            };
+            Some(AccessCommand::BindServer { id, key })
+        })
+    }
+
+    /// As leader, makes each server that has joined by an invite a voter, once it runs.
+    async fn add_servers(&self) {
+        loop {
+            sleep(ROUND).await;
+            if !self.consensus.leads() {
+                continue;
+            }
+            let (group, links) = (self.consensus.group().servers, self.consensus.links());
+            for peer in self.read(invited_servers) {
+                let id = peer.id;
+                if group.iter().any(|it| it.peer.id == id && it.voter) {
+                    continue;
+                }
+                let added = match links.hello(id.0, &peer.raft).await {
+                    Ok(_) => self
+                        .consensus
+                        .add_server(peer, false)
+                        .await
+                        .map_err(|why| why.to_string()),
+                    Err(why) => Err(why.to_string()),
+                };
+                if let Err(why) = added {
+                    links.peers.log_trouble(
+                        id.0,
+                        &format!("the invited server is not a voter yet: {why}"),
+                    );
+                }
+            }
+        }
+    }
+
+    async fn compare_clocks(&self) {
+        loop {
+            let (others, mut apart) = (self.others(), BTreeMap::new());
+            let own = self.access.keyring.credentials.own();
+            // The others would refuse a server without a record, and count that.
+            for peer in others.iter().filter(|_| self.access.identify(&own).is_ok()) {
+                if let Ok(answer) = self.consensus.links().keys(peer, None).await {
+                    apart.insert(peer.id, Millis(answer.wall_ms.abs_diff(clock::wall().0)));
+                }
+            }
+            let pause = if apart.is_empty() {
+                2 * SECOND
+            } else {
+                CLOCKS_EVERY
+            };
+            *lock(&self.access.clocks) = apart;
+            sleep(pause).await;
+        }
+    }
+}
+
+fn invited_servers(state: &State) -> Vec<Peer> {
+    let is_invited = |id| {
+        state
+            .identity(&Principal::Server(id), clock::wall())
+            .is_ok_and(|it| it.invite.is_some())
+    };
+    let invited = state.servers().values().filter(|it| is_invited(it.id));
+    invited
+        .map(|it| Peer {
+            id: it.id,
+            raft: it.raft.to_string(),
+            api: it.api.to_string(),
+        })
+        .collect()
+}

@@ -1,0 +1,62 @@
+//! The list of identities and open invites.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tenure_core::State;
+use tenure_core::access::{Denied, Principal, Rights, Role};
+use tenure_proto::v1::who_response::Entry;
+
+use crate::clock;
+
+/// The kind of an identity, and its name for people.
+pub(super) fn named(state: &State, who: &Principal) -> (&'static str, String) {
+    match who {
+        Principal::Server(id) => ("server", id.to_string()),
+        Principal::Node(id) => ("node", state.named(*id).to_string()),
+        Principal::Login(name) => ("login", name.to_string()),
+    }
+}
+
+pub(super) fn entries(state: &State, places: &BTreeMap<Principal, BTreeSet<String>>) -> Vec<Entry> {
+    let (registry, now) = (state.access(), clock::wall());
+    let newest = registry.authorities.last().map(|it| it.key);
+    let mut entries = Vec::new();
+    for (who, identity) in &registry.identities {
+        // A server signs its own certificate again, and the state does not learn of that.
+        let is_behind =
+            Some(identity.key.authority) != newest && identity.rights.role != Role::Server;
+        let standing = match state.identity(who, now) {
+            Ok(_) if is_behind => "old-authority",
+            Ok(_) => "valid",
+            Err(Denied::Revoked) => "revoked",
+            Err(Denied::Ended { .. }) => "ended",
+            Err(_) => continue,
+        };
+        entries.push(Entry {
+            key_since_ms: Some(identity.key.since.0),
+            until_ms: identity.until.map(|it| it.0),
+            connected_from: places.get(who).into_iter().flatten().cloned().collect(),
+            ..entry(named(state, who), &identity.rights, standing)
+        });
+    }
+    let open = registry
+        .invites
+        .values()
+        .filter(|it| it.uses > 0 && state.invite(&it.id, now).is_ok());
+    entries.extend(open.map(|it| Entry {
+        until_ms: Some(it.until.0),
+        ..entry(("invite", it.id.to_string()), &it.rights, "valid")
+    }));
+    entries
+}
+
+fn entry((kind, name): (&str, String), rights: &Rights, standing: &str) -> Entry {
+    Entry {
+        kind: kind.to_owned(),
+        name,
+        role: rights.role.to_string(),
+        services: rights.services.iter().map(ToString::to_string).collect(),
+        standing: standing.to_owned(),
+        ..Entry::default()
+    }
+}

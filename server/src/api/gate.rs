@@ -1,0 +1,185 @@
+//! The gate: no request reaches a handler of a secure cluster before the core's rules have allowed it.
+
+mod table;
+
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use tenure_core::access::{Denied, Principal};
+use tenure_core::{Ask, Subject};
+use tenure_proto::identity::Presented;
+use tokio::time::timeout;
+use tonic::Status;
+use tonic::service::Routes;
+
+use super::{read::Reads, refusal};
+use crate::caller::Caller;
+use crate::clock;
+use crate::config::Surface;
+use crate::consensus::Consensus;
+use table::Rule;
+
+/// How long a server tries to catch up with a new key. The caller must have time left to ask another server.
+const CATCH_UP_WITHIN: Duration = Duration::from_millis(300);
+
+/// Judges callers. In an open cluster it allows everything.
+#[derive(Clone)]
+pub(super) struct Gate {
+    consensus: Consensus,
+    reads: Reads,
+}
+
+impl Gate {
+    pub(super) fn new(consensus: Consensus, reads: Reads) -> Gate {
+        Gate { consensus, reads }
+    }
+
+    /// Puts the gate before gRPC routes.
+    pub(super) fn around(&self, routes: Routes) -> Routes {
+        if !self.consensus.is_secure() {
+            return routes;
+        }
+        let layer = from_fn_with_state(self.clone(), guard);
+        routes.into_axum_router().layer(layer).into()
+    }
+
+    /// Admits a caller to something that `strangers_may_see` can open. Act as the caller that this returns.
+    pub(super) async fn surface(
+        &self,
+        caller: &Caller,
+        surface: Surface,
+    ) -> Result<Caller, Status> {
+        let is_public = self
+            .consensus
+            .access()
+            .is_some_and(|it| it.strangers_may_see.contains(&surface));
+        if is_public && caller.presented().is_none() {
+            caller.remote.iter().for_each(|it| it.let_stay());
+            return Ok(Caller {
+                is_onlooker: true,
+                ..caller.clone()
+            });
+        }
+        let (ask, what) = match surface {
+            Surface::Metrics => (Ask::Inspect, "the metrics"),
+            Surface::Endpoints => (Ask::Read, "the endpoints"),
+            Surface::Page => (Ask::Read, "the page"),
+        };
+        self.check(caller, Some(ask), what).await?;
+        Ok(caller.clone())
+    }
+
+    /// Checks the caller's key, and its right to `ask`. Only the key is checked without an `ask`.
+    async fn check(&self, caller: &Caller, ask: Option<Ask<'_>>, what: &str) -> Result<(), Status> {
+        if !self.consensus.is_secure()
+            || (caller.is_onlooker && matches!(ask, Some(Ask::Read | Ask::Inspect)))
+        {
+            return Ok(());
+        }
+        let refuse = |who, why| refusal::denied(&self.consensus, caller.address(), who, what, why);
+        let Some(who) = caller.presented() else {
+            return Err(refuse(Subject::Caller, Denied::Stranger));
+        };
+        let mut verdict = self.judge(caller, who, ask);
+        if verdict.as_ref().is_err_and(is_unknown) && self.may_be_behind(who) {
+            let caught_up = timeout(CATCH_UP_WITHIN, self.reads.read(None, |_| ())).await;
+            verdict = self.judge(caller, who, ask);
+            let is_certain = matches!(caught_up, Ok(Ok(_))) && !self.is_unbound_server(who);
+            if verdict.as_ref().is_err_and(is_unknown) && !is_certain {
+                // Promise 7: a client still finds its primary. Its connection keeps the limits of a stranger.
+                if who.vouched && ask == Some(Ask::Read) {
+                    return Ok(());
+                }
+                return Err(refusal::no_quorum(
+                    "this server does not know the caller's key yet",
+                ));
+            }
+        }
+        let Err(why) = verdict else { return Ok(()) };
+        if why == Denied::UnknownKey
+            && let Some(remote) = caller.remote.as_ref().filter(|it| it.is_known())
+        {
+            // The owner has replaced the key since it connected. Its next connection shows the new one.
+            remote.cut();
+            return Err(refusal::no_quorum(
+                "the key of this connection was replaced; connect again",
+            ));
+        }
+        if matches!(why, Denied::Ended { .. }) {
+            // This server's clock may be wrong. Only the leader's clock locks a login out.
+            refusal::unless_leading(&self.consensus)?;
+        }
+        if is_unknown(&why) && !who.vouched {
+            return Err(refuse(Subject::Caller, Denied::Foreign));
+        }
+        Err(refuse(
+            self.consensus
+                .reader()
+                .read(|state| state.subject(&who.principal)),
+            why,
+        ))
+    }
+
+    fn judge(&self, caller: &Caller, who: &Presented, ask: Option<Ask<'_>>) -> Result<(), Denied> {
+        let now = clock::wall();
+        let allowed = self.consensus.reader().read(|state| {
+            state.identify(&who.principal, &who.key, now)?;
+            caller
+                .name
+                .get_or_init(|| state.subject(&who.principal).to_string());
+            Ok::<_, Denied>(ask.map_or(Ok(()), |ask| state.may(&who.principal, ask, now)))
+        })?;
+        caller.remote.iter().for_each(|it| it.welcome());
+        allowed
+    }
+
+    /// Whether the key may have entered the state after all that this server has applied.
+    fn may_be_behind(&self, who: &Presented) -> bool {
+        matches!(who.principal, Principal::Server(_))
+            || self
+                .consensus
+                .reader()
+                .read(|state| state.revision() < who.since)
+    }
+
+    /// Whether the caller is a server whose key the leader is about to record.
+    fn is_unbound_server(&self, who: &Presented) -> bool {
+        let Principal::Server(id) = who.principal else {
+            return false;
+        };
+        let is_bound = self
+            .consensus
+            .reader()
+            .read(|state| state.access().identities.contains_key(&who.principal));
+        !is_bound
+            && self
+                .consensus
+                .group()
+                .servers
+                .iter()
+                .any(|it| it.peer.id == id)
+    }
+}
+
+fn is_unknown(why: &Denied) -> bool {
+    matches!(why, Denied::UnknownIdentity | Denied::UnknownKey)
+}
+
+async fn guard(State(gate): State<Gate>, request: Request, next: Next) -> Response {
+    let caller: Caller = request.extensions().get().cloned().unwrap_or_default();
+    let uri = request.uri().clone();
+    let path = uri.path();
+    let verdict = match table::rule(path) {
+        None => Err(Status::unimplemented("this server has no such method")),
+        Some(Rule::Everybody) => Ok(()),
+        Some(Rule::Identity) => gate.check(&caller, None, path).await,
+        Some(Rule::Needs(ask)) => gate.check(&caller, Some(ask), path).await,
+        Some(Rule::Surface(surface)) => gate.surface(&caller, surface).await.map(drop),
+    };
+    match verdict {
+        Ok(()) => next.run(request).await,
+        Err(status) => status.into_http(),
+    }
+}

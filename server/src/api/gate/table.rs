@@ -1,0 +1,49 @@
+//! What each gRPC method asks of its caller. A method without a row reaches no handler.
+
+use tenure_core::Ask;
+
+use crate::config::Surface;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Rule {
+    /// Strangers too.
+    Everybody,
+    /// Any key that counts. The handler asks for the rest, which depends on the request.
+    Identity,
+    Needs(Ask<'static>),
+    Surface(Surface),
+}
+
+pub(super) fn rule(path: &str) -> Option<Rule> {
+    let (service, method) = path.strip_prefix('/')?.split_once('/')?;
+    Some(match (service, method) {
+        ("grpc.health.v1.Health", "Check" | "Watch") | ("tenure.v1.Access", "Enrol") => {
+            Rule::Everybody
+        }
+        ("tenure.v1.Admin", "Execute")
+        | ("tenure.v1.Session", "Attend")
+        | ("tenure.v1.Copies", "Place" | "Report" | "Remove")
+        | ("tenure.v1.Access", "Standing" | "Renew" | "Confirm") => Rule::Identity,
+        ("tenure.v1.Discovery", "Resolve" | "GetInstance" | "List" | "Watch")
+        | ("tenure.v1.Admin", "Status" | "RaftStatus")
+        | ("tenure.v1.Copies", "Locate" | "List" | "Status" | "Obstacles")
+        | ("grpc.reflection.v1.ServerReflection", "ServerReflectionInfo") => Rule::Needs(Ask::Read),
+        ("tenure.v1.Admin", "Plan" | "History" | "Explain" | "WhatIf" | "Receipts" | "Hearing") => {
+            Rule::Needs(Ask::Inspect)
+        }
+        (
+            "tenure.v1.Admin",
+            "Switchover" | "Failover" | "TransferLeader" | "Checkpoint" | "Digest",
+        )
+        | ("tenure.v1.Copies", "Verify" | "Rebalance" | "EmptyStore")
+        | ("tenure.v1.Access", "Who") => Rule::Needs(Ask::Operate),
+        ("tenure.v1.Admin", "AddServer" | "RemoveServer")
+        | ("tenure.v1.Access", "Invite" | "Revoke" | "SetRights" | "RotateAuthority") => {
+            Rule::Needs(Ask::Administer)
+        }
+        ("envoy.service.endpoint.v3.EndpointDiscoveryService", "StreamEndpoints") => {
+            Rule::Surface(Surface::Endpoints)
+        }
+        (_, _) => return None,
+    })
+}

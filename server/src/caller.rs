@@ -1,0 +1,75 @@
+//! The caller of a request.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::{Arc, OnceLock};
+
+use tenure_core::Note;
+use tenure_core::access::Principal;
+use tenure_proto::identity::Presented;
+use tenure_proto::net::Remote;
+use tonic::Request;
+
+use crate::pass::Pass;
+
+/// The other end of a request's connection. Each request has it among its extensions. The default is a stranger.
+#[derive(Clone, Default)]
+pub(crate) struct Caller {
+    pub(crate) pass: Option<Pass>,
+    /// None in an open cluster.
+    pub(crate) remote: Option<Arc<Remote>>,
+    /// The name for people. The gate sets it once the caller's key has counted.
+    pub(crate) name: Arc<OnceLock<String>>,
+    /// Whether `strangers_may_see` makes this caller a reader.
+    pub(crate) is_onlooker: bool,
+}
+
+/// The author of a change.
+#[derive(Debug, Clone)]
+pub(crate) struct Author {
+    /// Whose rights count. None for the leader itself, and in an open cluster.
+    pub(crate) by: Option<Principal>,
+    /// What the history shows.
+    pub(crate) actor: Note,
+    pub(crate) from: IpAddr,
+}
+
+impl Caller {
+    pub(crate) fn of<T>(request: &Request<T>) -> Caller {
+        request.extensions().get().cloned().unwrap_or_default()
+    }
+
+    /// What the caller's certificate claims. Only the gate makes that a fact.
+    pub(crate) fn presented(&self) -> Option<&Presented> {
+        self.remote.as_ref()?.presented()
+    }
+
+    pub(crate) fn address(&self) -> IpAddr {
+        self.remote
+            .as_ref()
+            .map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.address())
+    }
+
+    /// Such as "login ann". None for strangers, and in an open cluster.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.name.get().map(String::as_str)
+    }
+
+    /// The caller as the author of a change. `remark` is its own word on who it is.
+    pub(crate) fn author(&self, remark: Note) -> Author {
+        let from = self.address();
+        let actor = match (self.name(), remark.as_str()) {
+            (None, _) => remark,
+            (Some(name), "") => Note::truncated(&format!("{name} from {from}")),
+            (Some(name), remark) => Note::truncated(&format!("{name} from {from} ({remark})")),
+        };
+        let by = self.presented().map(|it| it.principal.clone());
+        Author { by, actor, from }
+    }
+}
+
+impl Pass {
+    /// The pass of the connection that brought a request.
+    pub(crate) fn of<T>(request: &Request<T>) -> Option<Pass> {
+        Caller::of(request).pass
+    }
+}

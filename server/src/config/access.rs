@@ -1,0 +1,59 @@
+//! The table `[access]`, and the places of a server's secrets.
+
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+
+use super::Config;
+
+/// Something that an admin may open to callers without a login.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Surface {
+    Metrics,
+    /// Envoy's discovery of endpoints.
+    Endpoints,
+    /// The web page and `/v1`, with the rights of a reader.
+    Page,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct AccessConfig {
+    pub(crate) open: bool,
+    pub(crate) authority_file: Option<PathBuf>,
+    pub(crate) strangers_may_see: Vec<Surface>,
+}
+
+impl Config {
+    /// Whether the server has an identity, or makes one at its start. This looks at the data folder.
+    #[must_use]
+    pub fn is_secure(&self) -> bool {
+        self.access.authority_file.is_some()
+            || self.login_file().exists()
+            || self.authority_keys_file().exists()
+    }
+
+    /// The server's own login. Its owner is an admin.
+    #[must_use]
+    pub fn login_file(&self) -> PathBuf {
+        Config::login_file_in(&self.data_dir)
+    }
+
+    /// Where a server with this data folder has its login.
+    #[must_use]
+    pub fn login_file_in(data_dir: &Path) -> PathBuf {
+        data_dir.join("access/login.pem")
+    }
+
+    /// Where the server keeps the private keys of the authorities.
+    #[must_use]
+    pub fn authority_keys_file(&self) -> PathBuf {
+        self.data_dir.join("access/authority.pem")
+    }
+
+    /// Whether other machines can reach a port of the server.
+    pub(crate) fn is_exposed(&self) -> bool {
+        !(self.raft.listen.ip().is_loopback() && self.api.listen.ip().is_loopback())
+    }
+}

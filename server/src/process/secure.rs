@@ -1,0 +1,49 @@
+//! Decides at the start whether a server is secure or open. A server never becomes open by accident.
+
+use std::sync::Arc;
+
+use tenure_storage::{StateReader, work};
+
+use super::StartError;
+use super::limiter::Limit;
+use crate::access::{Access, Keyring};
+use crate::config::Config;
+
+/// The secure side of a server whose API is reached at `api`. None for an open server.
+pub(super) async fn access(
+    config: &Config,
+    api: &str,
+    reader: &StateReader,
+) -> Result<Option<Arc<Access>>, StartError> {
+    let file = config.login_file();
+    let file = file.display();
+    let was_secure = reader.read(|state| !state.access().authorities.is_empty());
+    let why = match (config.is_secure(), config.access.open) {
+        (true, false) => {
+            return open(config.clone(), api.to_owned(), reader.clone())
+                .await
+                .map(Some);
+        }
+        (true, true) => {
+            "access.open = true, but this server has an identity or an authority: remove that line"
+                .to_owned()
+        }
+        (false, _) if was_secure => format!(
+            "the cluster is secure, and {file} is missing: put it back, or replace the server"
+        ),
+        (false, false) if config.is_exposed() => format!(
+            "other machines can reach this server, and it has no identity in {file}. Run `tenure init` or \
+             `tenure join`, or set access.authority_file. To let everybody do everything, set access.open = true"
+        ),
+        (false, _) => return Ok(None),
+    };
+    Err(StartError::Access(why))
+}
+
+async fn open(config: Config, api: String, reader: StateReader) -> Result<Arc<Access>, StartError> {
+    let surfaces = config.access.strangers_may_see.clone();
+    let keyring = work::blocking(move || Keyring::open(&config, &api)).await;
+    let keyring = keyring.map_err(|why| StartError::Access(why.to_string()))?;
+    let keyring = keyring.map_err(|why| StartError::Access(why.to_string()))?;
+    Ok(Access::new(keyring, reader, surfaces, Limit::strangers()))
+}

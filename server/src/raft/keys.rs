@@ -1,0 +1,46 @@
+//! Passes the keys of authorities from server to server.
+
+use tenure_core::Subject;
+use tenure_core::access::{Denied, Principal};
+use tenure_proto::raft as pb;
+use tonic::Status;
+
+use super::peers::Peers;
+use crate::caller::Caller;
+use crate::clock;
+
+/// Answers only a server whose key stands in the state. With the word of the old authority, its thief would get
+/// the new one.
+pub(super) fn answer(
+    peers: &Peers,
+    caller: &Caller,
+    wanted: &[u8],
+) -> Result<pb::KeysResponse, Status> {
+    let Some((access, who)) = peers.access.as_ref().zip(caller.presented()) else {
+        return Err(Status::permission_denied("an open cluster has no keys"));
+    };
+    let from = caller.address();
+    let counts = match who.principal {
+        Principal::Server(_) => access.identify(who),
+        Principal::Node(_) | Principal::Login(_) => Err(Denied::NotOwn),
+    };
+    if let Err(why) = counts {
+        access
+            .audit
+            .refused(from, &Subject::Caller, "the authority's key", &why);
+        return Err(Status::permission_denied(why.to_string()));
+    }
+    let signers = access.keyring.signers();
+    let given = signers.iter().find(|it| it.fingerprint().0 == wanted);
+    if let Some(authority) = given.map(|it| it.fingerprint()) {
+        tracing::info!(target: "audit", %from, "{} gets the key of authority {authority}", who.principal);
+    }
+    Ok(pb::KeysResponse {
+        key: given.map(|it| it.key.pem()).unwrap_or_default(),
+        held: signers
+            .iter()
+            .map(|it| it.fingerprint().0.to_vec().into())
+            .collect(),
+        wall_ms: clock::wall().0,
+    })
+}

@@ -1,0 +1,112 @@
+//! Samples of the commands and records about access, and of a client with an owner.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tenure_core::access::{
+    AccessCommand, AccessRecord, Authority, Fingerprint, Identity, Invite, KeyEntry, Principal,
+    Rights, Role,
+};
+use tenure_core::{
+    Client, ClientId, Command, Created, Detail, Done, Endpoint, Epoch, LogIndex, Millis, NodeId,
+    Outcome, Record, Reject, RejectCode, Revision, ServerId, Subject, Timestamp,
+};
+
+const HASH: Fingerprint = Fingerprint([1; 32]);
+const KEY: KeyEntry = KeyEntry {
+    key: Fingerprint([2; 32]),
+    authority: HASH,
+    since: Timestamp(3),
+};
+
+fn authority() -> Authority {
+    Authority {
+        key: HASH,
+        certificate: vec![4],
+        endorsement: vec![5],
+        trusted: true,
+    }
+}
+
+fn invite() -> Invite {
+    let services = ["git".parse().expect("a name")].into();
+    Invite {
+        id: HASH,
+        name: "shop".parse().ok(),
+        rights: Rights {
+            role: Role::Service,
+            services,
+        },
+        lasts: Some(Millis(6)),
+        uses: 1,
+        until: Timestamp(7),
+        by: Principal::Login("ann".parse().expect("a name")),
+    }
+}
+
+#[rustfmt::skip]
+pub fn commands() -> Vec<(&'static str, Command)> {
+    let (of, expected) = (|| Principal::Node(NodeId(8)), Revision(9));
+    let addresses = Endpoint::new("a:1").ok().zip(Endpoint::new("a:2").ok());
+    [
+        ("add authority", AccessCommand::AddAuthority { succeeds: Some(KEY.key), authority: authority() }),
+        ("retire authorities", AccessCommand::RetireAuthorities { keep: HASH, force: true }),
+        ("bind key", AccessCommand::BindServer { id: ServerId(2), key: KEY }),
+        ("invite", AccessCommand::Invite(invite())),
+        ("withdraw", AccessCommand::Withdraw(HASH)),
+        ("redeem", AccessCommand::Redeem { invite: HASH, key: KEY, name: "a".parse().ok(), addresses }),
+        ("renew key", AccessCommand::Renew { of: of(), expected, key: KEY }),
+        ("confirm key", AccessCommand::Confirm { of: of(), key: HASH }),
+        ("revoke", AccessCommand::Revoke { of: of(), now: true }),
+        ("set rights", AccessCommand::SetRights { of: of(), expected, rights: invite().rights }),
+    ].map(|(name, what)| (name, Command::Access(Box::new(what)))).into()
+}
+
+pub fn records() -> Vec<Record> {
+    let identity = |principal| {
+        AccessRecord::Identity(Arc::new(Identity {
+            principal,
+            rights: invite().rights,
+            key: KEY,
+            next: Some(KEY),
+            until: Some(Timestamp(8)),
+            revoked: true,
+            invite: Some(HASH),
+            modified: Revision(9),
+        }))
+    };
+    let all = [
+        AccessRecord::Authorities(Arc::new(vec![authority()])),
+        identity(Principal::Server(ServerId(2))),
+        identity(Principal::Node(NodeId(1))),
+        identity(invite().by),
+        AccessRecord::Invite(Arc::new(invite())),
+    ];
+    all.map(Record::Access).into()
+}
+
+pub fn client() -> Client {
+    let done = |created| {
+        Outcome::Done(Done {
+            revision: Revision(8),
+            created,
+        })
+    };
+    let reject = Reject::new(RejectCode::WrongEpoch, Subject::Pin(NodeId(7)))
+        .values(3, 4)
+        .detail(Detail::NameOf(NodeId(8)))
+        .step(2);
+    Client {
+        owner: Some(invite().by),
+        id: ClientId(42),
+        last_active: LogIndex(99),
+        first_incomplete: 5,
+        answers: BTreeMap::from([
+            (5, done(None)),
+            (6, done(Some(Created::Node(NodeId(300))))),
+            (7, done(Some(Created::Client(ClientId(42))))),
+            (8, done(Some(Created::Epoch(Epoch(7))))),
+            (9, Outcome::Rejected(reject)),
+        ]),
+    }
+}

@@ -1,0 +1,168 @@
+//! Invites: each is for one key, for a short time, and for the servers of one authority.
+
+use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
+
+use tenure_client::access::{Invitation, Place, Terms};
+use tenure_client::{Client, Consistency, Login, Options, Target};
+use tenure_core::access::Role;
+use tenure_proto::identity::{InviteLine, LoginFile};
+use tenure_proto::secret;
+
+use super::world::{WAIT, World, client, endpoint, findings, patient, refused, says};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_line_lets_one_key_in() {
+    let world = World::start(1).await;
+    let line = world.invite(Terms::new(Role::Reader, "ann")).await;
+    let parsed = InviteLine::parse(&line).expect("a line");
+    let join = async |line: &str, file: &str| world.join(line, Place::Invited, file).await;
+    let applied = async || {
+        let status = world
+            .root
+            .admin()
+            .raft_status(Target::At(endpoint(world.apis[0])))
+            .await;
+        status.expect("a status").applied
+    };
+
+    let before = applied().await;
+    refused(join(&line[..line.len() - 4], "x").await, "miscopied");
+    refused(
+        join(
+            &InviteLine {
+                secret: [7; 16],
+                ..parsed.clone()
+            }
+            .text(),
+            "x",
+        )
+        .await,
+        "unknown, withdrawn or over",
+    );
+    let elsewhere = Invitation::parse(
+        &InviteLine {
+            pin: [7; 16],
+            ..parsed.clone()
+        }
+        .text(),
+    )
+    .expect("a line");
+    let short = Options {
+        deadline: Duration::from_secs(2),
+        ..patient(None)
+    };
+    refused(
+        elsewhere
+            .join(Place::Invited, &world.file("x"), short)
+            .await,
+        "has another authority",
+    );
+    assert_eq!(applied().await, before, "a stranger has written to the log");
+
+    // The role in the line is only a hint for `tenure join`.
+    let ann = join(
+        &InviteLine {
+            role: Role::Admin,
+            ..parsed
+        }
+        .text(),
+        "ann",
+    )
+    .await
+    .expect("it joins")
+    .login;
+    refused(client(&ann).access().who().await, "it has the role reader");
+    refused(join(&line, "thief").await, "another key has used it");
+
+    // The answer was lost, or the process died before it wrote the file.
+    let key = LoginFile::read(ann.path()).expect("a file").key;
+    secret::write(
+        &secret::beside(&world.file("again"), "key"),
+        key.pem().as_bytes(),
+    )
+    .expect("written");
+    let again = join(&line, "again")
+        .await
+        .expect("the same key is answered again")
+        .login;
+    findings(&client(&again)).await.expect("a status");
+
+    let late = world
+        .invite(Terms {
+            valid: Duration::from_millis(1),
+            ..Terms::new(Role::Reader, "late")
+        })
+        .await;
+    findings(&world.root).await.expect("a status");
+    refused(join(&late, "late").await, "it ended at");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renewal_that_fails_or_is_cut_off_locks_nobody_out() {
+    let world = World::start(1).await;
+    let login = world.enrol(Role::Node, "db-1", &[]).await;
+    let (path, old) = (login.path(), world.copy(&login, "old"));
+    let restarted = || client(&Login::load(path).expect("a login"));
+    let chmod =
+        |mode| std::fs::set_permissions(path, PermissionsExt::from_mode(mode)).expect("a mode");
+    chmod(0o644);
+    refused(Login::load(path), "chmod 600");
+    chmod(0o400);
+    refused(restarted().access().renew(true).await, "read-only");
+    chmod(0o600);
+
+    // The cluster accepts the next key, and the disk does not.
+    std::fs::create_dir(secret::beside(path, "new")).expect("an obstacle");
+    refused(restarted().access().renew(true).await, "exists");
+    findings(&restarted()).await.expect("the old key counts");
+    std::fs::remove_dir(secret::beside(path, "new")).expect("removed");
+
+    // The process dies between the write and the confirmation.
+    let (access, before) = (restarted().access(), std::fs::read(path).ok());
+    let written = WAIT.eventually("the next key", async || {
+        (std::fs::read(path).ok() != before).then_some(())
+    });
+    tokio::select! {
+        biased;
+        () = written => {}
+        ended = access.renew(true) => panic!("{ended:?}"),
+    }
+    findings(&client(&old)).await.expect("the old key counts");
+    assert_eq!(restarted().access().renew(false).await, Ok(true));
+    refused(findings(&client(&old)).await, "its key was replaced");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_has_missed_a_key_still_serves_its_reads() {
+    let mut world = World::start(3).await;
+    let line = world.invite(Terms::new(Role::Operator, "ann")).await;
+    world.servers[2].kill().expect("killed");
+    let ann = world
+        .join(&line, Place::Invited, "ann")
+        .await
+        .expect("it joins")
+        .login;
+    world.servers[..2]
+        .iter_mut()
+        .for_each(|it| it.kill().expect("killed"));
+    world.servers[2].start().expect("started");
+
+    let alone =
+        Client::new([world.apis[2].to_string()], patient(Some(ann.clone()))).expect("a client");
+    alone
+        .admin()
+        .status(Consistency::ANY_AGE)
+        .await
+        .expect("a read without a quorum");
+    let checkpoint = alone
+        .admin()
+        .checkpoint(Target::At(endpoint(world.apis[2])))
+        .await;
+    let error = checkpoint.expect_err("nothing else");
+    assert!(error.is_retryable(), "{error}");
+    says(error, "does not know the caller's key yet");
+
+    world.servers[0].start().expect("started");
+    alone.access().who().await.expect("it has caught up");
+}

@@ -1,0 +1,88 @@
+//! Calls any gRPC method with any bytes, as an attacker would.
+
+use bytes::{Buf, BufMut, Bytes};
+use futures::stream;
+use tenure_client::Login;
+use tenure_core::NodeId;
+use tenure_proto::net::Security;
+use tenure_proto::v1;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
+
+pub fn channel(to: impl std::fmt::Display, security: &Security) -> Channel {
+    security.connect_lazy(&Endpoint::from_shared(format!("http://{to}")).expect("an address"))
+}
+
+pub fn security(login: &Login) -> Security {
+    testkit::site::secure::security(Some(login)).expect("a login")
+}
+
+/// Sends messages, and returns the first answer.
+pub async fn call(
+    channel: Channel,
+    method: &str,
+    messages: Vec<Vec<u8>>,
+) -> Result<Option<Bytes>, Status> {
+    let mut grpc = tonic::client::Grpc::new(channel);
+    grpc.ready()
+        .await
+        .map_err(|it| Status::from_error(it.into()))?;
+    let path = format!("/{method}").parse().expect("a path");
+    let answers = grpc
+        .streaming(Request::new(stream::iter(messages)), path, Raw)
+        .await?;
+    answers.into_inner().message().await
+}
+
+/// The first message of a session that is newer than any other.
+pub fn hello(node: NodeId) -> v1::MemberMessage {
+    let member = Some(v1::Member {
+        node: node.0,
+        incarnation: 1,
+    });
+    let hello = v1::Hello {
+        member,
+        session: u64::MAX,
+        ..v1::Hello::default()
+    };
+    v1::MemberMessage {
+        kind: Some(v1::member_message::Kind::Hello(hello)),
+    }
+}
+
+struct Raw;
+
+impl Codec for Raw {
+    type Encode = Vec<u8>;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for Raw {
+    type Item = Vec<u8>;
+    type Error = Status;
+
+    fn encode(&mut self, item: Vec<u8>, into: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        into.put_slice(&item);
+        Ok(())
+    }
+}
+
+impl Decoder for Raw {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(from.copy_to_bytes(from.remaining())))
+    }
+}

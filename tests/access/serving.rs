@@ -1,0 +1,211 @@
+//! A Redis under a secure cluster goes on serving: with forgers, during a rotation, and in a flood of strangers.
+
+use std::cell::Cell;
+use std::path::Path;
+
+use prost::Message;
+use tenure_client::{Consistency, Login};
+use tenure_core::Epoch;
+use tenure_proto::net::Security;
+use tenure_proto::v1;
+use testkit::failover::network::Host;
+use testkit::flood::Flood;
+use testkit::redis::{PROGRAM, Redis, link};
+use testkit::site::processes::Site;
+use testkit::store::Store;
+
+use super::raw;
+use super::world::{WAIT, World, findings, node_of, refused, says, tenure};
+
+async fn site(world: &World) -> Site<Redis> {
+    let (launcher, hosts) = (&world.launcher, [Host::LOOPBACK; 3]);
+    let stores = Redis::start_on(launcher, Path::new(PROGRAM), &hosts, "redis", "").await;
+    let site = Site::start(
+        launcher,
+        &tenure(),
+        &world.apis,
+        &hosts,
+        vec![stores.expect("stores")],
+        WAIT,
+    )
+    .await;
+    let mut site = site.expect("a site");
+    assert_eq!(site.replicating().await.expect("in sync"), 0);
+    site
+}
+
+fn login_of(world: &World, agent: usize) -> Login {
+    Login::load(world.file(&format!("agent-{agent}/login"))).expect("a login")
+}
+
+/// Says in the primary's name that its process has exited. The leader would take that as a fence proof.
+async fn forge_exit(world: &World) {
+    let status = v1::InstanceStatus {
+        service: Redis::SERVICE.to_owned(),
+        presence: v1::Presence::Exited.into(),
+        ..Default::default()
+    };
+    let beat = v1::Heartbeat {
+        session: u64::MAX,
+        sequence: 1,
+        statuses: vec![status],
+        ..Default::default()
+    };
+    let beat = v1::MemberMessage {
+        kind: Some(v1::member_message::Kind::Beat(beat)),
+    };
+    let messages = vec![
+        raw::hello(node_of(&login_of(world, 1))).encode_to_vec(),
+        beat.encode_to_vec(),
+    ];
+    for (forger, why) in [
+        (Security::Plain, "it has no login"),
+        (raw::security(&login_of(world, 2)), "only speak for itself"),
+        (
+            raw::security(world.root.login().expect("a login")),
+            "only speak for itself",
+        ),
+    ] {
+        for api in &world.apis {
+            refused(
+                raw::call(
+                    raw::channel(api, &forger),
+                    "tenure.v1.Session/Attend",
+                    messages.clone(),
+                )
+                .await,
+                why,
+            );
+        }
+    }
+}
+
+async fn rotate(world: &World) {
+    let (access, old) = (world.root.access(), login_of(world, 1).authorities_pem());
+    access.rotate_authority().await.expect("rotated");
+    says(
+        findings(&world.root).await.expect("a status"),
+        "the old one is still trusted",
+    );
+    let finish = async || {
+        access
+            .finish_rotation(false)
+            .await
+            .map_err(|it| it.to_string())
+    };
+    WAIT.until("the renewal of all nodes", finish)
+        .await
+        .expect("finished");
+    let forgotten = async || {
+        (1..=3)
+            .all(|it| !login_of(world, it).authorities_pem().contains(&old))
+            .then_some(())
+    };
+    WAIT.eventually("the end of all trust in the old authority", forgotten)
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
+    let world = World::start(3).await;
+    let mut site = site(&world).await;
+    let (primary, is_over, service) = (site.store(0).address(), Cell::new(false), site.service());
+    // This client shares its file with an agent, so its key is replaced under it.
+    let reader = super::world::client(&login_of(&world, 3));
+    let load = async {
+        let mut rounds = 0;
+        while !is_over.get() {
+            rounds += 1;
+            assert_eq!(
+                link::ask::<u64>(primary, &["INCR", "count"])
+                    .await
+                    .expect("a write to Redis"),
+                rounds
+            );
+            reader
+                .discovery()
+                .resolve(&service, Consistency::Linearizable)
+                .await
+                .expect("a read");
+            world
+                .root
+                .admin()
+                .execute(tenure_core::Command::Batch(Vec::new()))
+                .await
+                .expect("a write to the log");
+        }
+        rounds
+    };
+    let trouble = async {
+        forge_exit(&world).await;
+        rotate(&world).await;
+        is_over.set(true);
+    };
+    let (rounds, ()) = tokio::join!(load, trouble);
+    println!("{rounds} rounds of a write to Redis, a read and a write to the log; none failed");
+    assert_eq!(
+        site.latest_receipt().await.expect("a receipt").epoch,
+        Epoch(1)
+    );
+    assert!(
+        !findings(&world.root)
+            .await
+            .expect("a status")
+            .contains("CRITICAL")
+    );
+
+    // The revoked agent gets no more grants, and its successor serves.
+    let access = world.root.access();
+    refused(access.revoke("node/db-1", false).await, "is the primary");
+    access.revoke("node/db-1", true).await.expect("revoked");
+    let moved = async || {
+        site.latest_receipt()
+            .await
+            .ok()
+            .filter(|it| it.epoch == Epoch(2))
+    };
+    WAIT.eventually("a failover", moved).await;
+}
+
+/// `cargo xtask bench-failover --strangers N` measures the times, and counts elections.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failover_and_a_join_succeed_among_strangers_on_every_port() {
+    const STRANGERS: usize = 2_000;
+    let mut world = World::start(3).await;
+    let mut site = site(&world).await;
+    let ports = world.launcher.ports().expect("ports");
+    assert_eq!(ports.len(), 12);
+    let flood = Flood::start(ports, STRANGERS).await.expect("a flood");
+    WAIT.eventually("all strangers", async || {
+        (flood.connected() == STRANGERS).then_some(())
+    })
+    .await;
+
+    world
+        .enrol(tenure_core::access::Role::Reader, "ann", &[])
+        .await;
+    site.store(0).kill().expect("killed");
+    let moved = async || {
+        site.latest_receipt()
+            .await
+            .ok()
+            .filter(|it| it.epoch > Epoch(1))
+    };
+    let receipt = WAIT.eventually("a failover", moved).await;
+    assert_eq!(
+        (receipt.epoch, receipt.account.cause),
+        (Epoch(2), tenure_core::Cause::Exited)
+    );
+    WAIT.eventually("the end of each stranger's connection", async || {
+        (flood.thrown_out() == STRANGERS).then_some(())
+    })
+    .await;
+    for server in &mut world.servers {
+        server.check().expect("it runs");
+        assert!(
+            server.log().matches("audit:").count() < 20,
+            "{}",
+            server.log_tail()
+        );
+    }
+}

@@ -1,0 +1,327 @@
+//! Every call with every identity, against a real server. `calls.txt` has the outcomes.
+//!
+//! `TENURE_WRITE_GOLDEN=1` writes the file again. `core/tests/access` has the same table for commands.
+
+use std::time::Duration;
+
+use prost::Message;
+use tenure_client::access::{Place, Terms};
+use tenure_client::{Consistency, Login, pledge};
+use tenure_core::access::Role;
+use tenure_core::{
+    Command, Epoch, Filter, Incarnation, Member, Millis, NodeId, Note, PledgeRequest, Record,
+    ServerId,
+};
+use tenure_proto::identity::{InviteLine, LoginFile, Signer};
+use tenure_proto::net::{Credentials, Security};
+use tenure_proto::{raft, v1};
+use tonic::Code;
+
+use super::raw;
+use super::world::{World, other_authority, service};
+
+const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/access/calls.txt");
+const LEGEND: &str = "\
++ let through   - not allowed   ? unknown caller   x connection closed
+Calls about a node or service name those of \"node\" and \"service\". Raft's calls claim to be \"server\".
+";
+/// The node that joins first.
+const OWN: NodeId = NodeId(1);
+
+/// Every method in the protocol's files, and the standard ones.
+fn methods() -> Vec<String> {
+    let mut all = vec![
+        "grpc.health.v1.Health/Check".to_owned(),
+        "grpc.health.v1.Health/Watch".to_owned(),
+        "grpc.reflection.v1.ServerReflection/ServerReflectionInfo".to_owned(),
+    ];
+    for package in ["tenure.v1", "tenure.raft.v1"] {
+        let folder = format!(
+            "{}/../proto/proto/{}",
+            env!("CARGO_MANIFEST_DIR"),
+            package.replace('.', "/")
+        );
+        for file in std::fs::read_dir(folder).expect("the protocol") {
+            let text = std::fs::read_to_string(file.expect("a file").path()).expect("text");
+            let mut service = "";
+            for line in text.lines() {
+                match line.trim().split([' ', '(']).collect::<Vec<_>>()[..] {
+                    ["service", name, ..] => service = name,
+                    ["rpc", name, ..] => all.push(format!("{package}.{service}/{name}")),
+                    _ => {}
+                }
+            }
+        }
+    }
+    all.sort();
+    all
+}
+
+pub fn pledge_request(of: NodeId, holder: NodeId) -> PledgeRequest {
+    let holder = Member {
+        node: holder,
+        incarnation: Incarnation(1),
+    };
+    PledgeRequest {
+        service: service("blobs"),
+        of,
+        holder,
+        epoch: Epoch(1),
+        lasting: Millis(1_000),
+    }
+}
+
+/// A request that gets as far as the check of rights, and changes nothing. An empty one is enough for most.
+fn request(method: &str) -> Vec<u8> {
+    let service = "blobs".to_owned();
+    let identity = Some(raft::Identity {
+        cluster: "test".to_owned(),
+        from: 3,
+        to: 1,
+        store: vec![3; 16].into(),
+        ..Default::default()
+    });
+    match method.rsplit('.').next().unwrap_or_default() {
+        "Session/Attend" => raw::hello(OWN).encode_to_vec(),
+        "Copies/Place" => v1::PlaceItemsRequest {
+            service,
+            ..Default::default()
+        }
+        .encode_to_vec(),
+        "Copies/Report" => v1::ReportCopiesRequest {
+            service,
+            ..Default::default()
+        }
+        .encode_to_vec(),
+        "Copies/Remove" => v1::RemoveItemsRequest {
+            service,
+            ..Default::default()
+        }
+        .encode_to_vec(),
+        "Access/RotateAuthority" => v1::RotateAuthorityRequest {
+            finish: true,
+            ..Default::default()
+        }
+        .encode_to_vec(),
+        "Pledge/Ask" => v1::PledgeRequest::from(&pledge_request(NodeId(2), OWN)).encode_to_vec(),
+        "Raft/Hello" => raft::HelloRequest { identity }.encode_to_vec(),
+        "Raft/Link" => raft::LinkRequest {
+            identity,
+            ..Default::default()
+        }
+        .encode_to_vec(),
+        "Raft/Relay" => raft::RelayUp {
+            identity,
+            ..Default::default()
+        }
+        .encode_to_vec(),
+        "Raft/InstallSnapshot" => {
+            let start = raft::snapshot_chunk::Start {
+                identity,
+                ..Default::default()
+            };
+            raft::SnapshotChunk {
+                body: Some(raft::snapshot_chunk::Body::Start(start)),
+            }
+            .encode_to_vec()
+        }
+        "Admin/Execute" => {
+            let join = Command::JoinNode {
+                node: OWN.into(),
+                last: Incarnation(7),
+            };
+            v1::ExecuteRequest {
+                command: (&join).try_into().ok(),
+                ..Default::default()
+            }
+            .encode_to_vec()
+        }
+        _ => Vec::new(),
+    }
+}
+
+async fn removed_node(world: &World) -> Login {
+    let login = world.enrol(Role::Node, "gone", &["blobs"]).await;
+    let listed = world
+        .root
+        .discovery()
+        .list(&Filter::default(), Consistency::Linearizable)
+        .await;
+    for record in listed.expect("records").records {
+        if let Record::Node(node) = record
+            && node.name.as_str() == "gone"
+        {
+            let remove = Command::RemoveNode {
+                node: node.id.into(),
+                expected: node.modified,
+                reason: Note::default(),
+            };
+            world.root.admin().execute(remove).await.expect("removed");
+        }
+    }
+    login
+}
+
+async fn identities(world: &World) -> Vec<(&'static str, Login)> {
+    let retired = world.copy(&world.enrol_server().await, "retired");
+    world
+        .root
+        .admin()
+        .remove_server(ServerId(2))
+        .await
+        .expect("removed");
+    let revoked = world.enrol(Role::Admin, "revoked", &[]).await;
+    world
+        .root
+        .access()
+        .revoke("login/revoked", false)
+        .await
+        .expect("revoked");
+    let short = Terms {
+        lasts: Some(Duration::from_millis(1)),
+        ..Terms::new(Role::Admin, "ended")
+    };
+    let ended = world
+        .join(&world.invite(short).await, Place::Invited, "ended")
+        .await;
+    let replaced = world.copy(&world.enrol(Role::Admin, "admin", &[]).await, "replaced");
+    let elsewhere = Signer {
+        cluster: "other".to_owned(),
+        ..world.authority()
+    };
+    vec![
+        ("reader", world.enrol(Role::Reader, "reader", &[]).await),
+        (
+            "service",
+            world.enrol(Role::Service, "shop", &["blobs"]).await,
+        ),
+        (
+            "another service",
+            world.enrol(Role::Service, "wiki", &["pages"]).await,
+        ),
+        (
+            "operator",
+            world.enrol(Role::Operator, "operator", &[]).await,
+        ),
+        ("admin", world.enrol(Role::Admin, "admin", &[]).await),
+        ("node", world.enrol(Role::Node, "own", &["blobs"]).await),
+        (
+            "another node",
+            world.enrol(Role::Node, "other", &["pages"]).await,
+        ),
+        ("server", world.enrol_server().await),
+        ("revoked admin", revoked),
+        ("ended admin", ended.expect("it joins").login),
+        ("replaced key of the admin", replaced),
+        ("removed node", removed_node(world).await),
+        ("removed server", retired),
+        (
+            "admin of another authority",
+            world.forge(&other_authority(), "login/admin"),
+        ),
+        (
+            "node of another authority",
+            world.forge(&other_authority(), "node/1"),
+        ),
+        (
+            "server of another authority",
+            world.forge(&other_authority(), "server/3"),
+        ),
+        (
+            "server of another cluster",
+            world.forge(&elsewhere, "server/3"),
+        ),
+        (
+            "admin, forged with the authority's key",
+            world.forge(&world.authority(), "login/admin"),
+        ),
+        (
+            "server, forged with the authority's key",
+            world.forge(&world.authority(), "server/3"),
+        ),
+    ]
+}
+
+/// An attacker does not care who answers.
+fn careless(login: &Login) -> Security {
+    let credentials = LoginFile::read(login.path()).and_then(Credentials::new);
+    Security::Mutual(
+        credentials.expect("a login"),
+        std::sync::Arc::new(|_| Ok(())),
+    )
+}
+
+async fn outcome(channel: tonic::transport::Channel, method: &str) -> char {
+    let Err(status) = raw::call(channel, method, vec![request(method)]).await else {
+        return '+';
+    };
+    assert_ne!(
+        status.code(),
+        Code::Unimplemented,
+        "the gate has no rule for {method}"
+    );
+    if status.code() == Code::PermissionDenied {
+        '-'
+    } else if status.code() == Code::Unauthenticated {
+        '?'
+    } else if std::error::Error::source(&status).is_some() {
+        'x'
+    } else {
+        assert_ne!(status.code(), Code::Unavailable, "{method}: {status}");
+        '+'
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_call_with_every_identity() {
+    let world = World::start(1).await;
+    let logins = identities(&world).await;
+    let line =
+        InviteLine::parse(&world.invite(Terms::new(Role::Reader, "x")).await).expect("a line");
+    let mut callers = vec![
+        ("stranger", Security::Plain),
+        ("stranger with TLS", Security::Pinned(line.pin)),
+    ];
+    callers.extend(logins.iter().map(|(name, login)| (*name, careless(login))));
+    let agent = Login::load(world.file("other")).expect("a login");
+    let mut questions = pledge::serve_as(([127, 0, 0, 1], 0).into(), Some(&agent))
+        .await
+        .expect("a port");
+    let (api, pledges) = (world.apis[0], questions.address());
+    tokio::spawn(async move { while questions.next().await.is_some() {} });
+    let raft = world
+        .launcher
+        .ports()
+        .expect("ports")
+        .into_iter()
+        .find(|it| *it != api)
+        .expect("a port");
+    let methods = methods();
+    let mut rows: Vec<String> = vec![String::new(); methods.len()];
+    let mut table = format!("{LEGEND}\n");
+    for (column, (name, security)) in callers.iter().enumerate() {
+        table += &format!("{}{name}\n", "| ".repeat(column));
+        // Each handshake of a stranger waits for its turn, so the calls to the API share a connection.
+        let shared = raw::channel(api, security);
+        for (row, method) in rows.iter_mut().zip(&methods) {
+            let channel = match method.split_once('/').map(|(service, _)| service) {
+                Some("tenure.raft.v1.Raft") => raw::channel(raft, security),
+                Some("tenure.v1.Pledge") => raw::channel(pledges, security),
+                _ => shared.clone(),
+            };
+            row.extend([outcome(channel, method).await, ' ']);
+        }
+    }
+    table.extend(
+        rows.iter()
+            .zip(&methods)
+            .map(|(row, method)| format!("{row}{method}\n")),
+    );
+    if std::env::var_os("TENURE_WRITE_GOLDEN").is_some() {
+        std::fs::write(FILE, &table).expect("written");
+    }
+    assert!(
+        std::fs::read_to_string(FILE).expect("the table") == table,
+        "the table is now:\n{table}"
+    );
+}

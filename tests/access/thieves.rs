@@ -1,0 +1,275 @@
+//! What stolen keys can do, and how that ends.
+
+use prost::Message;
+use tenure_client::access::Terms;
+use tenure_client::pledge::{self, PledgeSender};
+use tenure_client::{Consistency, FailoverOptions, Login};
+use tenure_core::access::Role;
+use tenure_core::{Command, Filter, Incarnation, Kind, NodeId, Record};
+use tenure_proto::raft;
+
+use super::raw;
+use super::table::pledge_request;
+use super::world::{
+    WAIT, World, client, endpoint, findings, node_of, other_authority, refused, says, service,
+};
+
+fn add_instance(name: &str, node: NodeId) -> Command {
+    Command::AddInstance {
+        service: service(name),
+        node: node.into(),
+        endpoint: endpoint("thief:1"),
+        preference: 100,
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_key_of_a_node_speaks_for_that_node_until_it_is_revoked() {
+    let world = World::start(1).await;
+    world.add_service("web", Kind::Peers).await;
+    world.add_service("sql", Kind::Primary).await;
+    let stolen = world.enrol(Role::Node, "web-1", &["web"]).await;
+    let (own, other) = (
+        node_of(&stolen),
+        node_of(&world.enrol(Role::Node, "db-1", &["sql"]).await),
+    );
+    let (thief, admin) = (client(&stolen), client(&stolen).admin());
+
+    let mut watch = thief.watch(&Filter::default());
+    watch.next().await.expect("it sees the topology");
+    admin
+        .execute(add_instance("web", own))
+        .await
+        .expect("it runs its own service");
+
+    // As a replica it would be sent the whole database.
+    refused(
+        admin.execute(add_instance("sql", own)).await,
+        "sql is not one of its services",
+    );
+    let hidden = Command::Batch(vec![add_instance("sql", own)]);
+    refused(
+        admin.execute(hidden).await,
+        "sql is not one of its services",
+    );
+    let join = Command::JoinNode {
+        node: other.into(),
+        last: Incarnation(0),
+    };
+    refused(admin.execute(join).await, "only speak for itself");
+    refused(
+        admin
+            .failover(&service("sql"), FailoverOptions::default())
+            .await,
+        "needs the role operator",
+    );
+    refused(
+        thief.access().invite(&Terms::new(Role::Node, "db-9")).await,
+        "needs the role admin",
+    );
+    for _ in 0..20 {
+        refused(thief.access().who().await, "needs the role operator");
+    }
+    says(
+        findings(&world.root).await.expect("a status"),
+        "most from node web-1 at 127.0.0.1",
+    );
+    let log = world.servers[0].log();
+    says(&log, "audit: node web-1 is refused: sql is not");
+    assert!(log.matches("audit:").count() < 5, "{log}");
+
+    world
+        .root
+        .access()
+        .revoke("node/web-1", false)
+        .await
+        .expect("revoked");
+    says(
+        WAIT.eventually("the end of the watch", async || watch.next().await.err())
+            .await,
+        "an admin has revoked it",
+    );
+    let history = world
+        .root
+        .admin()
+        .history(9, Consistency::Linearizable)
+        .await
+        .expect("history");
+    let history: String = history
+        .iter()
+        .map(|it| format!("{}: {it}\n", it.actor))
+        .collect();
+    says(
+        &history,
+        "node web-1 from 127.0.0.1: web was added on web-1",
+    );
+    says(&history, "server 1 from 127.0.0.1: node web-1 was revoked");
+    says(
+        &history,
+        "of server 1, from 127.0.0.1: node web-1 got its identity",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copied_key_ends_with_the_next_renewal_and_its_use_is_critical() {
+    let world = World::start(1).await;
+    let login = world.enrol(Role::Operator, "ann", &[]).await;
+    let thief = client(&world.copy(&login, "copy"));
+    let mut watch = thief.watch(&Filter::default());
+    watch.next().await.expect("the copy works");
+    let second_process = client(&Login::load(login.path()).expect("a login"));
+    findings(&second_process).await.expect("a status");
+
+    assert_eq!(client(&login).access().renew(false).await, Ok(false));
+    assert_eq!(client(&login).access().renew(true).await, Ok(true));
+    says(
+        WAIT.eventually("the end of the watch", async || watch.next().await.err())
+            .await,
+        "its key was replaced",
+    );
+    says(
+        findings(&second_process)
+            .await
+            .expect("it has read the new key"),
+        "CRITICAL login ann: its replaced key was used",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_ends_of_a_pledge_are_the_nodes_that_they_claim_to_be() {
+    let world = World::start(1).await;
+    let primary = world.enrol(Role::Node, "db-1", &[]).await;
+    let replica = world.enrol(Role::Node, "db-2", &[]).await;
+    let third = world.enrol(Role::Node, "db-3", &[]).await;
+    let false_replica = world.forge(&other_authority(), "node/2");
+    let request = pledge_request(node_of(&replica), node_of(&primary));
+    let pledged = async |asker: Option<&Login>, asked: Option<&Login>| {
+        let mut questions = pledge::serve_as(([127, 0, 0, 1], 0).into(), asked)
+            .await
+            .expect("a port");
+        let at = endpoint(questions.address());
+        tokio::spawn(async move {
+            questions.next().await.map(|it| it.answer(true));
+            questions.next().await
+        });
+        PledgeSender::with_login(asker.cloned())
+            .ask(&at, &request, WAIT.bound)
+            .await
+    };
+    assert!(pledged(Some(&primary), Some(&replica)).await);
+    for asker in [None, Some(&third)] {
+        assert!(!pledged(asker, Some(&replica)).await, "{asker:?} asks");
+    }
+    for asked in [None, Some(&third), Some(&false_replica)] {
+        assert!(!pledged(Some(&primary), asked).await, "{asked:?} answers");
+    }
+
+    // In the middle of a rotation, only one of the two knows the new authority.
+    world
+        .root
+        .access()
+        .rotate_authority()
+        .await
+        .expect("rotated");
+    assert_eq!(client(&primary).access().renew(false).await, Ok(true));
+    assert!(pledged(Some(&primary), Some(&replica)).await);
+    assert_eq!(client(&replica).access().renew(false).await, Ok(true));
+    let forged = world.forge(&world.authority(), "node/2");
+    assert!(
+        pledged(Some(&primary), Some(&forged)).await,
+        "the old authority still counts"
+    );
+    world
+        .root
+        .access()
+        .finish_rotation(true)
+        .await
+        .expect("finished");
+    assert_eq!(client(&primary).access().renew(false).await, Ok(false));
+    assert!(!pledged(Some(&primary), Some(&forged)).await);
+    assert!(pledged(Some(&primary), Some(&replica)).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nobody_can_pose_as_a_server_or_read_its_secrets() {
+    use std::os::unix::fs::PermissionsExt;
+    let world = World::start(1).await;
+    let listed = world
+        .root
+        .discovery()
+        .list(&Filter::default(), Consistency::Linearizable)
+        .await;
+    for record in listed.expect("records").records {
+        assert!(
+            !matches!(record, Record::Server(it) if it.store > Some(0)),
+            "clients see the id of a data folder"
+        );
+    }
+
+    let raft = world
+        .launcher
+        .ports()
+        .expect("ports")
+        .into_iter()
+        .find(|it| *it != world.apis[0])
+        .expect("a port");
+    let made_up = raw::security(&world.forge(&world.authority(), "server/9"));
+    let identity = Some(raft::Identity {
+        cluster: "test".to_owned(),
+        from: 9,
+        to: 1,
+        store: vec![9; 16].into(),
+        ..Default::default()
+    });
+    let link = raft::LinkRequest {
+        identity,
+        ..Default::default()
+    }
+    .encode_to_vec();
+    let call = async || {
+        raw::call(
+            raw::channel(raft, &made_up),
+            "tenure.raft.v1.Raft/Link",
+            vec![link.clone()],
+        )
+        .await
+        .err()
+    };
+    says(
+        WAIT.eventually("a refusal by a server that knows that it is current", call)
+            .await,
+        "does not count as server 9",
+    );
+
+    world
+        .root
+        .admin()
+        .checkpoint(tenure_client::Target::At(endpoint(world.apis[0])))
+        .await
+        .expect("a checkpoint");
+    let pem = world.authority().key.pem();
+    let secret = pem.lines().nth(2).expect("a line of the key").as_bytes();
+    let (mut left, mut holders) = (vec![world.launcher.dir.join("server-1")], Vec::new());
+    while let Some(path) = left.pop() {
+        let Ok(found) = path.metadata() else { continue };
+        assert_eq!(found.permissions().mode() & 0o077, 0, "{path:?}");
+        if found.is_dir() {
+            left.extend(
+                path.read_dir()
+                    .expect("a list")
+                    .map(|it| it.expect("an entry").path()),
+            );
+        } else if found.len() < 1 << 20
+            && std::fs::read(&path)
+                .unwrap_or_default()
+                .windows(secret.len())
+                .any(|it| it == secret)
+        {
+            holders.push(path);
+        }
+    }
+    assert_eq!(
+        holders,
+        [world.launcher.dir.join("server-1/access/authority.pem")]
+    );
+}

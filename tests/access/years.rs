@@ -1,0 +1,124 @@
+//! Wrong clocks, long absences and lost files, through the command line. The clocks need libfaketime.
+
+use super::machines::{Machine, YEAR};
+use super::world::{WAIT, refused, says};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn machines_in_1970_and_2100_form_one_cluster() {
+    const Y2100: i64 = 4_102_531_200;
+    let first = Machine::at(60).found().await;
+    let line = first.run("invite server --uses 2");
+    first.until("status", "lets 2 more join").await;
+    let mut others = [Machine::at(Y2100), Machine::new()];
+    for server in &mut others {
+        server.set_up(&format!("join {line}"));
+        server.start("server");
+    }
+    let voters = async || {
+        (first
+            .try_run("status --json")
+            .unwrap_or_else(|it| it)
+            .matches("\"voter\": true")
+            .count()
+            == 3)
+            .then_some(())
+    };
+    WAIT.eventually("three voters", voters).await;
+    says(first.run("history"), "1970-01-01");
+
+    // An invite ends by the clock of its leader. So an election between the two steps needs a new invite.
+    let admit = async |machine: &Machine, whom: &str| {
+        let join = async || {
+            machine.try_run(&format!(
+                "join {} --port {}",
+                first.try_run(whom)?,
+                testkit::ports::free_ports(1).expect("a port")[0]
+            ))
+        };
+        WAIT.until(whom, join).await.expect("it joins");
+    };
+    let (ann, mut node) = (Machine::at(Y2100), Machine::at(60));
+    admit(&ann, "invite login ann --role admin").await;
+    ann.until("raft transfer --to 2", "server 2 leads").await;
+    admit(&node, "invite node db-1").await;
+    node.start("agent");
+    ann.until("history", "node db-1 joined").await;
+    ann.until("history", "2100-01-02").await;
+    ann.until("status", "its clock differs").await;
+    for machine in others.iter().chain([&first, &node]) {
+        machine.until("node list", "db-1").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_returns_after_a_year_and_three_rotations() {
+    let mut server = Machine::new().found().await;
+    let [mut away, revoked, ann, guest] = [(); 4].map(|()| Machine::new());
+    let line = server.run("invite node --uses 2");
+    away.set_up(&format!("join {line} --name db-1"));
+    says(away.run(&format!("join {line}")), "already");
+    refused(
+        revoked.try_run(&format!("join {line} --name db-1")),
+        "does not cover it",
+    );
+    revoked.set_up(&format!("join {line} --name db-2"));
+    ann.run(&format!(
+        "join {}",
+        server.run("invite login ann --role reader")
+    ));
+    guest.run(&format!(
+        "join {}",
+        server.run("invite login guest --role reader --lasts 24h")
+    ));
+    guest.run("status");
+    server.run("access revoke node db-2");
+    for _ in 0..3 {
+        server.run("authority rotate");
+        refused(server.try_run("authority rotate --finish"), "--force: db-1");
+        server.run("authority rotate --finish --force");
+    }
+
+    server.run("raft checkpoint 1");
+    (server.ahead, away.ahead) = (YEAR + 60, YEAR + 60);
+    server.start("server");
+    server.until("status", "its key is 365 days old").await;
+    refused(revoked.try_run("status"), "an admin has revoked it");
+    refused(guest.try_run("status"), "it ended at");
+    away.start("agent");
+    ann.until("history", "node db-1 joined").await;
+    ann.until("history", "node db-1 replaced its key").await;
+    ann.until("history", "login ann replaced its key").await;
+    server.run("status");
+    assert_eq!(away.run("authority show"), server.run("authority show"));
+    assert_eq!(away.run("authority show").matches("BEGIN").count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_is_never_open_by_accident() {
+    let mut server = Machine::new().found().await;
+    let dir = server.dir.path().to_owned();
+    let (file, data) = (dir.join("server.toml"), dir.join("server"));
+    let start = format!("server --config {}", file.display());
+    refused(
+        server.try_run("init site-2 --address 127.0.0.1"),
+        "has a server already",
+    );
+    server.run("raft checkpoint 1");
+    server.daemon = None;
+    std::fs::remove_dir_all(data.join("access")).expect("removed");
+    refused(server.try_run(&start), "the cluster is secure");
+
+    std::fs::remove_dir_all(&data).expect("removed");
+    let ports = testkit::ports::free_ports(2).expect("ports");
+    let (api, raft) = (
+        format!("127.0.0.1:{}", ports[0]),
+        format!("127.0.0.1:{}", ports[1]),
+    );
+    let exposed = format!(
+        "cluster = 'x'\nserver = 1\ndata_dir = {data:?}\napi.listen = '{api}'\nraft.listen = '0.0.0.0:{}'\n\
+         servers = [{{ id = 1, raft = '{raft}', api = '{api}' }}]\n",
+        ports[1]
+    );
+    std::fs::write(&file, exposed).expect("written");
+    refused(server.try_run(&start), "set access.open = true");
+}
