@@ -11,6 +11,7 @@
     reason = "the tests of the walk and of random faults read their length from the environment, look at the clock, and print what they saw"
 )]
 
+mod access;
 mod assignments;
 mod automation;
 mod batch;

@@ -5,6 +5,7 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 use std::fmt::{Debug, Display};
+use tenure_core::access::{Concern, Denied};
 use tenure_core::decision::{
     Activity, Evidence, Fact, Gap, Hold, NodeTrouble, Obstacle, PassedOver, PlanHold,
 };
@@ -55,6 +56,8 @@ fn check<T: Serialize + DeserializeOwned + Display + Debug>(name: &str, bytes: f
 fn every_reason_keeps_its_json_and_its_bytes() {
     check::<Subject>("subject", stored);
     check::<Reject>("reject", stored);
+    check::<Denied>("denied", stored);
+    check::<Concern>("concern", |_| String::new());
     check::<Detail>("detail", stored);
     check::<PolicyError>("policy-error", stored);
     check::<HistoryEvent>("history-event", stored);

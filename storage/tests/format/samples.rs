@@ -1,6 +1,5 @@
 //! One value of every kind, with every field set to something of its own.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tenure_core::*;

@@ -1,0 +1,337 @@
+//! The rules of access, and the commands on identities.
+
+mod table;
+
+use crate::fixture::{World, add_instance, add_node, endpoint, envelope, join, node_name, service};
+use tenure_core::access::{
+    AUTHORITIES_MAX, AccessCommand as Access, Authority, Concern, DAY, Denied, Fingerprint, Invite,
+    KeyEntry, Principal, Rights, Role,
+};
+use tenure_core::{
+    Command, Created, Detail, Done, Envelope, Millis, Problem, Reject, RejectCode, RequestId,
+    ServerId, Timestamp, invariants,
+};
+
+const NOW: Timestamp = Timestamp(1_000);
+const ROOT: &str = "server/1";
+
+fn who(name: &str) -> Principal {
+    Principal::parse(name).expect("a name")
+}
+
+fn hash(number: u8) -> Fingerprint {
+    Fingerprint([number; 32])
+}
+
+fn key(number: u8) -> KeyEntry {
+    KeyEntry {
+        key: hash(number),
+        authority: hash(0),
+        since: NOW,
+    }
+}
+
+fn authority(number: u8) -> Access {
+    let authority = Authority {
+        key: hash(number),
+        certificate: vec![1],
+        endorsement: vec![2],
+        trusted: true,
+    };
+    Access::AddAuthority {
+        succeeds: number.checked_sub(1).map(hash),
+        authority,
+    }
+}
+
+fn invite(number: u8, role: Role, name: &str, services: &[&str]) -> Invite {
+    let services = services.iter().copied().map(service).collect();
+    Invite {
+        id: hash(number),
+        name: name.parse().ok(),
+        rights: Rights { role, services },
+        lasts: None,
+        uses: 1,
+        until: Timestamp(2_000),
+        by: who(ROOT),
+    }
+}
+
+fn redeem(invite: u8, with: u8, name: Option<&str>) -> Access {
+    Access::Redeem {
+        invite: hash(invite),
+        key: key(with),
+        name: name.map(node_name),
+        addresses: None,
+    }
+}
+
+fn revoke(name: &str) -> Access {
+    Access::Revoke {
+        of: who(name),
+        now: false,
+    }
+}
+
+fn denied(result: Result<Done, Reject>) -> Denied {
+    match result.map_err(|it| it.values.detail) {
+        Err(Some(Detail::Denied(why))) => why,
+        other => panic!("not denied: {other:?}"),
+    }
+}
+
+fn code(result: Result<Done, Reject>) -> RejectCode {
+    result.expect_err("rejected").code
+}
+
+/// The small world with an authority, and with root on server 1.
+#[derive(Clone)]
+struct Secure(World);
+
+impl Secure {
+    fn new() -> Self {
+        let mut world = Self(World::small());
+        world.lead(authority(0)).expect("an authority");
+        world
+            .lead(Access::BindServer {
+                id: ServerId(1),
+                key: key(0),
+            })
+            .expect("root");
+        world
+    }
+
+    fn send(
+        &mut self,
+        by: Option<&str>,
+        request: Option<RequestId>,
+        command: Command,
+    ) -> Result<Done, Reject> {
+        let (before, state) = (self.0.state.clone(), &mut self.0.state);
+        let envelope = Envelope {
+            by: by.map(who),
+            stamp: NOW,
+            ..envelope(request, command)
+        };
+        let applied = state.apply(before.applied().next(), &envelope);
+        assert_eq!(invariants::check_step(&before, state, &applied), []);
+        applied.outcome.into_result()
+    }
+
+    fn lead(&mut self, what: Access) -> Result<Done, Reject> {
+        self.send(None, None, Command::Access(Box::new(what)))
+    }
+
+    /// The key has the number of the invite.
+    fn enrol(&mut self, invite: Invite) -> Done {
+        let number = invite.id.0[0];
+        self.lead(Access::Invite(invite)).expect("invited");
+        self.lead(redeem(number, number, None)).expect("joined")
+    }
+
+    fn counts(&self, name: &str, key: u8) -> bool {
+        self.0.state.identify(&who(name), &hash(key), NOW).is_ok()
+    }
+}
+
+#[test]
+fn a_registration_is_its_owners_and_a_retry_keeps_its_answer() {
+    let mut world = Secure::new();
+    world.enrol(invite(1, Role::Operator, "ann", &[]));
+    world.enrol(invite(2, Role::Node, "b", &[]));
+    let ann = Some("login/ann");
+    let Some(Created::Client(client)) = world.send(ann, None, Command::OpenClient).unwrap().created
+    else {
+        panic!("no client")
+    };
+    let id = |sequence| {
+        Some(RequestId {
+            client,
+            sequence,
+            first_incomplete: 1,
+        })
+    };
+    assert_eq!(
+        denied(world.send(Some("node/2"), id(1), join(2, 1))),
+        Denied::NotOwn
+    );
+    assert_eq!(
+        denied(world.send(Some("node/2"), None, Command::CloseClient { client })),
+        Denied::NotOwn
+    );
+    let done = world.send(ann, id(1), add_node("x")).unwrap();
+    world.lead(revoke("login/ann")).unwrap();
+    assert_eq!(world.send(ann, id(1), add_node("x")), Ok(done));
+    assert_eq!(
+        denied(world.send(ann, id(2), add_node("y"))),
+        Denied::Revoked
+    );
+}
+
+#[test]
+fn a_node_that_names_itself_takes_over_nothing() {
+    let mut world = Secure::new();
+    world
+        .lead(Access::Invite(Invite {
+            uses: 2,
+            ..invite(1, Role::Node, "", &["web"])
+        }))
+        .unwrap();
+    assert_eq!(
+        denied(world.lead(redeem(1, 1, Some("a")))),
+        Denied::NotInvited,
+        "it runs sql"
+    );
+    world.lead(redeem(1, 1, Some("new"))).unwrap();
+    world.lead(redeem(1, 1, Some("new"))).unwrap();
+    assert_eq!(
+        denied(world.lead(redeem(1, 2, Some("new")))),
+        Denied::NotInvited
+    );
+    world.lead(redeem(1, 2, Some("newer"))).unwrap();
+    assert_eq!(
+        denied(world.lead(redeem(1, 3, Some("newest")))),
+        Denied::InviteUsed
+    );
+    let expected = world.enrol(invite(2, Role::Node, "new", &[])).revision;
+    assert!(world.counts("node/6", 2) && !world.counts("node/6", 1));
+
+    let set = |role| Access::SetRights {
+        of: who("node/6"),
+        expected,
+        rights: invite(0, role, "", &["sql"]).rights,
+    };
+    assert_eq!(code(world.lead(set(Role::Admin))), RejectCode::KindIsFixed);
+    world.lead(set(Role::Node)).unwrap();
+    world
+        .send(Some("node/6"), None, add_instance("sql", 6, 1))
+        .unwrap();
+}
+
+#[test]
+fn invites_end_with_their_author_and_fit_their_kind() {
+    let mut world = Secure::new();
+    world.enrol(invite(1, Role::Admin, "ann", &[]));
+    world
+        .lead(Access::Invite(Invite {
+            by: who("login/ann"),
+            ..invite(2, Role::Admin, "friend", &[])
+        }))
+        .unwrap();
+    world
+        .lead(Access::Invite(invite(3, Role::Admin, "ann", &[])))
+        .unwrap();
+    world.lead(revoke("login/ann")).unwrap();
+    world.enrol(invite(4, Role::Admin, "ann", &[]));
+    for void in [2, 3] {
+        assert_eq!(
+            denied(world.lead(redeem(void, 9, None))),
+            Denied::UnknownInvite
+        );
+    }
+    let as_server = |invite, port| Access::Redeem {
+        invite: hash(invite),
+        key: key(9),
+        name: None,
+        addresses: Some((endpoint(port), endpoint(port + 1))),
+    };
+    world
+        .lead(Access::Invite(invite(5, Role::Node, "x", &[])))
+        .unwrap();
+    assert_eq!(code(world.lead(as_server(5, 900))), RejectCode::Invalid);
+    assert_eq!(
+        denied(world.lead(redeem(5, 9, Some("a")))),
+        Denied::NotInvited
+    );
+    world
+        .lead(Access::Invite(invite(6, Role::Server, "", &[])))
+        .unwrap();
+    world.lead(as_server(6, 900)).unwrap();
+    assert!(world.counts("server/4", 9));
+    let dated = Invite {
+        lasts: Some(DAY),
+        ..invite(7, Role::Node, "y", &[])
+    };
+    assert_eq!(code(world.lead(Access::Invite(dated))), RejectCode::Invalid);
+    assert_eq!(code(world.lead(revoke(ROOT))), RejectCode::Invalid);
+}
+
+#[test]
+fn a_late_renewal_does_not_replace_a_newer_one() {
+    let mut world = Secure::new();
+    let expected = world.enrol(invite(1, Role::Node, "a", &[])).revision;
+    let renew = |with| Access::Renew {
+        of: who("node/1"),
+        expected,
+        key: key(with),
+    };
+    let confirm = |with| Access::Confirm {
+        of: who("node/1"),
+        key: hash(with),
+    };
+    assert_eq!(world.lead(renew(3)), world.lead(renew(3)));
+    assert_eq!(code(world.lead(renew(2))), RejectCode::Changed);
+    world.lead(confirm(1)).unwrap();
+    assert_eq!(
+        [1, 2, 3].map(|it| world.counts("node/1", it)),
+        [true, false, true]
+    );
+    world.lead(confirm(3)).unwrap();
+    assert_eq!(
+        [1, 2, 3].map(|it| world.counts("node/1", it)),
+        [false, false, true]
+    );
+    assert_eq!(
+        code(world.lead(revoke("node/1"))),
+        RejectCode::NodeHoldsPrimary
+    );
+}
+
+#[test]
+fn the_state_keeps_a_few_authorities() {
+    let mut world = Secure::new();
+    world.enrol(invite(1, Role::Node, "a", &[]));
+    (1..6).for_each(|number| _ = world.lead(authority(number)).unwrap());
+    assert_eq!(code(world.lead(authority(6))), RejectCode::LimitReached);
+    let retire = |force| Access::RetireAuthorities {
+        keep: hash(5),
+        force,
+    };
+    assert!(matches!(
+        denied(world.lead(retire(false))),
+        Denied::NotRenewed { count: 1, .. }
+    ));
+    world.lead(retire(true)).unwrap();
+    world.lead(authority(6)).unwrap();
+    assert_eq!(code(world.lead(authority(6))), RejectCode::Changed);
+    assert_eq!(world.0.state.access().authorities.len(), AUTHORITIES_MAX);
+}
+
+#[test]
+fn the_status_warns_in_time() {
+    let mut world = Secure::new();
+    world.enrol(Invite {
+        lasts: Some(Millis(8 * DAY.0)),
+        ..invite(1, Role::Reader, "guest", &[])
+    });
+    world.enrol(invite(2, Role::Node, "a", &[]));
+    for (days, wanted) in [
+        (5, None),
+        (7, Some(Concern::LoginEnds(DAY))),
+        (59, None),
+        (60, Some(Concern::OldKey { days: 60 })),
+    ] {
+        let now = Timestamp(NOW.0 + days * DAY.0);
+        let found = world
+            .0
+            .state
+            .access_findings(now)
+            .into_iter()
+            .map(|it| it.what);
+        assert_eq!(
+            Vec::from_iter(found),
+            Vec::from_iter(wanted.map(Problem::Access))
+        );
+        assert_eq!(key(2).is_due(now), days > 30);
+    }
+}

@@ -1,0 +1,190 @@
+//! Every command from every identity, through `apply`. `commands.txt` has the outcomes.
+//!
+//! `TENURE_WRITE_GOLDEN=1` writes the file again.
+
+use super::*;
+use crate::fixture::*;
+use tenure_core::copies::{CopiesCommand as Copies, RebalanceStep};
+use tenure_core::{
+    Account, Cause, ClientId, Completeness, Epoch, FenceProof, Lifecycle, NodeId, PinKind, Rejoin,
+    Returned, Revision, Scope,
+};
+
+const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/access/commands.txt");
+const LEGEND: &str = "\
++ allowed   - rejected
+Commands about a node or service name those of \"node\" and \"service\". The invite names \"server\" as its author.
+";
+
+fn none<T: Default>() -> T {
+    T::default()
+}
+
+#[rustfmt::skip]
+fn commands() -> Vec<Command> {
+    let (git, expected, epoch) = (|| service("git"), Revision(1), Epoch(1));
+    let (cause, fence, completeness) = (Cause::First, FenceProof::Nobody, Completeness::First);
+    let account = Account { cause, fence, completeness, evidence: none(), considered: none(), timeline: none() };
+    let (in_sync, to) = (none, member(1, 1));
+    vec![
+        Command::OpenClient,
+        Command::CloseClient { client: ClientId(1) },
+        Command::SetSettings { expected, history_max: 9, clients_max: 9 },
+        Command::RaiseFeatureLevel { from: 1, to: 1 },
+        admit(9, 9),
+        Command::BindServer { id: ServerId(3), store: 1 },
+        Command::RetireServer { id: ServerId(3) },
+        add_node("x"),
+        Command::UpdateNode { node: named("a"), expected, zone: None, labels: none(), weight: 1 },
+        join(1, 1),
+        set_lifecycle(1, expected, Lifecycle::Draining),
+        remove_node(1, expected),
+        add_service("x", bounded()),
+        Command::UpdateService { name: git(), expected, policy: bounded() },
+        Command::RemoveService { name: git(), expected },
+        add_instance("git", 1, 1),
+        Command::UpdateInstance { service: git(), node: id(1), expected, endpoint: endpoint(1), preference: 1 },
+        Command::RemoveInstance { service: git(), node: id(1), expected },
+        report("git", to, None, healthy()),
+        set_primary("git", 1, 1),
+        set_in_sync("git", 1, expected, &[1]),
+        Command::SetPin { node: id(1), expected: None, kind: PinKind::Up, until: None, reason: none() },
+        Command::RemovePin { node: id(1), expected },
+        Command::SetAutomation { expected, automation: none() },
+        Command::SetPause { scope: Scope::Node(NodeId(1)), expected: None, until: None, reason: none() },
+        Command::RemovePause { scope: Scope::Cluster, expected },
+        Command::Promote {
+            service: git(), to, succeeds: epoch, in_sync: in_sync(), syncing: none(), account, reason: none(),
+        },
+        Command::SetMembers { service: git(), epoch, expected, in_sync: in_sync(), syncing: none() },
+        Command::CompleteReceipt { service: git(), epoch, timeline: none() },
+        Command::NoteReturn { service: git(), returned: Returned { epoch, rejoin: Rejoin::Behind, tail: none() } },
+        Command::Acknowledge { service: git(), epoch },
+        Command::Batch(Vec::new()),
+    ]
+}
+
+/// Each command with its name.
+#[rustfmt::skip]
+fn all() -> Vec<(String, Command)> {
+    let (member, of, expected) = (member(1, 1), || who("node/1"), Revision(1));
+    let copies = [
+        Copies::Place(none()), Copies::Report(none()), Copies::Remove(none()), Copies::Verify(none()),
+        Copies::Assign(none()), Copies::Drop(none()), Copies::Dropped(none()),
+        Copies::Lose { member }, Copies::Regain { member }, Copies::Renew { member, folder: 1 },
+        Copies::Empty { node: NodeId(1), accept_loss: true }, Copies::Rebalance(RebalanceStep::Start),
+    ];
+    let invite = invite(99, Role::Admin, "x", &[]);
+    let access = [
+        authority(1), Access::RetireAuthorities { keep: hash(0), force: true },
+        Access::BindServer { id: ServerId(3), key: key(9) }, redeem(1, 1, None),
+        Access::Invite(invite.clone()), Access::Withdraw(hash(1)), revoke("node/1"),
+        Access::Renew { of: of(), expected, key: key(9) }, Access::Confirm { of: of(), key: hash(9) },
+        Access::SetRights { of: of(), expected, rights: invite.rights },
+    ];
+    let name = |text: String| text.split([' ', '(']).next().unwrap_or_default().to_owned();
+    let copies = copies.map(|what| (name(format!("Copies.{what:?}")), Command::Copies { service: service("git"), what }));
+    let access = access.map(|what| (name(format!("Access.{what:?}")), Command::Access(Box::new(what))));
+    commands().into_iter().map(|it| (name(format!("{it:?}")), it)).chain(copies).chain(access).collect()
+}
+
+const CALLERS: [(&str, &str); 13] = [
+    ("reader", "login/reader"),
+    ("service", "login/shop"),
+    ("another service", "login/wiki"),
+    ("operator", "login/operator"),
+    ("admin", "login/admin"),
+    ("node", "node/1"),
+    ("another node", "node/2"),
+    ("server", ROOT),
+    ("revoked admin", "login/revoked"),
+    ("ended admin", "login/ended"),
+    ("removed node", "node/6"),
+    ("removed server", "server/3"),
+    ("unknown", "login/unknown"),
+];
+
+fn world() -> Secure {
+    let mut world = Secure::new();
+    let joining = [
+        (Role::Reader, "reader", "git"),
+        (Role::Service, "shop", "git"),
+        (Role::Service, "wiki", "web"),
+        (Role::Operator, "operator", "web"),
+        (Role::Admin, "admin", "web"),
+        (Role::Admin, "revoked", "web"),
+        (Role::Node, "a", "git"),
+        (Role::Node, "b", "web"),
+        (Role::Node, "gone", "git"),
+    ];
+    for (number, (role, name, service)) in (1..).zip(joining) {
+        world.enrol(invite(number, role, name, &[service]));
+    }
+    world.enrol(Invite {
+        lasts: Some(Millis(0)),
+        ..invite(20, Role::Admin, "ended", &[])
+    });
+    world.lead(revoke("login/revoked")).expect("revoked");
+    world
+        .lead(Access::BindServer {
+            id: ServerId(3),
+            key: key(21),
+        })
+        .expect("bound");
+    world.0.must(Command::RetireServer { id: ServerId(3) });
+    world.0.must(remove_node(6, world.0.at_node(6)));
+    world
+}
+
+#[test]
+fn every_command_from_every_identity() {
+    let world = world();
+    let is_denied = |by, command| {
+        world
+            .clone()
+            .send(Some(by), None, command)
+            .is_err_and(|it| it.code == RejectCode::NotAllowed)
+    };
+    let mut table = format!("{LEGEND}\n");
+    table.extend(
+        CALLERS
+            .iter()
+            .enumerate()
+            .map(|(at, (name, _))| format!("{}{name}\n", "| ".repeat(at))),
+    );
+    for (name, command) in all() {
+        for (_, by) in CALLERS {
+            let alone = is_denied(by, command.clone());
+            assert!(
+                !alone || is_denied(by, Command::Batch(vec![command.clone()])),
+                "{by} hides {name} in a batch"
+            );
+            table += if alone { "- " } else { "+ " };
+        }
+        table += &format!("{name}\n");
+    }
+    if std::env::var_os("TENURE_WRITE_GOLDEN").is_some() {
+        std::fs::write(FILE, &table).unwrap();
+    }
+    assert!(
+        std::fs::read_to_string(FILE).unwrap() == table,
+        "the table is now:\n{table}"
+    );
+}
+
+/// The compiler makes `rules.rs` name every command.
+#[test]
+fn every_command_with_a_rule_has_a_row() {
+    let names: Vec<String> = all().into_iter().map(|(name, _)| name).collect();
+    let words = include_str!("../../src/rules.rs").split([' ', '(', '\n']);
+    for (kind, name) in words.filter_map(|it| it.split_once("Command::")) {
+        let name = format!("{kind}.{name}");
+        let name = name.trim_start_matches('.');
+        assert!(
+            names
+                .iter()
+                .any(|it| it == name || it.starts_with(&format!("{name}."))),
+            "{name}"
+        );
+    }
+}
