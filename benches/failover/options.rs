@@ -63,6 +63,12 @@ pub struct Options {
     /// Write conditions, figures and every sample to this file.
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
+    /// Also measure Tenure with TLS and identities.
+    #[arg(long)]
+    pub tls: bool,
+    /// Also measure it with TLS while this many strangers flood all its ports. Everything runs on loopback then.
+    #[arg(long, value_name = "N")]
+    pub strangers: Option<usize>,
     /// Run one round, as a smoke test.
     #[arg(long)]
     pub quick: bool,
@@ -83,6 +89,7 @@ pub enum StoreKind {
 /// A system with its settings: one column of the report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setup {
+    Secure { strangers: usize },
     Sentinel { down_after: u64 },
     Tenure,
 }
@@ -93,6 +100,8 @@ impl Setup {
         match self {
             Self::Sentinel { down_after } => format!("sentinel-{down_after}"),
             Self::Tenure => "tenure".to_owned(),
+            Self::Secure { strangers: 0 } => "tenure-tls".to_owned(),
+            Self::Secure { .. } => "tenure-flooded".to_owned(),
         }
     }
 }
@@ -158,6 +167,10 @@ impl Options {
     /// Applies `--quick`.
     #[must_use]
     pub fn effective(mut self) -> Self {
+        // Only on loopback do the strangers have addresses of their own.
+        if self.strangers.is_some() {
+            self.namespaces = Namespaces::Never;
+        }
         if self.quick {
             self.rounds = 1;
         }
@@ -183,6 +196,8 @@ impl Options {
         if !self.skip.contains(&System::Tenure) {
             setups.push(Setup::Tenure);
         }
+        let floods = self.tls.then_some(0).into_iter().chain(self.strangers);
+        setups.extend(floods.map(|strangers| Setup::Secure { strangers }));
         setups
     }
 

@@ -28,6 +28,10 @@ pub trait Stack: Sized {
     /// The process that the fault `server-loss` kills: the leader, if the system has one.
     async fn server(&mut self) -> Result<&mut Process, Error>;
 
+    /// The term of the servers, if the system has one.
+    async fn term(&self) -> Option<u64> {
+        None
+    }
     /// Follows the primary as a client of this system does.
     async fn follow(&self) -> Result<Follower, Error>;
 

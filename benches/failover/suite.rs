@@ -4,6 +4,8 @@ use std::io::Write as _;
 
 use tenure_benches::conditions::Machine;
 use testkit::Error;
+use testkit::flood::Flood;
+use testkit::site::launcher::Launcher;
 
 use crate::context::Context;
 use crate::faults;
@@ -11,7 +13,7 @@ use crate::metric::Metric;
 use crate::options::{Fault, Options, Setup};
 use crate::report::{Conditions, Report, SystemConditions};
 use crate::sentinel::{self, Sentinel};
-use crate::stack::Stack;
+use crate::stack::{SETTLE, Stack};
 use crate::stores::Measured;
 use crate::tenure::{self, Tenure};
 
@@ -29,6 +31,15 @@ pub async fn run<S: Measured>(context: &Context<'_>) -> Result<Report, Error> {
             };
             turn.progress("starting");
             match setup {
+                Setup::Secure { strangers } => {
+                    let launcher = Launcher {
+                        secure: true,
+                        ..launcher
+                    };
+                    let stack = Tenure::<S>::start(context, &launcher).await?;
+                    let _flood = flood(&launcher, strangers).await?;
+                    turn.run(stack, &mut report).await?;
+                }
                 Setup::Sentinel { down_after } => {
                     let stack = Sentinel::start(context, &launcher, down_after).await?;
                     turn.run(stack, &mut report).await?;
@@ -44,6 +55,19 @@ pub async fn run<S: Measured>(context: &Context<'_>) -> Result<Report, Error> {
     Ok(report)
 }
 
+/// Returns once every stranger has connected.
+async fn flood(launcher: &Launcher, strangers: usize) -> Result<Flood, Error> {
+    let flood = Flood::start(launcher.ports()?, strangers)
+        .await
+        .map_err(Error::failed("starting the flood"))?;
+    let all = async || match flood.connected() {
+        count if count == strangers => Ok(()),
+        count => Err(format!("{count} have connected")),
+    };
+    SETTLE.until("all strangers", all).await?;
+    Ok(flood)
+}
+
 fn conditions<S: Measured>(context: &Context<'_>) -> Result<Conditions, Error> {
     let (options, dir) = (context.options, context.dir);
     let mut systems = Vec::new();
@@ -51,6 +75,10 @@ fn conditions<S: Measured>(context: &Context<'_>) -> Result<Conditions, Error> {
         let settings = match setup {
             Setup::Sentinel { down_after } => sentinel::describe(options, down_after),
             Setup::Tenure => tenure::describe(options)?,
+            Setup::Secure { strangers } => format!(
+                "{}; mutual TLS; {strangers} strangers",
+                tenure::describe(options)?
+            ),
         };
         let name = setup.name();
         systems.push(SystemConditions { name, settings });
@@ -104,6 +132,7 @@ impl Turn<'_> {
             }
             self.progress(fault.name());
             let label = format!("{at}-{fault}");
+            let term = stack.term().await;
             let observed = match faults::measure(self.context, &mut stack, fault, &label).await {
                 Err(error @ (Error::TooLate { .. } | Error::Refused(_))) => {
                     report.note(format!("{system}: {fault}, round {round}: {error}"));
@@ -112,6 +141,12 @@ impl Turn<'_> {
                 }
                 observed => observed?,
             };
+            if let Some((before, after)) = term.zip(stack.term().await) {
+                report.note(format!(
+                    "{system}: {fault}: {} election(s)",
+                    after.saturating_sub(before)
+                ));
+            }
             for (metric, value) in observed.figures {
                 report.add(system, fault, metric, value);
             }

@@ -59,6 +59,16 @@ impl<S: Measured> Stack for Tenure<S> {
         Ok(&mut self.servers[self.site.leader().await?])
     }
 
+    async fn term(&self) -> Option<u64> {
+        let status = self
+            .site
+            .client
+            .admin()
+            .status(tenure_client::Consistency::Linearizable)
+            .await;
+        Some(status.ok()?.term)
+    }
+
     async fn follow(&self) -> Result<Follower, Error> {
         self.site.follow().await
     }

@@ -93,7 +93,7 @@ impl EchoProcess {
     }
 
     pub async fn connect(&self) -> Result<EchoConnection, BenchError> {
-        let channel = connect(&self.address).await?;
+        let channel = connect(&self.address, None).await?;
         Ok(EchoConnection {
             client: EchoClient::new(channel),
             payload: Bytes::from_static(&[b'.'; VALUE_BYTES]),

@@ -15,6 +15,7 @@ use tonic::transport::Channel;
 use crate::error::{BenchError, CallError};
 use crate::options::Options;
 use crate::system::{VALUE_BYTES, connect_lazily, number_of};
+use crate::tls::Tls;
 
 mod wire {
     tonic::include_proto!("etcdserverpb");
@@ -64,16 +65,17 @@ struct Member {
 /// Three etcd members.
 #[derive(Debug)]
 pub struct Cluster {
+    pub tls: Option<Tls>,
     // Before `data`: fields are dropped in this order, and processes must be gone before their files.
     members: Vec<Member>,
     data: TempDir,
 }
 
 impl Cluster {
-    pub async fn start(options: &Options, dir: &Path) -> Result<Self, BenchError> {
+    pub async fn start(options: &Options, dir: &Path, secure: bool) -> Result<Self, BenchError> {
         let mut attempt = 1;
         loop {
-            let mut cluster = Self::spawn(options, dir)?;
+            let mut cluster = Self::spawn(options, dir, secure)?;
             match cluster.settled().await {
                 Ok(_leader) => return Ok(cluster),
                 Err(BenchError::Process(_ended)) if attempt < START_ATTEMPTS => attempt += 1,
@@ -82,12 +84,17 @@ impl Cluster {
         }
     }
 
-    fn spawn(options: &Options, dir: &Path) -> Result<Self, BenchError> {
+    fn spawn(options: &Options, dir: &Path, secure: bool) -> Result<Self, BenchError> {
         let data = TempDir::with_prefix_in("etcd-", dir).map_err(|source| BenchError::Io {
             what: "create a folder below",
             path: dir.to_path_buf(),
             source,
         })?;
+        let made = secure.then(|| Tls::for_etcd(data.path())).transpose();
+        let (tls, tls_args) = made
+            .map_err(testkit::Error::file("make certificates in", data.path()))?
+            .unzip();
+        let scheme = if secure { "https://" } else { "http://" };
         let ports = free_ports(2 * MEMBERS)?;
         let (client_ports, peer_ports) = ports.split_at(MEMBERS);
         let peers: Vec<String> = peer_ports
@@ -100,6 +107,8 @@ impl Cluster {
             let args = arguments(at, *client, *peer, &peers.join(","), data.path());
             let args = args
                 .into_iter()
+                .map(|it| it.replace("http://", scheme))
+                .chain(tls_args.clone().unwrap_or_default())
                 .chain(options.etcd_args.iter().cloned())
                 .collect();
             let log = data.path().join(format!("m{at}.log"));
@@ -108,12 +117,12 @@ impl Cluster {
             process.start()?;
             let address = format!("http://127.0.0.1:{client}");
             members.push(Member {
-                status: MaintenanceClient::new(connect_lazily(&address)?),
+                status: MaintenanceClient::new(connect_lazily(&address, tls.clone())?),
                 process,
                 address,
             });
         }
-        Ok(Self { members, data })
+        Ok(Self { tls, members, data })
     }
 
     pub fn addresses(&self) -> Vec<String> {

@@ -15,6 +15,7 @@ mod report;
 mod suite;
 mod system;
 mod tenure;
+mod tls;
 mod watchers;
 
 use std::io::Write as _;

@@ -11,6 +11,7 @@ use crate::error::{BenchError, CallError};
 use crate::etcd;
 use crate::options::Options;
 use crate::tenure;
+use crate::tls::Tls;
 
 /// Bytes of every value written.
 pub const VALUE_BYTES: usize = 256;
@@ -21,6 +22,10 @@ const CONNECT_BOUND: Duration = Duration::from_secs(5);
 /// A system under measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum System {
+    /// etcd with mutual TLS for clients and members. Its users and roles stay off.
+    EtcdTls,
+    /// Tenure with mutual TLS, identities and roles.
+    TenureTls,
     Etcd,
     Tenure,
 }
@@ -30,6 +35,8 @@ impl System {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
+            Self::EtcdTls => "etcd-tls",
+            Self::TenureTls => "tenure-tls",
             Self::Etcd => "etcd",
             Self::Tenure => "tenure",
         }
@@ -38,6 +45,10 @@ impl System {
     /// Version and settings, for the conditions.
     pub fn describe(self, options: &Options) -> Result<String, BenchError> {
         match self {
+            Self::EtcdTls => Ok(etcd::describe(options)? + "; mutual TLS, no users or roles"),
+            Self::TenureTls => {
+                Ok(tenure::describe(options)? + "; mutual TLS, each call checked against its role")
+            }
             Self::Etcd => etcd::describe(options),
             Self::Tenure => tenure::describe(options),
         }
@@ -54,9 +65,14 @@ pub enum Cluster {
 impl Cluster {
     /// Starts three members with empty data folders below `dir` and waits until they serve.
     pub async fn start(system: System, options: &Options, dir: &Path) -> Result<Self, BenchError> {
+        let secure = matches!(system, System::EtcdTls | System::TenureTls);
         match system {
-            System::Etcd => Ok(Self::Etcd(etcd::Cluster::start(options, dir).await?)),
-            System::Tenure => Ok(Self::Tenure(tenure::Cluster::start(options, dir).await?)),
+            System::Etcd | System::EtcdTls => Ok(Self::Etcd(
+                etcd::Cluster::start(options, dir, secure).await?,
+            )),
+            System::Tenure | System::TenureTls => Ok(Self::Tenure(
+                tenure::Cluster::start(options, dir, secure).await?,
+            )),
         }
     }
 
@@ -96,7 +112,11 @@ impl Cluster {
 
     /// A new connection of its own to a member.
     pub async fn connect(&self, address: &str) -> Result<Connection, BenchError> {
-        let channel = connect(address).await?;
+        let tls = match self {
+            Self::Etcd(cluster) => &cluster.tls,
+            Self::Tenure(cluster) => &cluster.tls,
+        };
+        let channel = connect(address, tls.clone()).await?;
         Ok(match self {
             Self::Etcd(_cluster) => Connection::Etcd(etcd::Connection::new(channel)),
             Self::Tenure(_cluster) => Connection::Tenure(tenure::Connection::new(channel)),
@@ -163,27 +183,32 @@ impl Changes {
 }
 
 /// A connection that is open when this returns.
-pub async fn connect(address: &str) -> Result<Channel, BenchError> {
+pub async fn connect(address: &str, tls: Option<Tls>) -> Result<Channel, BenchError> {
     let refused = |source| BenchError::Address {
         address: address.to_owned(),
         source,
     };
-    Endpoint::from_shared(address.to_owned())
+    let endpoint = Endpoint::from_shared(address.to_owned())
         .map_err(refused)?
-        .connect_timeout(CONNECT_BOUND)
-        .connect()
-        .await
-        .map_err(refused)
+        .connect_timeout(CONNECT_BOUND);
+    match tls {
+        Some(tls) => endpoint.connect_with_connector(tls).await.map_err(refused),
+        None => endpoint.connect().await.map_err(refused),
+    }
 }
 
 /// A connection that is opened by its first request, and again by the first one after it broke.
-pub fn connect_lazily(address: &str) -> Result<Channel, BenchError> {
+pub fn connect_lazily(address: &str, tls: Option<Tls>) -> Result<Channel, BenchError> {
     let endpoint =
         Endpoint::from_shared(address.to_owned()).map_err(|source| BenchError::Address {
             address: address.to_owned(),
             source,
         })?;
-    Ok(endpoint.connect_timeout(CONNECT_BOUND).connect_lazy())
+    let endpoint = endpoint.connect_timeout(CONNECT_BOUND);
+    Ok(match tls {
+        Some(tls) => endpoint.connect_with_connector_lazy(tls),
+        None => endpoint.connect_lazy(),
+    })
 }
 
 /// A value of [`VALUE_BYTES`] printable bytes that begins with its number.

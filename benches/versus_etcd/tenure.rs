@@ -21,6 +21,7 @@ use crate::clients::key_of;
 use crate::error::{BenchError, CallError};
 use crate::options::Options;
 use crate::system::{VALUE_BYTES, connect_lazily, number_of};
+use crate::tls::Tls;
 use crate::watchers::WATCHED_KEY;
 
 const MEMBERS: usize = 3;
@@ -48,38 +49,51 @@ struct Member {
 /// Three servers of Tenure.
 #[derive(Debug)]
 pub struct Cluster {
+    pub tls: Option<Tls>,
     // Before `data`: fields are dropped in this order, and processes must be gone before their files.
     members: Vec<Member>,
     data: TempDir,
 }
 
 impl Cluster {
-    pub async fn start(options: &Options, dir: &Path) -> Result<Self, BenchError> {
-        let mut cluster = Self::spawn(options, dir)?;
+    pub async fn start(options: &Options, dir: &Path, secure: bool) -> Result<Self, BenchError> {
+        let mut cluster = Self::spawn(options, dir, secure).await?;
         let leader = cluster.settled().await?;
         cluster.prepare(leader, options).await?;
         cluster.settled().await?;
         Ok(cluster)
     }
 
-    fn spawn(options: &Options, dir: &Path) -> Result<Self, BenchError> {
+    async fn spawn(options: &Options, dir: &Path, secure: bool) -> Result<Self, BenchError> {
         let data = TempDir::with_prefix_in("tenure-", dir).map_err(|source| BenchError::Io {
             what: "create a folder below",
             path: dir.to_path_buf(),
             source,
         })?;
-        let launcher = Launcher::new(data.path(), None);
+        let launcher = Launcher {
+            secure,
+            ..Launcher::new(data.path(), None)
+        };
         let (processes, apis) = launcher.servers(&options.tenure, &[Host::LOOPBACK; MEMBERS])?;
+        let tls = launcher
+            .admin()
+            .await?
+            .map(|it| Tls::of(it.path()))
+            .transpose();
+        let tls = tls.map_err(testkit::Error::file("read the login in", data.path()))?;
+        if secure {
+            testkit::site::secure::wait_for_keys(&launcher, &apis).await?;
+        }
         let mut members = Vec::new();
         for (process, api) in processes.into_iter().zip(apis) {
             let address = format!("http://{api}");
             members.push(Member {
-                admin: AdminClient::new(connect_lazily(&address)?),
+                admin: AdminClient::new(connect_lazily(&address, tls.clone())?),
                 process,
                 address,
             });
         }
-        Ok(Self { members, data })
+        Ok(Self { tls, members, data })
     }
 
     /// Makes the node, and a service with an instance for every key.
