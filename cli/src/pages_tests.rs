@@ -105,7 +105,15 @@ fn accepted(error: fn(&str) -> Option<String>, tables: &[&str]) -> Vec<String> {
 fn the_reference_has_every_key_of_servers_and_agents() {
     let server = accepted(
         server_error,
-        &["[access]", "[raft]", "[api]", "[timing]", "[storage]"],
+        &[
+            "[access]",
+            "[raft]",
+            "[api]",
+            "[timing]",
+            "[storage]",
+            "[sentinel]",
+            "[dns]",
+        ],
     );
     assert_eq!(Vec::from_iter(documented("Server").into_keys()), server);
     let agent = accepted(

@@ -12,6 +12,7 @@ use crate::error::Peer;
 mod access;
 mod check;
 mod file;
+pub(crate) mod ports;
 
 pub(crate) use access::Surface;
 
@@ -102,6 +103,8 @@ pub struct Config {
     pub(crate) api: Address,
     pub(crate) servers: Vec<Peer>,
     pub(crate) timing: Timing,
+    pub(crate) sentinel: Option<ports::Sentinel>,
+    pub(crate) dns: Option<ports::Dns>,
     pub(crate) keeping: Keeping,
     pub(crate) access: access::AccessConfig,
     pub(crate) probe: Option<PathBuf>,

@@ -16,6 +16,7 @@ mod error;
 mod formation;
 mod hub;
 mod pass;
+mod ports;
 mod process;
 mod raft;
 mod session;

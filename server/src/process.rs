@@ -23,6 +23,7 @@ use crate::error::Peer;
 
 mod assemble;
 mod limiter;
+mod ports;
 mod secure;
 mod threads;
 
@@ -52,7 +53,7 @@ pub enum StartError {
     /// The server cannot listen on an address.
     #[error("cannot listen on {what}.listen = {address}: {why}")]
     Listen {
-        /// `raft` or `api`.
+        /// The port's table in the configuration.
         what: &'static str,
         /// The address.
         address: SocketAddr,
@@ -122,7 +123,15 @@ impl Server {
         let parts = parts.unwrap_or_else(|error| Err(StartError::Consensus(error.to_string())))?;
         let stop_api = CancellationToken::new();
         let web = web.map(|web| (web, addresses.api));
-        let api = start_api(&parts, web, api_listener, stop_api.clone(), &api_threads).await?;
+        let (api, port_threads) = start_api(
+            &config,
+            &parts,
+            web,
+            api_listener,
+            stop_api.clone(),
+            &api_threads,
+        )
+        .await?;
         tracing::info!(
             server = id,
             cluster = config.cluster,
@@ -138,6 +147,7 @@ impl Server {
             stop_api: stop_api.drop_guard(),
             api,
             api_threads,
+            port_threads,
             raft_threads,
             _folder: folder,
         })
@@ -145,23 +155,30 @@ impl Server {
 }
 
 /// Serves the API on its own threads. Tasks that its handlers start run there too.
+/// Also opens the optional ports, and returns their threads.
 async fn start_api(
+    config: &Config,
     parts: &Parts,
     web: api::http::Mounted,
     listener: Listener,
     stop: CancellationToken,
     threads: &Threads,
-) -> Result<JoinHandle<()>, StartError> {
+) -> Result<(JoinHandle<()>, Option<Threads>), StartError> {
     let consensus = parts.consensus.clone();
     let (control, hub) = (parts.control.clone(), parts.hub.clone());
     let door = consensus.access().map(|it| it.api_door());
     let handle = threads.handle();
     let routes = handle.spawn(async move { api::routes(consensus, control, hub, web).await });
-    let routes = routes
+    let (routes, directory) = routes
         .await
         .map_err(|error| StartError::Consensus(error.to_string()))?
         .map_err(|error| StartError::Consensus(error.to_string()))?;
-    Ok(handle.spawn(serve_api(routes, listener, door, stop)))
+    let mut limit = limiter::Limit::api();
+    let port_threads = ports::start(config, directory, &mut limit).await?;
+    Ok((
+        handle.spawn(serve_api(routes, listener, door, limit, stop)),
+        port_threads,
+    ))
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -249,6 +266,7 @@ pub struct Running {
     stop_api: DropGuard,
     api: JoinHandle<()>,
     api_threads: Threads,
+    port_threads: Option<Threads>,
     raft_threads: Threads,
     /// Released last, so that no other process opens the folder before.
     _folder: DataFolder,
@@ -295,6 +313,7 @@ impl Running {
             stop_api,
             mut api,
             api_threads,
+            port_threads,
             raft_threads,
             _folder,
             ..
@@ -305,6 +324,9 @@ impl Running {
         }
         consensus.close();
         drop(stop_api);
+        if let Some(threads) = port_threads {
+            threads.end(DRAIN_TIMEOUT).await;
+        }
         if timeout(DRAIN_TIMEOUT, &mut api).await.is_err() {
             api.abort();
         }

@@ -5,7 +5,9 @@ mod access;
 mod admin;
 mod command;
 mod copies;
+pub(crate) mod directory;
 mod discovery;
+mod envoy;
 mod gate;
 pub(crate) mod http;
 mod parse;
@@ -37,7 +39,7 @@ pub async fn routes(
     control: Control,
     hub: Arc<HeartbeatHub>,
     web: http::Mounted,
-) -> Result<Routes, tonic_reflection::server::Error> {
+) -> Result<(Routes, directory::Directory), tonic_reflection::server::Error> {
     let reads = Reads::start(consensus.clone());
     let gate = gate::Gate::new(consensus.clone(), reads.clone());
     access::upkeep::start(consensus.clone(), reads.clone());
@@ -45,6 +47,7 @@ pub async fn routes(
         consensus: consensus.clone(),
         reads: reads.clone(),
     });
+    let directory = directory::Directory::new(consensus.clone(), reads.clone());
     let discovery = discovery::Service::new(consensus.clone(), reads.clone());
     let copies = copies::Service::new(
         consensus.clone(),
@@ -70,10 +73,14 @@ pub async fn routes(
     let grpc =
         Routes::new(DiscoveryServer::new(discovery).max_decoding_message_size(REQUEST_BYTES_MAX))
             .add_service(AdminServer::new(admin).max_decoding_message_size(REQUEST_BYTES_MAX))
+            .add_service(envoy::Service(directory.clone()))
             .add_service(CopiesServer::new(copies).max_decoding_message_size(REQUEST_BYTES_MAX))
             .add_service(SessionServer::new(session).max_decoding_message_size(REQUEST_BYTES_MAX))
             .add_service(access.max_decoding_message_size(access::REQUEST_BYTES_MAX))
             .add_service(health_service.max_decoding_message_size(1 << 10))
             .add_service(reflection);
-    Ok(http::beside(gate.around(grpc), consensus, reads, web))
+    Ok((
+        http::beside(gate.around(grpc), consensus, reads, web),
+        directory,
+    ))
 }

@@ -65,7 +65,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
         raft: server.raft,
         api: server.api,
     });
-    Ok(Config {
+    checker.ports(Config {
         cluster: file.cluster,
         server: ServerId(file.server),
         data_dir: file.data_dir,
@@ -74,6 +74,8 @@ pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
         api,
         servers: servers.collect(),
         timing,
+        sentinel: file.sentinel,
+        dns: file.dns,
         keeping,
         access: file.access,
         probe: None,
@@ -179,6 +181,15 @@ impl Checker<'_> {
             );
         }
         Ok(Address { listen, advertise })
+    }
+
+    fn ports(&self, config: Config) -> Checked<Config> {
+        let sentinel = config
+            .sentinel
+            .as_ref()
+            .and_then(|it| it.mistake(config.is_secure()));
+        let mistake = sentinel.or_else(|| config.dns.as_ref()?.mistake(config.is_secure()));
+        mistake.map_or(Ok(config), |(key, value, why)| self.wrong(key, value, why))
     }
 
     fn timing(&self, timing: &file::Timing) -> Checked<Timing> {

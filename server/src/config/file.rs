@@ -20,6 +20,8 @@ pub(super) struct File {
     pub(super) servers: Vec<Server>,
     #[serde(default)]
     pub(super) timing: Timing,
+    pub(super) sentinel: Option<super::ports::Sentinel>,
+    pub(super) dns: Option<super::ports::Dns>,
     #[serde(default)]
     pub(super) storage: Storage,
     #[serde(default)]

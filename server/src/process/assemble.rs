@@ -181,6 +181,7 @@ pub(super) async fn serve_api(
     routes: tonic::service::Routes,
     listener: Listener,
     door: Option<Door>,
+    limit: Limit,
     stop: CancellationToken,
 ) {
     let listener = match adopt(listener) {
@@ -193,7 +194,7 @@ pub(super) async fn serve_api(
         .http2_keepalive_timeout(Some(Duration::from_secs(10)))
         .add_routes(routes)
         .serve_with_incoming_shutdown(
-            limited(listener.incoming().through(door), Limit::api()),
+            limited(listener.incoming().through(door), limit),
             stop.cancelled_owned(),
         )
         .await;

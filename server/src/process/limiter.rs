@@ -74,6 +74,13 @@ impl Limit {
         (api.known / 3).clamp(16, 1_024)
     }
 
+    /// Gives `wanted` places to another port, but at most half of those for anybody. Returns their number.
+    pub(super) fn cede(&mut self, wanted: usize) -> usize {
+        let ceded = wanted.min(self.most / 2);
+        self.most -= ceded;
+        ceded
+    }
+
     /// The limits of the port for other servers, which need a few connections each.
     pub(super) fn raft() -> Limit {
         let api = Limit::api();

@@ -1,0 +1,295 @@
+//! Decides which instances of one service clients should use.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use tenure_core::{
+    Endpoint, Epoch, Instance, Kind, Lifecycle, Millis, Node, NodeName, PinKind, Role, ServiceName,
+    State, Zone,
+};
+use tokio::time::Instant;
+
+/// A client that hears "no primary" sleeps, or caches the answer. Most failovers end sooner than that.
+/// So the last primary stays listed for this long. Its fence protects the data.
+const DOWN_AFTER: Duration = Duration::from_secs(1);
+
+/// The state of a service's primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// The primary has confirmed its role.
+    Serves,
+    /// No primary has served since this moment, less than [`DOWN_AFTER`] ago.
+    Changing(Instant),
+    /// No primary has served since this moment.
+    Down(Instant),
+}
+
+impl Standing {
+    pub(super) fn at(self, now: Instant) -> Self {
+        match self {
+            Self::Changing(since) if now >= since + DOWN_AFTER => Self::Down(since),
+            Self::Serves | Self::Changing(_) | Self::Down(_) => self,
+        }
+    }
+}
+
+/// The part of a service that a client asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Group {
+    /// The primary, if the service is of that kind. Otherwise the peers.
+    Default,
+    Primary,
+    Replicas,
+}
+
+impl Group {
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        match name {
+            "primary" => Some(Self::Primary),
+            "replicas" => Some(Self::Replicas),
+            _ => None,
+        }
+    }
+}
+
+/// One instance.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Entry {
+    pub(crate) node: NodeName,
+    pub(crate) zone: Option<Zone>,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) weight: u32,
+    pub(crate) may_be_primary: bool,
+    /// The offset of the last report in the log. Heartbeats do not update it.
+    pub(crate) offset: u64,
+    /// Whether clients may use the instance as a replica or peer.
+    pub(crate) usable: bool,
+}
+
+impl Entry {
+    /// None if the endpoint has a host name.
+    pub(crate) fn ip(&self) -> Option<IpAddr> {
+        host_and_port(self.endpoint.as_str()).0.parse().ok()
+    }
+
+    pub(crate) fn port(&self) -> u16 {
+        host_and_port(self.endpoint.as_str()).1
+    }
+}
+
+/// Splits a valid endpoint. An IPv6 address loses its brackets.
+pub(crate) fn host_and_port(endpoint: &str) -> (&str, u16) {
+    let (host, port) = endpoint.rsplit_once(':').unwrap_or_default();
+    (host.trim_matches(['[', ']']), port.parse().unwrap_or(0))
+}
+
+/// One service, as clients should see it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Listing {
+    pub(crate) kind: Kind,
+    /// The last primary that has confirmed, with its epoch. Without such a primary, the assigned one.
+    pub(crate) primary: Option<(Entry, Epoch)>,
+    pub(crate) standing: Standing,
+    /// All other instances.
+    pub(crate) others: Vec<Entry>,
+    pub(crate) lease: Millis,
+}
+
+impl Listing {
+    /// The listing that follows `before`. None if the service does not exist.
+    pub(super) fn of(
+        state: &State,
+        name: &ServiceName,
+        before: Option<&Self>,
+        now: Instant,
+    ) -> Option<Self> {
+        let kind = state.services().get(name)?.kind();
+        let entries = state
+            .instances(name)
+            .filter_map(|it| entry(state, kind, it));
+        let mut others: Vec<Entry> = entries.collect();
+        let place =
+            |node: &NodeName, epoch| Some((others.iter().position(|it| it.node == *node)?, epoch));
+        let assigned = assigned(state, name);
+        let serves = assigned.is_some_and(|(_, _, serves)| serves);
+        let last = before
+            .and_then(|it| it.primary.as_ref())
+            .filter(|_| !serves);
+        let last = last.and_then(|(entry, epoch)| place(&entry.node, *epoch));
+        let standing = match before.map(|it| it.standing) {
+            _ if serves => Standing::Serves,
+            Some(Standing::Serves) if last.is_some() => Standing::Changing(now),
+            Some(Standing::Serves) | None => Standing::Down(now),
+            Some(missing @ (Standing::Changing(_) | Standing::Down(_))) => missing,
+        };
+        let named = last.or_else(|| assigned.and_then(|(node, epoch, _)| place(node, epoch)));
+        Some(Self {
+            kind,
+            primary: named.map(|(at, epoch)| (others.remove(at), epoch)),
+            standing,
+            others,
+            lease: state.automation().fast_lease,
+        })
+    }
+
+    pub(crate) fn is_down(&self) -> bool {
+        matches!(self.standing, Standing::Down(_))
+    }
+
+    pub(crate) fn is_changing(&self) -> bool {
+        matches!(self.standing, Standing::Changing(_))
+    }
+
+    /// The instances of a group that clients may use.
+    pub(crate) fn group(&self, group: Group) -> Vec<&Entry> {
+        match (group, self.kind == Kind::Primary) {
+            (Group::Default | Group::Primary, true) => {
+                let primary = self.primary.iter().filter(|_| !self.is_down());
+                primary.map(|(entry, _)| entry).collect()
+            }
+            (Group::Replicas, true) | (Group::Default, false) => {
+                self.others.iter().filter(|it| it.usable).collect()
+            }
+            (Group::Primary | Group::Replicas, false) => Vec::new(),
+        }
+    }
+}
+
+/// The assigned primary, its epoch, and whether it serves.
+fn assigned<'a>(state: &'a State, name: &ServiceName) -> Option<(&'a NodeName, Epoch, bool)> {
+    let assignment = state.assignment(name)?;
+    let (member, epoch) = (assignment.primary?, assignment.epoch);
+    let instance = state.instance(name, member.node)?;
+    let has_agents = state.receipts(name).next().is_some()
+        || state.instances(name).any(|it| it.report.role.is_some());
+    let serves = if has_agents {
+        instance.reported_in == member.incarnation
+            && instance.report.role == Some((Role::Primary, epoch))
+    } else {
+        // An operator's report has no role.
+        state.health(instance).serves()
+    };
+    Some((&state.nodes().get(&member.node)?.name, epoch, serves))
+}
+
+fn entry(state: &State, kind: Kind, instance: &Instance) -> Option<Entry> {
+    let node = state.nodes().get(&instance.node)?;
+    let fits = match kind {
+        Kind::Primary => is_replica(state, instance) && node.lifecycle != Lifecycle::Maintenance,
+        Kind::Peers | Kind::Copies => takes_load(state, node),
+    };
+    Some(Entry {
+        node: node.name.clone(),
+        zone: node.zone.clone(),
+        endpoint: instance.endpoint.clone(),
+        weight: node.weight,
+        may_be_primary: instance.preference > 0,
+        offset: instance.report.position.as_ref().map_or(0, |it| it.offset),
+        usable: fits && state.health(instance).serves(),
+    })
+}
+
+fn is_replica(state: &State, instance: &Instance) -> bool {
+    match instance.report.role {
+        Some((role, _)) => role == Role::Replica,
+        // Replicas detach during a failover. Reads must go on meanwhile.
+        None => state
+            .assignment(&instance.service)
+            .is_some_and(|it| it.in_sync.contains(&instance.node)),
+    }
+}
+
+/// The same rule as in the client library's balancer.
+fn takes_load(state: &State, node: &Node) -> bool {
+    let pin = state.pins().get(&node.id);
+    node.lifecycle == Lifecycle::Active
+        && node.weight > 0
+        && pin.is_none_or(|it| it.kind != PinKind::Down)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+    use tenure_core::{
+        Assignment, Attributes, Health, Incarnation, NodeId, Note, Policy, PrimaryPolicy, Record,
+        Report, Revision, Service,
+    };
+
+    /// Two instances with these roles. The node whose number equals the epoch is assigned.
+    fn state(service: &ServiceName, epoch: u64, roles: [Option<(Role, Epoch)>; 2]) -> State {
+        let (mut state, created, modified) = (State::default(), Revision(1), Revision(1));
+        let (name, policy) = (service.clone(), Policy::Primary(PrimaryPolicy::default()));
+        state.put(Record::Service(Arc::new(Service {
+            name,
+            policy,
+            created,
+            modified,
+        })));
+        for (number, role) in (1..).zip(roles) {
+            state.put(Record::Node(Arc::new(Node {
+                id: NodeId(number),
+                name: NodeName::new(&format!("db-{number}")).unwrap(),
+                zone: None,
+                labels: Attributes::default(),
+                weight: 100,
+                incarnation: Incarnation(1),
+                lifecycle: Lifecycle::Active,
+                reason: Note::default(),
+                created,
+                modified,
+            })));
+            state.put(Record::Instance(Arc::new(Instance {
+                service: service.clone(),
+                node: NodeId(number),
+                endpoint: Endpoint::new(&format!("db:{number}")).unwrap(),
+                preference: 100,
+                report: Report {
+                    health: Health::Healthy,
+                    role,
+                    ..Report::default()
+                },
+                reported_in: Incarnation(1),
+                created,
+                modified,
+            })));
+        }
+        state.put(Record::Assignment(Arc::new(Assignment {
+            primary: Some(state.nodes()[&NodeId(epoch)].member()),
+            epoch: Epoch(epoch),
+            ..Assignment::vacant(service.clone(), modified)
+        })));
+        state
+    }
+
+    #[test]
+    fn a_new_primary_is_listed_only_after_it_has_confirmed() {
+        let (service, now) = (ServiceName::new("redis").unwrap(), Instant::now());
+        let (primary, replica) = (
+            |epoch| Some((Role::Primary, Epoch(epoch))),
+            Some((Role::Replica, Epoch(1))),
+        );
+        let mut before = None;
+        for (epoch, roles, named, standing) in [
+            (1, [primary(1), replica], 1, Standing::Serves),
+            (1, [None, replica], 1, Standing::Changing(now)),
+            (2, [None, replica], 1, Standing::Changing(now)),
+            (2, [None, primary(1)], 1, Standing::Changing(now)),
+            (2, [primary(1), primary(2)], 2, Standing::Serves),
+        ] {
+            let listing = Listing::of(
+                &state(&service, epoch, roles),
+                &service,
+                before.as_ref(),
+                now,
+            )
+            .unwrap();
+            assert_eq!(
+                (listing.group(Group::Primary)[0].port(), listing.standing),
+                (named, standing)
+            );
+            before = Some(listing);
+        }
+        assert!(before.unwrap().group(Group::Replicas).is_empty());
+    }
+}

@@ -1,0 +1,179 @@
+//! The tables `[sentinel]` and `[dns]`.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use serde::Deserialize;
+use tenure_core::{Endpoint, NodeName, ServiceName};
+
+/// Leaves room for the names of a service and a node in a DNS name of 255 bytes.
+const DOMAIN_BYTES_MAX: usize = 100;
+
+/// A key, its value, and what is wrong with it.
+type Mistake = (&'static str, String, &'static str);
+
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Sentinel {
+    pub(crate) listen: SocketAddr,
+    /// The clients' names of services. Without this table, each service has its own name.
+    pub(crate) names: Option<BTreeMap<String, ServiceName>>,
+    /// The address of this protocol on each server, by the server's number.
+    #[serde(default)]
+    pub(crate) addresses: BTreeMap<String, Endpoint>,
+    pub(crate) username: Option<String>,
+    pub(crate) password_file: Option<PathBuf>,
+    pub(crate) tls: Option<SentinelTls>,
+    #[serde(default)]
+    pub(crate) allow_failover: bool,
+    #[serde(default)]
+    public: bool,
+}
+
+/// Files in PEM.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SentinelTls {
+    pub(crate) cert_file: PathBuf,
+    pub(crate) key_file: PathBuf,
+    /// With this file, each client needs a certificate from one of its authorities.
+    pub(crate) ca_file: Option<PathBuf>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Dns {
+    pub(crate) listen: SocketAddr,
+    domain: Option<String>,
+    #[serde(default)]
+    pub(crate) ttl_s: u16,
+    #[serde(default)]
+    public: bool,
+}
+
+impl Sentinel {
+    /// `secure` says that the cluster checks identities.
+    pub(super) fn mistake(&self, secure: bool) -> Option<Mistake> {
+        let is_word =
+            |name: &&String| !name.is_empty() && name.bytes().all(|it| it.is_ascii_graphic());
+        if let Some(name) = self
+            .names
+            .iter()
+            .flat_map(BTreeMap::keys)
+            .find(|it| !is_word(it))
+        {
+            return Some((
+                "sentinel.names",
+                format!("{name:?}"),
+                "use printable ASCII without spaces",
+            ));
+        }
+        if let Some(id) = self.addresses.keys().find(|it| it.parse::<u64>().is_err()) {
+            return Some((
+                "sentinel.addresses",
+                format!("{id:?}"),
+                "each key must be the number of a server",
+            ));
+        }
+        if let (Some(name), None) = (&self.username, &self.password_file) {
+            return Some((
+                "sentinel.username",
+                format!("{name:?}"),
+                "set sentinel.password_file too",
+            ));
+        }
+        if self.password_file.is_some() || self.tls.as_ref().is_some_and(|it| it.ca_file.is_some())
+        {
+            return None;
+        }
+        let is_local = self.listen.ip().is_loopback();
+        if self.allow_failover && (secure || !is_local) {
+            let why = "any stranger could move a primary: set sentinel.password_file";
+            return Some(("sentinel.allow_failover", true.to_string(), why));
+        }
+        let why = "any stranger could list the instances: set sentinel.password_file, or sentinel.public = true";
+        (secure && !is_local && !self.public)
+            .then(|| ("sentinel.listen", format!("\"{}\"", self.listen), why))
+    }
+}
+
+impl Dns {
+    /// The domain, without a final dot.
+    pub(crate) fn domain(&self) -> &str {
+        self.domain
+            .as_deref()
+            .unwrap_or("tenure")
+            .trim_end_matches('.')
+    }
+
+    /// `secure` says that the cluster checks identities.
+    pub(super) fn mistake(&self, secure: bool) -> Option<Mistake> {
+        let domain = self.domain();
+        if domain.len() > DOMAIN_BYTES_MAX || domain.split('.').any(|it| NodeName::new(it).is_err())
+        {
+            let why = "use at most 100 of a-z, 0-9, '-' and '.', like \"tenure.example.com\"";
+            return Some(("dns.domain", format!("{domain:?}"), why));
+        }
+        let why =
+            "any stranger could list the instances: listen on loopback, or set dns.public = true";
+        (secure && !self.listen.ip().is_loopback() && !self.public)
+            .then(|| ("dns.listen", format!("\"{}\"", self.listen), why))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strangers_get_only_what_the_operator_has_allowed() {
+        for (ip, more, secure, refused) in [
+            ("10.0.0.1", "", false, None),
+            ("10.0.0.1", "", true, Some("sentinel.listen")),
+            ("127.0.0.1", "", true, None),
+            ("10.0.0.1", "public = true", true, None),
+            (
+                "10.0.0.1",
+                "password_file = 'p'\nallow_failover = true",
+                true,
+                None,
+            ),
+            (
+                "10.0.0.1",
+                "allow_failover = true",
+                false,
+                Some("sentinel.allow_failover"),
+            ),
+            (
+                "127.0.0.1",
+                "allow_failover = true",
+                true,
+                Some("sentinel.allow_failover"),
+            ),
+            (
+                "127.0.0.1",
+                "username = 'u'",
+                false,
+                Some("sentinel.username"),
+            ),
+            (
+                "127.0.0.1",
+                "names = { 'a b' = 'c' }",
+                false,
+                Some("sentinel.names"),
+            ),
+        ] {
+            let table: Sentinel = toml::from_str(&format!("listen = '{ip}:1'\n{more}")).unwrap();
+            assert_eq!(table.mistake(secure).map(|it| it.0), refused, "{ip} {more}");
+        }
+        for (more, refused) in [
+            ("", Some("dns.listen")),
+            ("public = true", None),
+            ("domain = 'a..b'", Some("dns.domain")),
+        ] {
+            let table: Dns = toml::from_str(&format!("listen = '10.0.0.1:53'\n{more}")).unwrap();
+            assert_eq!(table.mistake(true).map(|it| it.0), refused, "{more}");
+        }
+    }
+}

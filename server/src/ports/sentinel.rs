@@ -1,0 +1,107 @@
+//! The protocol of Redis Sentinel. `docs/sentinel.md` lists its commands and events.
+//!
+//! The words master and slave are part of this protocol, and appear only on its wire.
+
+mod connection;
+mod credentials;
+mod events;
+mod failover;
+mod glob;
+mod queries;
+mod records;
+mod resp;
+mod session;
+mod subscriptions;
+mod verb;
+
+use std::io;
+use std::sync::Arc;
+
+use tenure_core::ServiceName;
+use tokio::sync::{Semaphore, broadcast};
+
+use super::accept;
+use crate::api::directory::{Catalog, Directory, Listing};
+use crate::config::ports::Sentinel;
+use credentials::CredentialFiles;
+
+/// The Redis version whose answers this port gives. Clients choose their commands by it.
+const VERSION: &str = "7.0.0";
+/// A subscriber that lags by so many changes is disconnected. All subscribers share this queue.
+const CHANGES_MAX: usize = 8_192;
+
+/// The number of subscribers that take their messages at one time.
+const TURNS: usize = 16;
+
+/// A channel and a message.
+type Event = (&'static str, String);
+
+/// The data that all connections share.
+struct Port {
+    config: Sentinel,
+    directory: Directory,
+    /// The free places for authenticated clients.
+    places: Arc<Semaphore>,
+    /// The events of each change of a service.
+    events: broadcast::Sender<Arc<[Event]>>,
+    turns: Semaphore,
+}
+
+/// Opens the port and serves it on the current runtime, with at most `files` connections.
+pub(crate) fn start(config: Sentinel, directory: Directory, files: usize) -> io::Result<()> {
+    let mut credentials = CredentialFiles::read(config.clone()).map_err(io::Error::other)?;
+    let listener = accept::listen(config.listen)?;
+    let guests = files.div_ceil(8);
+    let port = Arc::new(Port {
+        config,
+        directory,
+        places: Arc::new(Semaphore::new(files - guests)),
+        events: broadcast::Sender::new(CHANGES_MAX),
+        turns: Semaphore::new(TURNS),
+    });
+    tokio::spawn(events::publish(port.clone()));
+    let mut id = 0;
+    tokio::spawn(accept::accept(listener, guests, move |stream, place| {
+        id += 1;
+        Box::pin(connection::serve(
+            port.clone(),
+            credentials.current(),
+            id,
+            stream,
+            place,
+        ))
+    }));
+    Ok(())
+}
+
+impl Port {
+    /// The service behind a client's name.
+    fn service(&self, name: &str) -> Option<ServiceName> {
+        match &self.config.names {
+            Some(names) => names.get(name).cloned(),
+            None => ServiceName::new(name).ok(),
+        }
+    }
+
+    /// The services that have or had a primary, under the clients' names.
+    fn listed(&self, catalog: &Catalog) -> Vec<(String, Arc<Listing>)> {
+        let listed = |name: &str, service: &ServiceName| {
+            let listing = catalog
+                .services
+                .get(service)
+                .filter(|it| it.primary.is_some())?;
+            Some((name.to_owned(), listing.clone()))
+        };
+        match &self.config.names {
+            Some(names) => names
+                .iter()
+                .filter_map(|(name, it)| listed(name, it))
+                .collect(),
+            None => catalog
+                .services
+                .keys()
+                .filter_map(|it| listed(it.as_str(), it))
+                .collect(),
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! `SENTINEL FAILOVER`: a switchover. The protocol has no redirect, so this server asks the leader itself.
+
+use std::time::Duration;
+
+use tenure_core::ServiceName;
+use tenure_core::controller::HoldCode;
+use tenure_proto::refusal;
+use tenure_proto::v1::{SwitchoverRequest, admin_client::AdminClient};
+use tokio::time::timeout;
+use tonic::Status;
+use tonic::transport::Endpoint;
+
+use super::Port;
+
+const CONNECT_WITHIN: Duration = Duration::from_secs(1);
+const MOVE_WITHIN: Duration = Duration::from_secs(30);
+
+/// Returns once the primary has moved. The error is the reply. A retry may move the primary again.
+pub(super) async fn switch_over(port: &Port, service: &ServiceName) -> Result<(), String> {
+    if !port.config.allow_failover {
+        return Err(
+            "NOPERM use `tenure switchover`, or set sentinel.allow_failover on the servers".into(),
+        );
+    }
+    let leader = port.directory.consensus.leader();
+    let leader = leader.ok_or("NOQUORUM no server leads; try again shortly")?;
+    let unreachable = |why| format!("ERR cannot reach {leader}: {why}");
+    let endpoint = Endpoint::from_shared(format!("http://{}", leader.api)).map_err(unreachable)?;
+    let access = port.directory.consensus.access();
+    let security = access.map(|it| it.to_server(leader.id)).unwrap_or_default();
+    let endpoint = endpoint.connect_timeout(CONNECT_WITHIN);
+    // A lazy channel puts the handshakes under the time limit of the call.
+    let channel = security.connect_lazy(&endpoint);
+    let mut admin = AdminClient::new(channel);
+    let request = SwitchoverRequest {
+        service: service.to_string(),
+        reason: "a client sent SENTINEL FAILOVER".to_owned(),
+        ..SwitchoverRequest::default()
+    };
+    let moved = timeout(MOVE_WITHIN, admin.switchover(request)).await;
+    let moved = moved.map_err(|_| "ERR the outcome is unknown; see `tenure receipts`")?;
+    moved
+        .map(drop)
+        .map_err(|status| format!("{} {}", code(&status), status.message()))
+}
+
+fn code(status: &Status) -> &'static str {
+    match refusal::refusal(status).and_then(|it| it.hold) {
+        Some(hold) if hold.code == HoldCode::Busy as u32 => "INPROG",
+        Some(hold) if hold.code == HoldCode::NoCandidate as u32 => "NOGOODSLAVE",
+        Some(_) | None => "ERR",
+    }
+}
