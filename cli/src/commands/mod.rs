@@ -7,6 +7,7 @@ mod completion;
 mod copies;
 mod explain;
 mod history;
+mod import;
 mod in_sync;
 mod instance;
 mod join;
@@ -175,6 +176,9 @@ Example:
     Diff(topology::DiffArgs),
     /// Carry out the steps that bring the cluster to a topology file
     Apply(topology::ApplyArgs),
+    /// Translate the configuration of another system into Tenure's files
+    #[command(subcommand)]
+    Import(import::ImportCommand),
     /// Manage the servers and their log
     #[command(subcommand)]
     Raft(raft::RaftCommand),
@@ -244,6 +248,7 @@ pub async fn run(command: Command, context: Context) -> Result<Exit, Failure> {
         Command::Plan(args) => topology::plan(args, &context).await,
         Command::Diff(args) => topology::diff(args, &context).await,
         Command::Apply(args) => topology::apply(args, &context).await,
+        Command::Import(command) => import::run(&command, &context),
         Command::Raft(command) => raft::run(command, &context).await,
         Command::Completion(args) => completion::run(args),
     }

@@ -1,0 +1,61 @@
+//! `import`: translates the configuration of another system.
+
+mod files;
+mod sentinel;
+#[cfg(test)]
+mod tests;
+
+use crate::{
+    context::Context,
+    exit::{Exit, Failure},
+};
+use clap::Subcommand;
+use std::path::PathBuf;
+use tenure_core::NodeName;
+
+/// The systems whose configuration Tenure reads.
+#[derive(Debug, Subcommand)]
+#[command(after_help = "Example:\n  tenure import sentinel /etc/redis/sentinel.conf")]
+pub enum ImportCommand {
+    /// Print the topology and the configuration of servers and agents that replace Redis Sentinel
+    #[command(after_help = "\
+Take the file of a running Sentinel: it names the present primary, the replicas and the other Sentinels.
+This command changes nothing, and prints no password.
+
+Example:
+  tenure import sentinel /etc/redis/sentinel.conf --host 10.0.0.1")]
+    Sentinel {
+        /// The configuration of one Sentinel
+        file: PathBuf,
+        /// The address of that Sentinel's machine; default: from the file
+        #[arg(long)]
+        host: Option<String>,
+        /// The name of the cluster
+        #[arg(long, value_name = "NAME", default_value = "site-1", value_parser = NodeName::new)]
+        cluster: NodeName,
+    },
+}
+
+pub(super) fn run(command: &ImportCommand, context: &Context) -> Result<Exit, Failure> {
+    let ImportCommand::Sentinel {
+        file,
+        host,
+        cluster,
+    } = command;
+    let text = std::fs::read_to_string(file).map_err(|why| why.to_string());
+    let setup = text.and_then(|text| sentinel::parse(&text, host.as_deref()));
+    let setup = setup.map_err(|why| Failure::invalid(format!("{}: {why}", file.display())))?;
+    let imported = files::of(&setup, cluster.as_str());
+    context.out.show(&imported, || {
+        let notes = imported
+            .notes
+            .iter()
+            .map(|note| format!("# Note: {note}\n"));
+        let files = imported
+            .files
+            .iter()
+            .map(|it| format!("\n# ==== {} ====\n{}", it.name, it.text));
+        notes.chain(files).collect()
+    })?;
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,306 @@
+//! Writes Tenure's files for a setup of Sentinels. Each Sentinel becomes a server, and each host of Redis a node.
+
+use super::sentinel::{Monitored, Setup, UNKNOWN_HOST};
+use serde::Serialize;
+use std::{collections::BTreeSet, net::SocketAddr};
+use tenure_core::Endpoint;
+
+const API_PORT: usize = 7_400;
+const PLEDGE_PORT: usize = 7_421;
+/// The distance between the ports of two servers, or two agents, on one host.
+const PORT_STEP: usize = 100;
+
+/// Settings of one primary that the files leave out, and what to do about each.
+#[rustfmt::skip]
+const LEFT_OUT: [(&str, &str); 4] = [
+    ("down-after-milliseconds", "Tenure replaces a silent primary after its lease; see `tenure automation show`"),
+    ("notification-script", "use a hook"),
+    ("client-reconfig-script", "use a hook"),
+    ("rename-command", "the agent needs the commands under their usual names; restrict them by ACL instead"),
+];
+
+/// The result of an import.
+#[derive(Serialize)]
+pub(super) struct Imported {
+    /// What the operator must still do or know.
+    pub(super) notes: Vec<String>,
+    pub(super) files: Vec<File>,
+}
+
+#[derive(Serialize)]
+pub(super) struct File {
+    pub(super) name: String,
+    pub(super) text: String,
+}
+
+/// A host, and a count from 0. Two instances of one service on one host need two nodes.
+type Place<'a> = (&'a str, usize);
+
+struct Plan<'a> {
+    setup: &'a Setup,
+    services: Vec<(String, &'a Monitored)>,
+    nodes: Vec<(String, Place<'a>)>,
+}
+
+pub(super) fn of(setup: &Setup, cluster: &str) -> Imported {
+    let hosts: BTreeSet<Place<'_>> = setup
+        .monitored
+        .iter()
+        .flat_map(|it| places(&it.instances))
+        .collect();
+    let plan = Plan {
+        setup,
+        services: named(setup.monitored.iter().map(|it| (it.name.clone(), it))),
+        nodes: named(hosts.into_iter().map(|it| (format!("node-{}", it.0), it))),
+    };
+    let mut files = vec![("topology.toml".to_owned(), plan.topology())];
+    for (id, own) in (1..).zip(&setup.sentinels) {
+        files.push((format!("server-{id}.toml"), plan.server(own)));
+    }
+    for (node, place) in &plan.nodes {
+        files.push((
+            format!("agent-{node}.toml"),
+            plan.agent(cluster, node, *place),
+        ));
+    }
+    Imported {
+        notes: plan.notes(),
+        files: files
+            .into_iter()
+            .map(|(name, text)| File { name, text })
+            .collect(),
+    }
+}
+
+fn host(endpoint: &Endpoint) -> &str {
+    endpoint.as_str().rsplit_once(':').unwrap_or_default().0
+}
+
+fn places(endpoints: &[Endpoint]) -> impl Iterator<Item = Place<'_>> {
+    endpoints.iter().map(move |own| {
+        let before = endpoints
+            .iter()
+            .filter(|it| host(it) == host(own) && *it < own);
+        (host(own), before.count())
+    })
+}
+
+/// Turns each text into a valid and unique name.
+fn named<T>(all: impl Iterator<Item = (String, T)>) -> Vec<(String, T)> {
+    let mut named: Vec<(String, T)> = Vec::new();
+    for (text, value) in all {
+        let text = format!("{text:.55}").to_ascii_lowercase();
+        let parts = text.split(|it: char| !it.is_ascii_alphanumeric());
+        let parts: Vec<&str> = parts.filter(|it| !it.is_empty()).collect();
+        let stem = if parts.is_empty() {
+            "redis".to_owned()
+        } else {
+            parts.join("-")
+        };
+        let mut names = [stem.clone()]
+            .into_iter()
+            .chain((2..).map(|n| format!("{stem}-{n}")));
+        let name = names.find(|name| named.iter().all(|it| it.0 != *name));
+        named.push((name.unwrap_or_default(), value));
+    }
+    named
+}
+
+fn quoted(text: &str) -> toml::Value {
+    text.into()
+}
+
+/// The key `listen` takes no host name.
+fn listen(endpoint: &str) -> String {
+    match (endpoint.parse::<SocketAddr>(), endpoint.rsplit_once(':')) {
+        (Err(_), Some((_, port))) => format!("listen = \"0.0.0.0:{port}\"\n"),
+        (Ok(_), _) | (_, None) => format!("listen = \"{endpoint}\"\n"),
+    }
+}
+
+impl Plan<'_> {
+    fn node(&self, place: Option<Place<'_>>) -> &str {
+        let found = self.nodes.iter().find(|it| Some(it.1) == place);
+        found.map_or("", |it| &it.0)
+    }
+
+    fn topology(&self) -> String {
+        let mut text = String::new();
+        for (node, _) in &self.nodes {
+            text += &format!("[nodes.{node}]\n");
+        }
+        for (service, Monitored { instances, .. }) in &self.services {
+            let replicas = instances.len() - 1;
+            // A primary that needs its only replica would take no write after a failover.
+            let (loss, acks) = if replicas > 1 {
+                ("never", 1)
+            } else {
+                ("available", 0)
+            };
+            text += &format!(
+                "\n[services.{service}]\nkind = \"primary\"\nloss = \"{loss}\"\nreplicas = {replicas}\n\
+                 write_acks = {acks}\n[services.{service}.instances]\n"
+            );
+            for (place, endpoint) in places(instances).zip(instances) {
+                text += &format!("{} = \"{endpoint}\"\n", self.node(Some(place)));
+            }
+        }
+        text
+    }
+
+    fn server(&self, own: &Endpoint) -> String {
+        let setup = self.setup;
+        let names = self
+            .services
+            .iter()
+            .map(|(service, it)| format!("{} = \"{service}\"", quoted(&it.name)));
+        let addresses = (1..)
+            .zip(&setup.sentinels)
+            .map(|(id, at)| format!("{id} = \"{at}\""));
+        let mut text = format!(
+            "# Add this table to the file of the server that replaces the Sentinel at {own}.\n\
+             [sentinel]\n{}names = {{ {} }}\naddresses = {{ {} }}\n",
+            listen(own.as_str()),
+            names.collect::<Vec<_>>().join(", "),
+            addresses.collect::<Vec<_>>().join(", ")
+        );
+        if let Some(user) = setup.users.first().filter(|it| *it != "default") {
+            text += &format!("username = {}\n", quoted(user));
+        }
+        let has_password = setup.get("requirepass").or(setup.get("aclfile")).is_some();
+        text += if has_password || !setup.users.is_empty() {
+            "# Put the password of the Sentinels into this file.\npassword_file = \"/etc/tenure/sentinel-password\"\n"
+        } else {
+            "# The Sentinels asked for no password.\npublic = true\n"
+        };
+        if setup.get("tls-port").is_some() {
+            text += &self.tls(setup.get("tls-auth-clients").is_none_or(|it| it == "yes"));
+        }
+        text
+    }
+
+    fn tls(&self, with_ca: bool) -> String {
+        let keys = [
+            ("cert_file", "tls-cert-file"),
+            ("key_file", "tls-key-file"),
+            ("ca_file", "tls-ca-cert-file"),
+        ];
+        let keys = keys.into_iter().take(2 + usize::from(with_ca));
+        // A missing file must stop the server. Without `ca_file` the server would admit clients without a certificate.
+        let file = |theirs| quoted(self.setup.get(theirs).unwrap_or("NAME THIS FILE"));
+        let pairs: Vec<_> = keys
+            .map(|(ours, theirs)| format!("{ours} = {}", file(theirs)))
+            .collect();
+        format!("tls = {{ {} }}\n", pairs.join(", "))
+    }
+
+    fn agent(&self, cluster: &str, node: &str, place: Place<'_>) -> String {
+        let at =
+            |(host, count): Place<'_>, port: usize| format!("{host}:{}", port + count * PORT_STEP);
+        let servers: Vec<_> = places(&self.setup.sentinels)
+            .map(|it| at(it, API_PORT))
+            .collect();
+        let pledges = at(place, PLEDGE_PORT);
+        let mut text = format!(
+            "cluster = \"{cluster}\"\nservers = {servers:?}\nnode = \"{node}\"\n\
+             state_dir = \"/var/lib/tenure-agent/{node}\"\n\n[pledge]\n{}advertise = \"{pledges}\"\n",
+            listen(&pledges)
+        );
+        for (
+            service,
+            Monitored {
+                instances,
+                settings,
+                ..
+            },
+        ) in &self.services
+        {
+            let Some((_, endpoint)) = places(instances).zip(instances).find(|it| it.0 == place)
+            else {
+                continue;
+            };
+            text += &format!(
+                "\n[[services]]\nname = \"{service}\"\ndriver = \"redis\"\nendpoint = \"{endpoint}\"\n[services.settings]\n"
+            );
+            if let Some(user) = settings.get("auth-user").and_then(|it| it.first()) {
+                text += &format!(
+                    "# Give this user the rights that docs/redis.md lists.\nusername = {}\n",
+                    quoted(user)
+                );
+            }
+            if settings.contains_key("auth-pass") {
+                text += &format!(
+                    "# Put the value of auth-pass into this file.\npassword_file = \"/etc/tenure/{service}-password\"\n"
+                );
+            }
+            if self.setup.get("tls-replication") == Some("yes") {
+                text += &self.tls(true);
+            }
+        }
+        text
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let setup = self.setup;
+        let general = [
+            (
+                true,
+                "Stop all Sentinels before you start the agents. docs/sentinel.md has the steps.",
+            ),
+            (
+                true,
+                "This file does not show replica-priority. Set preference = 0 for a replica that must never be primary.",
+            ),
+            (
+                setup.sentinels.iter().any(|it| host(it) == UNKNOWN_HOST),
+                "This file does not show its own host. Repeat the import with --host.",
+            ),
+            (
+                setup.sentinels.len() < 3,
+                "This file names fewer than three Sentinels. Tenure needs three servers to survive the loss of one.",
+            ),
+            (
+                setup.users.len() > 1 || setup.get("aclfile").is_some(),
+                "Tenure's Sentinel port has one user. Check sentinel.username.",
+            ),
+            (
+                setup.get("tls-port").and(setup.get("port")).is_some(),
+                "Tenure has one Sentinel port. These files keep the one with TLS.",
+            ),
+            (
+                setup
+                    .get("announce-ip")
+                    .or(setup.get("announce-port"))
+                    .is_some(),
+                "These files listen at the announced addresses. Behind NAT, correct each key `listen`.",
+            ),
+        ];
+        let mut notes: Vec<String> = general
+            .iter()
+            .filter(|it| it.0)
+            .map(|it| it.1.to_owned())
+            .collect();
+        for Monitored {
+            name,
+            instances,
+            settings,
+        } in &setup.monitored
+        {
+            notes.push(match instances.len() {
+                1 => format!("{name} has no known replica. Import the file of a running Sentinel."),
+                2 => format!("{name} has one replica. As under Sentinel, a failover may lose writes."),
+                _ => format!("{name} gets loss = \"never\": its primary takes writes only while a replica follows."),
+            });
+            let left_out = LEFT_OUT.iter().filter(|it| settings.contains_key(it.0));
+            notes.extend(
+                left_out.map(|(key, advice)| format!("{key} of {name} is left out: {advice}.")),
+            );
+        }
+        // The leader adopts a running primary only when an operator names it after its agent has started.
+        for (service, monitored) in &self.services {
+            let node = self.node(places(&monitored.instances).next());
+            notes.push(format!("When the agents run, name the present primary: tenure failover {service} --to {node}"));
+        }
+        notes
+    }
+}

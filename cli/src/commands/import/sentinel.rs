@@ -1,0 +1,185 @@
+//! Reads a `sentinel.conf`.
+
+use std::{collections::BTreeMap, net::IpAddr};
+use tenure_core::Endpoint;
+
+/// The arguments of each setting, by its name in lower case.
+pub(super) type Settings = BTreeMap<String, Vec<String>>;
+
+/// One primary that the Sentinels watch.
+pub(super) struct Monitored {
+    pub(super) name: String,
+    /// The primary, then its replicas.
+    pub(super) instances: Vec<Endpoint>,
+    pub(super) settings: Settings,
+}
+
+#[derive(Default)]
+pub(super) struct Setup {
+    pub(super) monitored: Vec<Monitored>,
+    /// The Sentinel of this file, then the others.
+    pub(super) sentinels: Vec<Endpoint>,
+    pub(super) settings: Settings,
+    /// The users with a password.
+    pub(super) users: Vec<String>,
+}
+
+/// `host` overrides the address of this Sentinel. No error repeats a line, because it may hold a password.
+pub(super) fn parse(text: &str, host: Option<&str>) -> Result<Setup, String> {
+    let mut setup = Setup::default();
+    let mut lines = Vec::new();
+    for (number, line) in (1..).zip(text.lines()) {
+        if !line.trim_start().starts_with('#') {
+            let words =
+                words(line).ok_or_else(|| format!("line {number}: a quote is not closed"))?;
+            lines.push((number, words));
+        }
+    }
+    // Sentinel accepts the settings of a primary before its `monitor` line.
+    lines.sort_by_key(|(_, words)| words.get(1).is_none_or(|it| it != "monitor"));
+    for (number, words) in &lines {
+        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        setup
+            .take(&words)
+            .map_err(|why| format!("line {number}: {why}"))?;
+    }
+    if setup.monitored.is_empty() {
+        return Err(
+            "no line begins with `sentinel monitor`; name the configuration of a Sentinel".into(),
+        );
+    }
+    let own = setup.own_endpoint(host)?;
+    setup.sentinels.retain(|it| *it != own);
+    setup.sentinels.insert(0, own);
+    Ok(setup)
+}
+
+impl Setup {
+    fn take(&mut self, words: &[&str]) -> Result<(), String> {
+        let owned = |words: &[&str]| words.iter().map(ToString::to_string).collect();
+        match *words {
+            ["sentinel", "monitor", name, host, port, _quorum] => {
+                if name.is_empty()
+                    || !name.bytes().all(|it| it.is_ascii_graphic())
+                    || self.find(name).is_ok()
+                {
+                    return Err(format!(
+                        "the name {name:?} must be unique, in ASCII and without spaces"
+                    ));
+                }
+                self.monitored.push(Monitored {
+                    name: name.to_owned(),
+                    instances: vec![endpoint(host, port)?],
+                    settings: Settings::new(),
+                });
+            }
+            [
+                "sentinel",
+                "known-replica" | "known-slave",
+                name,
+                host,
+                port,
+            ] => {
+                add(&mut self.find(name)?.instances, endpoint(host, port)?);
+            }
+            ["sentinel", "known-sentinel", _, host, port, ..] => {
+                add(&mut self.sentinels, endpoint(host, port)?)
+            }
+            [
+                "sentinel",
+                key @ ("monitor" | "known-replica" | "known-slave" | "known-sentinel"),
+                ..,
+            ] => {
+                return Err(format!(
+                    "`sentinel {key}` has the wrong number of arguments"
+                ));
+            }
+            ["sentinel", key, name, _, ..] => {
+                self.find(name)?
+                    .settings
+                    .insert(key.to_owned(), owned(&words[3..]));
+            }
+            ["user", name, ref rules @ ..] => {
+                if rules.contains(&"on") && rules.iter().any(|it| it.starts_with(['>', '#'])) {
+                    self.users.push(name.to_owned());
+                }
+            }
+            ["sentinel", key, ref rest @ ..] | [key, ref rest @ ..] => {
+                self.settings.insert(key.to_owned(), owned(rest));
+            }
+            [] => {}
+        }
+        Ok(())
+    }
+
+    fn find(&mut self, name: &str) -> Result<&mut Monitored, String> {
+        let found = self.monitored.iter_mut().find(|it| it.name == name);
+        found.ok_or_else(|| "this line names a primary that has no `sentinel monitor`".to_owned())
+    }
+
+    /// The first argument of a setting. An empty one, or 0, turns a setting off.
+    pub(super) fn get(&self, key: &str) -> Option<&str> {
+        let first = self.settings.get(key)?.first()?.as_str();
+        Some(first).filter(|it| !matches!(*it, "" | "0"))
+    }
+
+    pub(super) fn port(&self) -> &str {
+        self.get("tls-port").or(self.get("port")).unwrap_or("26379")
+    }
+
+    fn own_endpoint(&self, host: Option<&str>) -> Result<Endpoint, String> {
+        let bound = self.settings.get("bind").into_iter().flatten();
+        let bound = bound.filter_map(|it| it.trim_start_matches('-').parse::<IpAddr>().ok());
+        let bound = bound
+            .filter(|it| !it.is_unspecified())
+            .min_by_key(IpAddr::is_loopback);
+        let bound = bound.map(|it| it.to_string());
+        let host = host.or(self.get("announce-ip")).or(bound.as_deref());
+        let port = self.get("announce-port").unwrap_or(self.port());
+        endpoint(host.unwrap_or(UNKNOWN_HOST), port)
+    }
+}
+
+/// Stands for the address of a Sentinel that listens everywhere.
+pub(super) const UNKNOWN_HOST: &str = "this-host.invalid";
+
+fn add(all: &mut Vec<Endpoint>, one: Endpoint) {
+    if !all.contains(&one) {
+        all.push(one);
+    }
+}
+
+fn endpoint(host: &str, port: &str) -> Result<Endpoint, String> {
+    let text = if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    };
+    Endpoint::new(&text).map_err(|why| why.to_string())
+}
+
+/// Splits a line at spaces outside of quotes. The name of the setting becomes lower case.
+fn words(line: &str) -> Option<Vec<String>> {
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut letters = line.chars();
+    while let Some(letter) = letters.next() {
+        match (quote, letter) {
+            (None, ' ' | '\t') => words.extend(word.take()),
+            (None, '"' | '\'') => {
+                quote = Some(letter);
+                word.get_or_insert_default();
+            }
+            (Some(open), _) if open == letter => quote = None,
+            (Some('"'), '\\') => word.get_or_insert_default().push(letters.next()?),
+            _ => word.get_or_insert_default().push(letter),
+        }
+    }
+    words.extend(word);
+    let is_long = words
+        .first()
+        .is_some_and(|it| it.eq_ignore_ascii_case("sentinel"));
+    for word in words.iter_mut().take(1 + usize::from(is_long)) {
+        word.make_ascii_lowercase();
+    }
+    quote.is_none().then_some(words)
+}

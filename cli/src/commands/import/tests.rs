@@ -1,0 +1,74 @@
+use super::{files, sentinel::parse};
+use proptest::prelude::*;
+use std::path::Path;
+use tenure_garble::garbled_text;
+
+const CONF: &str = r#"# Don't edit
+bind 127.0.0.1 10.0.0.1
+requirepass "se\"cret one"
+sentinel auth-pass My_Master secret
+SENTINEL MONITOR My_Master 10.0.0.12 6379 2
+sentinel notification-script My_Master /bin/true
+sentinel known-replica My_Master 10.0.0.11 6379
+sentinel known-slave My_Master 10.0.0.11 6380
+sentinel known-sentinel My_Master 10.0.0.2 26380 aaaa
+sentinel monitor my.master fd00::1 6379 2
+sentinel known-replica my.master cache.example 6379
+sentinel known-sentinel my.master 10.0.0.2 26380 aaaa
+"#;
+
+#[test]
+fn the_files_say_what_the_sentinel_knew_and_hold_no_password() {
+    let imported = files::of(&parse(CONF, None).unwrap(), "site-1");
+    let all: String = imported.files.iter().map(|it| it.text.as_str()).collect();
+    for wanted in [
+        r#"names = { "My_Master" = "my-master", "my.master" = "my-master-2" }"#,
+        r#"addresses = { 1 = "10.0.0.1:26379", 2 = "10.0.0.2:26380" }"#,
+        "\"never\"\nreplicas = 2\nwrite_acks = 1",
+        "\"available\"\nreplicas = 1\nwrite_acks = 0",
+        r#"node-10-0-0-11-2 = "10.0.0.11:6380""#,
+        "/etc/tenure/sentinel-password",
+        "/etc/tenure/my-master-password",
+    ] {
+        assert!(all.contains(wanted), "{wanted} in\n{all}");
+    }
+    assert!(
+        imported
+            .notes
+            .concat()
+            .contains("failover my-master --to node-10-0-0-12")
+    );
+    assert!(!all.contains("cret"), "{all}");
+    assert!(
+        imported
+            .notes
+            .concat()
+            .contains("notification-script of My_Master")
+    );
+}
+
+#[test]
+fn tenure_accepts_every_file() {
+    let server = "cluster = 'c'\nserver = 1\ndata_dir = '/d'\nraft.listen = '127.0.0.1:1'\napi.listen = '127.0.0.1:2'\n";
+    let setup = parse(&CONF.replace("auth-pass", "parallel-syncs"), None).unwrap();
+    for files::File { name, text } in files::of(&setup, "site-1").files {
+        if name.starts_with("agent") {
+            tenure_agent::Config::parse(Path::new(&name), &text).unwrap();
+        } else if name.starts_with("server") {
+            tenure_server::Config::parse(Path::new(&name), &format!("{server}{text}")).unwrap();
+        } else {
+            crate::topology::parse(&name, &text).unwrap();
+        }
+    }
+}
+
+proptest! {
+    #[test]
+    fn garbage_is_refused_or_becomes_toml(text in garbled_text(Just(CONF.to_owned()).boxed())) {
+        if let Ok(setup) = parse(&text, None) {
+            for file in files::of(&setup, "site-1").files {
+                prop_assert!(file.text.parse::<toml::Table>().is_ok(), "{}", file.text);
+            }
+        }
+    }
+}
