@@ -16,6 +16,7 @@ mod many_services;
 mod membership;
 mod mysql;
 mod namespaces;
+mod ports;
 mod power_loss;
 mod redis;
 mod watches;

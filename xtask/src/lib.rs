@@ -7,6 +7,7 @@
 )]
 
 pub mod benches;
+pub mod clients;
 pub mod coverage;
 pub mod fuzz;
 pub mod gate;

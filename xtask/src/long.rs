@@ -208,7 +208,7 @@ impl Copies {
 }
 
 /// The tests of a module of `tests`, one at a time.
-fn tests_of(module: &str) -> Cargo {
+pub(crate) fn tests_of(module: &str) -> Cargo {
     tests_named(&format!("{module}::"))
 }
 

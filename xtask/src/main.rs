@@ -37,6 +37,8 @@ enum Chore {
     Trials(long::Trials),
     /// The example store: nodes lost, drained, removed and joined under load, in the long form.
     Copies(long::Copies),
+    /// Clients in Go, Ruby and PHP, Envoy and systemd-resolved, each through a failover.
+    Clients,
     /// Tenure beside etcd; every argument is passed on to the bench.
     Bench(benches::Bench),
     /// The local proxy beside a direct connection and HAProxy; every argument is passed on to the bench.
@@ -79,6 +81,7 @@ fn run(chore: Chore) -> Result<(), Failure> {
         Chore::PowerLoss(power_loss) => power_loss.run(),
         Chore::Trials(trials) => trials.run(),
         Chore::Copies(copies) => copies.run(),
+        Chore::Clients => xtask::clients::check(),
         Chore::Bench(bench) => bench.run(),
         Chore::BenchProxy(bench) => bench.run(),
         Chore::BenchFailover(bench) => bench.run(),

@@ -48,7 +48,7 @@ pub fn mysql() -> Result<String, String> {
 }
 
 /// Runs a program, and gives what it prints.
-fn run(command: &mut Command) -> Result<String, String> {
+pub(crate) fn run(command: &mut Command) -> Result<String, String> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = command.stdin(Stdio::null()).output();
     let output = output.map_err(|error| format!("{program}: {error}"))?;
@@ -83,8 +83,8 @@ fn unpack(to: &Path) -> Result<(), String> {
     fs::rename(&fresh, to).map_err(failed)
 }
 
-/// Downloads the packages and all that they need, and gives the files.
-fn download(apt: &Path) -> Result<Vec<PathBuf>, String> {
+/// An `apt-get` for the unstable release, with its files in the folder `apt`.
+pub(crate) fn unstable(apt: &Path) -> Result<Command, String> {
     let failed = |error: io::Error| format!("{}: {error}", apt.display());
     for folder in ["parts", "state/lists/partial", "cache/archives/partial"] {
         fs::create_dir_all(apt.join(folder)).map_err(failed)?;
@@ -93,7 +93,7 @@ fn download(apt: &Path) -> Result<Vec<PathBuf>, String> {
     fs::write(apt.join("sources.list"), source).map_err(failed)?;
     // With an empty status file, apt downloads every library.
     fs::write(apt.join("status"), "").map_err(failed)?;
-    let get = |arguments: &[&str]| {
+    let get = || {
         let mut get = Command::new("apt-get");
         let at = |key: &str, path: &str| format!("Dir::{key}={}", apt.join(path).display());
         let options = [
@@ -111,12 +111,18 @@ fn download(apt: &Path) -> Result<Vec<PathBuf>, String> {
         for option in options {
             get.arg("-o").arg(option);
         }
-        run(get.args(arguments))
+        get
     };
-    get(&["--quiet", "update"])?;
+    run(get().args(["--quiet", "update"]))?;
+    Ok(get())
+}
+
+/// Downloads the packages and all that they need, and gives the files.
+fn download(apt: &Path) -> Result<Vec<PathBuf>, String> {
+    let failed = |error: io::Error| format!("{}: {error}", apt.display());
     let mut install = vec!["--quiet", "--yes", "--download-only", "install"];
     install.extend(PACKAGES);
-    get(&install)?;
+    run(unstable(apt)?.args(install))?;
     let entries = fs::read_dir(apt.join("cache/archives")).map_err(failed)?;
     let paths = entries.flatten().map(|entry| entry.path());
     Ok(paths

@@ -1,5 +1,6 @@
 //! One `redis-server` as a child process, and its clients.
 
+pub mod apps;
 pub mod link;
 pub mod writer;
 

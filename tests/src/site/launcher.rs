@@ -76,7 +76,20 @@ impl Launcher {
         tenure: &Path,
         hosts: &[Host],
     ) -> Result<(Vec<Process>, Vec<SocketAddr>), Error> {
-        let (texts, apis) = config::servers(hosts, &self.dir)?;
+        self.servers_with(tenure, hosts, &[])
+    }
+
+    /// As [`servers`](Self::servers). `tables` has more tables for each server's file.
+    pub fn servers_with(
+        &self,
+        tenure: &Path,
+        hosts: &[Host],
+        tables: &[String],
+    ) -> Result<(Vec<Process>, Vec<SocketAddr>), Error> {
+        let (mut texts, apis) = config::servers(hosts, &self.dir)?;
+        for (text, tables) in texts.iter_mut().zip(tables) {
+            text.push_str(tables);
+        }
         let args = ["server", "--log", self.log, "--config"];
         let authority = self.dir.join("authority.pem");
         let access = if self.secure {

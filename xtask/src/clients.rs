@@ -1,0 +1,76 @@
+//! The check of more clients than the gate has: Go, Ruby, PHP, Envoy, systemd-resolved and the Redis exporter.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use crate::long::tests_of;
+use crate::stage::{Failure, root};
+use crate::stores::{run, unstable};
+use crate::tools::{self, Need};
+
+/// These are only unpacked. Installing systemd-resolved would change the machine's name servers.
+const PROGRAMS: &[&str] = &[
+    "systemd-resolved",
+    "libsystemd-shared",
+    "prometheus-redis-exporter",
+    "ruby-connection-pool",
+];
+/// Source code from Debian's unstable release, because the stable one has old versions or none.
+const LIBRARIES: &[&str] = &[
+    "golang-github-redis-go-redis-dev",
+    "golang-github-cespare-xxhash-v2-dev",
+    "golang-github-dgryski-go-rendezvous-dev",
+    "ruby-redis-client",
+    "php-predis",
+];
+
+/// Installs the clients, and runs each through a switchover and a failover.
+///
+/// # Errors
+/// A client cannot be installed, does not follow the primary, or loses a write.
+pub fn check() -> Result<(), Failure> {
+    tools::ensure(Need::Tests)?;
+    tools::ensure(Need::Clients)?;
+    prepare(&root().join("target/tools")).map_err(|what| Failure {
+        what,
+        repeat: "cargo xtask clients".to_owned(),
+    })?;
+    tests_of("ports::clients")
+        .env("TENURE_ALL_CLIENTS", "1")
+        .stage("clients")
+}
+
+fn prepare(tools: &Path) -> Result<(), String> {
+    if !tools.join("debian").exists() {
+        unpack(tools)?;
+    }
+    let mut go = Command::new(tools.join("conda/bin/go"));
+    go.env("GOPATH", tools.join("debian/usr/share/gocode"));
+    go.env("GO111MODULE", "off").env("CGO_ENABLED", "0");
+    go.args(["build", "-o"]).arg(tools.join("go-redis"));
+    run(go.arg(root().join("tests/apps/go_redis.go"))).map(drop)
+}
+
+fn unpack(tools: &Path) -> Result<(), String> {
+    let failed = |error: std::io::Error| format!("{}: {error}", tools.display());
+    let begun = tempfile::tempdir_in(tools).map_err(failed)?;
+    let [apt, archives, unpacked] = ["apt", "archives", "debian"].map(|it| begun.path().join(it));
+    fs::create_dir(&archives).map_err(failed)?;
+    for (mut get, packages) in [
+        (Command::new("apt-get"), PROGRAMS),
+        (unstable(&apt)?, LIBRARIES),
+    ] {
+        run(get.current_dir(&archives).arg("download").args(packages))?;
+    }
+    for archive in fs::read_dir(&archives).map_err(failed)?.flatten() {
+        run(Command::new("dpkg-deb")
+            .arg("--extract")
+            .arg(archive.path())
+            .arg(&unpacked))?;
+    }
+    // Without modules, Go takes the version in an import path for a folder.
+    let version = unpacked.join("usr/share/gocode/src/github.com/redis/go-redis/v9");
+    std::os::unix::fs::symlink(".", version).map_err(failed)?;
+    fs::rename(unpacked, tools.join("debian")).map_err(failed)
+}
