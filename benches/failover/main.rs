@@ -4,6 +4,7 @@
 //! The bench always stops its processes and removes its data, even when it is killed.
 
 mod aims;
+mod clients;
 mod context;
 mod faults;
 mod metric;
@@ -67,6 +68,10 @@ async fn bench(options: &Options, no_cut: Option<String>) -> Result<(), Error> {
         group: group.id(),
         dir,
     };
+    if options.clients {
+        let text = clients::run(&context).await?;
+        return write!(std::io::stdout(), "{text}").map_err(Error::failed("printing the report"));
+    }
     let mut report = match options.store {
         StoreKind::Redis => suite::run::<Redis>(&context).await?,
         StoreKind::Mariadb => suite::run::<Mariadb>(&context).await?,

@@ -14,6 +14,12 @@ pub struct Options {
     /// The store to measure.
     #[arg(long, value_enum, default_value_t = StoreKind::Redis)]
     pub store: StoreKind,
+    /// Measure redis-py, ioredis, node-redis and redis-rs in their Sentinel mode.
+    #[arg(long, conflicts_with_all = ["store", "json", "tls", "strangers"])]
+    pub clients: bool,
+    /// With --clients: share the rounds of each fault among this many sites, because Sentinel's rounds are slow.
+    #[arg(long, value_name = "N", default_value_t = 2)]
+    pub sentinel_sites: u32,
     /// The redis-server program: a name looked up in PATH, or a path.
     #[arg(long, value_name = "PATH", default_value = "redis-server")]
     pub redis_server: PathBuf,
@@ -21,7 +27,7 @@ pub struct Options {
     #[arg(long, value_name = "PATH", default_value = "redis-sentinel")]
     pub redis_sentinel: PathBuf,
     /// The tenure program, built in the same profile as this one.
-    #[arg(long, value_name = "PATH", default_value_os_t = beside("tenure"))]
+    #[arg(long, value_name = "PATH", env = "TENURE_PROGRAM", default_value_os_t = beside("tenure"))]
     pub tenure: PathBuf,
     /// Keep all data in a temporary folder below this one.
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
@@ -181,6 +187,9 @@ impl Options {
     pub fn faults(&self) -> Vec<Fault> {
         if !self.only.is_empty() {
             return self.only.clone();
+        }
+        if self.clients {
+            return vec![Fault::Kill, Fault::Stop, Fault::Switchover];
         }
         let wanted = |fault: &Fault| self.store == StoreKind::Redis || *fault != Fault::ServerLoss;
         Fault::ALL.into_iter().filter(wanted).collect()

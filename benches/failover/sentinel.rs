@@ -8,6 +8,7 @@ use redis::RedisError;
 use testkit::Error;
 use testkit::failover::follower::Follower;
 use testkit::process::{self, Process, ProcessError};
+use testkit::redis::apps::NAME;
 use testkit::redis::{Redis, link};
 use testkit::site::NODES;
 use testkit::site::launcher::Launcher;
@@ -19,7 +20,6 @@ use crate::options::Options;
 use crate::sentinel_follow::{follow, primary_by};
 use crate::stack::{SETTLE, Stack};
 
-const NAME: &str = "bench";
 const SENTINELS: usize = 3;
 const QUORUM: usize = 2;
 /// A Sentinel starts its timer up to a second after its vote (`SENTINEL_MAX_DESYNC`).
@@ -155,6 +155,10 @@ impl Stack for Sentinel {
 
     fn store(&mut self, node: usize) -> &mut Redis {
         &mut self.stores[node]
+    }
+
+    fn sentinels(&self) -> &[SocketAddr] {
+        &self.addresses
     }
 
     async fn server(&mut self) -> Result<&mut Process, Error> {

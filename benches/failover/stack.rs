@@ -20,6 +20,9 @@ pub trait Stack: Sized {
     /// A node's store.
     fn store(&mut self, node: usize) -> &mut Self::Store;
 
+    /// The addresses of the Sentinel protocol.
+    fn sentinels(&self) -> &[SocketAddr];
+
     /// A node's agent, if the system has agents.
     fn agent(&self, _node: usize) -> Option<&Process> {
         None

@@ -7,6 +7,7 @@ use tenure_core::{Note, Receipt};
 use testkit::Error;
 use testkit::failover::follower::Follower;
 use testkit::process::{self, Process};
+use testkit::redis::apps::sentinel_tables;
 use testkit::site::launcher::Launcher;
 use testkit::site::processes::Site;
 use testkit::site::{NODES, SERVERS};
@@ -27,6 +28,8 @@ pub fn describe(options: &Options) -> Result<String, Error> {
 
 pub struct Tenure<S> {
     servers: Vec<Process>,
+    /// Empty without `--clients`.
+    sentinels: Vec<SocketAddr>,
     site: Site<S>,
 }
 
@@ -35,9 +38,20 @@ impl<S: Measured> Tenure<S> {
     pub async fn start(context: &Context<'_>, launcher: &Launcher) -> Result<Self, Error> {
         let (tenure, network) = (&context.options.tenure, &context.network);
         let stores = vec![S::start_all(context, launcher).await?];
-        let (servers, apis) = launcher.servers(tenure, &vec![network.hub.clone(); SERVERS])?;
+        let hubs = vec![network.hub.clone(); SERVERS];
+        let sentinels = hubs
+            .iter()
+            .filter(|_| context.options.clients)
+            .map(|hub| hub.free_address());
+        let sentinels = sentinels.collect::<Result<Vec<_>, _>>()?;
+        let tables = sentinel_tables(&sentinels, S::SERVICE);
+        let (servers, apis) = launcher.servers_with(tenure, &hubs, &tables)?;
         let site = Site::start(launcher, tenure, &apis, &network.hosts, stores, SETTLE).await?;
-        let mut stack = Self { servers, site };
+        let mut stack = Self {
+            servers,
+            sentinels,
+            site,
+        };
         let primary = stack.settled().await?;
         S::prepare(stack.store(primary).address()).await?;
         Ok(stack)
@@ -49,6 +63,10 @@ impl<S: Measured> Stack for Tenure<S> {
 
     fn store(&mut self, node: usize) -> &mut S {
         self.site.store(node)
+    }
+
+    fn sentinels(&self) -> &[SocketAddr] {
+        &self.sentinels
     }
 
     fn agent(&self, node: usize) -> Option<&Process> {

@@ -84,6 +84,8 @@ impl BenchFailover {
     fn need(&self) -> Need {
         if self.arguments.join("=").contains("--store=mariadb") {
             Need::BenchMysql
+        } else if self.arguments.iter().any(|it| it == "--clients") {
+            Need::Tests
         } else {
             Need::BenchFailover
         }
