@@ -309,6 +309,13 @@ pub enum Command {
         /// The epoch that the operator has seen.
         #[n(1)] epoch: Epoch,
     },
+    /// Notes how far a hook has got in the history.
+    #[n(60)] NoteDelivered {
+        /// The hook.
+        #[n(0)] hook: crate::HookName,
+        /// The last entry that the hook has delivered or does not want.
+        #[n(1)] upto: Revision,
+    },
     /// A command on the copies of a service's items.
     #[n(31)] Copies {
         /// The service.
@@ -338,6 +345,7 @@ impl Command {
             | Self::SetMembers { .. }
             | Self::CompleteReceipt { .. }
             | Self::NoteReturn { .. }
+            | Self::NoteDelivered { .. }
             | Self::Acknowledge { .. }
             | Self::Access(_)
             | Self::OpenClient

@@ -190,11 +190,10 @@ fn instances(state: &State, found: &mut Found) {
 fn bounds(state: &State, found: &mut Found) {
     let within = |count: usize, max: u32| count <= usize::try_from(max).unwrap_or(usize::MAX);
     let settings = &state.settings;
-    found.check(
-        11,
-        within(state.history.len(), settings.history_max),
-        || "history".to_owned(),
-    );
+    let queued =
+        u32::from(!state.deliveries.is_empty()).saturating_mul(crate::limits::HOOK_QUEUE_MAX);
+    let fits = within(state.history.len(), settings.history_max.max(queued));
+    found.check(11, fits, || "history".to_owned());
     found.check(
         11,
         within(state.clients.len(), settings.clients_max),
@@ -283,6 +282,7 @@ fn revisions(state: &State, found: &mut Found) {
                 continue;
             }
             Record::History(entry) => entry.revision,
+            Record::Delivery(delivery) => delivery.upto,
             Record::Client(client) => {
                 found.check(9, client.last_active <= state.applied, || {
                     format!("{record:?}")

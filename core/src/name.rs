@@ -117,6 +117,10 @@ name!(
     NodeName
 );
 name!(
+    /// Name of a hook, the same on every server.
+    HookName
+);
+name!(
     /// Name of a service, unique.
     ServiceName
 );

@@ -47,6 +47,22 @@ impl Cause {
         Self::Operator,
     ];
 
+    /// The name of the cause in `--json`, metrics, traces and hooks.
+    #[must_use]
+    pub fn code(self) -> &'static str {
+        match self {
+            Self::First => "first",
+            Self::Exited => "exited",
+            Self::NodeLost => "node_lost",
+            Self::AgentLost => "agent_lost",
+            Self::Stuck => "stuck",
+            Self::Deaf => "deaf",
+            Self::Switchover => "switchover",
+            Self::Drain => "drain",
+            Self::Operator => "operator",
+        }
+    }
+
     /// Whether the change is automatic. The leader holds such a change for some time after another one.
     #[must_use]
     pub fn is_failover(self) -> bool {
@@ -152,6 +168,28 @@ impl Phase {
         Self::Committed,
         Self::Confirmed,
     ];
+
+    /// The name of the work that ends with this phase, in metrics and traces.
+    #[must_use]
+    pub fn step(self) -> &'static str {
+        match self {
+            Self::Detected => "detect",
+            Self::Fenced => "fence",
+            Self::Surveyed => "survey",
+            Self::Committed => "commit",
+            Self::Confirmed => "promote",
+        }
+    }
+
+    /// Each phase of a timeline with the start and the end of its work, in the order of time.
+    #[must_use]
+    pub fn spans(timeline: &Timeline) -> Vec<(Self, Millis, Millis)> {
+        let mut ends: Vec<_> = timeline.iter().map(|(phase, end)| (*end, *phase)).collect();
+        ends.sort_unstable();
+        let mut start = Millis(0);
+        let span = |(end, phase)| (phase, std::mem::replace(&mut start, end), end);
+        ends.into_iter().map(span).collect()
+    }
 }
 
 /// When each step was done, in milliseconds after the last sign of life of the old primary (for a

@@ -6,6 +6,7 @@ use crate::{
     Assignment, Automation, Client, ClientId, Epoch, HistoryEntry, Instance, Node, NodeId, Pause,
     Pin, Receipt, Revision, Scope, ServerId, ServerRecord, Service, ServiceName, Settings,
 };
+use crate::{Delivery, HookName};
 use serde::{Deserialize, Serialize};
 use std::{fmt, sync::Arc};
 
@@ -45,6 +46,8 @@ pub enum Key {
     Item(ServiceName, ItemName),
     /// An identity, an invite, or the authorities.
     Access(AccessKey),
+    /// The place of a hook in the history.
+    Delivery(HookName),
 }
 
 impl Key {
@@ -57,6 +60,7 @@ impl Key {
             Self::History(_)
                 | Self::Client(_)
                 | Self::Receipt(..)
+                | Self::Delivery(_)
                 | Self::Store(..)
                 | Self::Rebalance(_)
                 | Self::Item(..)
@@ -78,6 +82,7 @@ impl Key {
             Self::Automation
             | Self::Pause(Scope::Cluster | Scope::Node(_))
             | Self::Settings
+            | Self::Delivery(_)
             | Self::Server(_)
             | Self::Node(_)
             | Self::Pin(_)
@@ -99,6 +104,7 @@ impl fmt::Display for Key {
             Self::Instance(service, node) => write!(f, "instance of {service} on node {node}"),
             Self::Pin(node) => write!(f, "pin of node {node}"),
             Self::History(revision) => write!(f, "history at {revision}"),
+            Self::Delivery(hook) => write!(f, "delivery of hook {hook}"),
             Self::Client(id) => write!(f, "client {id}"),
             Self::Automation => write!(f, "automation"),
             Self::Pause(scope) => write!(f, "pause of {scope}"),
@@ -146,6 +152,8 @@ pub enum Record {
     Item(Arc<ItemRecord>),
     /// An identity, an invite, or the authorities.
     Access(AccessRecord),
+    /// The place of a hook in the history.
+    Delivery(Arc<Delivery>),
 }
 
 impl Record {
@@ -161,6 +169,7 @@ impl Record {
             Self::Instance(instance) => Key::Instance(instance.service.clone(), instance.node),
             Self::Pin(pin) => Key::Pin(pin.node),
             Self::History(entry) => Key::History(entry.revision),
+            Self::Delivery(delivery) => Key::Delivery(delivery.hook.clone()),
             Self::Client(client) => Key::Client(client.id),
             Self::Automation(_) => Key::Automation,
             Self::Pause(pause) => Key::Pause(pause.scope.clone()),

@@ -159,6 +159,7 @@ impl Rules<'_> {
             | Command::Promote { .. }
             | Command::SetMembers { .. }
             | Command::CompleteReceipt { .. }
+            | Command::NoteDelivered { .. }
             | Command::NoteReturn { .. } => Err(Denied::LeaderOnly),
             Command::Copies { service, what } => self.copies(service, what),
             Command::Access(what) => self.access(what),

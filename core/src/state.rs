@@ -32,6 +32,7 @@ pub struct State {
     pub(crate) instances: BTreeMap<ServiceName, BTreeMap<NodeId, Arc<Instance>>>,
     pub(crate) pins: BTreeMap<NodeId, Arc<Pin>>,
     pub(crate) history: BTreeMap<Revision, Arc<HistoryEntry>>,
+    pub(crate) deliveries: BTreeMap<crate::HookName, Arc<crate::Delivery>>,
     pub(crate) clients: BTreeMap<ClientId, Arc<Client>>,
     pub(crate) automation: Arc<Automation>,
     pub(crate) pauses: BTreeMap<Scope, Arc<Pause>>,
@@ -197,6 +198,7 @@ impl State {
             }
             Key::Pin(node) => self.pins.get(node).cloned().map(Record::Pin),
             Key::History(revision) => self.history.get(revision).cloned().map(Record::History),
+            Key::Delivery(hook) => self.deliveries.get(hook).cloned().map(Record::Delivery),
             Key::Client(id) => self.clients.get(id).cloned().map(Record::Client),
             Key::Automation => self.set_automation().map(Record::Automation),
             Key::Pause(scope) => self.pauses.get(scope).cloned().map(Record::Pause),
@@ -227,6 +229,7 @@ impl State {
             Record::Instance(instance) => self.put_instance(instance),
             Record::Pin(pin) => drop(self.pins.insert(pin.node, pin)),
             Record::History(entry) => drop(self.history.insert(entry.revision, entry)),
+            Record::Delivery(one) => drop(self.deliveries.insert(one.hook.clone(), one)),
             Record::Client(client) => self.put_client(client),
             Record::Automation(automation) => self.automation = automation,
             Record::Pause(pause) => drop(self.pauses.insert(pause.scope.clone(), pause)),
@@ -252,6 +255,7 @@ impl State {
             Key::Instance(service, node) => self.delete_instance(service, *node),
             Key::Pin(node) => drop(self.pins.remove(node)),
             Key::History(revision) => drop(self.history.remove(revision)),
+            Key::Delivery(hook) => drop(self.deliveries.remove(hook)),
             Key::Client(id) => self.delete_client(*id),
             Key::Automation => self.automation = Arc::default(),
             Key::Pause(scope) => drop(self.pauses.remove(scope)),
@@ -307,6 +311,7 @@ impl State {
             )
             .chain(self.copies_records())
             .chain(self.access.records().map(Record::Access))
+            .chain(self.deliveries.values().cloned().map(Record::Delivery))
     }
 
     /// The automation settings, if they were ever set.

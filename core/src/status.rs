@@ -4,7 +4,7 @@ mod access;
 
 use crate::{
     Health, Incarnation, Instance, Lifecycle, Member, NodeId, NodeName, Note, Policy,
-    PrimaryPolicy, Service, ServiceName, State, Subject, access::Concern, wording::Unknown,
+    PrimaryPolicy, Role, Service, ServiceName, State, Subject, access::Concern, wording::Unknown,
 };
 use Severity::{Critical, Warning};
 use serde::{Deserialize, Serialize};
@@ -88,6 +88,20 @@ impl State {
             Some(node) if node.incarnation == instance.reported_in => instance.report.health,
             Some(_) | None => Health::Unknown,
         }
+    }
+
+    /// Whether a service's primary serves. Where agents manage the service, the primary must also have
+    /// confirmed its role in the present epoch.
+    #[must_use]
+    pub fn has_serving_primary(&self, service: &ServiceName) -> bool {
+        self.assignment(service).is_some_and(|assignment| {
+            let primary = assignment.primary;
+            let instance = primary.and_then(|it| self.instance(service, it.node));
+            instance.is_some_and(|it| {
+                let confirmed = it.report.role == Some((Role::Primary, assignment.epoch));
+                self.health(it).serves() && (confirmed || !self.is_kept_by_agents(service))
+            })
+        })
     }
 
     /// Everything that is wrong with the services and nodes, most severe first.

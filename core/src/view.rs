@@ -60,6 +60,7 @@ impl RecordKind {
             Key::History(_)
             | Key::Client(_)
             | Key::Receipt(..)
+            | Key::Delivery(_)
             | Key::Store(..)
             | Key::Access(_)
             | Key::Rebalance(_)

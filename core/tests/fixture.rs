@@ -68,6 +68,7 @@ impl World {
                 Record::History(_)
                 | Record::Client(_)
                 | Record::Receipt(_)
+                | Record::Delivery(_)
                 | Record::Store(_)
                 | Record::Access(_)
                 | Record::Rebalance(_)

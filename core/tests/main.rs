@@ -18,6 +18,7 @@ mod batch;
 mod clients;
 mod completeness;
 mod copies;
+mod deliveries;
 mod exhaustive;
 mod failover;
 mod fixture;

@@ -60,6 +60,7 @@ impl Cache {
             | Record::Automation(_)
             | Record::Pause(_)
             | Record::Receipt(_)
+            | Record::Delivery(_)
             | Record::Store(_)
             | Record::Access(_)
             | Record::Rebalance(_)
@@ -81,6 +82,7 @@ impl Cache {
             | Key::Automation
             | Key::Pause(_)
             | Key::Receipt(..)
+            | Key::Delivery(_)
             | Key::Store(..)
             | Key::Access(_)
             | Key::Rebalance(_)

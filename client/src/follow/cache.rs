@@ -47,6 +47,7 @@ impl Cache {
             | Record::Automation(_)
             | Record::Pause(_)
             | Record::Receipt(_)
+            | Record::Delivery(_)
             | Record::Store(_)
             | Record::Access(_)
             | Record::Rebalance(_)
@@ -68,6 +69,7 @@ impl Cache {
             | Key::Automation
             | Key::Pause(_)
             | Key::Receipt(..)
+            | Key::Delivery(_)
             | Key::Store(..)
             | Key::Access(_)
             | Key::Rebalance(_)

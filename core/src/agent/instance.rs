@@ -164,7 +164,7 @@ impl Instance {
 
     /// Whether the leader wants a primary here. After a restart of the agent, a primary goes on until the
     /// first directive arrives.
-    fn is_wanted_primary(&self) -> bool {
+    pub(super) fn is_wanted_primary(&self) -> bool {
         self.directive
             .as_ref()
             .is_none_or(|directive| matches!(directive.wanted, Wanted::Primary { .. }))

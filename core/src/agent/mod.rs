@@ -14,9 +14,11 @@ mod instance;
 mod io;
 mod observation;
 mod pledges;
+mod standing;
 
 pub use action::{Action, ActionResult, Observation, Observed};
 pub use io::{Input, Output, PersistentRules, PersistentService, PersistentState, Start};
+pub use standing::Standing;
 
 use crate::{
     ControlLoss, Epoch, InstanceStatus, Millis, Moment, PledgeRequest, ServiceName, lease,

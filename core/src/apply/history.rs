@@ -82,6 +82,7 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         | Command::SetInSync { .. }
         | Command::SetMembers { .. }
         | Command::CompleteReceipt { .. }
+        | Command::NoteDelivered { .. }
         | Command::NoteReturn { .. }
         | Command::Acknowledge { .. } => return None,
     })

@@ -6,6 +6,7 @@ mod assignment;
 mod automation;
 mod client;
 mod copies;
+mod delivery;
 mod failover;
 mod history;
 mod instance;
@@ -134,16 +135,11 @@ impl State {
 
     /// Adds an entry to the history, and drops the oldest entries over the limit.
     fn remember(&mut self, envelope: &Envelope, hidden: &mut Vec<Key>) {
-        let max = usize::try_from(self.settings.history_max).unwrap_or(usize::MAX);
         if let Some(entry) = history::entry(self, envelope) {
             hidden.push(Key::History(self.revision));
             self.put(Record::History(Arc::new(entry)));
         }
-        while self.history.len() > max
-            && let Some((oldest, _)) = self.history.pop_first()
-        {
-            hidden.push(Key::History(oldest));
-        }
+        delivery::trim_history(self, hidden);
     }
 }
 
@@ -160,6 +156,7 @@ fn run(change: &mut Change<'_>, envelope: &Envelope, command: &Command) -> Verdi
         Command::OpenClient => client::open(change, envelope.by.clone()),
         Command::Access(what) => access::run(change, envelope.stamp, what),
         Command::CloseClient { client } => client::close(change, *client),
+        Command::NoteDelivered { hook, upto } => delivery::note(change, hook, *upto),
         Command::Batch(commands) => batch(change, envelope, commands),
         Command::SetSettings { .. } | Command::RaiseFeatureLevel { .. } => {
             settings::run(change, command)

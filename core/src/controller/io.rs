@@ -158,3 +158,14 @@ pub struct Forecast {
     /// instance would take over by itself.
     pub outage_ms: Option<(u64, u64)>,
 }
+
+/// What monitoring asks the leader about a service with a primary.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Outlook {
+    /// The decision if the primary's node were lost now, as in a [`Forecast`].
+    pub successor: Result<NodeId, Hold>,
+    /// Why the leader does not act although something is wrong now.
+    pub held: Option<Hold>,
+    /// How far each heard replica in the primary's history is behind, in units of position.
+    pub behind: Vec<(crate::NodeName, u64)>,
+}

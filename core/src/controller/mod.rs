@@ -28,7 +28,7 @@ pub use crate::decision::{Hold, HoldCode};
 pub use cluster::Hearing;
 pub use context::Site;
 pub use copies::{CopiesProgress, RebalanceProgress, RepairProgress, VerifyProgress};
-pub use io::{Explanation, Forecast, Input, Moved, OperatorRequest, Output};
+pub use io::{Explanation, Forecast, Input, Moved, OperatorRequest, Outlook, Output};
 
 use crate::copies::ItemName;
 use crate::{Command, Millis, Moment, NodeId, Reject, ServerId, ServiceName, State, Timestamp};
@@ -200,6 +200,27 @@ impl Controller {
             (primary.node == node).then(|| read(leader, ctx, service, ServiceState::forecast))?
         };
         Some(state.services_on(node).filter_map(forecast).collect())
+    }
+
+    /// What monitoring needs to know about one service. The cost does not grow with the other services.
+    /// None when this server does not lead, or when the service's kind has no primary.
+    #[must_use]
+    pub fn outlook(
+        &self,
+        now: Moment,
+        wall: Timestamp,
+        state: &State,
+        service: &ServiceName,
+    ) -> Option<Outlook> {
+        let ctx = self.context(now, wall, state);
+        read(self.leader.as_ref()?, ctx, service, ServiceState::outlook)
+    }
+
+    /// How many orders of a kind the holders of a service's copies have. 0 when this server does not lead.
+    #[must_use]
+    pub fn copy_orders(&self, service: &ServiceName, kind: crate::OrderKind) -> usize {
+        let copies = self.leader.as_ref().and_then(|it| it.copies.get(service));
+        copies.map_or(0, |copies| copies.orders_of(kind))
     }
 
     /// How recently the leader heard each node that ever had an agent. None when this server does not lead.

@@ -59,6 +59,7 @@ fn commands() -> Vec<Command> {
         Command::SetMembers { service: git(), epoch, expected, in_sync: in_sync(), syncing: none() },
         Command::CompleteReceipt { service: git(), epoch, timeline: none() },
         Command::NoteReturn { service: git(), returned: Returned { epoch, rejoin: Rejoin::Behind, tail: none() } },
+        Command::NoteDelivered { hook: "chat".parse().expect("a name"), upto: expected },
         Command::Acknowledge { service: git(), epoch },
         Command::Batch(Vec::new()),
     ]

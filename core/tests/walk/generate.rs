@@ -381,6 +381,7 @@ fn modified(record: &Record) -> Option<Revision> {
         Record::History(_)
         | Record::Client(_)
         | Record::Receipt(_)
+        | Record::Delivery(_)
         | Record::Store(_)
         | Record::Access(_)
         | Record::Rebalance(_)

@@ -88,6 +88,7 @@ fn kind(asked: &Command) -> Result<Kind, NotOnWire> {
         Command::Promote { .. } => Err(NotOnWire("the command that promotes on evidence")),
         Command::SetMembers { .. } => Err(NotOnWire("the command that states who may acknowledge")),
         Command::CompleteReceipt { .. } => Err(NotOnWire("the command that completes a receipt")),
+        Command::NoteDelivered { .. } => Err(NotOnWire("the command that notes a delivery")),
         Command::NoteReturn { .. } => Err(NotOnWire("the command that notes a return")),
         Command::AdmitServer { .. } => Err(NotOnWire("the command that admits a server")),
         Command::BindServer { .. } => Err(NotOnWire("the command that binds a server to its folder")),

@@ -12,6 +12,8 @@ const RECEIPT: NotOnWire = NotOnWire("a receipt among records");
 const COPIES: NotOnWire = NotOnWire("an item among records");
 /// Only operators see identities, by a call of their own.
 const ACCESS: NotOnWire = NotOnWire("an identity among records");
+/// Only servers read the place of a hook.
+const DELIVERY: NotOnWire = NotOnWire("the place of a hook");
 
 impl TryFrom<v1::Record> for Record {
     type Error = ParseError;
@@ -60,6 +62,7 @@ impl TryFrom<&Record> for v1::Record {
             Record::Automation(automation) => Kind::Automation(automation.as_ref().into()),
             Record::Pause(pause) => Kind::Pause(pause.as_ref().into()),
             Record::Client(_) => return Err(REGISTRATION),
+            Record::Delivery(_) => return Err(DELIVERY),
             Record::Receipt(_) => return Err(RECEIPT),
             Record::Access(_) => return Err(ACCESS),
             Record::Store(_) | Record::Rebalance(_) | Record::Item(_) => return Err(COPIES),
@@ -114,6 +117,7 @@ impl TryFrom<&Key> for v1::Key {
             Key::Automation => Kind::Automation(true),
             Key::Pause(scope) => Kind::Pause(scope.into()),
             Key::Client(_) => return Err(REGISTRATION),
+            Key::Delivery(_) => return Err(DELIVERY),
             Key::Receipt(..) => return Err(RECEIPT),
             Key::Access(_) => return Err(ACCESS),
             Key::Store(..) | Key::Rebalance(_) | Key::Item(..) => return Err(COPIES),

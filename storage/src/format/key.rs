@@ -23,6 +23,7 @@ const STORE: u8 = 13;
 const REBALANCE: u8 = 14;
 const ITEM: u8 = 15;
 const ACCESS: u8 = 16;
+const DELIVERY: u8 = 60;
 
 /// The records about access, in the order of the core's keys.
 const AUTHORITIES: u8 = 1;
@@ -51,6 +52,7 @@ pub fn encode_key(key: &Key) -> Vec<u8> {
         Key::Instance(service, node) => numbered(INSTANCE, service, node.0),
         Key::Pin(node) => number(PIN, node.0),
         Key::History(revision) => number(HISTORY, revision.0),
+        Key::Delivery(hook) => [&[DELIVERY], hook.as_str().as_bytes(), &[END]].concat(),
         Key::Client(id) => number(CLIENT, id.0),
         Key::Automation => vec![AUTOMATION],
         Key::Pause(scope) => [vec![PAUSE], encode_scope(scope)].concat(),
@@ -106,6 +108,13 @@ pub fn decode_key(bytes: &[u8]) -> Result<(Key, &[u8]), FormatError> {
         }
         PIN => read_number(rest).map(|(id, rest)| (Key::Pin(NodeId(id)), rest)),
         HISTORY => read_number(rest).map(|(at, rest)| (Key::History(Revision(at)), rest)),
+        DELIVERY => {
+            let (hook, rest) = read_text(rest)?;
+            let hook = hook
+                .parse()
+                .map_err(|e| FormatError::invalid("name in a key", e))?;
+            Ok((Key::Delivery(hook), rest))
+        }
         CLIENT => read_number(rest).map(|(id, rest)| (Key::Client(ClientId(id)), rest)),
         AUTOMATION => Ok((Key::Automation, rest)),
         PAUSE => read_scope(rest).map(|(scope, rest)| (Key::Pause(scope), rest)),

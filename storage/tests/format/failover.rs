@@ -165,6 +165,7 @@ fn commands_on_receipts() -> Vec<(&'static str, Command)> {
         epoch,
         timeline,
     };
+    let (hook, upto) = ("chat".parse().expect("a name"), Revision(700));
     vec![
         (
             "SetMembers",
@@ -198,6 +199,7 @@ fn commands_on_receipts() -> Vec<(&'static str, Command)> {
                 },
             },
         ),
+        ("NoteDelivered", Command::NoteDelivered { hook, upto }),
         (
             "Acknowledge",
             Command::Acknowledge {
@@ -221,6 +223,11 @@ pub fn records() -> Vec<Record> {
             ..Assignment::vacant(service("mysql-server"), modified)
         })),
         Record::Automation(Arc::new(automation(modified))),
+        Record::Delivery(Arc::new(Delivery {
+            hook: "chat".parse().expect("a name"),
+            upto: modified,
+            dropped: 3,
+        })),
     ];
     for scope in scopes() {
         all.push(Record::Pause(Arc::new(Pause {

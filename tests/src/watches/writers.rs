@@ -89,6 +89,7 @@ pub fn value_of(record: Option<&Record>) -> Option<u64> {
         | Record::Automation(_)
         | Record::Pause(_)
         | Record::Receipt(_)
+        | Record::Delivery(_)
         | Record::Store(_)
         | Record::Access(_)
         | Record::Rebalance(_)

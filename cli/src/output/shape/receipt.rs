@@ -92,7 +92,7 @@ impl Receipt {
             from_id: receipt.from.map(|from| from.node.0),
             to: node_name(state, receipt.to.node),
             to_id: receipt.to.node.0,
-            cause: cause(account.cause),
+            cause: account.cause.code(),
             fence: fence(account.fence),
             completeness: completeness(state, &account.completeness),
             evidence: account.evidence.iter().cloned().map(Worded::new).collect(),
@@ -102,20 +102,6 @@ impl Receipt {
             acknowledged: receipt.acknowledged,
             returned: receipt.returned.clone().map(Worded::new),
         }
-    }
-}
-
-fn cause(cause: core::Cause) -> &'static str {
-    match cause {
-        core::Cause::First => "first",
-        core::Cause::Exited => "exited",
-        core::Cause::NodeLost => "node_lost",
-        core::Cause::AgentLost => "agent_lost",
-        core::Cause::Stuck => "stuck",
-        core::Cause::Deaf => "deaf",
-        core::Cause::Switchover => "switchover",
-        core::Cause::Drain => "drain",
-        core::Cause::Operator => "operator",
     }
 }
 

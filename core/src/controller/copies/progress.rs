@@ -3,7 +3,7 @@
 use super::CopiesState;
 use crate::copies::repair::Waiting;
 use crate::copies::{ItemName, Ledger, Rebalance};
-use crate::{Millis, Moment, NodeId};
+use crate::{Millis, Moment, NodeId, OrderKind};
 
 /// The period over which the copy rate is measured.
 const WINDOW: Millis = Millis(5_000);
@@ -134,6 +134,11 @@ impl Tally {
 }
 
 impl CopiesState {
+    pub(in crate::controller) fn orders_of(&self, kind: OrderKind) -> usize {
+        let orders = self.orders.iter();
+        orders.filter(|(_, key, _)| key.kind == kind).count()
+    }
+
     pub(in crate::controller) fn progress(
         &self,
         now: Moment,

@@ -6,7 +6,7 @@ use super::{
     gate,
     verdict::{self, Verdict},
 };
-use crate::controller::{Explanation, Forecast, cluster::TAKEOVER};
+use crate::controller::{Explanation, Forecast, Outlook, cluster::TAKEOVER};
 use crate::decision::{Activity, Fact, Hold, Pledge};
 use crate::{Millis, NodeId, planner::failover::choose};
 
@@ -75,6 +75,26 @@ impl ServiceState {
             outage_ms: decision.is_ok().then_some((least.0, most.0)),
             decision,
             facts: facts(view),
+        }
+    }
+
+    pub fn outlook(&self, view: &View<'_>) -> Outlook {
+        // A held service tries again twice a second. Its hold lasts through these attempts.
+        let held = if self.is_changing() {
+            self.held.as_ref().map(|(hold, _)| hold.clone())
+        } else {
+            self.intent(view).err()
+        };
+        let position = |node| view.status(node)?.report.position.as_ref();
+        let behind = |node| {
+            let (primary, own) = (position(view.primary_node()?)?, position(node)?);
+            let behind = primary.offset.saturating_sub(own.offset);
+            (primary.history == own.history).then(|| (view.ctx.name_of(node), behind))
+        };
+        Outlook {
+            successor: self.successor(view),
+            held: held.filter(|hold| !matches!(hold, Hold::Serving | Hold::Unguarded { .. })),
+            behind: view.others().filter_map(behind).collect(),
         }
     }
 

@@ -1,0 +1,52 @@
+//! The history as the queue of the hooks.
+
+use super::Verdict;
+use crate::limits::{DELIVERIES_MAX, HOOK_QUEUE_MAX};
+use crate::{Delivery, HookName, Key, Record, Revision, State, change::Change};
+use std::sync::Arc;
+
+/// Moves a hook forward. A late command of an earlier leader does not move it back.
+pub(super) fn note(change: &mut Change<'_>, hook: &HookName, upto: Revision) -> Verdict {
+    let upto = upto.min(change.state.revision);
+    let known = change.state.delivery(hook).cloned();
+    if known.is_none() && change.state.deliveries.len() >= DELIVERIES_MAX {
+        // The state does not know which hooks are still configured. A removed one falls behind all others.
+        let all = change.state.deliveries.values();
+        if let Some(last) = all.min_by_key(|it| it.upto).cloned() {
+            change.delete(&Key::Delivery(last.hook.clone()));
+        }
+    }
+    change.put(Record::Delivery(Arc::new(Delivery {
+        hook: hook.clone(),
+        upto: known.as_ref().map_or(upto, |it| it.upto.max(upto)),
+        dropped: known.map_or(0, |it| it.dropped),
+    })));
+    Ok(None)
+}
+
+/// Drops the oldest entries of the history over its limit. A mass failover can fill the history before a hook
+/// has sent anything. So entries that a hook still needs have the higher limit of its queue.
+pub(super) fn trim_history(state: &mut State, hidden: &mut Vec<Key>) {
+    let max = usize::try_from(state.settings.history_max).unwrap_or(usize::MAX);
+    while state.history.len() > max
+        && let Some(&oldest) = state.history.keys().next()
+    {
+        for behind in state.deliveries.values_mut().filter(|it| it.upto < oldest) {
+            if state.history.len() <= HOOK_QUEUE_MAX as usize {
+                return;
+            }
+            Arc::make_mut(behind).dropped = behind.dropped.saturating_add(1);
+            hidden.push(Key::Delivery(behind.hook.clone()));
+        }
+        state.history.remove(&oldest);
+        hidden.push(Key::History(oldest));
+    }
+}
+
+impl State {
+    /// The place of a hook in the history. None before a leader has run the hook.
+    #[must_use]
+    pub fn delivery(&self, hook: &HookName) -> Option<&Arc<Delivery>> {
+        self.deliveries.get(hook)
+    }
+}

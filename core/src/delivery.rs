@@ -1,0 +1,16 @@
+//! Deliveries: how far each hook has got in the history. A new leader goes on from there.
+
+use crate::{HookName, Revision};
+use minicbor::{Decode, Encode};
+
+/// The place of one hook in the history. The later entries are its queue.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
+pub struct Delivery {
+    /// The hook.
+    #[n(0)] pub hook: HookName,
+    /// The hook needs no entry up to this revision any more.
+    #[n(1)] pub upto: Revision,
+    /// How many entries left the history before the hook reached them.
+    #[n(2)] pub dropped: u64,
+}

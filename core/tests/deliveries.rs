@@ -1,0 +1,62 @@
+//! The history as the queue of the hooks.
+
+use crate::fixture::*;
+use tenure_core::limits::{DELIVERIES_MAX, HOOK_QUEUE_MAX};
+use tenure_core::{Applied, Command, HookName, Key, Revision, State};
+
+fn hook(name: &str) -> HookName {
+    HookName::new(name).expect("a name")
+}
+
+fn delivered(name: &str, upto: u64) -> Command {
+    let (hook, upto) = (hook(name), Revision(upto));
+    Command::NoteDelivered { hook, upto }
+}
+
+/// Applies a command without the fixture's checks, which take too long for 10,000 entries.
+fn apply(state: &mut State, command: Command) -> Applied {
+    state.apply(state.applied().next(), &envelope(None, command))
+}
+
+#[test]
+fn a_hook_moves_only_forward_and_never_into_the_future() {
+    let mut world = World::small();
+    let now = world.state.revision().0;
+    for (upto, expected) in [(3, 3), (2, 3), (5, 5), (u64::MAX, now)] {
+        assert!(world.apply(delivered("chat", upto)).events.is_empty());
+        let found = world.state.delivery(&hook("chat")).map(|it| it.upto.0);
+        assert_eq!(found, Some(expected));
+    }
+}
+
+#[test]
+fn the_history_waits_for_a_hook_until_its_queue_is_full() {
+    let (mut state, chat) = (State::default(), hook("chat"));
+    let sizes = |state: &State| {
+        let dropped = state.delivery(&chat).expect("a delivery").dropped;
+        (state.history().len(), dropped)
+    };
+    apply(&mut state, delivered("chat", 0));
+    for number in 0..HOOK_QUEUE_MAX {
+        apply(&mut state, add_node(&format!("node-{number}")));
+    }
+    assert_eq!(sizes(&state), (10_000, 0));
+    let applied = apply(&mut state, add_node("one-too-many"));
+    assert_eq!(sizes(&state), (10_000, 1));
+    assert!(applied.hidden.contains(&Key::Delivery(chat.clone())));
+    apply(&mut state, delivered("chat", u64::MAX));
+    apply(&mut state, add_node("later"));
+    assert_eq!(sizes(&state), (1_000, 1));
+}
+
+#[test]
+fn the_hook_that_is_furthest_behind_makes_room_for_a_new_one() {
+    let mut world = World::small();
+    world.must(delivered("removed", 1));
+    for number in 0..DELIVERIES_MAX {
+        assert!(world.state.delivery(&hook("removed")).is_some());
+        world.must(delivered(&format!("hook-{number}"), 2));
+    }
+    assert!(world.state.delivery(&hook("removed")).is_none());
+    assert!(world.state.delivery(&hook("hook-0")).is_some());
+}
