@@ -167,7 +167,7 @@ impl Startup {
             paced: paced.clone(),
             answer: answer.clone(),
         };
-        let (slots, books) = channels.spawn_instances(self.drivers, &mut tasks);
+        let (slots, books) = channels.spawn_instances(self.drivers, &shared, &mut tasks);
         let link = Sessions::start(&client, member, session, &self.config.cluster);
         join::watch_stores(&self.config, &client, &mut tasks);
         let problems = join::register(
@@ -251,6 +251,7 @@ impl Channels {
     fn spawn_instances(
         self,
         drivers: BTreeMap<ServiceName, Box<dyn Driver>>,
+        shared: &SharedState,
         tasks: &mut JoinSet<()>,
     ) -> (BTreeMap<ServiceName, Arc<Slot>>, OrderBooks) {
         let (mut slots, mut books) = (BTreeMap::new(), OrderBooks::new());
@@ -265,6 +266,9 @@ impl Channels {
                     tell: self.answer.clone(),
                 };
                 tasks.spawn(worker.run());
+            }
+            if let Some(times) = driver.probe_times() {
+                shared.lock().probes.insert(name.clone(), times);
             }
             let slot = Arc::new(Slot::default());
             slots.insert(name.clone(), slot.clone());

@@ -3,10 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
-use tenure_core::agent::{ActionResult, Agent, Input, Observation, Output};
+use prometheus_client::metrics::histogram::Histogram;
+use tenure_core::agent::{Action, ActionResult, Agent, Input, Observation, Output, Standing};
 use tenure_core::{Moment, ServiceName};
 
 use crate::lock;
+
+/// Why the agent fences an instance, as the metrics name it.
+pub(crate) const FENCE_CAUSES: [&str; 4] =
+    ["switchover", "lease_expired", "deposed", "not_primary"];
 
 /// The latest observation of an instance, and its time.
 #[derive(Debug, Clone)]
@@ -22,6 +27,10 @@ pub(crate) struct TimedObservation {
 pub(crate) struct Inner {
     pub(crate) machine: Agent,
     pub(crate) seen: BTreeMap<ServiceName, TimedObservation>,
+    /// The fences that were begun, by service and cause.
+    pub(crate) fences: BTreeMap<(ServiceName, &'static str), u64>,
+    /// The times of the test writes, where a driver makes them.
+    pub(crate) probes: BTreeMap<ServiceName, Histogram>,
     /// Why the agent cannot save its state. None if it can.
     pub(crate) unkept: Option<String>,
 }
@@ -40,6 +49,8 @@ impl SharedState {
         Self(Mutex::new(Inner {
             machine,
             seen: services.map(|name| (name, nothing.clone())).collect(),
+            fences: BTreeMap::new(),
+            probes: BTreeMap::new(),
             unkept: None,
         }))
     }
@@ -56,6 +67,24 @@ impl Inner {
             self.note(now, input);
         }
         self.machine.handle_all(now, inputs, out);
+        for output in out.iter() {
+            if let Output::Act { service, what, .. } = output
+                && let Action::Fence { orderly } = what
+            {
+                self.count_fence(now, service, *orderly);
+            }
+        }
+    }
+
+    fn count_fence(&mut self, now: Moment, service: &ServiceName, orderly: bool) {
+        let [switchover, lease_expired, deposed, not_primary] = FENCE_CAUSES;
+        let cause = match self.machine.standing(service, now) {
+            Standing::Expired => lease_expired,
+            Standing::Deposed if orderly => switchover,
+            Standing::Deposed | Standing::Leased(_) | Standing::Pledged(_) => deposed,
+            Standing::Idle => not_primary,
+        };
+        *self.fences.entry((service.clone(), cause)).or_default() += 1;
     }
 
     fn note(&mut self, now: Moment, input: &Input) {

@@ -1,6 +1,7 @@
 //! The checks, with which load balancers and people ask for the state of this node.
 
 mod answer;
+mod metrics;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -144,9 +145,9 @@ async fn connection(stream: TcpStream, caller: IpAddr, context: &CheckContext) {
         .keep_alive(false)
         .serve_connection(
             TokioIo::new(stream),
-            service_fn(
-                |request| async move { Ok::<_, Infallible>(respond(context, caller, &request)) },
-            ),
+            service_fn(|request| async move {
+                Ok::<_, Infallible>(respond(context, caller, &request).await)
+            }),
         )
         .await;
     if let Err(why) = answered {
@@ -154,7 +155,7 @@ async fn connection(stream: TcpStream, caller: IpAddr, context: &CheckContext) {
     }
 }
 
-fn respond<B>(
+async fn respond<B>(
     context: &CheckContext,
     caller: IpAddr,
     request: &Request<B>,
@@ -165,6 +166,16 @@ fn respond<B>(
             status: 405,
             line: "only GET, HEAD and OPTIONS".to_owned(),
         });
+    }
+    if path == "/metrics" {
+        if !context.shows(Page::Metrics, caller) {
+            let line = "ask over loopback, or add \"metrics\" to strangers_may_see".to_owned();
+            return plain(&Answer { status: 403, line });
+        }
+        return match metrics::scrape(context).await {
+            Some(text) => response(200, metrics::CONTENT_TYPE, text.into()),
+            None => plain(&Answer::no("the agent is stopping")),
+        };
     }
     if !context.shows(Page::Status, caller) {
         return match path {
@@ -208,7 +219,7 @@ impl CheckContext {
     fn check(&self, path: &str) -> Answer {
         let Some((check, service)) = Check::of(path) else {
             return Answer::unknown(
-                "ask for /primary/SERVICE, /replica/SERVICE, /peer/SERVICE or /status",
+                "ask for /primary/SERVICE, /replica/SERVICE, /peer/SERVICE, /metrics or /status",
             );
         };
         let Some(joined) = self.joined.get() else {

@@ -244,8 +244,8 @@ async fn silent_connections_do_not_block_checks() {
     serving.abort();
 }
 
-#[test]
-fn another_machine_sees_no_details_unless_that_is_set() {
+#[tokio::test]
+async fn another_machine_sees_no_details_unless_that_is_set() {
     let mut context = Arc::into_inner(context(None)).unwrap();
     for (caller, pages, sees) in [
         ("127.0.0.1", vec![], true),
@@ -253,10 +253,14 @@ fn another_machine_sees_no_details_unless_that_is_set() {
         ("10.0.0.9", vec![Page::Metrics], false),
         ("10.0.0.9", vec![Page::Status], true),
     ] {
+        let scrapes = pages != [Page::Status];
         context.strangers_may_see = pages;
+        let request = Request::get("/metrics").body(()).unwrap();
+        let answer = respond(&context, caller.parse().unwrap(), &request).await;
+        assert_eq!(answer.status(), if scrapes { 200 } else { 403 });
         for (path, status) in [("/status", 200), ("/primary/a", 503)] {
             let request = Request::get(path).body(()).unwrap();
-            let answer = respond(&context, caller.parse().unwrap(), &request);
+            let answer = respond(&context, caller.parse().unwrap(), &request).await;
             assert_eq!(answer.status(), status);
             assert_eq!(
                 format!("{answer:?}").contains("not joined"),

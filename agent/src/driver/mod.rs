@@ -52,10 +52,19 @@ pub trait Driver: Send {
         None
     }
 
+    /// How long the driver's test writes take. None if it makes none. The agent calls this once, within a tokio
+    /// runtime.
+    fn probe_times(&mut self) -> Option<ProbeTimes> {
+        None
+    }
+
     /// A watch on the instance's process. Await it at the same time as other calls. Must be called within a
     /// tokio runtime.
     fn presence(&mut self) -> PresenceWatch;
 }
+
+/// The times of a driver's test writes, in seconds. Clones share their counts.
+pub type ProbeTimes = prometheus_client::metrics::histogram::Histogram;
 
 /// Fetches, drops and verifies copies of items, at the same time as the driver's other calls.
 ///

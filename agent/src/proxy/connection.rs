@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::Poll;
 use std::time::Duration;
 
+use prometheus_client::metrics::histogram::Histogram;
 use serde::Serialize;
-use tenure_core::{Endpoint, Role, ServiceName};
+use tenure_core::{Endpoint, Role, ServiceName, buckets};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -40,6 +41,8 @@ pub(crate) struct Counters {
     /// Connections that had to wait for an instance, and the sum of their waits in microseconds.
     pub(crate) waited: AtomicU64,
     pub(crate) waited_us: AtomicU64,
+    #[serde(skip)]
+    pub(crate) waits: Histogram,
     /// Connections that waited in vain.
     pub(crate) timed_out: AtomicU64,
 }
@@ -56,11 +59,13 @@ impl Counters {
             cut: 0.into(),
             waited: 0.into(),
             waited_us: 0.into(),
+            waits: Histogram::new(buckets::outage().map(|it| it.as_secs_f64())),
             timed_out: 0.into(),
         })
     }
 
     fn note_wait(&self, took: Duration) {
+        self.waits.observe(took.as_secs_f64());
         self.waited.fetch_add(1, Relaxed);
         self.waited_us
             .fetch_add(u64::try_from(took.as_micros()).unwrap_or(0), Relaxed);

@@ -338,6 +338,10 @@ impl Driver for Mysql {
         Box::pin(self.perform(action))
     }
 
+    fn probe_times(&mut self) -> Option<super::ProbeTimes> {
+        Some(self.supervisor.probe().times.clone())
+    }
+
     fn presence(&mut self) -> PresenceWatch {
         self.supervisor.presence()
     }

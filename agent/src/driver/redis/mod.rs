@@ -258,6 +258,10 @@ impl Driver for Redis {
         Box::pin(self.perform(action))
     }
 
+    fn probe_times(&mut self) -> Option<super::ProbeTimes> {
+        Some(self.supervisor.probe().times.clone())
+    }
+
     fn presence(&mut self) -> PresenceWatch {
         self.supervisor.presence()
     }

@@ -5,7 +5,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tenure_core::{Epoch, Millis};
+use prometheus_client::metrics::histogram::Histogram;
+use tenure_core::{Epoch, Millis, buckets};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -151,6 +152,7 @@ pub(in super::super) struct ProbeStatus {
 /// The probe. Dropping this stops it.
 #[derive(Debug)]
 pub(in super::super) struct Probe {
+    pub(in super::super) times: Histogram,
     writing: JoinHandle<()>,
     mode: watch::Sender<Option<Epoch>>,
     progress: Arc<Mutex<Progress>>,
@@ -175,8 +177,10 @@ impl Probe {
             wanted,
             progress: Arc::clone(&progress),
             conn: None,
+            times: Histogram::new(buckets::fast().map(|it| it.as_secs_f64())),
         };
         Self {
+            times: task.times.clone(),
             writing: tokio::spawn(task.run()),
             mode,
             progress,
@@ -239,6 +243,7 @@ struct Task<W: Writer> {
     wanted: watch::Receiver<Option<Epoch>>,
     progress: Arc<Mutex<Progress>>,
     conn: Option<W::Connection>,
+    times: Histogram,
 }
 
 impl<W: Writer> Task<W> {
@@ -252,10 +257,11 @@ impl<W: Writer> Task<W> {
                 }
                 continue;
             };
-            let due = Instant::now() + self.every;
+            let began = Instant::now();
+            let due = began + self.every;
             let mut wanted = self.wanted.clone();
             tokio::select! {
-                () = self.write(epoch) => {}
+                () = self.write(epoch) => self.times.observe(began.elapsed().as_secs_f64()),
                 changed = wanted.changed() => {
                     let mut progress = lock(&self.progress);
                     progress.sent = None;

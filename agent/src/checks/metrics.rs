@@ -1,0 +1,164 @@
+//! The answer to `GET /metrics`. A test compares the metrics with `docs/metrics.md`.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Display};
+use std::sync::atomic::Ordering::Relaxed;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, prometheus_text};
+use prometheus_client::metrics::{counter::ConstCounter, gauge::ConstGauge};
+use prometheus_client::registry::{Metric, Registry};
+use tenure_core::ServiceName;
+use tenure_core::agent::Standing;
+
+use super::CheckContext;
+use crate::clock;
+use crate::proxy::Counters;
+use crate::shared_state::{FENCE_CAUSES, Inner};
+
+pub(super) use prometheus_text::CONTENT_TYPE;
+
+/// The name of a metric, and its help.
+type Name = (&'static str, &'static str);
+type Series = (Vec<(&'static str, String)>, Box<dyn Metric>);
+
+const BUILD: Name = (
+    "agent_build_info",
+    "Always 1; the labels have the program's version and the node's name.",
+);
+const JOINED: Name = ("agent_joined", "1 once the node has joined the cluster.");
+const CONNECTED: Name = (
+    "agent_server_connected",
+    "1 while the agent has a session with the server at this address.",
+);
+const LEASE: Name = (
+    "agent_lease_remaining_seconds",
+    "How much longer the instance may take writes; 0 if it may not.",
+);
+const PLEDGED: Name = (
+    "agent_pledged",
+    "1 while the primary takes writes only on the pledges of its replicas.",
+);
+const FENCES: Name = (
+    "agent_fences_total",
+    "Fences begun: switchover, lease_expired, deposed or not_primary.",
+);
+const PROBE: Name = (
+    "agent_probe_duration_seconds",
+    "Histogram of the agent's test writes to a primary of Redis, MariaDB or MySQL.",
+);
+const OPEN: Name = (
+    "proxy_connections",
+    "Open connections of a proxy, with those that wait.",
+);
+const ACCEPTED: Name = (
+    "proxy_accepted_total",
+    "Connections that the proxy accepted.",
+);
+const REFUSED: Name = (
+    "proxy_refused_total",
+    "Connections beyond the proxy's limit.",
+);
+const CUT: Name = (
+    "proxy_cut_total",
+    "Connections that were reset because their instance lost its role or its health.",
+);
+const TIMED_OUT: Name = (
+    "proxy_timed_out_total",
+    "Connections that waited for an instance in vain.",
+);
+const WAITS: Name = (
+    "proxy_wait_seconds",
+    "Histogram of the waits for an instance.",
+);
+
+/// The samples of one scrape.
+#[derive(Debug, Default)]
+struct Page(BTreeMap<Name, Vec<Series>>);
+
+/// The agent has one thread, and a fence must not wait for a scrape of thousands of services. So the scrape
+/// yields after each service, and another thread makes the text.
+pub(super) async fn scrape(context: &CheckContext) -> Option<String> {
+    let (mut page, joined) = (Page::default(), context.joined.get());
+    let version = env!("CARGO_PKG_VERSION");
+    page.put(
+        BUILD,
+        &[("version", &version), ("node", &context.node)],
+        flag(true),
+    );
+    page.put(JOINED, &[], flag(joined.is_some()));
+    context.proxies.iter().for_each(|it| page.put_proxy(it));
+    if let Some(joined) = joined {
+        for it in joined.session_states.now() {
+            page.put(CONNECTED, &[("server", &it.api)], flag(it.server.is_some()));
+        }
+        let services: Vec<ServiceName> = joined.shared.lock().seen.keys().cloned().collect();
+        for service in &services {
+            page.put_service(&joined.shared.lock(), service);
+            tokio::task::yield_now().await;
+        }
+    }
+    let text = tokio::task::spawn_blocking(|| {
+        let (mut registry, mut text) = (Registry::with_prefix("tenure"), String::new());
+        registry.register_collector(Box::new(page));
+        prometheus_text::encode(&mut text, &registry).map(|()| text)
+    });
+    text.await.ok()?.ok()
+}
+
+fn flag(holds: bool) -> ConstGauge {
+    ConstGauge::new(holds.into())
+}
+
+impl Page {
+    fn put(&mut self, name: Name, labels: &[(&'static str, &dyn Display)], sample: impl Metric) {
+        let labels = labels.iter().map(|(key, value)| (*key, value.to_string()));
+        let series = self.0.entry(name).or_default();
+        series.push((labels.collect(), Box::new(sample)));
+    }
+
+    fn put_proxy(&mut self, proxy: &Counters) {
+        let of: [(_, &dyn Display); 2] = [("service", &proxy.service), ("listen", &proxy.listen)];
+        self.put(OPEN, &of, ConstGauge::new(proxy.connections.load(Relaxed)));
+        self.put(WAITS, &of, proxy.waits.clone());
+        for (name, count) in [
+            (ACCEPTED, &proxy.accepted),
+            (REFUSED, &proxy.refused),
+            (CUT, &proxy.cut),
+            (TIMED_OUT, &proxy.timed_out),
+        ] {
+            self.put(name, &of, ConstCounter::new(count.load(Relaxed)));
+        }
+    }
+
+    fn put_service(&mut self, inner: &Inner, service: &ServiceName) {
+        let (left, pledged) = match inner.machine.standing(service, clock::now()) {
+            Standing::Leased(left) => (left.0, false),
+            Standing::Pledged(left) => (left.0, true),
+            Standing::Expired | Standing::Deposed | Standing::Idle => (0, false),
+        };
+        let of = ("service", service as &dyn Display);
+        self.put(LEASE, &[of], ConstGauge::new(left as f64 / 1_000.0));
+        self.put(PLEDGED, &[of], flag(pledged));
+        for cause in FENCE_CAUSES {
+            let count = *inner.fences.get(&(service.clone(), cause)).unwrap_or(&0);
+            self.put(FENCES, &[of, ("cause", &cause)], ConstCounter::new(count));
+        }
+        if let Some(times) = inner.probes.get(service) {
+            self.put(PROBE, &[of], times.clone());
+        }
+    }
+}
+
+impl Collector for Page {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        for ((name, help), series) in &self.0 {
+            let (name, kind) = (name.trim_end_matches("_total"), series[0].1.metric_type());
+            let mut family = encoder.encode_descriptor(name, help, None, kind)?;
+            for (labels, sample) in series {
+                sample.encode(family.encode_family(labels)?)?;
+            }
+        }
+        Ok(())
+    }
+}
