@@ -109,6 +109,8 @@ fn the_reference_has_every_key_of_servers_and_agents() {
             "[access]",
             "[raft]",
             "[api]",
+            "[[hooks]]",
+            "[traces]",
             "[timing]",
             "[storage]",
             "[sentinel]",

@@ -12,6 +12,7 @@ use crate::error::Peer;
 mod access;
 mod check;
 mod file;
+pub(crate) mod hooks;
 pub(crate) mod ports;
 
 pub(crate) use access::Surface;
@@ -102,6 +103,7 @@ pub struct Config {
     pub(crate) raft: Address,
     pub(crate) api: Address,
     pub(crate) servers: Vec<Peer>,
+    pub(crate) hooks: Vec<hooks::Hook>,
     pub(crate) timing: Timing,
     pub(crate) sentinel: Option<ports::Sentinel>,
     pub(crate) dns: Option<ports::Dns>,

@@ -3,7 +3,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use openraft::errors::{ClientWriteError, ForwardToLeader};
@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::access::Access;
 use crate::caller::Author;
 pub use crate::error::{MembershipError, Peer, ProposeError, ReadError};
+use crate::meters::Meters;
 use crate::raft::{Leadership, Links, Raft, publish};
 
 mod checkpoint;
@@ -51,6 +52,7 @@ pub(crate) struct Inner {
     cluster: String,
     raft: Raft,
     reader: StateReader,
+    meters: Arc<Meters>,
     links: Arc<Links>,
     /// Consensus has its own runtime, so that load on the API cannot delay it.
     runtime: Handle,
@@ -70,6 +72,7 @@ impl Consensus {
         cluster: String,
         raft: Raft,
         reader: StateReader,
+        meters: Arc<Meters>,
         links: Arc<Links>,
         runtime: Handle,
     ) -> Consensus {
@@ -85,6 +88,7 @@ impl Consensus {
                 cluster,
                 raft,
                 reader,
+                meters,
                 links,
                 runtime,
                 proposals: Arc::new(Semaphore::new(PROPOSALS_MAX)),
@@ -160,9 +164,10 @@ impl Consensus {
                 ProposeError::Fatal("consensus was stopped".into())
             }
         })?;
+        let (meters, began) = (self.0.meters.clone(), Instant::now());
         Ok(async move {
             let _permit = permit;
-            match tokio::time::timeout(write::PROPOSAL_TIMEOUT, outcome).await {
+            let result = match tokio::time::timeout(write::PROPOSAL_TIMEOUT, outcome).await {
                 Ok(Ok(result)) => result,
                 Ok(Err(_)) => Err(ProposeError::Unknown(
                     "consensus stopped before it answered".into(),
@@ -171,7 +176,9 @@ impl Consensus {
                     "no quorum stored it within {} s",
                     write::PROPOSAL_TIMEOUT.as_secs()
                 ))),
-            }
+            };
+            meters.proposal(write::label(&result), began.elapsed());
+            result
         })
     }
 
@@ -265,6 +272,10 @@ impl Consensus {
     /// The reason why there is no new checkpoint, as a sentence. A retry is safe.
     pub async fn checkpoint(&self) -> Result<LogIndex, String> {
         checkpoint::write(self).await
+    }
+
+    pub(crate) fn meters(&self) -> &Arc<Meters> {
+        &self.0.meters
     }
 
     pub(crate) fn raft(&self) -> &Raft {

@@ -151,7 +151,7 @@ impl Control {
     }
 
     /// Asks the controller a question that it answers at once.
-    async fn query<T: Send + 'static>(
+    pub(crate) async fn query<T: Send + 'static>(
         &self,
         query: impl FnOnce(&mut Controller, Moment, Timestamp, &State) -> Option<T> + Send + 'static,
     ) -> Result<AtRevision<T>, ControlError> {

@@ -106,6 +106,7 @@ impl Server {
     }
 
     async fn run(config: Config, web: Option<Arc<dyn Web>>) -> Result<Running, StartError> {
+        let started = crate::clock::wall();
         let opened = open(&config).await?;
         let raft_listener = listen("raft", config.raft.listen).await?;
         let api_listener = listen("api", config.api.listen).await?;
@@ -121,6 +122,10 @@ impl Server {
         let parts = assemble(config.clone(), own, opened, raft_listener);
         let parts = raft_threads.handle().spawn(parts).await;
         let parts = parts.unwrap_or_else(|error| Err(StartError::Consensus(error.to_string())))?;
+        for hook in config.hooks.clone() {
+            let hook = crate::hooks::run(parts.consensus.clone(), hook, started);
+            api_threads.handle().spawn(hook);
+        }
         let stop_api = CancellationToken::new();
         let web = web.map(|web| (web, addresses.api));
         let (api, port_threads) = start_api(

@@ -16,6 +16,7 @@ use crate::api::refusal;
 use crate::caller::Caller;
 use crate::consensus::Consensus;
 use crate::hub::{HeartbeatHub, Next, NotOpened, SessionHandle};
+use crate::meters::Meters;
 use crate::pass::Pass;
 
 /// Time limit for a member's hello.
@@ -159,7 +160,7 @@ async fn listen(
     messages: Streaming<v1::MemberMessage>,
 ) {
     let ending = tokio::select! {
-        ending = hear(&hub, &handle, messages) => ending,
+        ending = hear(consensus.meters(), &hub, &handle, messages) => ending,
         () = handle.ended() => None,
         () = consensus.closed() => Some(leaving()),
     };
@@ -172,6 +173,7 @@ async fn listen(
 
 /// Reads heartbeats until the session ends. Returns the reason, or None when the member ended it.
 async fn hear(
+    meters: &Meters,
     hub: &HeartbeatHub,
     handle: &SessionHandle,
     mut messages: Streaming<v1::MemberMessage>,
@@ -182,7 +184,7 @@ async fn hear(
             Ok(Ok(None) | Err(_)) => return None,
             Err(_) => return Some(silent(handle.member)),
         };
-        handle.hear();
+        meters.heartbeat(handle.hear());
         match beat(message, handle.session) {
             Ok(beat) => hub.beat(handle.member, beat),
             Err(status) => return Some(status),

@@ -17,6 +17,14 @@ listen = "10.0.0.1:7401"
 [api]
 listen = "10.0.0.1:7400"
 
+[[hooks]]
+name = "chat"
+events = ["failover"]
+url = "https://chat.example:8443/hooks?a=b"
+
+[traces]
+url = "http://[::1]:4318/v1/traces"
+
 [[servers]]
 id = 1
 raft = "10.0.0.1:7401"

@@ -209,6 +209,11 @@ impl Image {
 
     /// Makes a durable checkpoint the current one. Also records its number outside the database, so that its
     /// loss is noticed.
+    /// When the last checkpoint became durable.
+    pub(crate) fn written_at(&self) -> Option<std::time::SystemTime> {
+        mark::time(self.db.path())
+    }
+
     fn set_meta(&self, meta: &Meta) -> Result<(), ImageError> {
         mark::remember(self.db.path(), meta.checkpoint)?;
         *lock(&self.meta) = Some(meta.clone());

@@ -61,6 +61,12 @@ impl StateReader {
         self.shared.read(|live| live.ring.after(revision, max))
     }
 
+    /// When this server wrote its last checkpoint, by the wall clock. None before the first.
+    #[must_use]
+    pub fn checkpointed_at(&self) -> Option<std::time::SystemTime> {
+        self.shared.image.written_at()
+    }
+
     /// The last membership applied.
     #[must_use]
     pub fn membership(&self) -> StoredMembership {

@@ -1,6 +1,7 @@
 //! Logs and counts refusals. They stay on this server, because strangers must not write to the replicated log.
 
 use std::collections::BTreeMap;
+use std::mem::discriminant;
 use std::net::IpAddr;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -22,7 +23,11 @@ const CALLERS_MAX: usize = 256;
 
 /// The recent refusals of one server, by address and name.
 #[derive(Default)]
-pub(crate) struct Audit(Mutex<BTreeMap<(IpAddr, Subject), Tally>>);
+pub(crate) struct Audit {
+    recent: Mutex<BTreeMap<(IpAddr, Subject), Tally>>,
+    /// All refusals since the start, with an example of each kind.
+    totals: Mutex<Vec<(Denied, u64)>>,
+}
 
 struct Tally {
     since: Instant,
@@ -34,8 +39,9 @@ struct Tally {
 impl Audit {
     /// Notes a refusal. `who` is [`Subject::Caller`] unless the name is proven.
     pub(crate) fn refused(&self, from: IpAddr, who: &Subject, what: &str, why: &Denied) {
+        self.count(why);
         let now = Instant::now();
-        let mut recent = lock(&self.0);
+        let mut recent = lock(&self.recent);
         recent.retain(|_, it| now < it.since + COUNTED_FOR);
         let room = if *who == Subject::Caller {
             CALLERS_MAX
@@ -62,8 +68,23 @@ impl Audit {
         }
     }
 
+    fn count(&self, why: &Denied) {
+        let mut totals = lock(&self.totals);
+        match totals
+            .iter_mut()
+            .find(|it| discriminant(&it.0) == discriminant(why))
+        {
+            Some((_, count)) => *count += 1,
+            None => totals.push((why.clone(), 1)),
+        }
+    }
+
+    pub(crate) fn totals(&self) -> Vec<(Denied, u64)> {
+        lock(&self.totals).clone()
+    }
+
     pub(super) fn findings(&self, own: ServerId) -> Vec<Finding> {
-        let mut recent = lock(&self.0);
+        let mut recent = lock(&self.recent);
         recent.retain(|_, it| it.since.elapsed() < COUNTED_FOR);
         let mut found = Vec::new();
         for ((from, who), _) in recent.iter().filter(|(_, it)| it.used_replaced_key) {

@@ -79,6 +79,7 @@ impl StreamingService<DiscoveryRequest> for StreamEndpoints {
             names: BTreeSet::new(),
             sent: Vec::new(),
             nonce: 0,
+            _counted: self.0.consensus.meters().watcher("envoy"),
             has_warned: false,
         };
         let answers: Self::ResponseStream =
@@ -99,6 +100,7 @@ struct Watcher {
     /// The listing behind each name in the last answer.
     sent: Vec<Option<(Arc<Listing>, Group)>>,
     nonce: u64,
+    _counted: crate::meters::Watching,
     has_warned: bool,
 }
 

@@ -79,7 +79,10 @@ async fn other(consensus: Consensus, web: Mounted, request: Request) -> Response
         return response;
     }
     // An endless answer would delay the server's stop.
-    let stops = async move { consensus.closed().await };
+    let stops = async move {
+        let _counted = consensus.meters().watcher("http");
+        consensus.closed().await;
+    };
     response.map(|body| Body::from_stream(body.into_data_stream().take_until(stops)))
 }
 

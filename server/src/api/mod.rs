@@ -10,6 +10,7 @@ mod discovery;
 mod envoy;
 mod gate;
 pub(crate) mod http;
+mod metrics;
 mod parse;
 mod portion;
 mod read;
@@ -48,6 +49,8 @@ pub async fn routes(
         reads: reads.clone(),
     });
     let directory = directory::Directory::new(consensus.clone(), reads.clone());
+    let scrape = metrics::route(&consensus, &reads, &control, &hub);
+    let count = axum::middleware::from_fn_with_state(consensus.meters().clone(), metrics::count);
     let discovery = discovery::Service::new(consensus.clone(), reads.clone());
     let copies = copies::Service::new(
         consensus.clone(),
@@ -79,8 +82,7 @@ pub async fn routes(
             .add_service(access.max_decoding_message_size(access::REQUEST_BYTES_MAX))
             .add_service(health_service.max_decoding_message_size(1 << 10))
             .add_service(reflection);
-    Ok((
-        http::beside(gate.around(grpc), consensus, reads, web),
-        directory,
-    ))
+    let routes = http::beside(gate.around(grpc), consensus, reads, web);
+    let routes = routes.into_axum_router().route("/metrics", scrape);
+    Ok((routes.layer(count).into(), directory))
 }

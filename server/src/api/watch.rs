@@ -10,9 +10,9 @@ use super::{
     portion::{Portion, Purpose},
     read::Reads,
 };
-use crate::consensus::Consensus;
+use crate::{consensus::Consensus, meters::Watching};
 use futures::{Stream, stream};
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
 use tenure_core::{Batch, Compacted, Event, Filter, Key, Record, Revision};
 use tenure_proto::v1::{self, watch_response::Kind};
 use tenure_storage::{Progress, StateReader};
@@ -50,6 +50,7 @@ pub(super) struct Watcher {
     filter: Filter,
     stage: Stage,
     portion: Option<Portion>,
+    _counted: Watching,
 }
 
 impl Watcher {
@@ -73,6 +74,7 @@ impl Watcher {
             filter,
             stage,
             portion: None,
+            _counted: consensus.meters().watcher("grpc"),
         }
     }
 
@@ -194,6 +196,7 @@ impl Watcher {
 
     fn fell_behind(&mut self, compacted: Compacted) -> v1::WatchResponse {
         self.stage = Stage::Compacted;
+        self.consensus.meters().compactions.fetch_add(1, Relaxed);
         let oldest = compacted.oldest.0;
         self.answer(
             compacted.oldest,

@@ -65,6 +65,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
         raft: server.raft,
         api: server.api,
     });
+    let hooks = super::hooks::check(file.hooks, file.traces);
     checker.ports(Config {
         cluster: file.cluster,
         server: ServerId(file.server),
@@ -73,6 +74,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
         raft,
         api,
         servers: servers.collect(),
+        hooks: hooks.or_else(|(key, value, why)| checker.wrong(&key, value, why))?,
         timing,
         sentinel: file.sentinel,
         dns: file.dns,

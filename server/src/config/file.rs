@@ -19,6 +19,9 @@ pub(super) struct File {
     #[serde(default)]
     pub(super) servers: Vec<Server>,
     #[serde(default)]
+    pub(super) hooks: Vec<super::hooks::HookTable>,
+    pub(super) traces: Option<super::hooks::TracesTable>,
+    #[serde(default)]
     pub(super) timing: Timing,
     pub(super) sentinel: Option<super::ports::Sentinel>,
     pub(super) dns: Option<super::ports::Dns>,

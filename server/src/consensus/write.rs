@@ -23,6 +23,16 @@ pub(super) struct Write {
     pub(super) answer: oneshot::Sender<Result<Outcome, ProposeError>>,
 }
 
+/// The result of a proposal, as the metrics name it.
+pub(super) fn label(result: &Result<Outcome, ProposeError>) -> &'static str {
+    match result {
+        Ok(Outcome::Done(_) | Outcome::Answered { .. }) => "done",
+        Ok(Outcome::Rejected(_)) => "rejected",
+        Err(ProposeError::Unknown(_) | ProposeError::Fatal(_)) => "unknown",
+        Err(_) => "refused",
+    }
+}
+
 /// Hands proposals to the Raft core until every sender is dropped.
 pub(super) async fn serve(mut proposed: mpsc::Receiver<Write>, raft: Raft) {
     let mut batch = Vec::with_capacity(BATCH_MAX);

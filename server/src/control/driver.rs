@@ -332,10 +332,27 @@ impl Driver {
         }
     }
 
+    /// Counts a change of primary when the controller completes its receipt. A first primary ends no outage.
+    fn count_change(&self, command: &Command) {
+        if let Command::CompleteReceipt {
+            service,
+            epoch,
+            timeline,
+        } = command
+        {
+            let (reader, meters) = (self.consensus.reader(), self.consensus.meters());
+            let receipt = reader.read(|state| state.receipt(service, *epoch).cloned());
+            if let Some(receipt) = receipt.filter(|it| it.from.is_some()) {
+                meters.change(service, receipt.account.cause, timeline);
+            }
+        }
+    }
+
     /// Submits a command. Consensus receives commands in the order of these calls.
     fn propose(&mut self, proposal: u64, command: Command) {
         let Some(lead) = &self.leads else { return };
         let term = lead.term;
+        self.count_change(&command);
         let submitted = self.consensus.submit_own("controller", command);
         let (server, results) = (self.consensus.id(), self.results.clone());
         tokio::spawn(async move {

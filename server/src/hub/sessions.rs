@@ -54,8 +54,10 @@ pub(crate) struct SessionHandle {
 
 impl SessionHandle {
     /// Notes that the member was heard.
-    pub(crate) fn hear(&self) {
-        *lock(&self.heard_at) = Instant::now();
+    /// Returns the time since the member was heard before.
+    pub(crate) fn hear(&self) -> Duration {
+        let now = Instant::now();
+        now - std::mem::replace(&mut *lock(&self.heard_at), now)
     }
 
     /// How long ago the member was heard. None when another process may take its place.

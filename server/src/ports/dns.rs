@@ -5,6 +5,7 @@ mod zone;
 
 use std::io;
 use std::sync::Arc;
+use std::time::Instant;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
@@ -62,6 +63,7 @@ impl Port {
 
     /// None if the bytes are no query.
     fn answer(&self, bytes: &[u8], over_tcp: bool) -> Option<Vec<u8>> {
+        let began = Instant::now();
         let catalog = self.directory.catalog();
         let zone = Zone {
             config: &self.config,
@@ -71,7 +73,11 @@ impl Port {
         let (reply, code) = wire::reply(bytes, over_tcp, |question, reply| {
             zone.answer(question, reply)
         })?;
-        tracing::trace!(?code, "a DNS query");
+        let (meters, method) = (
+            self.directory.consensus.meters(),
+            if over_tcp { "tcp" } else { "udp" },
+        );
+        meters.request("dns", method, &format!("{code:?}"), began.elapsed());
         Some(reply)
     }
 }

@@ -19,6 +19,7 @@ use crate::control::Control;
 use crate::error::Peer;
 use crate::formation;
 use crate::hub::HeartbeatHub;
+use crate::meters::Meters;
 use crate::raft::{Links, Network, Peers, Raft, RollbackGuard, Service, positions, relay};
 
 /// How a server has ended. None while it runs.
@@ -69,6 +70,7 @@ pub(super) async fn assemble(
     let links = Links::new(peers.secured(access, config.is_exposed()));
     let peers = links.peers.clone();
     let hub = HeartbeatHub::new(config.server);
+    let meters = Meters::new(store.log.reader(), &config.hooks);
     let raft = Raft::new(
         id,
         Arc::new(raft_config(&config)?),
@@ -89,6 +91,7 @@ pub(super) async fn assemble(
         config.cluster.clone(),
         raft.clone(),
         store.reader,
+        meters,
         links.clone(),
         tokio::runtime::Handle::current(),
     );

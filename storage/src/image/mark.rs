@@ -22,6 +22,11 @@ pub fn remember(folder: &Path, checkpoint: u64) -> Result<(), DiskError> {
     FILE.write(folder, |_| Ok(checkpoint)).map(drop)
 }
 
+/// When the last checkpoint became durable.
+pub fn time(folder: &Path) -> Option<std::time::SystemTime> {
+    folder.join(FILE.name).metadata().ok()?.modified().ok()
+}
+
 /// Refuses an image at checkpoint `found` when a later checkpoint was durable.
 pub fn check(folder: &Path, found: u64) -> Result<(), ImageError> {
     let damaged = |subject: String, what: String| ImageError::Damaged {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use futures::{Stream, StreamExt, stream};
 use openraft::{OptionalSend, RaftLogReader};
+use prometheus_client::metrics::histogram::Histogram;
 
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 use crate::wal::{LogError, Shared};
@@ -29,6 +30,16 @@ impl LogReader {
     /// The number of the last durable batch. After a restart the log has this batch, and maybe later ones.
     pub fn durable_batch(&self) -> u64 {
         self.shared.durable()
+    }
+
+    /// How many seconds each batch took to become durable, since the log was opened.
+    pub fn syncs(&self) -> Histogram {
+        self.shared.syncs()
+    }
+
+    /// The size of the log's files, in bytes.
+    pub fn file_bytes(&self) -> u64 {
+        self.shared.file_bytes()
     }
 
     async fn read(&self, range: Range<u64>, limit: usize) -> Result<Vec<Entry>, io::Error> {

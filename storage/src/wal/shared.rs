@@ -5,6 +5,10 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
+
+use prometheus_client::metrics::histogram::Histogram;
+use tenure_core::buckets;
 
 use super::disk::DiskFile;
 use super::error::LogError;
@@ -21,6 +25,7 @@ pub struct Shared {
     failed: OnceLock<LogError>,
     batches: AtomicU64,
     bytes: AtomicU64,
+    syncs: Histogram,
     /// The number of the last batch that is durable.
     durable: AtomicU64,
 }
@@ -75,6 +80,7 @@ impl Shared {
             failed: OnceLock::new(),
             batches: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
+            syncs: Histogram::new(buckets::fast().map(|it| it.as_secs_f64())),
             durable: AtomicU64::new(durable),
         }
     }
@@ -134,8 +140,20 @@ impl Shared {
         (runs, found.warm)
     }
 
-    /// Counts a batch of `length` bytes.
-    pub fn count_batch(&self, length: usize) {
+    /// How long the batches took to become durable.
+    pub fn syncs(&self) -> Histogram {
+        self.syncs.clone()
+    }
+
+    /// The size of all files of the log.
+    pub fn file_bytes(&self) -> u64 {
+        let files = self.memory().files.clone();
+        files.values().filter_map(|file| file.size().ok()).sum()
+    }
+
+    /// Counts a batch of `length` bytes, and the time of its write and sync.
+    pub fn count_batch(&self, length: usize, took: Duration) {
+        self.syncs.observe(took.as_secs_f64());
         self.batches.fetch_add(1, Ordering::Relaxed);
         self.bytes.fetch_add(length as u64, Ordering::Relaxed);
     }

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::Instant;
 
 use openraft::storage::IOFlushed;
 use tokio::sync::oneshot;
@@ -282,6 +283,7 @@ impl Writer {
             bytes.resize(length + self.options.ahead_bytes, 0);
             self.allocated = self.end + bytes.len() as u64;
         }
+        let began = Instant::now();
         let written = self.file.write_at(bytes, self.end);
         bytes.truncate(length);
         written.map_err(|e| self.failed("write", e))?;
@@ -289,7 +291,7 @@ impl Writer {
         self.end = end;
         self.seq += 1;
         self.shared.set_durable(self.seq);
-        self.shared.count_batch(length);
+        self.shared.count_batch(length, began.elapsed());
         Ok(())
     }
 

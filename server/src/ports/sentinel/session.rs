@@ -1,7 +1,7 @@
 //! Answers the requests of one client.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::credentials::Credentials;
 use super::resp::{Reply, Word, text};
@@ -58,11 +58,14 @@ impl Session {
         let Some((first, rest)) = words.split_first() else {
             return Reply::Several(Vec::new());
         };
+        let began = Instant::now();
         let (name, result) = match verb::find(first, rest) {
             Ok((name, verb, arguments)) => (name, self.run(name, verb, arguments).await),
             Err(error) => ("unknown", Err(error)),
         };
-        tracing::trace!(name, ok = result.is_ok(), "a Sentinel request");
+        let code = if result.is_ok() { "ok" } else { "error" };
+        let meters = self.port.directory.consensus.meters();
+        meters.request("sentinel", name, code, began.elapsed());
         // A client that finds no place stays a guest. So it can still ask for the primary.
         if self.is_authenticated
             && result.is_ok()

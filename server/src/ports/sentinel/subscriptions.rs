@@ -8,6 +8,7 @@ use tokio::sync::broadcast::Receiver;
 use super::resp::{Reply, Word, text};
 use super::verb::Topic;
 use super::{Event, Port, glob};
+use crate::meters::Watching;
 
 /// The number of subscriptions of one connection. Sentinel itself has some 50 channels.
 const SUBSCRIPTIONS_MAX: usize = 64;
@@ -17,7 +18,7 @@ const NAME_BYTES_MAX: usize = 128;
 pub(super) struct Subscriptions {
     names: BTreeSet<(Topic, Word)>,
     /// Present while the connection has a subscription.
-    events: Option<Receiver<Arc<[Event]>>>,
+    events: Option<(Receiver<Arc<[Event]>>, Watching)>,
 }
 
 impl Subscriptions {
@@ -42,7 +43,9 @@ impl Subscriptions {
                 "ERR a connection may have {SUBSCRIPTIONS_MAX} subscriptions of {NAME_BYTES_MAX} bytes each"
             ));
         }
-        self.events.get_or_insert_with(|| port.events.subscribe());
+        let meters = port.directory.consensus.meters();
+        self.events
+            .get_or_insert_with(|| (port.events.subscribe(), meters.watcher("sentinel")));
         let add = |name: &Word| {
             self.names.insert((topic, name.clone()));
             self.confirmation(command, Reply::Bulk(name.clone()))
@@ -82,7 +85,7 @@ impl Subscriptions {
     /// Waits for the events of the next change. Cancelling is safe.
     /// None if the client has missed a change. Only the end of its connection can tell it so.
     pub(super) async fn next(&mut self) -> Option<Arc<[Event]>> {
-        let Some(events) = &mut self.events else {
+        let Some((events, _)) = &mut self.events else {
             return std::future::pending().await;
         };
         events.recv().await.ok()

@@ -1,0 +1,174 @@
+//! The metrics that only the leader's controller knows.
+//!
+//! The controller grants no lease while it answers a question. So each question is about a few services, and
+//! the questions have pauses between them.
+
+use std::time::Duration;
+
+use tenure_core::controller::{Hold, Outlook};
+use tenure_core::{Kind, OrderKind, ServiceName};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::consensus::Consensus;
+use crate::control::{Control, ControlError};
+use crate::meters::{Page, names};
+
+/// Services in one question.
+const PORTION: usize = 32;
+/// The pause after each question.
+const PAUSE: Duration = Duration::from_millis(1);
+/// The answers are reused for this many times as long as they took. So frequent scrapes add little work.
+const REUSE_FACTOR: u32 = 20;
+/// After this long, a scrape asks again in any case.
+const REUSE_MAX: Duration = Duration::from_secs(5);
+/// A busy controller must not fail the scrape. After this long, the scrape takes the previous answers.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+/// No scrape takes older answers. Prometheus scrapes once a minute by default.
+const AGE_MAX: Duration = Duration::from_secs(90);
+
+const ORDERS: [(&str, OrderKind); 3] = [
+    ("fetch", OrderKind::Fetch),
+    ("drop", OrderKind::Drop),
+    ("verify", OrderKind::Verify),
+];
+
+/// The controller's answers about all services.
+struct Answers {
+    page: Page,
+    term: u64,
+    began: Instant,
+    took: Duration,
+}
+
+pub(super) struct View {
+    asker: Asker,
+    asking: Option<JoinHandle<Option<Answers>>>,
+    latest: Option<Answers>,
+}
+
+#[derive(Clone)]
+struct Asker {
+    consensus: Consensus,
+    control: Control,
+}
+
+impl View {
+    pub(super) fn new(consensus: Consensus, control: Control) -> View {
+        View {
+            asker: Asker { consensus, control },
+            asking: None,
+            latest: None,
+        }
+    }
+
+    /// An empty page if this server does not lead, or if its controller does not answer.
+    pub(super) async fn page(&mut self) -> Page {
+        let Some(term) = self.asker.consensus.leader_status().map(|it| it.term) else {
+            return Page::default();
+        };
+        if self.asking.as_ref().is_some_and(JoinHandle::is_finished) {
+            self.collect().await;
+        }
+        self.latest
+            .take_if(|it| it.term != term || it.began.elapsed() > AGE_MAX);
+        let is_due = |it: &Answers| it.began.elapsed() >= (it.took * REUSE_FACTOR).min(REUSE_MAX);
+        if self.asking.is_none() && self.latest.as_ref().is_none_or(is_due) {
+            self.asking = Some(tokio::spawn(self.asker.clone().answers(term)));
+        }
+        let _late = timeout(ANSWERED_WITHIN, self.collect()).await;
+        let latest = self.latest.as_ref();
+        latest.map(|it| it.page.clone()).unwrap_or_default()
+    }
+
+    async fn collect(&mut self) {
+        if let Some(asking) = &mut self.asking {
+            self.latest = asking.await.ok().flatten();
+            self.asking = None;
+        }
+    }
+}
+
+impl Asker {
+    async fn answers(self, term: u64) -> Option<Answers> {
+        let began = Instant::now();
+        let (page, took) = (self.ask().await.ok()?, began.elapsed());
+        Some(Answers {
+            page,
+            term,
+            began,
+            took,
+        })
+    }
+
+    async fn ask(&self) -> Result<Page, ControlError> {
+        let mut page = Page::default();
+        self.nodes(&mut page).await?;
+        let services = self.consensus.reader().read(|it| it.services().clone());
+        let of_kind = |kind: Kind| -> Vec<ServiceName> {
+            let services = services.values().filter(|it| it.kind() == kind);
+            services.map(|it| it.name.clone()).collect()
+        };
+        for portion in of_kind(Kind::Primary).chunks(PORTION) {
+            let asked = portion.to_vec();
+            let outlooks = self.control.query(move |controller, now, wall, state| {
+                let all = asked
+                    .iter()
+                    .map(|it| controller.outlook(now, wall, state, it));
+                Some(all.collect::<Vec<_>>())
+            });
+            let (_, outlooks) = outlooks.await?;
+            for (service, outlook) in portion.iter().zip(outlooks) {
+                if let Some(outlook) = outlook {
+                    write_outlook(&mut page, service, &outlook);
+                }
+            }
+            sleep(PAUSE).await;
+        }
+        for service in of_kind(Kind::Copies) {
+            let asked = service.clone();
+            let counts = self.control.query(move |controller, _, _, _| {
+                Some(ORDERS.map(|(name, kind)| (name, controller.copy_orders(&asked, kind))))
+            });
+            for (kind, count) in counts.await?.1 {
+                page.put(names::ORDERS, &[&service, &kind], count);
+            }
+        }
+        Ok(page)
+    }
+
+    async fn nodes(&self, page: &mut Page) -> Result<(), ControlError> {
+        let (_, heard) = self.control.hearing().await?;
+        let reader = self.consensus.reader();
+        let (nodes, automation) = reader.read(|it| (it.nodes().clone(), **it.automation()));
+        let longest = automation.slow_lease.max(automation.fast_lease);
+        for hearing in heard {
+            // The leader never calls a node in maintenance lost. Such a node may still be down.
+            let down = hearing.lost || hearing.silent > longest;
+            // A new leader knows nothing about a node before it has listened for a lease.
+            if let Some(node) = nodes.get(&hearing.node).filter(|_| down || hearing.known) {
+                page.put(names::NODE_UP, &[&node.name], !down);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn write_outlook(page: &mut Page, service: &ServiceName, outlook: &Outlook) {
+    page.put(names::FAILOVER_READY, &[service], outlook.successor.is_ok());
+    if let Err(hold) = &outlook.successor {
+        page.put(names::FAILOVER_BLOCKED, &[service, &reason(hold)], 1);
+    }
+    if let Some(hold) = &outlook.held {
+        page.put(names::HELD, &[service, &reason(hold)], 1);
+    }
+    for (node, behind) in &outlook.behind {
+        page.put(names::BEHIND, &[service, node], *behind);
+    }
+}
+
+/// The kind of a hold, by its name in JSON.
+fn reason(hold: &Hold) -> String {
+    let name = serde_json::json!(hold.kind());
+    name.as_str().unwrap_or_default().to_owned()
+}

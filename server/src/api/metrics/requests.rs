@@ -1,0 +1,67 @@
+//! Counts the requests on the API port.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::Response;
+use tonic::Code;
+
+use crate::meters::{Meters, OTHER};
+
+/// The names of gRPC's codes, by number.
+#[rustfmt::skip]
+const CODES: [&str; 17] = [
+    "ok", "cancelled", "unknown", "invalid_argument", "deadline_exceeded", "not_found", "already_exists",
+    "permission_denied", "resource_exhausted", "failed_precondition", "aborted", "out_of_range", "unimplemented",
+    "internal", "unavailable", "data_loss", "unauthenticated",
+];
+
+/// Counts a request when its answer begins. A method gets its own series once an answer shows that it exists.
+pub(in crate::api) async fn count(
+    State(meters): State<Arc<Meters>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let (uri, began) = (request.uri().clone(), Instant::now());
+    let response = next.run(request).await;
+    let (path, status, headers) = (uri.path(), response.status(), response.headers());
+    let is_grpc = headers
+        .get("content-type")
+        .is_some_and(|it| it == "application/grpc");
+    let (surface, method, code, exists) = if is_grpc {
+        // A refusal has its code in the headers. Any other answer has it in the trailers.
+        let code = headers.get("grpc-status");
+        let code = code.map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes()));
+        let surface = if path.starts_with("/envoy.") {
+            "envoy"
+        } else {
+            "grpc"
+        };
+        let method = path.rsplit('.').next().unwrap_or(path);
+        (
+            surface,
+            method,
+            CODES[code as usize],
+            code != Code::Unimplemented,
+        )
+    } else {
+        ("http", route(path), status.as_str(), status.is_success())
+    };
+    let exists = exists || meters.knows(surface, method);
+    meters.request(
+        surface,
+        if exists { method } else { OTHER },
+        code,
+        began.elapsed(),
+    );
+    response
+}
+
+/// A path without the names of services, nodes and items.
+fn route(path: &str) -> &str {
+    let segments = if path.starts_with("/v1/") { 2 } else { 1 };
+    let end = path.match_indices('/').nth(segments);
+    end.map_or(path, |(at, _)| &path[..at])
+}

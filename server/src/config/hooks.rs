@@ -1,0 +1,189 @@
+//! The tables `[[hooks]]` and `[traces]`. The export of traces is one more hook, with another message.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use hyper::Uri;
+use serde::Deserialize;
+use tenure_core::{HookName, ServiceName};
+
+/// The kinds of event: the codes of the history, and two narrower kinds of `promoted`.
+#[rustfmt::skip]
+const KINDS: &[&str] = &[
+    "failover", "switchover", "promoted", "added", "changed", "removed", "level_raised", "admitted", "retired",
+    "joined", "lifecycle", "pinned", "unpinned", "paused", "resumed", "emptied",
+    "invited", "enrolled", "revoked", "rights_set", "key_renewed", "rotation_finished",
+];
+/// The name of the hook that exports traces.
+const TRACES: &str = "traces";
+/// Most hooks. The state remembers twice as many, so that a rolling change of the files loses no place.
+const HOOKS_MAX: usize = tenure_core::limits::DELIVERIES_MAX / 2;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct HookTable {
+    name: String,
+    events: Vec<String>,
+    #[serde(default)]
+    services: Vec<ServiceName>,
+    program: Option<Vec<String>>,
+    url: Option<String>,
+    headers_file: Option<PathBuf>,
+    ca_file: Option<PathBuf>,
+    timeout_ms: Option<u64>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TracesTable {
+    url: String,
+    headers_file: Option<PathBuf>,
+    ca_file: Option<PathBuf>,
+}
+
+/// A valid hook.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Hook {
+    pub(crate) name: HookName,
+    /// The wanted kinds of event. `*` stands for all.
+    pub(crate) events: Vec<String>,
+    /// If not empty, the hook wants only events about these services.
+    pub(crate) services: Vec<ServiceName>,
+    pub(crate) target: Target,
+    /// The time limit of one attempt.
+    pub(crate) timeout: Duration,
+}
+
+impl Hook {
+    pub(crate) fn sends_traces(&self) -> bool {
+        self.name.as_str() == TRACES
+    }
+}
+
+/// Where a hook sends its events.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Target {
+    /// A program, and its arguments.
+    Program(String, Vec<String>),
+    Post(Post),
+}
+
+/// The target of an HTTP POST.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Post {
+    pub(crate) url: Uri,
+    pub(crate) headers_file: Option<PathBuf>,
+    pub(crate) ca_file: Option<PathBuf>,
+}
+
+/// Leaves the path out. For many chat services, the path is the secret.
+impl fmt::Debug for Post {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Post({:?})", self.url.host())
+    }
+}
+
+/// A key, its value, and what would be right.
+type Wrong = (String, String, String);
+
+fn wrong<T>(key: &str, value: &dyn fmt::Debug, why: impl ToString) -> Result<T, Wrong> {
+    Err((key.to_owned(), format!("{value:?}"), why.to_string()))
+}
+
+pub(super) fn check(
+    tables: Vec<HookTable>,
+    traces: Option<TracesTable>,
+) -> Result<Vec<Hook>, Wrong> {
+    if tables.len() >= HOOKS_MAX {
+        return wrong(
+            "hooks",
+            &tables.len(),
+            format!("use fewer than {HOOKS_MAX} hooks"),
+        );
+    }
+    let within = |place: &str, table: HookTable| {
+        hook(table).map_err(|(key, value, why)| (format!("{place}.{key}"), value, why))
+    };
+    let mut hooks: Vec<Hook> = Vec::new();
+    for (at, table) in tables.into_iter().enumerate() {
+        let hook = within(&format!("hooks[{at}]"), table)?;
+        if hook.sends_traces() || hooks.iter().any(|it| it.name == hook.name) {
+            let why = "another hook or the export of traces has this name: choose another one";
+            return wrong(&format!("hooks[{at}].name"), &hook.name.as_str(), why);
+        }
+        hooks.push(hook);
+    }
+    if let Some(traces) = traces {
+        let table = HookTable {
+            name: TRACES.to_owned(),
+            events: vec!["promoted".to_owned()],
+            url: Some(traces.url),
+            headers_file: traces.headers_file,
+            ca_file: traces.ca_file,
+            ..HookTable::default()
+        };
+        hooks.push(within(TRACES, table)?);
+    }
+    Ok(hooks)
+}
+
+fn hook(table: HookTable) -> Result<Hook, Wrong> {
+    let name = HookName::new(&table.name).or_else(|why| wrong("name", &table.name, why))?;
+    let is_known = |kind: &String| kind == "*" || KINDS.contains(&kind.as_str());
+    if table.events.is_empty() || !table.events.iter().all(is_known) {
+        let why = format!(
+            "list \"*\" for all events, or some of: {}",
+            KINDS.join(", ")
+        );
+        return wrong("events", &table.events, why);
+    }
+    let timeout = table.timeout_ms.unwrap_or(10_000);
+    if !(100..=600_000).contains(&timeout) {
+        return wrong("timeout_ms", &timeout, "it must be from 100 to 600000");
+    }
+    let has_files = table.headers_file.is_some() || table.ca_file.is_some();
+    let target = match (table.program.as_deref(), table.url) {
+        (Some([program, arguments @ ..]), None) if !has_files => {
+            Target::Program(program.clone(), arguments.to_vec())
+        }
+        (None, Some(text)) => Target::Post(Post {
+            url: url(&text)?,
+            headers_file: table.headers_file,
+            ca_file: table.ca_file,
+        }),
+        (program, _) => {
+            let why = "give either a program, or a url with its headers_file and ca_file";
+            return wrong("program", &program.unwrap_or_default(), why);
+        }
+    };
+    Ok(Hook {
+        name,
+        events: table.events,
+        services: table.services,
+        target,
+        timeout: Duration::from_millis(timeout),
+    })
+}
+
+fn url(text: &str) -> Result<Uri, Wrong> {
+    let is_plain = |url: &Uri| {
+        let host = url.host().unwrap_or_default();
+        let port = url
+            .port()
+            .map(|port| format!(":{port}"))
+            .unwrap_or_default();
+        // Anything else before the path is a password, or a port that is no number.
+        !host.is_empty()
+            && url
+                .authority()
+                .is_some_and(|it| it.as_str() == format!("{host}{port}"))
+    };
+    match text.parse::<Uri>() {
+        Ok(url) if matches!(url.scheme_str(), Some("http" | "https")) && is_plain(&url) => Ok(url),
+        Ok(_) | Err(_) => {
+            let why = "write http://HOST[:PORT]/PATH or https://HOST[:PORT]/PATH, and put a password into headers_file";
+            wrong("url", &"(not shown)", why)
+        }
+    }
+}

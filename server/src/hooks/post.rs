@@ -1,0 +1,120 @@
+//! Sends one HTTP POST. Each attempt reads its files again, so a new token or certificate needs no restart.
+
+use std::error::Error;
+use std::path::Path;
+use std::sync::Arc;
+
+use hyper::Request;
+use hyper::header::{self, HeaderName, HeaderValue};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs};
+
+use crate::config::hooks::Post;
+
+/// Where Debian, Red Hat and SUSE keep the authorities that the system trusts.
+const SYSTEM_AUTHORITIES: [&str; 3] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+];
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// Succeeds if the answer has a status from 200 to 299. An error shows neither the path nor a header.
+pub(super) async fn send(target: &Post, body: String) -> Result<(), String> {
+    let host = target.url.host().unwrap_or_default();
+    let sent = exchange(target.clone(), host.trim_matches(['[', ']']), body).await;
+    sent.map_err(|why| format!("POST to {host}: {why}"))
+}
+
+async fn exchange(target: Post, host: &str, body: String) -> Result<(), Failure> {
+    let secure = target.url.scheme_str() == Some("https");
+    let port = target
+        .url
+        .port_u16()
+        .unwrap_or(if secure { 443 } else { 80 });
+    let prepared = tokio::task::spawn_blocking(move || {
+        let tls = secure.then(|| connector(&target)).transpose()?;
+        Ok::<_, Failure>((request(&target, body)?, tls))
+    });
+    let (request, tls) = prepared.await??;
+    let plain = TcpStream::connect((host, port)).await?;
+    plain.set_nodelay(true)?;
+    let stream: Box<dyn Stream> = match tls {
+        Some(tls) => Box::new(
+            tls.connect(ServerName::try_from(host.to_owned())?, plain)
+                .await?,
+        ),
+        None => Box::new(plain),
+    };
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let mut answer = std::pin::pin!(sender.send_request(request));
+    let answer = tokio::select! {
+        answer = &mut answer => answer,
+        // The answer may have arrived together with the end of the connection.
+        _ = connection => answer.await,
+    };
+    match answer?.status() {
+        status if status.is_success() => Ok(()),
+        status => Err(format!("the answer is {status}").into()),
+    }
+}
+
+fn request(target: &Post, body: String) -> Result<Request<String>, Failure> {
+    let url = &target.url;
+    let query = url.query().map(|it| format!("?{it}")).unwrap_or_default();
+    let mut request = Request::post(format!("{}{query}", url.path()))
+        .header(header::HOST, url.authority().map_or("", |it| it.as_str()))
+        .header(header::CONTENT_TYPE, "application/json")
+        .header(
+            header::USER_AGENT,
+            concat!("tenure/", env!("CARGO_PKG_VERSION")),
+        )
+        .body(body)?;
+    let Some(path) = &target.headers_file else {
+        return Ok(request);
+    };
+    let parse = |line: &str| -> Option<(HeaderName, HeaderValue)> {
+        let (name, value) = line.split_once(':')?;
+        Some((name.trim().parse().ok()?, value.trim().parse().ok()?))
+    };
+    let text = tenure_proto::secret::read(path).map_err(|why| unreadable(path, &why))?;
+    for line in String::from_utf8_lossy(&text)
+        .lines()
+        .filter(|it| !it.trim().is_empty())
+    {
+        let wrong = || format!("each line of {} must be `Name: value`", path.display());
+        let (name, value) = parse(line).ok_or_else(wrong)?;
+        request.headers_mut().insert(name, value);
+    }
+    Ok(request)
+}
+
+fn connector(target: &Post) -> Result<TlsConnector, Failure> {
+    let system = SYSTEM_AUTHORITIES
+        .iter()
+        .map(Path::new)
+        .find(|it| it.exists());
+    let path = target.ca_file.as_deref().or(system);
+    let path = path.ok_or("this system has no list of authorities: set ca_file")?;
+    let text = std::fs::read(path).map_err(|why| unreadable(path, &why))?;
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&text).flatten());
+    let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    Ok(Arc::new(config).into())
+}
+
+fn unreadable(path: &Path, why: &std::io::Error) -> String {
+    format!("cannot read {}: {why}", path.display())
+}

@@ -1,0 +1,60 @@
+//! Runs a hook's program, with the message on its standard input.
+
+use std::process::Stdio;
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use serde_json::Value;
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::Command;
+
+/// Parts of the message that the program also gets in its environment. So a shell script needs no JSON parser.
+const VARIABLES: [(&str, &str); 7] = [
+    ("TENURE_EVENT_ID", "/id"),
+    ("TENURE_EVENT_KIND", "/kind"),
+    ("TENURE_EVENT_TEXT", "/text"),
+    ("TENURE_SERVICE", "/service"),
+    ("TENURE_PRIMARY", "/primary/endpoint"),
+    ("TENURE_PRIMARY_NODE", "/primary/node"),
+    ("TENURE_EPOCH", "/primary/epoch"),
+];
+
+/// Kills a process group when it is dropped. Otherwise a script's children would outlive its time limit.
+struct Group(Option<Pid>);
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        if let Some(group) = self.0 {
+            let _gone = kill_process_group(group, Signal::KILL);
+        }
+    }
+}
+
+/// Succeeds if the program exits with 0. Its standard error goes to that of the server.
+pub(super) async fn run(
+    program: &str,
+    arguments: &[String],
+    message: &Value,
+) -> Result<(), String> {
+    let variables = VARIABLES.map(|(name, pointer)| {
+        let value = message.pointer(pointer).filter(|it| !it.is_null());
+        let text = value.map(|it| it.as_str().map_or_else(|| it.to_string(), str::to_owned));
+        // No program can start with a zero byte in its environment. One such note would block the queue.
+        (name, text.unwrap_or_default().replace('\0', ""))
+    });
+    let failed = |error: std::io::Error| format!("cannot run {program}: {error}");
+    let mut command = Command::new(program);
+    command.args(arguments).envs(variables).process_group(0);
+    command.stdin(Stdio::piped()).stdout(Stdio::null());
+    let mut child = command.spawn().map_err(failed)?;
+    let mut group = Group(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
+    if let Some(mut input) = child.stdin.take() {
+        // The program need not read its input.
+        let _unread = input.write_all(format!("{message}\n").as_bytes()).await;
+    }
+    let status = child.wait().await.map_err(failed)?;
+    group.0.take();
+    match status.success() {
+        true => Ok(()),
+        false => Err(format!("{program} ended with {status}")),
+    }
+}

@@ -1,0 +1,195 @@
+//! What a server counts while it works. Everything else in `/metrics` is read from the state at each scrape.
+//!
+//! A scrape copies the counts and formats them afterwards. Otherwise requests would wait for it.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use prometheus_client::metrics::histogram::Histogram;
+use tenure_core::{Cause, HookName, Millis, Phase, ServiceName, Timeline, buckets};
+use tenure_storage::LogReader;
+
+use crate::config::hooks::Hook;
+use crate::lock;
+
+#[rustfmt::skip]
+pub(crate) mod names;
+mod page;
+
+pub(crate) use page::Page;
+
+/// The label of a method that does not exist. Callers could otherwise make up any number of series.
+pub(crate) const OTHER: &str = "other";
+/// Most methods that one surface has in the metrics.
+const METHODS_MAX: usize = 128;
+
+/// The counts of one server since its start.
+pub(crate) struct Meters {
+    log: LogReader,
+    /// By surface, then by method.
+    requests: Mutex<BTreeMap<&'static str, BTreeMap<String, Method>>>,
+    proposals: Mutex<BTreeMap<&'static str, Histogram>>,
+    heartbeats: Histogram,
+    rare: Mutex<Rare>,
+    pub(crate) leader_changes: AtomicU64,
+    pub(crate) compactions: AtomicU64,
+}
+
+#[derive(Clone)]
+struct Method {
+    codes: BTreeMap<String, u64>,
+    took: Histogram,
+}
+
+/// Counts that seldom change, and can share one lock.
+#[derive(Clone, Default)]
+struct Rare {
+    watchers: BTreeMap<&'static str, Arc<AtomicU64>>,
+    outages: BTreeMap<(ServiceName, Cause), Histogram>,
+    steps: BTreeMap<Phase, Histogram>,
+    /// Failed and successful attempts.
+    hooks: BTreeMap<HookName, [u64; 2]>,
+}
+
+/// Counts as one watcher until it is dropped.
+pub(crate) struct Watching(Arc<AtomicU64>);
+
+impl Drop for Watching {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
+}
+
+impl Meters {
+    pub(crate) fn new(log: LogReader, hooks: &[Hook]) -> Arc<Meters> {
+        Arc::new(Meters {
+            log,
+            requests: Mutex::default(),
+            proposals: Mutex::default(),
+            heartbeats: outage(),
+            rare: Mutex::new(Rare {
+                watchers: [("grpc", Arc::default())].into(),
+                hooks: hooks.iter().map(|it| (it.name.clone(), [0; 2])).collect(),
+                ..Rare::default()
+            }),
+            leader_changes: AtomicU64::new(0),
+            compactions: AtomicU64::new(0),
+        })
+    }
+
+    /// Counts an answered request. Allocates only for a new method or code.
+    pub(crate) fn request(&self, surface: &'static str, method: &str, code: &str, took: Duration) {
+        let mut all = lock(&self.requests);
+        let methods = all.entry(surface).or_default();
+        let is_full = methods.len() >= METHODS_MAX;
+        let counts = match methods.get_mut(method) {
+            Some(known) => known,
+            None => {
+                let (codes, took) = (BTreeMap::new(), fast());
+                let name = if is_full { OTHER } else { method }.to_owned();
+                methods.entry(name).or_insert(Method { codes, took })
+            }
+        };
+        counts.took.observe(took.as_secs_f64());
+        match counts.codes.get_mut(code) {
+            Some(count) => *count += 1,
+            None => drop(counts.codes.insert(code.to_owned(), 1)),
+        }
+    }
+
+    /// Whether a request for this method was counted before.
+    pub(crate) fn knows(&self, surface: &str, method: &str) -> bool {
+        let all = lock(&self.requests);
+        all.get(surface).is_some_and(|it| it.contains_key(method))
+    }
+
+    pub(crate) fn watcher(&self, surface: &'static str) -> Watching {
+        let mut rare = lock(&self.rare);
+        let count = rare.watchers.entry(surface).or_default();
+        count.fetch_add(1, Relaxed);
+        Watching(count.clone())
+    }
+
+    pub(crate) fn proposal(&self, outcome: &'static str, took: Duration) {
+        let mut all = lock(&self.proposals);
+        all.entry(outcome)
+            .or_insert_with(fast)
+            .observe(took.as_secs_f64());
+    }
+
+    pub(crate) fn heartbeat(&self, gap: Duration) {
+        self.heartbeats.observe(gap.as_secs_f64());
+    }
+
+    /// Counts a change of primary that the new primary has confirmed.
+    pub(crate) fn change(&self, service: &ServiceName, cause: Cause, timeline: &Timeline) {
+        let seconds = |millis: Millis| millis.0 as f64 / 1_000.0;
+        let mut rare = lock(&self.rare);
+        for (phase, start, end) in Phase::spans(timeline) {
+            let step = rare.steps.entry(phase).or_insert_with(outage);
+            step.observe(seconds(end.minus(start)));
+            if phase == Phase::Confirmed {
+                let outages = rare.outages.entry((service.clone(), cause));
+                outages.or_insert_with(outage).observe(seconds(end));
+            }
+        }
+    }
+
+    pub(crate) fn hook_attempt(&self, hook: &HookName, delivered: bool) {
+        lock(&self.rare).hooks.entry(hook.clone()).or_default()[usize::from(delivered)] += 1;
+    }
+
+    /// The hooks in this server's configuration.
+    pub(crate) fn hooks(&self) -> Vec<HookName> {
+        lock(&self.rare).hooks.keys().cloned().collect()
+    }
+
+    pub(crate) fn write(&self, page: &mut Page) {
+        page.histogram(names::LOG_SYNC, &[], &self.log.syncs());
+        page.put(names::LOG_BYTES, &[], self.log.file_bytes());
+        page.put(
+            names::LEADER_CHANGES,
+            &[],
+            self.leader_changes.load(Relaxed),
+        );
+        page.put(names::COMPACTIONS, &[], self.compactions.load(Relaxed));
+        page.histogram(names::HEARTBEAT_GAP, &[], &self.heartbeats);
+        let proposals = lock(&self.proposals).clone();
+        for (outcome, took) in &proposals {
+            page.histogram(names::PROPOSALS, &[outcome], took);
+        }
+        let requests = lock(&self.requests).clone();
+        for (surface, methods) in &requests {
+            for (method, counts) in methods {
+                page.histogram(names::REQUEST_DURATION, &[surface, method], &counts.took);
+                for (code, count) in &counts.codes {
+                    page.put(names::REQUESTS, &[surface, method, code], *count);
+                }
+            }
+        }
+        let rare = lock(&self.rare).clone();
+        for (surface, count) in &rare.watchers {
+            page.put(names::WATCHERS, &[surface], count.load(Relaxed));
+        }
+        for (hook, [failed, delivered]) in &rare.hooks {
+            page.put(names::HOOK_ATTEMPTS, &[hook, &"failed"], *failed);
+            page.put(names::HOOK_ATTEMPTS, &[hook, &"delivered"], *delivered);
+        }
+        for (phase, took) in &rare.steps {
+            page.histogram(names::CHANGE_STEP, &[&phase.step()], took);
+        }
+        for ((service, cause), outages) in &rare.outages {
+            page.histogram(names::CHANGE_OUTAGE, &[service, &cause.code()], outages);
+        }
+    }
+}
+
+fn fast() -> Histogram {
+    Histogram::new(buckets::fast().map(|it| it.as_secs_f64()))
+}
+
+fn outage() -> Histogram {
+    Histogram::new(buckets::outage().map(|it| it.as_secs_f64()))
+}
