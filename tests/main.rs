@@ -14,6 +14,7 @@ mod layering;
 mod linearizable;
 mod many_services;
 mod membership;
+mod monitoring;
 mod mysql;
 mod namespaces;
 mod ports;

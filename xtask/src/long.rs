@@ -98,6 +98,32 @@ impl Operators {
     }
 }
 
+/// Try the alert rules in a real Prometheus.
+#[derive(Debug, Args)]
+pub struct Alerts {
+    /// Minutes of ordinary life in which no alert may fire; 0 leaves this part out.
+    #[arg(long, default_value_t = 30)]
+    quiet_minutes: u64,
+}
+
+impl Alerts {
+    /// Runs `tests/monitoring/trials.rs` with `TENURE_ALERTS_FIRE` and `TENURE_ALERTS_QUIET_S`.
+    ///
+    /// # Errors
+    /// When an alert stays silent at its fault, or fires without one.
+    pub fn run(&self) -> Result<(), Failure> {
+        tools::ensure(Need::Tests)?;
+        tools::ensure(Need::Alerts)?;
+        let command = tests_of("monitoring::trials")
+            .env("TENURE_ALERTS_FIRE", "1")
+            .env(
+                "TENURE_ALERTS_QUIET_S",
+                (self.quiet_minutes * 60).to_string(),
+            );
+        timed("alerts", || command.stage("alerts"))
+    }
+}
+
 /// Cut the power at every write and sync of the storage, in every way that matters.
 #[derive(Debug, Args)]
 pub struct PowerLoss {}

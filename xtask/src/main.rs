@@ -31,6 +31,8 @@ enum Chore {
     Chaos(long::Chaos),
     /// Ordinary acts of operators against real stores: nothing is lost, and no primary moves without need.
     Operators(long::Operators),
+    /// The alert rules in a real Prometheus: each fires on its fault, and none in ordinary life.
+    Alerts(long::Alerts),
     /// Every cut of the power at every write boundary of the storage.
     PowerLoss(long::PowerLoss),
     /// Real processes in network namespaces, cut off, killed and stalled, in the long form.
@@ -78,6 +80,7 @@ fn run(chore: Chore) -> Result<(), Failure> {
         Chore::Fix => gate::fix().and_then(|()| xtask::schemas::write()),
         Chore::Chaos(chaos) => chaos.run(),
         Chore::Operators(operators) => operators.run(),
+        Chore::Alerts(alerts) => alerts.run(),
         Chore::PowerLoss(power_loss) => power_loss.run(),
         Chore::Trials(trials) => trials.run(),
         Chore::Copies(copies) => copies.run(),

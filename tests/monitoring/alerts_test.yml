@@ -1,0 +1,181 @@
+# Tests of examples/alerts.yml, for `promtool test rules`. Each check lists all alerts that fire at its time.
+rule_files: [../../examples/alerts.yml]
+evaluation_interval: 15s
+tests:
+  - name: an election is no alert, a lost quorum is
+    interval: 15s
+    input_series:
+      - { series: 'tenure_raft_has_leader', values: 1 0 1 1 0x8 }
+      - &up { series: 'up{job="tenure"}', values: 1x400 }
+    promql_expr_test:
+      - { expr: &firing 'sum without (alertstate, severity) (ALERTS{alertstate="firing"})', eval_time: 15s }
+      - expr: *firing
+        eval_time: 75s
+        exp_samples:
+          - { labels: '{alertname="TenureNoLeader"}', value: 1 }
+
+  - name: all servers of one cluster are down
+    interval: 15s
+    input_series:
+      - { series: 'up{job="tenure", cluster="a"}', values: 0x8 }
+      - { series: 'up{job="tenure", cluster="b"}', values: 1x8 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30s
+        exp_samples:
+          - { labels: '{alertname="TenureNoLeader", cluster="a"}', value: 1 }
+
+  - name: Prometheus scrapes no server
+    interval: 15s
+    input_series:
+      - { series: 'up{job="other"}', values: 1x8 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30s
+        exp_samples:
+          - { labels: '{alertname="TenureNoLeader", job="tenure"}', value: 1 }
+
+  - name: a voter is cut off, and a learner does not replace it
+    interval: 15s
+    input_series:
+      - { series: 'tenure_raft_has_leader{instance="1"}', values: 1x40 }
+      - { series: 'tenure_raft_is_voter{instance="1"}', values: 1x40 }
+      - { series: 'tenure_raft_voters{instance="1"}', values: 3x40 }
+      - { series: 'tenure_raft_has_leader{instance="2"}', values: 1x40 }
+      - { series: 'tenure_raft_is_voter{instance="2"}', values: 1x40 }
+      - { series: 'tenure_raft_voters{instance="2"}', values: 3x40 }
+      - { series: 'tenure_raft_has_leader{instance="3"}', values: 1x11 0x28 }
+      - { series: 'tenure_raft_is_voter{instance="3"}', values: 1x40 }
+      - { series: 'tenure_raft_voters{instance="3"}', values: 3x40 }
+      - { series: 'tenure_raft_has_leader{instance="4"}', values: 1x40 }
+      - { series: 'tenure_raft_is_voter{instance="4"}', values: 0x40 }
+      - { series: 'tenure_raft_voters{instance="4"}', values: 3x40 }
+      - *up
+    promql_expr_test:
+      - { expr: *firing, eval_time: 4m }
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="TenureOneMoreServerEndsQuorum"}', value: 1 }
+
+  - name: a single server is a choice
+    interval: 15s
+    input_series:
+      - { series: 'tenure_raft_has_leader{instance="1"}', values: 1x40 }
+      - { series: 'tenure_raft_is_voter{instance="1"}', values: 1x40 }
+      - { series: 'tenure_raft_voters{instance="1"}', values: 1x40 }
+      - *up
+    promql_expr_test:
+      - { expr: *firing, eval_time: 5m }
+
+  - name: three new leaders are a rolling restart, four are not
+    interval: 15s
+    input_series:
+      - { series: 'tenure_raft_leader_changes_total', values: 0x60 1 2 3x8 4x8 }
+      - *up
+    promql_expr_test:
+      - { expr: *firing, eval_time: 17m }
+      - expr: *firing
+        eval_time: 19m
+        exp_samples:
+          - { labels: '{alertname="TenureLeaderFlaps"}', value: 1 }
+
+  - name: a disk is slow often, another one seldom
+    interval: 15s
+    input_series:
+      - { series: 'tenure_log_sync_duration_seconds_bucket{instance="often", le="0.05"}', values: 0+950x40 }
+      - { series: 'tenure_log_sync_duration_seconds_bucket{instance="often", le="0.1"}', values: 0+1000x40 }
+      - { series: 'tenure_log_sync_duration_seconds_bucket{instance="often", le="+Inf"}', values: 0+1000x40 }
+      - { series: 'tenure_log_sync_duration_seconds_bucket{instance="seldom", le="0.05"}', values: 0+995x40 }
+      - { series: 'tenure_log_sync_duration_seconds_bucket{instance="seldom", le="0.1"}', values: 0+1000x40 }
+      - { series: 'tenure_log_sync_duration_seconds_bucket{instance="seldom", le="+Inf"}', values: 0+1000x40 }
+      - *up
+    promql_expr_test:
+      - { expr: *firing, eval_time: 5m }
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="TenureSlowDisk", instance="often"}', value: 1 }
+
+  - name: a primary is missing, but not from a new service
+    interval: 15s
+    input_series:
+      - { series: 'tenure_service_has_primary{service="db"}', values: 1 0 1 0x8 }
+      - { series: 'tenure_service_epoch{service="db"}', values: 1x12 }
+      - { series: 'tenure_service_has_primary{service="new"}', values: 0x12 }
+      - { series: 'tenure_service_epoch{service="new"}', values: 0x12 }
+      - { series: 'tenure_service_held{service="new", reason="no_primary"}', values: 1x12 }
+      - { series: 'tenure_service_held{service="db", reason="not_proven"}', values: _ _ _ 1x8 }
+      - *up
+    promql_expr_test:
+      - { expr: *firing, eval_time: 15s }
+      - expr: *firing
+        eval_time: 60s
+        exp_samples:
+          - { labels: '{alertname="TenureServiceWithoutPrimary", service="db"}', value: 1 }
+      - expr: *firing
+        eval_time: 75s
+        exp_samples:
+          - { labels: '{alertname="TenureServiceWithoutPrimary", service="db"}', value: 1 }
+          - { labels: '{alertname="TenureServiceHeld", service="db", reason="not_proven"}', value: 1 }
+
+  - name: a failover would fail, and that is no choice
+    interval: 15s
+    input_series:
+      - { series: 'tenure_service_failover_ready{service="db"}', values: 1x3 0x16 }
+      - { series: 'tenure_service_has_primary{service="db"}', values: 1x20 }
+      - { series: 'tenure_service_replicas_wanted{service="db"}', values: 2x20 }
+      - { series: 'tenure_service_failover_ready{service="alone"}', values: 0x20 }
+      - { series: 'tenure_service_has_primary{service="alone"}', values: 1x20 }
+      - { series: 'tenure_service_replicas_wanted{service="alone"}', values: 0x20 }
+      - { series: 'tenure_service_failover_ready{service="paused"}', values: 0x20 }
+      - { series: 'tenure_service_has_primary{service="paused"}', values: 1x20 }
+      - { series: 'tenure_service_replicas_wanted{service="paused"}', values: 2x20 }
+      - { series: 'tenure_service_failover_blocked{service="paused", reason="paused"}', values: 1x20 }
+      - *up
+    promql_expr_test:
+      - { expr: *firing, eval_time: 135s }
+      - expr: *firing
+        eval_time: 150s
+        exp_samples:
+          - { labels: '{alertname="TenureFailoverWouldFail", service="db"}', value: 1 }
+
+  - name: two nodes are silent, one in maintenance
+    interval: 15s
+    input_series:
+      - { series: 'tenure_node_up{node="db-1"}', values: 0x30 }
+      - { series: 'tenure_node_up{node="db-2"}', values: 0x30 }
+      - { series: 'tenure_node_lifecycle{node="db-2", lifecycle="maintenance"}', values: 1x30 }
+      - *up
+    promql_expr_test:
+      - { expr: *firing, eval_time: 4m }
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="TenureNodeSilent", node="db-1"}', value: 1 }
+
+  - name: one fresh copy is a danger, two are not
+    interval: 15s
+    input_series:
+      - { series: 'tenure_items_short{service="git", fresh="1"}', values: 7x50 }
+      - { series: 'tenure_items_short{service="pages", fresh="2"}', values: 7x50 }
+      - *up
+    promql_expr_test:
+      - { expr: *firing, eval_time: 9m }
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="TenureCopiesInDanger", service="git"}', value: 1 }
+
+  - name: one hook is stuck, another one is busy
+    interval: 15s
+    input_series:
+      - { series: 'tenure_hook_delay_seconds{hook="chat"}', values: 0+15x30 }
+      - { series: 'tenure_hook_delay_seconds{hook="busy"}', values: 2x30 }
+      - *up
+    promql_expr_test:
+      - { expr: *firing, eval_time: 5m }
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="TenureHookStuck", hook="chat"}', value: 1 }

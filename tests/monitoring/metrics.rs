@@ -1,0 +1,284 @@
+//! `/metrics` of servers and agents.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+use std::net::TcpStream;
+
+use tenure_core::{Command, Policy, PrimaryPolicy, ServerId};
+use testkit::cluster::{Calls, binary};
+use testkit::failover::network::Host;
+use testkit::site::launcher::Launcher;
+use testkit::store::Store as _;
+use testkit::tools;
+
+use super::files::{DASHBOARD, PAGE, RULES};
+use super::site::{CALM, Site, WAIT, append, get, piped, servers, shows, tenure, value};
+
+/// The metric that a series belongs to.
+fn metric(series: &str) -> &str {
+    let suffixes = ["_bucket", "_sum", "_count"];
+    suffixes
+        .iter()
+        .find_map(|it| series.strip_suffix(it))
+        .unwrap_or(series)
+}
+
+/// Each metric with a sample, and the names of its labels.
+fn sampled(scrapes: &str) -> BTreeMap<&str, String> {
+    let samples = scrapes
+        .lines()
+        .filter(|it| !it.starts_with('#') && !it.contains("_bucket"));
+    let described = samples.map(|line| {
+        let mut parts = line.split(['{', ',', ' ']);
+        let name = metric(parts.next().expect("a name"));
+        let labels: Vec<&str> = parts.filter_map(|it| Some(it.split_once('=')?.0)).collect();
+        (name, labels.join(", "))
+    });
+    described.collect()
+}
+
+/// The scrapes have exactly the documented metrics and labels. Rules and dashboard name no other metric.
+fn compare_with_the_files(scrapes: &[String]) {
+    for scrape in scrapes {
+        piped(
+            tools::command("promtool").args(["check", "metrics"]),
+            scrape,
+        );
+    }
+    let all = scrapes.concat();
+    let sampled = sampled(&all);
+    for (name, labels) in &sampled {
+        let row = format!("| `{name}` | {labels} |");
+        assert!(PAGE.contains(&row), "docs/metrics.md lacks {row}");
+    }
+    let files = [PAGE, RULES, DASHBOARD, include_str!("../../docs/hooks.md")].concat();
+    let words = files.split(|it: char| !it.is_alphanumeric() && it != '_');
+    let named = words.filter(|it| it.starts_with("tenure_")).map(metric);
+    let missing: BTreeSet<&str> = named.filter(|it| !sampled.contains_key(it)).collect();
+    assert!(missing.is_empty(), "no scrape has {missing:?}");
+}
+
+/// A secure server refuses a stranger's scrape, unless its file allows that. Returns a scrape that shows a refusal.
+async fn secure_server() -> String {
+    let (folder, program) = (
+        tempfile::tempdir().expect("a folder"),
+        binary::tenure().expect("the program"),
+    );
+    let launcher = Launcher {
+        secure: true,
+        ..Launcher::new(folder.path(), None)
+    };
+    let (mut servers, apis) = launcher
+        .servers(&program, &[Host::LOOPBACK])
+        .expect("a server");
+    let answer = async |path: &str| {
+        let served = WAIT.until("the port", async || get(apis[0], "/status").await);
+        served.await.expect("an answer");
+        get(apis[0], path).await
+    };
+    assert!(
+        answer("/metrics")
+            .await
+            .expect_err("a refusal")
+            .contains(" 403 ")
+    );
+    let file = folder.path().join("server-1.toml");
+    let text = std::fs::read_to_string(&file).expect("a file");
+    let opened = format!("access.strangers_may_see = ['metrics']\n{text}");
+    std::fs::write(file, opened).expect("written");
+    servers[0]
+        .kill()
+        .and_then(|()| servers[0].start())
+        .expect("a restart");
+    answer("/metrics").await.expect("the metrics");
+    let stranger = Calls::new(ServerId(1), &apis[0].to_string());
+    stranger.raft_status().await.expect_err("a refusal");
+    shows(
+        &apis[0].to_string(),
+        &[r#"access_refusals_total{reason="stranger"} > 0"#],
+    )
+    .await
+}
+
+/// Restarts an agent with a proxy. Returns its scrape once a client has connected.
+async fn waiting_proxy(site: &mut Site, node: usize) -> String {
+    let listen = Host::LOOPBACK.free_address().expect("a port");
+    let file = site.cluster.dir().join(format!("agent-{}.toml", node + 1));
+    append(
+        &file,
+        &format!("[[proxies]]\nlisten = '{listen}'\nservice = 'redis-server'"),
+    );
+    let agent = &mut site.redis.nodes[node].agent;
+    agent
+        .kill()
+        .and_then(|()| agent.start())
+        .expect("a restart");
+    let _client = WAIT
+        .eventually("the proxy", async || TcpStream::connect(listen).ok())
+        .await;
+    let accepted = format!("proxy_accepted_total{{S,listen=\"{listen}\"}} = 1");
+    shows(&site.agent(node), &[&accepted]).await
+}
+
+#[tokio::test]
+async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
+    let hook = "[[hooks]]\nname = 'all'\nevents = ['*']\nprogram = ['true']";
+    let mut site = Site::on(servers(1, CALM, hook).await).await;
+    let (server, _holders) = (&site.cluster.endpoints()[0], site.holders().await);
+    tenure(&site.cluster, "pause blobs --reason test").await;
+    tenure(&site.cluster, "raft checkpoint 1").await;
+    let [first, ..] = site.whole().await;
+    let healthy = [
+        "service_failover_ready{S} = 1",
+        "service_has_primary{S} = 1",
+        r#"service_replicas{S,state="in_sync"} = 2"#,
+        r#"node_up{node="db-2"} = 1"#,
+        r#"items{service="blobs"} = 1"#,
+        r#"node_space_bytes{service="blobs",node="store-1",state="used"} = 300000"#,
+        r#"requests_total{surface="grpc",method="Admin/Execute",code="ok"} > 0"#,
+        "checkpoint_timestamp_seconds > 0",
+        "log_sync_duration_seconds_sum > 0",
+    ];
+    let leased = [
+        "agent_lease_remaining_seconds{S} > 0",
+        "agent_probe_duration_seconds_count{S} > 0",
+    ];
+    let mut scrapes = vec![
+        shows(server, &healthy).await,
+        shows(&site.agent(first), &leased).await,
+    ];
+
+    site.redis.store(first).kill().expect("killed");
+    let moved = [
+        r#"change_outage_seconds_count{S,cause="exited"} = 1"#,
+        "receipts_unacknowledged{S} > 0",
+    ];
+    shows(server, &moved).await;
+    site.redis.store(first).start().expect("started");
+    let [primary, one, other] = site.whole().await;
+    for node in [one, other] {
+        tenure(
+            &site.cluster,
+            &format!("pin set db-{} down --reason test", node + 1),
+        )
+        .await;
+    }
+    let unguarded = [
+        "service_has_primary{S} = 1",
+        "service_failover_ready{S} = 0",
+        r#"service_failover_blocked{S,reason="no_candidate"} = 1"#,
+    ];
+    scrapes.push(shows(server, &unguarded).await);
+    site.redis.store(primary).kill().expect("killed");
+    let held = [
+        "service_has_primary{S} = 0",
+        r#"service_held{S,reason="no_candidate"} = 1"#,
+    ];
+    scrapes.push(shows(server, &held).await);
+    scrapes.push(waiting_proxy(&mut site, primary).await);
+    site.stop().await;
+    scrapes.push(secure_server().await);
+    compare_with_the_files(&scrapes);
+}
+
+#[tokio::test]
+async fn an_agent_tells_why_it_fenced_and_when_it_lives_on_pledges() {
+    let mut site = Site::on(servers(1, CALM, "").await).await;
+    let [old, ..] = site.whole().await;
+    tenure(&site.cluster, "switchover redis-server").await;
+    shows(
+        &site.agent(old),
+        &[r#"agent_fences_total{S,cause="switchover"} > 0"#],
+    )
+    .await;
+    let [primary, replica, _] = site.whole().await;
+    let (agent, server) = (site.agent(primary), &site.cluster.endpoints()[0]);
+    let connected = |is: u8| format!("agent_server_connected{{server={server:?}}} = {is}");
+    shows(&agent, &["agent_pledged{S} = 0", &connected(1)]).await;
+    site.cluster.kill(0).expect("killed");
+    shows(&agent, &["agent_pledged{S} = 1", &connected(0)]).await;
+    site.redis.nodes[replica].agent.kill().expect("killed");
+    let expired = [
+        r#"agent_fences_total{S,cause="lease_expired"} > 0"#,
+        "agent_lease_remaining_seconds{S} = 0",
+    ];
+    shows(&agent, &expired).await;
+    site.stop().await;
+}
+
+#[tokio::test]
+async fn only_the_leader_forecasts_and_without_a_quorum_it_tells_only_of_itself() {
+    let mut cluster = servers(2, CALM, "").await;
+    let add = |number| Command::AddService {
+        name: format!("s{number}").parse().expect("a name"),
+        policy: Policy::Primary(PrimaryPolicy::default()),
+    };
+    let batch = Command::Batch((0..100).map(add).collect());
+    cluster.execute(&batch).await.expect("added");
+    let (leader, apis) = (
+        cluster.wait_for_leader().await.expect("a leader"),
+        cluster.endpoints(),
+    );
+    let forecasts = |page: &str| page.matches("tenure_service_failover_ready{").count();
+    let page = shows(
+        &apis[leader],
+        &[r#"service_failover_ready{service="s0"} = 0"#],
+    )
+    .await;
+    assert_eq!(forecasts(&page), 100);
+    let page = shows(&apis[1 - leader], &[r#"service_epoch{service="s0"} = 0"#]).await;
+    assert_eq!(forecasts(&page), 0);
+
+    get(&apis[leader], "/v1/made-up").await.ok();
+    cluster.kill(1 - leader).expect("killed");
+    let page = shows(&apis[leader], &["state_age_seconds > 5", "raft_voters = 2"]).await;
+    assert_eq!(value(&page, "raft_has_leader"), Some(0.0));
+    assert_eq!(value(&page, "raft_is_leader"), Some(0.0));
+    assert!(
+        !page.contains("service=") && !page.contains("made-up"),
+        "{page}"
+    );
+    cluster.kill(leader).expect("killed");
+    cluster.stop().await.expect("clean logs");
+}
+
+#[tokio::test]
+async fn each_surface_counts_its_requests_and_watchers() {
+    let [sentinel, dns] = [(); 2].map(|()| Host::LOOPBACK.free_address().expect("a port"));
+    let ports = format!("[sentinel]\nlisten = '{sentinel}'\n[dns]\nlisten = '{dns}'");
+    let cluster = servers(1, CALM, &ports).await;
+    let api = &cluster.endpoints()[0];
+    let open = |address: &str, request: &str| {
+        let mut stream = TcpStream::connect(address).expect("a connection");
+        stream.write_all(request.as_bytes()).expect("sent");
+        stream
+    };
+    let streams = [
+        open(
+            &sentinel.to_string(),
+            "*2\r\n$9\r\nsubscribe\r\n$1\r\na\r\n",
+        ),
+        open(api, "GET /v1/watch HTTP/1.1\r\nHost: localhost\r\n\r\n"),
+    ];
+    let query = ["@127.0.0.1", "-p", &dns.port().to_string(), "example.org"];
+    piped(tools::command("dig").args(query), "");
+    let counted = [
+        r#"requests_total{surface="sentinel",method="subscribe",code="ok"} = 1"#,
+        r#"requests_total{surface="http",method="/v1/watch",code="200"} = 1"#,
+        r#"requests_total{surface="dns",method="udp",code="Refused"} > 0"#,
+    ];
+    shows(api, &counted).await;
+    let watchers = async |count: u8| {
+        for surface in ["sentinel", "http"] {
+            shows(
+                api,
+                &[&format!("watchers{{surface={surface:?}}} = {count}")],
+            )
+            .await;
+        }
+    };
+    watchers(1).await;
+    drop(streams);
+    watchers(0).await;
+    cluster.stop().await.expect("clean logs");
+}

@@ -1,0 +1,285 @@
+//! A real Prometheus scrapes a site. `cargo xtask alerts` runs these tests; in the gate they do nothing.
+#![allow(clippy::print_stdout, reason = "a long run says how far it has got")]
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use testkit::cluster::Timing;
+use testkit::failover::network::Host;
+use testkit::process::Process;
+use testkit::store::Store as _;
+use testkit::tools;
+
+use super::files::{RULES, alerts, queries};
+use super::receiver::Receiver;
+use super::site::{CALM, Site, WAIT, get, servers, tenure};
+
+/// The time between two acts of the operator in ordinary life.
+const ACT_EVERY: Duration = Duration::from_secs(20);
+/// Every alert that has fired at any time.
+const EVER_FIRED: &str = r#"count_over_time(ALERTS{alertstate="firing"}[1w])"#;
+
+struct Trial {
+    prometheus: Process,
+    address: SocketAddr,
+    chat: Receiver,
+    /// The alerts whose faults have happened.
+    expected: BTreeSet<String>,
+    site: Site,
+}
+
+impl Trial {
+    async fn start(rules: &str, timing: Option<Timing>) -> Trial {
+        let chat = Receiver::start(None).await;
+        let mut site = Site::on(servers(3, timing, &chat.hook("chat", "*")).await).await;
+        site.whole().await;
+        let job =
+            |name, targets| json!({ "job_name": name, "static_configs": [{ "targets": targets }] });
+        let agents: Vec<String> = (0..3).map(|node| site.agent(node)).collect();
+        let config = json!({
+            "global": { "scrape_interval": "1s" },
+            "rule_files": ["alerts.yml"],
+            "scrape_configs": [job("tenure", site.cluster.endpoints()), job("tenure-agent", agents)],
+        });
+        let (dir, address) = (
+            site.cluster.dir(),
+            Host::LOOPBACK.free_address().expect("a port"),
+        );
+        fs::write(dir.join("alerts.yml"), rules).expect("written");
+        fs::write(dir.join("prometheus.yml"), config.to_string()).expect("written");
+        let arguments = [
+            &*format!("--config.file={}/prometheus.yml", dir.display()),
+            &*format!("--storage.tsdb.path={}/prometheus", dir.display()),
+            &*format!("--web.listen-address={address}"),
+        ];
+        let mut prometheus = tools::process("prometheus", &arguments, dir.join("prometheus.log"));
+        prometheus.start().expect("Prometheus starts");
+        let expected = BTreeSet::new();
+        let trial = Trial {
+            prometheus,
+            address,
+            chat,
+            expected,
+            site,
+        };
+        trial.finds("sum(up) == 6").await;
+        trial
+    }
+
+    async fn query(&self, query: &str) -> Result<Vec<Value>, String> {
+        let escaped: String = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
+        let answer = get(self.address, &format!("/api/v1/query?query={escaped}")).await?;
+        let answer: Value = serde_json::from_str(&answer).expect("JSON");
+        Ok(answer["data"]["result"]
+            .as_array()
+            .expect("a vector")
+            .clone())
+    }
+
+    async fn finds(&self, query: &str) -> Value {
+        let first = async || self.query(query).await?.pop().ok_or("no series".to_owned());
+        WAIT.every_ms(500)
+            .until(query, first)
+            .await
+            .expect("a series")
+    }
+
+    async fn run(&self, line: &str) {
+        tenure(&self.site.cluster, line).await;
+    }
+
+    /// Waits until these alerts fire. Fails if an alert has fired before its fault.
+    async fn fires(&mut self, alerts: &[&str]) {
+        let began = Instant::now();
+        for alert in alerts {
+            let query = format!(r#"ALERTS{{alertstate="firing",alertname="Tenure{alert}"}}"#);
+            let labels = &self.finds(&query).await["metric"];
+            println!("after {:.0?}: {labels}", began.elapsed());
+            self.expected.insert(format!("Tenure{alert}"));
+        }
+        for fired in self.query(EVER_FIRED).await.expect("an answer") {
+            let name = fired["metric"]["alertname"].as_str().expect("a name");
+            assert!(self.expected.contains(name), "without its fault: {fired}");
+        }
+    }
+
+    async fn ends(&self, alerts: &str) {
+        self.finds(&format!(
+            r#"absent(ALERTS{{alertname=~"Tenure({alerts})"}})"#
+        ))
+        .await;
+    }
+
+    /// Delays each sync of a follower's log by 100 ms, until the returned process is dropped.
+    async fn slow_disk(&mut self) -> Process {
+        let cluster = &mut self.site.cluster;
+        let follower = (cluster.wait_for_leader().await.expect("a leader") + 1) % 3;
+        let pid = cluster.servers()[follower].pid().expect("it runs");
+        let is_writer = |it: &Path| fs::read(it.join("comm")).is_ok_and(|it| it == b"tenure-log\n");
+        let mut threads = fs::read_dir(format!("/proc/{pid}/task"))
+            .expect("threads")
+            .flatten();
+        let writer = threads
+            .find(|it| is_writer(&it.path()))
+            .expect("a writer")
+            .file_name();
+        let arguments = [
+            "-e",
+            "inject=fdatasync:delay_exit=100000",
+            "-p",
+            writer.to_str().expect("a number"),
+        ];
+        let mut strace = tools::process("strace", &arguments, cluster.dir().join("strace.log"));
+        strace.start().expect("strace starts");
+        for number in 0..20 {
+            self.run(&format!("node add spare-{number}")).await;
+        }
+        strace
+    }
+
+    async fn break_the_service(&mut self) {
+        let [first, ..] = self.site.whole().await;
+        self.site.redis.store(first).kill().expect("killed");
+        self.fires(&["PrimaryMoved", "FailoverNotAcknowledged"])
+            .await;
+        self.site.redis.store(first).start().expect("started");
+        self.run("ack redis-server").await;
+        self.ends("PrimaryMoved").await;
+
+        let [primary, ..] = self.site.whole().await;
+        self.run("service update redis-server --loss available")
+            .await;
+        for node in (0..3).filter(|node| *node != primary) {
+            self.site.redis.store(node).kill().expect("killed");
+        }
+        self.fires(&["FailoverWouldFail"]).await;
+        self.site.redis.store(primary).kill().expect("killed");
+        self.fires(&["ServiceWithoutPrimary", "ServiceHeld"]).await;
+        for query in queries() {
+            self.finds(&format!("last_over_time(({query})[10m:1s])"))
+                .await;
+        }
+        self.site
+            .redis
+            .store((primary + 1) % 3)
+            .start()
+            .expect("started");
+        self.fires(&["WritesMaybeLost"]).await;
+        self.ends("ServiceWithoutPrimary|ServiceHeld").await;
+    }
+
+    /// One act of ordinary life. Every eighteenth one restarts a server, so at most three do in 15 minutes.
+    async fn act(&mut self, number: usize) {
+        let node = format!("db-{}", number / 9 % 3 + 1);
+        match number % 9 {
+            1 => self.run(&format!("maintenance {node}")).await,
+            2 => self.run(&format!("activate {node}")).await,
+            4 => self.run("pause redis-server --reason work --for 90s").await,
+            6 => {
+                let [_, replica, _] = self.site.whole().await;
+                self.site.redis.store(replica).kill().expect("killed");
+                self.site.redis.store(replica).start().expect("started");
+            }
+            7 if number % 18 == 7 => {
+                let cluster = &mut self.site.cluster;
+                let leader = cluster.wait_for_leader().await.expect("a leader");
+                cluster.terminate(leader).expect("signalled");
+                cluster.wait_for_end(leader).await.expect("it ends");
+                cluster.launch(leader).expect("started");
+            }
+            _ => self.run("switchover redis-server").await,
+        }
+    }
+
+    async fn stop(mut self) {
+        let rules = get(self.address, "/api/v1/rules").await.expect("the rules");
+        assert_eq!(rules.matches(r#""health":"ok""#).count(), alerts().count());
+        self.prometheus.kill().expect("it ran until now");
+        self.site.stop().await;
+    }
+}
+
+/// Every `for` is 10 s here, and the rules run each second. All expressions are unchanged.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn each_alert_fires_on_its_fault() {
+    if std::env::var_os("TENURE_ALERTS_FIRE").is_none() {
+        return;
+    }
+    let hurried = RULES.lines().map(|line| match line.split_once(" for: ") {
+        Some((indent, _)) => format!("{indent} for: 10s\n"),
+        None => line.replace("interval: 5s", "interval: 1s") + "\n",
+    });
+    let mut trial = Trial::start(&hurried.collect::<String>(), CALM).await;
+    trial.fires(&[]).await;
+    let slow = trial.slow_disk().await;
+    trial.fires(&["SlowDisk"]).await;
+    drop(slow);
+
+    let mut holders = trial.site.holders().await;
+    trial.chat.answer(500);
+    trial.run("pause blobs --reason forgotten").await;
+    holders.truncate(1);
+    trial
+        .fires(&[
+            "AutomationPaused",
+            "HookStuck",
+            "NodeSilent",
+            "CopiesInDanger",
+        ])
+        .await;
+    trial.chat.answer(200);
+    for line in ["resume blobs", "maintenance store-2", "maintenance store-3"] {
+        trial.run(line).await;
+    }
+    trial.break_the_service().await;
+    trial.ends("AutomationPaused|HookStuck|NodeSilent").await;
+
+    for _ in 0..4 {
+        trial.run("raft transfer").await;
+    }
+    trial.fires(&["LeaderFlaps"]).await;
+    let leader = trial
+        .site
+        .cluster
+        .wait_for_leader()
+        .await
+        .expect("a leader");
+    for (next, alert) in [(1, "OneMoreServerEndsQuorum"), (2, "NoLeader")] {
+        trial
+            .site
+            .cluster
+            .kill((leader + next) % 3)
+            .expect("killed");
+        trial.fires(&[alert]).await;
+    }
+    assert_eq!(
+        trial.expected,
+        alerts().map(str::to_owned).collect::<BTreeSet<_>>()
+    );
+    trial.stop().await;
+}
+
+/// The rules are unchanged, and the servers have their default timing.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn no_alert_fires_in_ordinary_life() {
+    let seconds =
+        std::env::var("TENURE_ALERTS_QUIET_S").map_or(0, |it| it.parse().expect("seconds"));
+    if seconds == 0 {
+        return;
+    }
+    let mut trial = Trial::start(RULES, None).await;
+    let (_holders, began) = (trial.site.holders().await, Instant::now());
+    for number in (0..).take_while(|_| began.elapsed().as_secs() < seconds) {
+        trial.act(number).await;
+        tokio::time::sleep(ACT_EVERY).await;
+        trial.finds("tenure_service_failover_ready").await;
+        trial.fires(&[]).await;
+        let epoch = &trial.finds("max(tenure_service_epoch)").await["value"][1];
+        println!("silent for {:.0?}; epoch {epoch}", began.elapsed());
+    }
+    trial.stop().await;
+}
