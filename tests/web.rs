@@ -27,3 +27,8 @@ fn the_api_answers_as_the_command_line_and_keeps_other_sites_out() {
 fn the_page_answers_an_operators_questions() {
     passes("page.test.js");
 }
+
+#[test]
+fn in_a_secure_cluster_each_caller_of_http_has_its_own_rights() {
+    passes("secure.test.js");
+}

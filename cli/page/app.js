@@ -43,7 +43,7 @@ function App() {
     </header>
     ${isOld && html`<${CutOff} />`}
     <main id="main" tabindex="-1" class=${isOld ? 'old' : ''}>
-      <${Trouble} error=${failed && { message: `The leader does not answer: ${failed}` }} />
+      <${Trouble} error=${failed && { message: `Findings and forecasts may be missing: ${failed}` }} />
       ${site.loaded ? html`<${VIEWS[view] ?? Now} key=${location.pathname} name=${name} epoch=${Number(epoch)} />`
         : html`<${Head} title="Connecting…" /><${Trouble} error=${site.error} />`}
     </main>

@@ -47,7 +47,7 @@ export function useRead(path, ms, news) {
         const next = document.hidden ? null : await read(path).then((data) => ({ data, error: null }), (error) => ({ error }));
         if (runs && next) setKnown((old) => ({ ...(old.path === path && old), ...next, path }));
         // A slow answer means a large or a busy cluster.
-        await sleep(next?.data ? ms + 4 * (Date.now() - began) : 1000);
+        await sleep(next?.data ? ms + 4 * (Date.now() - began) : next?.error.error === 'denied' ? 30e3 : 1000);
       }
     })();
     return () => (runs = false);
@@ -111,6 +111,8 @@ export async function follow() {
     await listen().catch((error) => (site.error = error));
     redraw();
     if (document.hidden) await new Promise((wake) => document.addEventListener('visibilitychange', wake, { once: true }));
+    // The servers log each refusal.
+    else if (site.error?.error === 'denied') await sleep(30e3);
     else await sleep(500 + 500 * Math.random());
   }
 }

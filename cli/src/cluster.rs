@@ -47,9 +47,15 @@ impl Cluster {
     /// # Errors
     /// When none of them answers; a retry is safe.
     pub async fn connect(global: &Global) -> Result<Self, Failure> {
+        Self::connect_as(global, None).await
+    }
+
+    /// As [`Cluster::connect`]. With `user_agent`, a server names the caller whose rights count.
+    pub async fn connect_as(global: &Global, user_agent: Option<String>) -> Result<Self, Failure> {
         let endpoints = global.server.iter().map(ToString::to_string);
         let options = Options {
             login: global.login()?,
+            user_agent,
             ..options(global)
         };
         let client = Client::connect(endpoints, options).await?;
@@ -232,12 +238,12 @@ impl From<Error> for Failure {
                 reason: Refusal::UnknownCaller,
                 detail,
                 ..
-            } => return Self::new(Why::Refused, detail).with_exit(crate::exit::Exit::Unknown),
+            } => return Self::new(Why::Denied, detail).with_exit(crate::exit::Exit::Unknown),
             Error::Refused {
                 reason: Refusal::NotAllowed,
                 detail,
                 ..
-            } => return Self::new(Why::Refused, detail),
+            } => return Self::new(Why::Denied, detail),
             Error::Refused { reason, .. } => of_refusal(*reason),
             Error::Unreachable { .. } => Why::Unreachable,
             Error::Deadline { .. } => Why::Deadline,

@@ -45,6 +45,8 @@ pub enum Why {
     Rejected,
     /// A server refused the command before it was committed.
     Refused,
+    /// The caller has no valid login, or lacks the right. Nothing happened.
+    Denied,
     /// The leader decided not to act. Nothing happened.
     Held,
     /// A named record does not exist.
@@ -68,6 +70,7 @@ impl Why {
     pub fn advice(self) -> &'static str {
         match self {
             Self::Invalid => "Nothing happened. Correct the request.",
+            Self::Denied => "Use a login that has the right. For a browser, run `tenure ui`.",
             Self::NotFound => "Nothing happened. Check the name.",
             Self::Rejected => {
                 "Nothing changed. Read the state again before you repeat the request."
@@ -87,7 +90,9 @@ impl Why {
 
     fn exit(self) -> Exit {
         match self {
-            Self::Rejected | Self::Refused | Self::Held | Self::NotFound => Exit::Warning,
+            Self::Rejected | Self::Refused | Self::Denied | Self::Held | Self::NotFound => {
+                Exit::Warning
+            }
             Self::Server | Self::Agent => Exit::Critical,
             Self::Invalid
             | Self::Unreachable

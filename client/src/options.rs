@@ -29,6 +29,8 @@ pub struct Options {
     pub actor: String,
     /// The identity for a secure cluster. With None the client uses no TLS. Default: None.
     pub login: Option<Login>,
+    /// The start of the user agent of each request: printable ASCII without spaces. Default: None.
+    pub user_agent: Option<String>,
 }
 
 impl Default for Options {
@@ -43,6 +45,7 @@ impl Default for Options {
             spread_reads: false,
             actor: String::new(),
             login: None,
+            user_agent: None,
         }
     }
 }
@@ -58,6 +61,14 @@ impl Options {
         ];
         if let Some((name, _)) = durations.iter().find(|(_, value)| value.is_zero()) {
             return Err(Error::Invalid(format!("the option {name} must not be 0")));
+        }
+        if self
+            .user_agent
+            .as_ref()
+            .is_some_and(|it| !it.bytes().all(|byte| byte.is_ascii_graphic()))
+        {
+            let why = "the option user_agent must be printable ASCII without spaces";
+            return Err(Error::Invalid(why.to_owned()));
         }
         match Note::new(&self.actor) {
             Ok(_) => Ok(()),

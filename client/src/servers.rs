@@ -128,6 +128,7 @@ pub(crate) struct Servers {
     leader: watch::Sender<Option<Arc<Server>>>,
     next: AtomicUsize,
     connect: Duration,
+    user_agent: Option<String>,
     security: Security,
     origin: Instant,
 }
@@ -145,6 +146,7 @@ impl Servers {
             leader: watch::Sender::new(None),
             next: AtomicUsize::new(start),
             connect: options.connect,
+            user_agent: options.user_agent.clone(),
             security,
             origin: Instant::now(),
         };
@@ -159,10 +161,15 @@ impl Servers {
     }
 
     fn open(&self, api: &Endpoint, id: u64, given: bool) -> Arc<Server> {
-        let target = connection(api, self.connect)
+        let mut target = connection(api, self.connect)
             .http2_keep_alive_interval(KEEPALIVE)
             .keep_alive_timeout(KEEPALIVE_ANSWER)
             .keep_alive_while_idle(true);
+        if let Some(agent) = &self.user_agent {
+            target = target
+                .user_agent(agent.as_str())
+                .expect("the options are checked");
+        }
         Arc::new(Server {
             api: api.clone(),
             id: AtomicU64::new(id),

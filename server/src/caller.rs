@@ -21,6 +21,8 @@ pub(crate) struct Caller {
     pub(crate) name: Arc<OnceLock<String>>,
     /// Whether `strangers_may_see` makes this caller a reader.
     pub(crate) is_onlooker: bool,
+    /// The certificate and the address of a caller for whom a server speaks. Such a caller has no `remote`.
+    pub(crate) named: Option<Arc<(Presented, IpAddr)>>,
 }
 
 /// The author of a change.
@@ -40,10 +42,16 @@ impl Caller {
 
     /// What the caller's certificate claims. Only the gate makes that a fact.
     pub(crate) fn presented(&self) -> Option<&Presented> {
-        self.remote.as_ref()?.presented()
+        match &self.named {
+            Some(named) => Some(&named.0),
+            None => self.remote.as_ref()?.presented(),
+        }
     }
 
     pub(crate) fn address(&self) -> IpAddr {
+        if let Some(named) = &self.named {
+            return named.1;
+        }
         self.remote
             .as_ref()
             .map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.address())

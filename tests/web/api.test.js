@@ -58,7 +58,7 @@ test('actions take effect', async () => {
 
 test('every read fits its schema', async () => {
   await dev.ask('pin', 'set', 'search-1', 'down', '--reason', 'disk');
-  for (const [path, { get }] of Object.entries(api.paths).filter(([, it]) => it.get?.['x-command'])) {
+  for (const [path, { get }] of Object.entries(api.paths).filter(([path, it]) => it.get?.['x-command'] && !path.includes('access'))) {
     const values = path.includes('copies') ? { service: 'git-server', node: 'storage-1', item: 'repository-1', items: 'repository-2' } : { service: 'redis-server', node: 'db-3' };
     const query = get.parameters.filter((it) => it.in === 'query' && values[it.name]).map((it) => `${it.name}=${values[it.name]}`);
     fits(get, await kit.request(`${base}${path.replace(/{(\w+)}/g, (_, name) => values[name])}?${query.join('&')}`));
@@ -123,7 +123,7 @@ test('a watch has the lines of the command, and resumes or says that it cannot',
   const first = await watch(one, '?service=web-server', everything.id);
   const command = kit.start('--server', dev.servers.join(), 'watch', 'web-server');
   t.after(command.stop);
-  await command.line((it) => it.kind === 'pause');
+  await command.line((it) => it.key === 'web-server on front-2');
   const bare = (lines) => lines.map((it) => ({ ...it, revision: 0 }));
   assert.deepEqual(bare(first.lines), bare(command.lines));
   const { revision } = await dev.ask('instance', 'remove', 'web-server', 'front-2');

@@ -95,7 +95,7 @@ pub(super) struct Dev {
     screen: Option<Screen>,
     invocation: Invocation,
     pub(super) servers: Vec<Endpoint>,
-    /// The address of the page.
+    /// The address of the page. In a secure cluster, the command that serves it.
     page: String,
     /// The login of an admin. None in an open cluster.
     pub(super) login: Option<PathBuf>,
@@ -125,7 +125,10 @@ impl Dev {
         ));
         Ok(Self {
             view: View::new(&servers, folder.store.kind()),
-            page: format!("http://{}", folder.ports(1).api()),
+            page: match login {
+                Some(_) => invocation.ui(),
+                None => format!("http://{}", folder.ports(1).api()),
+            },
             folder,
             supervisor,
             processes,

@@ -14,6 +14,11 @@ pub struct Invocation {
 }
 
 impl Invocation {
+    /// The command that serves the page.
+    pub fn ui(&self) -> String {
+        format!("{} ui", self.tenure)
+    }
+
     /// Adds the login of a secure cluster.
     pub fn with_login(mut self, login: Option<&Path>) -> Self {
         if let Some(login) = login {

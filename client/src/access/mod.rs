@@ -81,6 +81,17 @@ pub struct Entry {
 }
 
 impl Access {
+    /// Whether this client's login may act as an operator.
+    ///
+    /// # Errors
+    /// The cluster is open, or does not know the login. A retry is safe.
+    pub async fn may_operate(&self) -> Result<bool, Error> {
+        Ok(self
+            .ask(Repeat::Harmless, v1::StandingRequest {})
+            .await?
+            .may_operate)
+    }
+
     /// Makes an invite, and returns its secret line.
     ///
     /// # Errors

@@ -1,5 +1,6 @@
 //! The gate: no request reaches a handler of a secure cluster before the core's rules have allowed it.
 
+pub(super) mod deputy;
 mod table;
 
 use std::time::Duration;
@@ -167,8 +168,16 @@ fn is_unknown(why: &Denied) -> bool {
     matches!(why, Denied::UnknownIdentity | Denied::UnknownKey)
 }
 
-async fn guard(State(gate): State<Gate>, request: Request, next: Next) -> Response {
-    let caller: Caller = request.extensions().get().cloned().unwrap_or_default();
+async fn guard(State(gate): State<Gate>, mut request: Request, next: Next) -> Response {
+    let mut caller: Caller = request.extensions().get().cloned().unwrap_or_default();
+    match gate.named(&caller, request.headers_mut()).await {
+        Ok(None) => {}
+        Ok(Some(named)) => {
+            request.extensions_mut().insert(named.clone());
+            caller = named;
+        }
+        Err(status) => return status.into_http(),
+    }
     let uri = request.uri().clone();
     let path = uri.path();
     let verdict = match table::rule(path) {

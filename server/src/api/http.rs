@@ -1,7 +1,10 @@
 //! Plain HTTP on the API port: the checks of load balancers, and a place for the page and the JSON API.
 
-use super::read::Reads;
-use crate::consensus::Consensus;
+use super::{
+    gate::{Gate, deputy},
+    read::Reads,
+};
+use crate::{caller::Caller, config::Surface, consensus::Consensus};
 use axum::{
     Router,
     body::Body,
@@ -13,7 +16,7 @@ use axum::{
 };
 use futures::{StreamExt, future::BoxFuture};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
-use tonic::{Status, service::Routes};
+use tonic::{Code, Status, service::Routes};
 
 /// A server is ready while a quorum has confirmed its state within this time. Several elections fit in.
 const READY_AGE: Duration = Duration::from_secs(3);
@@ -22,6 +25,9 @@ const READY_AGE: Duration = Duration::from_secs(3);
 pub trait Web: Send + Sync {
     /// Answers one request. The future runs on the threads of the API, so it must leave long work to others.
     fn answer(&self, visitor: Visitor, request: Request) -> BoxFuture<'static, Response>;
+
+    /// Words the answer to a caller whom the server did not admit. `for_now` says that a retry may help.
+    fn refuse(&self, why: &str, for_now: bool) -> Response;
 }
 
 /// What the server knows about an HTTP request.
@@ -29,6 +35,11 @@ pub trait Web: Send + Sync {
 pub struct Visitor {
     /// Where the API of this server listens.
     pub api: SocketAddr,
+    /// In a secure cluster: the user agent with which a client of the server's login has only this caller's
+    /// rights. Never use that login without it.
+    pub user_agent: Option<String>,
+    /// Such as "login ann". None for strangers, and in an open cluster.
+    pub name: Option<String>,
 }
 
 /// A [`Web`], and the address of its server.
@@ -36,6 +47,7 @@ pub(crate) type Mounted = Option<(Arc<dyn Web>, SocketAddr)>;
 
 /// Adds plain HTTP to the gRPC services.
 pub(super) fn beside(grpc: Routes, consensus: Consensus, reads: Reads, web: Mounted) -> Routes {
+    let gate = Gate::new(consensus.clone(), reads.clone());
     let (own, also) = (consensus.clone(), consensus.clone());
     let status = move || std::future::ready(check(!own.is_shutting_down()));
     let ready =
@@ -45,7 +57,9 @@ pub(super) fn beside(grpc: Routes, consensus: Consensus, reads: Reads, web: Moun
         .route_layer(from_fn(refuse_browsers))
         .route("/status", get(status))
         .route("/ready", get(ready))
-        .fallback(move |request: Request| other(consensus.clone(), web.clone(), request));
+        .fallback(move |request: Request| {
+            other(consensus.clone(), gate.clone(), web.clone(), request)
+        });
     router.into()
 }
 
@@ -67,14 +81,24 @@ async fn refuse_browsers(request: Request, next: Next) -> Response {
     (StatusCode::FORBIDDEN, why).into_response()
 }
 
-async fn other(consensus: Consensus, web: Mounted, request: Request) -> Response {
+async fn other(consensus: Consensus, gate: Gate, web: Mounted, request: Request) -> Response {
     if has_type(request.headers(), "application/grpc") {
         return Status::unimplemented("").into_http();
     }
     let Some((web, api)) = web else {
         return StatusCode::NOT_FOUND.into_response();
     };
-    let response = web.answer(Visitor { api }, request).await;
+    let caller: Caller = request.extensions().get().cloned().unwrap_or_default();
+    let caller = match gate.surface(&caller, Surface::Page).await {
+        Ok(caller) => caller,
+        Err(why) => return web.refuse(why.message(), why.code() == Code::Unavailable),
+    };
+    let visitor = Visitor {
+        api,
+        user_agent: consensus.is_secure().then(|| deputy::user_agent(&caller)),
+        name: caller.name().map(str::to_owned),
+    };
+    let response = web.answer(visitor, request).await;
     if !has_type(response.headers(), "text/event-stream") {
         return response;
     }

@@ -18,6 +18,7 @@ pub(super) fn json(text: String) -> Response {
 pub(super) fn failure(failure: &Failure) -> Response {
     let status = match failure.why {
         Why::Invalid => StatusCode::BAD_REQUEST,
+        Why::Denied => StatusCode::FORBIDDEN,
         Why::NotFound => StatusCode::NOT_FOUND,
         Why::Rejected | Why::Refused | Why::Held => StatusCode::CONFLICT,
         Why::Unreachable | Why::Deadline => StatusCode::SERVICE_UNAVAILABLE,

@@ -234,8 +234,8 @@ fn row(state: &State, key: &Key) -> Option<Row> {
     Some(Row {
         key: format!("{key:?}"),
         audience: match key.service() {
-            _ if matches!(key, Key::Pause(_)) => Audience::All,
             Some(name) => Audience::Service(name.clone()),
+            None if matches!(key, Key::Pause(_)) => Audience::All,
             None => Audience::NoOthers,
         },
         json: serde_json::to_string(&NamedRecord::of(state, key)?).ok()?,

@@ -48,7 +48,8 @@ pub(super) struct Front {
 
 impl Front {
     /// The front of a server.
-    pub(super) fn of_server(config: &Config, global: Global) -> Result<Self, Failure> {
+    pub(super) fn of_server(config: &Config, mut global: Global) -> Result<Self, Failure> {
+        global.login = Some(config.login_file());
         Self::start(Guard::new(config.page_hosts(), None), global)
     }
 
@@ -102,6 +103,15 @@ impl Front {
 }
 
 impl Web for Front {
+    fn refuse(&self, why: &str, for_now: bool) -> Response {
+        let kind = if for_now {
+            Why::Unreachable
+        } else {
+            Why::Denied
+        };
+        guard::harden(answer::failure(&Failure::new(kind, why)))
+    }
+
     fn answer(&self, visitor: Visitor, request: Request) -> BoxFuture<'static, Response> {
         Box::pin(self.clone().serve(Some(visitor), request))
     }

@@ -12,7 +12,7 @@ use std::{
 };
 use tenure_client::Consistency;
 use tenure_core::{
-    Epoch, Kind, NodeRef, Receipt, Service, ServiceName, State, controller::Forecast,
+    Epoch, Health, Kind, NodeRef, Receipt, Service, ServiceName, State, controller::Forecast,
 };
 use tokio::{
     sync::watch,
@@ -96,6 +96,10 @@ impl Outlook<'_> {
             .map(|it| shape::Receipt::new(&state, it))
             .collect();
         self.tell("site", "recent", &json!(recent));
+        let instances = state.services().keys().flat_map(|it| state.instances(it));
+        let failing = instances.filter(|it| state.health(it) == Health::Failing);
+        let failing = failing.map(|it| json!([shape::node_name(&state, it.node), it.service]));
+        self.tell("site", "failing", &failing.collect());
         let forecasts = self.forecasts(&state).await?;
         for (gone, _) in began.extract_if(.., |name, _| !state.services().contains_key(name)) {
             self.tell("outlook", gone.as_str(), &Value::Null);

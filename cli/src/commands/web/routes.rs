@@ -49,6 +49,7 @@ pub(super) const ROUTES: &[Route] = &[
     route("GET", ["pins", "pin list", "", "Vec<Pin>"]),
     route("GET", ["automation", "automation show", "", "AutomationShape"]),
     route("GET", ["settings", "settings show", "", "Settings"]),
+    route("GET", ["access/who", "access who", "", "Vec<Entry>"]),
     route("GET", ["raft/status", "raft status", "", "Vec<LogShape>"]),
     route("GET", ["raft/digest", "raft digest", "", "Vec<DigestShape>"]),
     route("GET", ["copies/status", "copies status", "service", "Vec<CopiesOf>"]),

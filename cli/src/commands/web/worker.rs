@@ -23,6 +23,7 @@ use tenure_server::Visitor;
 use tokio::{
     sync::{OnceCell, OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
     task::{LocalSet, spawn_local},
+    time::timeout,
 };
 
 /// Commands that run at the same time. Each may hold a copy of the records.
@@ -141,7 +142,7 @@ impl Worker {
         is_post: bool,
     ) -> Result<Response, Failure> {
         let turns = if is_post { &self.posts } else { &self.reads };
-        let turn = tokio::time::timeout(PATIENCE, turns.acquire()).await;
+        let turn = timeout(PATIENCE, turns.acquire()).await;
         let _turn = turn.map_err(|_| answer::busy())?;
         let cluster = match is_post {
             // A command closes the registration of its client. That would break another change in flight.
@@ -158,7 +159,9 @@ impl Worker {
     }
 
     fn caller(&self, visitor: Option<&Visitor>) -> Result<Rc<Caller>, Failure> {
-        let name = String::new();
+        let name = visitor
+            .and_then(|it| it.user_agent.clone())
+            .unwrap_or_default();
         let mut callers = self.callers.borrow_mut();
         if let Some(known) = callers.get(&name) {
             return Ok(known.clone());
@@ -170,6 +173,8 @@ impl Worker {
         if let Some(visitor) = visitor {
             // Linux connects to this host when the address is 0.0.0.0 or [::].
             global.server = vec![Endpoint::new(&visitor.api.to_string()).map_err(Failure::local)?];
+            // Without the name of a caller, the login would give the rights of the server.
+            global.login = global.login.filter(|_| visitor.user_agent.is_some());
             global.actor = Note::new("web").ok();
         }
         let caller = Rc::new(Caller {
@@ -187,7 +192,8 @@ impl Caller {
     async fn connect(&self, deadline: Option<Duration>) -> Result<Cluster, Failure> {
         let mut global = self.global.clone();
         global.deadline = global.deadline.or(deadline);
-        Cluster::connect(&global).await
+        let user_agent = self.visitor.as_ref().and_then(|it| it.user_agent.clone());
+        Cluster::connect_as(&global, user_agent).await
     }
 
     async fn cluster(&self) -> Result<&Cluster, Failure> {
@@ -205,7 +211,20 @@ impl Caller {
 
     /// Tells the page which buttons to show. The servers check each action anyway.
     async fn about(&self) -> Result<Response, Failure> {
-        let about = json!({ "name": null, "may_act": true, "is_server": self.visitor.is_some() });
+        let client = self.cluster().await?.client();
+        let name = match &self.visitor {
+            Some(visitor) => visitor.name.clone(),
+            None => client
+                .login()
+                .map(|it| it.principal().to_string().replace('/', " ")),
+        };
+        let may_act = match name {
+            // The page must also open while no leader answers.
+            Some(_) => timeout(PATIENCE / 2, client.access().may_operate()).await != Ok(Ok(false)),
+            None => client.login().is_none(),
+        };
+        let about =
+            json!({ "name": name, "may_act": may_act, "is_server": self.visitor.is_some() });
         Ok(answer::json(about.to_string()))
     }
 }

@@ -1,7 +1,7 @@
 //! Accepts keys and signs their certificates. The leader signs only after the state has the key.
 
 use tenure_core::access::{AccessCommand, Denied, Fingerprint, KeyEntry, Principal, Role};
-use tenure_core::{Endpoint, NodeName, Note, Revision, State, Subject};
+use tenure_core::{Ask, Endpoint, NodeName, Note, Revision, State, Subject};
 use tenure_proto::identity::{Presented, PublicKey, Signer, fingerprint};
 use tenure_proto::v1;
 use tonic::Status;
@@ -78,6 +78,9 @@ impl Service {
             let is_due = is_rotated || identity.key.is_due(clock::wall());
             Some(v1::StandingResponse {
                 trust: Some(trust(state)),
+                may_operate: state
+                    .may(&who.principal, Ask::Operate, clock::wall())
+                    .is_ok(),
                 modified: identity.modified.0,
                 due: is_due && identity.rights.role != Role::Server,
                 next_key: identity

@@ -1,0 +1,92 @@
+//! A server as the deputy of a caller of HTTP.
+//!
+//! A follower must ask the leader for many answers of `/v1`, and lacks the caller's key. So it connects with its
+//! own key, and names the caller in the user agent. The gate then judges that caller alone. A server has all
+//! rights, so it can only lose rights this way.
+
+use std::sync::Arc;
+
+use axum::http::{HeaderMap, header::USER_AGENT};
+use tenure_core::access::{Denied, Fingerprint, Principal};
+use tenure_core::{Revision, Subject};
+use tenure_proto::identity::Presented;
+use tonic::Status;
+
+use super::Gate;
+use crate::api::refusal;
+use crate::caller::Caller;
+
+const START: &str = "tenure-for/";
+const ONLOOKER: &str = "onlooker";
+
+/// The user agent that names a caller whom the gate has admitted.
+pub(in crate::api) fn user_agent(caller: &Caller) -> String {
+    let Some(who) = caller.presented() else {
+        return format!("{START}{ONLOOKER}");
+    };
+    let key = who.key.0.map(|byte| format!("{byte:02x}")).concat();
+    let (principal, since, vouched) = (&who.principal, who.since, who.vouched);
+    format!(
+        "{START}{principal},{key},{since},{vouched},{}",
+        caller.address()
+    )
+}
+
+fn parse(cluster: &str, text: &str) -> Option<Caller> {
+    if text == ONLOOKER {
+        return Some(Caller {
+            is_onlooker: true,
+            ..Caller::default()
+        });
+    }
+    let mut parts = text.split(',');
+    let (principal, hex, mut key) = (parts.next()?, parts.next()?, [0; 32]);
+    for (at, byte) in key.iter_mut().enumerate() {
+        *byte = u8::from_str_radix(hex.get(2 * at..2 * at + 2)?, 16).ok()?;
+    }
+    let who = Presented {
+        cluster: cluster.to_owned(),
+        principal: Principal::parse(principal)?,
+        key: Fingerprint(key),
+        since: Revision(parts.next()?.parse().ok()?),
+        vouched: parts.next()?.parse().ok()?,
+    };
+    Some(Caller {
+        named: Some(Arc::new((who, parts.next()?.parse().ok()?))),
+        ..Caller::default()
+    })
+}
+
+impl Gate {
+    /// The caller for whom a server makes this request, if there is one. Takes the name out of the headers.
+    pub(super) async fn named(
+        &self,
+        caller: &Caller,
+        headers: &mut HeaderMap,
+    ) -> Result<Option<Caller>, Status> {
+        let agent = headers.get(USER_AGENT).and_then(|it| it.to_str().ok());
+        let Some(text) = agent.and_then(|it| it.strip_prefix(START)?.split(' ').next()) else {
+            return Ok(None);
+        };
+        let what = "a request for another caller";
+        self.check(caller, None, what).await?;
+        if !caller
+            .presented()
+            .is_some_and(|it| matches!(it.principal, Principal::Server(_)))
+        {
+            let (from, who) = (caller.address(), Subject::Caller);
+            return Err(refusal::denied(
+                &self.consensus,
+                from,
+                who,
+                what,
+                Denied::NotOwn,
+            ));
+        }
+        let named = parse(self.consensus.cluster(), text);
+        headers.remove(USER_AGENT);
+        named
+            .map(Some)
+            .ok_or_else(|| refusal::invalid("user-agent: names no caller"))
+    }
+}

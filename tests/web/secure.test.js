@@ -1,0 +1,83 @@
+// HTTP in a secure cluster. The server asks for its caller, and must not lend the caller its own rights.
+const assert = require('node:assert/strict');
+const { once } = require('node:events');
+const fs = require('node:fs');
+const { after, before, test } = require('node:test');
+const kit = require('./kit.js');
+
+const file = (name) => `${kit.folder}/${name}.pem`;
+const as = (name) => ({ ca, key: fs.readFileSync(file(name)), cert: fs.readFileSync(file(name)) });
+const PAUSE = { cluster: true, reason: 'a test' };
+let dev, admin, ca, base, found;
+before(async () => {
+  const data = `${kit.folder}/data`;
+  dev = await kit.dev('--no-redis', '--secure', '--data-dir', data);
+  found = (pattern) => `${data}/${fs.readdirSync(data, { recursive: true }).find((it) => pattern.test(it))}`;
+  const login = found(/^server-1.*login\.pem$/);
+  admin = (...words) => dev.ask('--login', login, ...words);
+  ca = (await admin('authority', 'show')).pem;
+  base = dev.follower.replace('http', 'https');
+  for (const role of ['operator', 'reader', 'service']) {
+    await kit.run('join', (await admin('invite', 'login', role, '--role', role)).line, '--out', file(role));
+  }
+});
+after(() => dev.stop());
+
+test('a stranger gets only the checks', async () => {
+  for (const server of [base, dev.follower]) {
+    for (const [path, code] of [['/status', 200], ['/', 403], ['/v1/pins', 403], ['/v1/watch', 403], ['/page/live', 403]]) {
+      assert.equal((await kit.request(server + path, { ca })).code, code, server + path);
+    }
+  }
+});
+
+test('each role has its own rights', async () => {
+  for (const [role, codes] of [['operator', [200, 200, 200, 200]], ['reader', [200, 200, 403, 403]], ['service', [200, 403, 403, 403]]]) {
+    const answers = [];
+    for (const path of ['pins', 'explain/redis-server', 'access/who']) answers.push(await kit.request(`${base}/v1/${path}`, as(role)));
+    answers.push(await kit.post(`${base}/v1/pause`, PAUSE, as(role)));
+    assert.deepEqual(answers.map((it) => it.code), codes, `${role}: ${answers.map((it) => it.json.message)}`);
+  }
+  const paused = (await admin('history')).filter((it) => it.what.code === 'paused');
+  assert.deepEqual(paused.map((it) => it.actor), ['login operator from 127.0.0.1 (web)']);
+});
+
+test('only a server may name another caller', async () => {
+  for (const [options, code] of [[as('service'), '7'], [{ ca }, '16']]) {
+    const session = require('node:http2').connect(base, options);
+    const call = session.request({ ':method': 'POST', ':path': '/tenure.v1.Admin/History', 'content-type': 'application/grpc', 'user-agent': 'tenure-for/onlooker' });
+    const [headers] = await once(call.end(Buffer.alloc(5)), 'response');
+    session.destroy();
+    assert.equal(headers['grpc-status'], code);
+  }
+});
+
+test('tenure ui has the rights of its login', async (t) => {
+  const ui = kit.start('--login', file('reader'), 'ui');
+  t.after(ui.stop);
+  const [door, key] = (await ui.line(Boolean)).address.split('/#key=');
+  const options = { headers: { authorization: `Bearer ${key}` } };
+  assert.equal((await kit.request(`${door}/v1/history`, options)).code, 200);
+  assert.equal((await kit.post(`${door}/v1/pause`, PAUSE, options)).json.error, 'denied');
+  await kit.until('the page hides its actions', async () => (await kit.request(`${door}/page/caller`, options)).json.may_act === false);
+});
+
+test('a revocation ends an open stream', async () => {
+  const stream = await kit.open(`${base}/v1/watch`, as('reader'));
+  assert.equal(stream.statusCode, 200);
+  stream.on('error', () => {}).resume();
+  await admin('access', 'revoke', 'login', 'reader');
+  await kit.until('the stream ends', () => stream.closed);
+  assert.equal((await kit.request(`${base}/v1/pins`, as('reader'))).code, 403);
+});
+
+test('a stranger who may see the page may not act', async () => {
+  fs.appendFileSync(found(/^server-3.server\.toml$/), '\n[access]\nstrangers_may_see = ["page"]\n');
+  process.kill(dev.pidOf('server', 3), 'SIGKILL');
+  const plain = `http://${dev.servers[2]}`;
+  await kit.until('server 3 is back', async () => (await kit.request(`${plain}/ready`).catch(() => ({}))).code === 200);
+  assert.equal((await kit.request(`${plain}/v1/explain/redis-server`)).code, 200);
+  assert.equal((await kit.post(`${plain}/v1/resume`, { cluster: true })).code, 403);
+  assert.equal((await kit.post(`${plain}/v1/switchover/redis-server`, {})).code, 403);
+  assert.equal((await kit.request(`${plain}/page/caller`)).json.may_act, false);
+});
