@@ -80,6 +80,9 @@ async function typing(text) {
 
 async function large(dev, { page, loaded }) {
   await grow(dev);
+  const inspector = await page.context().newCDPSession(page);
+  await inspector.send('Performance.enable');
+  const cpuMs = async () => 1000 * (await inspector.send('Performance.getMetrics')).metrics.find((it) => it.name === 'ThreadTime').value;
   console.log(`with ${options.nodes} more nodes and ${options.services} more services:`);
   for (const [path, text] of [['nodes', 'node-4321'], ['', 'service-321']]) {
     await page.locator('main').filter({ hasText: path ? /service-0.*has no primary/ : /node-/ }).waitFor();
@@ -87,7 +90,8 @@ async function large(dev, { page, loaded }) {
     await page.goto(`${dev.follower}/${path}`);
     await loaded();
     console.log(`/${path}: loaded in ${Date.now() - began} ms, ${await page.locator('*').count()} elements`);
-    report(`/${path}: from a key to its frame`, await page.evaluate(typing, text));
+    const [before, times] = [await cpuMs(), await page.evaluate(typing, text)];
+    report(`/${path}: from a key to its frame (${(((await cpuMs()) - before) / times.length).toFixed(1)} ms of CPU)`, times);
     if (options.shots) await page.screenshot({ path: `${options.shots}/large-${path || 'now'}.png` });
   }
   await page.getByRole('searchbox').fill('redis');

@@ -6,7 +6,7 @@ const STALE_MS = 3000;
 // A stream speaks every second. After a longer silence the page opens another one.
 const SILENCE_MS = 8000;
 
-export const site = { kinds: new Map(), caller: {}, loaded: false, currentAt: null, openedAt: Date.now(), error: null };
+export const site = { kinds: new Map(), changes: 0, caller: {}, loaded: false, currentAt: null, openedAt: Date.now(), error: null };
 export const get = (kind, key) => site.kinds.get(kind)?.get(key);
 export const all = (kind) => [...(site.kinds.get(kind)?.values() ?? [])];
 export const status = () => get('site', 'status');
@@ -74,6 +74,7 @@ function collector() {
       return redraw();
     }
     const { kind, key, record } = data;
+    site.changes++;
     if (!kinds.has(kind)) kinds.set(kind, new Map());
     if (record && KEYS[kind]) names.set(key, KEYS[kind](record));
     if (record && record.lifecycle !== 'removed') kinds.get(kind).set(names.get(key) ?? key, record);

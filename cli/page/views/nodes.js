@@ -1,7 +1,7 @@
 // The nodes by zone, and one node with the effects of its loss.
-import { html } from '../vendor/preact.js';
+import { html, useMemo } from '../vendor/preact.js';
 import { pauseOrResume } from '../actions.js';
-import { all, get, status, useRead } from '../live.js';
+import { all, get, site, status, useRead } from '../live.js';
 import { Answer, Commands, Filter, Findings, Head, Mark, Section, Table, Tile } from '../parts.js';
 import { filtered, findingsBy, grouped, readiness, service, standing, useFirst } from '../parts.js';
 import * as say from '../words.js';
@@ -18,7 +18,8 @@ function Zone({ name, cells }) {
     <//>`;
 }
 
-function Zones() {
+// One cell for each node, trouble first.
+function allCells() {
   const of = findingsBy('node');
   const primaries = grouped(all('assignment'), (it) => it.primary?.node);
   const replicas = grouped(all('assignment').flatMap((it) => it.in_sync.filter((name) => name !== it.primary?.node)), (name) => name);
@@ -33,10 +34,17 @@ function Zones() {
       follows && `replica of ${say.count(follows.length, 'service')}`,
     ];
     const level = of(name).length ? say.worst(of(name)) : failing.has(name) ? 'warning' : lifecycle === 'active' && status()?.leader ? 'ok' : 'neutral';
-    return { name, zone: zone ?? '', labels, level, rank: say.rank(level), notes: notes.filter(Boolean).join(' · ') || lifecycle };
+    const text = notes.filter(Boolean).join(' · ') || lifecycle;
+    const words = `${name} ${zone ?? ''} ${text} ${Object.entries(labels).map((pair) => pair.join('='))}`;
+    return { name, zone: zone ?? '', level, rank: say.rank(level), notes: text, words };
   });
-  const shown = filtered(cells, (it) => `${it.name} ${it.zone} ${it.notes} ${Object.entries(it.labels).map((pair) => pair.join('='))}`);
-  shown.sort((a, b) => a.rank - b.rank || say.byName(a.name, b.name));
+  return cells.sort((a, b) => a.rank - b.rank || say.byName(a.name, b.name));
+}
+
+function Zones() {
+  // Thousands of cells take too long to make again at each key.
+  const cells = useMemo(allCells, [site.kinds, site.changes]);
+  const shown = filtered(cells, (it) => it.words);
   const byZone = [...grouped(shown, (it) => it.zone)].sort(([a, [one]], [b, [other]]) => one.rank - other.rank || say.byName(a, b));
   const [zones, more] = useFirst(byZone, 12);
   const troubled = cells.filter((it) => it.rank < say.rank('ok')).length;
