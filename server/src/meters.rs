@@ -146,6 +146,11 @@ impl Meters {
         lock(&self.rare).hooks.keys().cloned().collect()
     }
 
+    /// See [`LogReader::sync_p99`].
+    pub(crate) fn sync_p99(&self) -> Option<Duration> {
+        self.log.sync_p99()
+    }
+
     pub(crate) fn write(&self, page: &mut Page) {
         page.histogram(names::LOG_SYNC, &[], &self.log.syncs());
         page.put(names::LOG_BYTES, &[], self.log.file_bytes());

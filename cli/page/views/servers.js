@@ -46,7 +46,7 @@ export function Servers() {
       html`<${Mark} level=${it.reachable ? 'ok' : 'critical'}><b>Server ${it.id}</b><small>${it.api}</small><//>`,
       it.reachable ? html`${it.role}${!it.voter && ', no vote'}<small>term ${it.term}</small>` : 'does not answer',
       html`${it.reachable && `entry ${say.number(it.applied)}`}<small>${it.lag !== null && !it.leader && `${say.number(it.lag)} behind`}</small>`,
-      log?.sync_p99_us ? `up to ${log.sync_p99_us / 1000} ms` : null,
+      log?.sync_p99_us ? `${(log.sync_p99_us / 1000).toFixed(1)} ms` : null,
       !log ? null : !log.checkpoint ? 'none yet' : html`${say.count(log.applied - log.checkpoint, 'entry', 'entries')} ago<small>${log.checkpoint_ms && say.ago(log.checkpoint_ms)}</small>`,
       log?.version ?? null,
     ];

@@ -140,6 +140,11 @@ struct LogShape {
     checkpoint: Option<u64>,
     purged: Option<u64>,
     pid: Option<u32>,
+    version: Option<String>,
+    /// When the server wrote its checkpoint, in milliseconds since 1970.
+    checkpoint_ms: Option<u64>,
+    /// 99 % of the latest writes of the log were durable within this many microseconds.
+    sync_p99_us: Option<u64>,
     /// The problem of its log; null when there is none.
     wrong: Option<String>,
 }
@@ -162,6 +167,9 @@ impl From<&Look> for LogShape {
             checkpoint: said.map(|said| said.checkpoint.0),
             purged: said.map(|said| said.purged.0),
             pid: said.map(|said| said.pid),
+            version: said.map(|said| said.version.clone()),
+            checkpoint_ms: said.and_then(|said| said.checkpoint_at).map(|at| at.0),
+            sync_p99_us: said.and_then(|said| said.sync_p99_us),
             wrong: None,
         }
     }

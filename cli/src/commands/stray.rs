@@ -173,6 +173,9 @@ mod tests {
                 purged: LogIndex(0),
                 servers: Vec::new(),
                 pid: 1,
+                version: String::new(),
+                checkpoint_at: None,
+                sync_p99_us: None,
             }),
         }
     }

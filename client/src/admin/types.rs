@@ -1,7 +1,7 @@
 //! The answers to the questions of operators.
 
 use crate::{Error, Header, discovery::all_parsed};
-use tenure_core::{Finding, LogIndex, Revision, ServerId};
+use tenure_core::{Finding, LogIndex, Revision, ServerId, Timestamp};
 use tenure_proto::v1;
 
 /// The server that a question is for.
@@ -119,6 +119,12 @@ pub struct RaftStatus {
     pub servers: Vec<ServerState>,
     /// Its process id.
     pub pid: u32,
+    /// Its version.
+    pub version: String,
+    /// When it wrote its checkpoint. None before the first one.
+    pub checkpoint_at: Option<Timestamp>,
+    /// 99 % of the latest writes of its log were durable within this many microseconds.
+    pub sync_p99_us: Option<u64>,
 }
 
 /// The digest of one server's own state. Servers that have applied the same entries have equal digests.
@@ -186,5 +192,8 @@ pub(super) fn raft_status(wire: v1::RaftStatusResponse) -> RaftStatus {
         purged: LogIndex(wire.purged),
         servers: wire.servers.into_iter().map(server_state).collect(),
         pid: wire.pid,
+        version: wire.version,
+        checkpoint_at: wire.checkpoint_ms.map(Timestamp),
+        sync_p99_us: wire.sync_p99_us,
     }
 }

@@ -2326,6 +2326,14 @@ pub struct RaftStatusResponse {
     pub servers: ::prost::alloc::vec::Vec<ServerState>,
     #[prost(uint32, tag = "11")]
     pub pid: u32,
+    #[prost(string, tag = "12")]
+    pub version: ::prost::alloc::string::String,
+    /// When the server wrote its checkpoint, in milliseconds since 1970.
+    #[prost(uint64, optional, tag = "13")]
+    pub checkpoint_ms: ::core::option::Option<u64>,
+    /// 99 % of the latest 256 writes of the log were durable within this many microseconds.
+    #[prost(uint64, optional, tag = "14")]
+    pub sync_p99_us: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddServerRequest {
@@ -6491,6 +6499,9 @@ pub struct StandingResponse {
     /// The SHA-256 of the key that waits for Confirm. Empty if there is none.
     #[prost(bytes = "bytes", tag = "4")]
     pub next_key: ::prost::bytes::Bytes,
+    /// The caller is an operator or an admin.
+    #[prost(bool, tag = "5")]
+    pub may_operate: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RenewRequest {

@@ -169,6 +169,9 @@ impl v1::admin_server::Admin for Service {
         _request: Request<v1::RaftStatusRequest>,
     ) -> Result<Response<v1::RaftStatusResponse>, Status> {
         let group = self.consensus.group();
+        let written = self.consensus.reader().checkpointed_at();
+        let written = written.and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
+        let sync = self.consensus.meters().sync_p99();
         Ok(Response::new(v1::RaftStatusResponse {
             server: self.consensus.id().0,
             role: group.role.to_string(),
@@ -181,6 +184,9 @@ impl v1::admin_server::Admin for Service {
             purged: group.purged,
             servers: group.servers.into_iter().map(server_state).collect(),
             pid: std::process::id(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            checkpoint_ms: written.and_then(|it| it.as_millis().try_into().ok()),
+            sync_p99_us: sync.and_then(|it| it.as_micros().try_into().ok()),
         }))
     }
 

@@ -37,6 +37,11 @@ impl LogReader {
         self.shared.syncs()
     }
 
+    /// The time within which 99 % of the latest batches became durable. None before the first batch.
+    pub fn sync_p99(&self) -> Option<std::time::Duration> {
+        self.shared.sync_p99()
+    }
+
     /// The size of the log's files, in bytes.
     pub fn file_bytes(&self) -> u64 {
         self.shared.file_bytes()

@@ -26,6 +26,8 @@ pub struct Shared {
     batches: AtomicU64,
     bytes: AtomicU64,
     syncs: Histogram,
+    /// The microseconds of the latest 256 batches, as a ring. 0 marks an unused place.
+    latest_syncs: Vec<AtomicU64>,
     /// The number of the last batch that is durable.
     durable: AtomicU64,
 }
@@ -81,6 +83,7 @@ impl Shared {
             batches: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             syncs: Histogram::new(buckets::fast().map(|it| it.as_secs_f64())),
+            latest_syncs: (0..256).map(|_| AtomicU64::new(0)).collect(),
             durable: AtomicU64::new(durable),
         }
     }
@@ -145,6 +148,19 @@ impl Shared {
         self.syncs.clone()
     }
 
+    /// The time within which 99 % of the latest batches became durable.
+    pub fn sync_p99(&self) -> Option<Duration> {
+        let all = self
+            .latest_syncs
+            .iter()
+            .map(|it| it.load(Ordering::Relaxed));
+        let mut all: Vec<u64> = all.filter(|micros| *micros > 0).collect();
+        all.sort_unstable();
+        all.get(all.len() * 99 / 100)
+            .copied()
+            .map(Duration::from_micros)
+    }
+
     /// The size of all files of the log.
     pub fn file_bytes(&self) -> u64 {
         let files = self.memory().files.clone();
@@ -154,7 +170,9 @@ impl Shared {
     /// Counts a batch of `length` bytes, and the time of its write and sync.
     pub fn count_batch(&self, length: usize, took: Duration) {
         self.syncs.observe(took.as_secs_f64());
-        self.batches.fetch_add(1, Ordering::Relaxed);
+        let [place, ..] = self.batches.fetch_add(1, Ordering::Relaxed).to_le_bytes();
+        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        self.latest_syncs[usize::from(place)].store(micros.max(1), Ordering::Relaxed);
         self.bytes.fetch_add(length as u64, Ordering::Relaxed);
     }
 
