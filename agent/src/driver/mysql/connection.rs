@@ -14,7 +14,7 @@ use tokio_rustls::rustls;
 use super::super::store::{Address, ConnectionLimit, Tls, unconnected};
 pub(super) use super::super::store::{Denial, StoreError, host_and_port};
 use super::dialect::Dialect;
-use super::process::{self, Process};
+use super::process::{self, KnownProcess, Process};
 use super::settings::{Login, Settings};
 use super::tls;
 
@@ -112,6 +112,8 @@ pub(super) struct Connector {
     place: Address,
     login: Arc<Login>,
     tls: Option<Tls>,
+    /// None for the instance of another node.
+    process: Option<KnownProcess>,
     pub(super) within: Duration,
     /// What the agent knows of the instance's connection limit.
     pub(super) limit: Arc<Mutex<ConnectionLimit>>,
@@ -124,6 +126,7 @@ impl Connector {
             place: Address::of(&settings.endpoint),
             login: Arc::new(settings.login.clone()),
             tls: settings.tls.clone(),
+            process: Some(KnownProcess::default()),
             within: settings.connect_within,
             limit: Arc::default(),
         }
@@ -134,6 +137,7 @@ impl Connector {
         Self {
             endpoint: endpoint.clone(),
             place: Address::of(endpoint),
+            process: None,
             limit: Arc::default(),
             ..self.clone()
         }
@@ -234,7 +238,8 @@ impl Connector {
         };
         let uptime = answers.iter().flatten().find_map(|row| row.number("value"));
         let pid_file = said.text("pid_file");
-        let process = Process::find(pid_file, self.place.port);
+        let known = self.process.as_ref();
+        let process = known.and_then(|it| it.find(pid_file, self.place.port));
         let id = process::id(pid_file, uptime.unwrap_or(0));
         Ok(Connection {
             dialect: Dialect::of(said.text("version"), said.text("comment")),
@@ -245,6 +250,7 @@ impl Connector {
             },
             id: process.as_ref().map(|process| process.local.id).or(id),
             process,
+            pid_file: pid_file.to_owned(),
             conn,
         })
     }
@@ -275,7 +281,8 @@ pub(super) struct Connection {
     pub(super) version: String,
     /// The run of the server that answers here. [`process::is_same`] compares two of them.
     pub(super) run: String,
-    /// The server's process, if it runs on this machine.
+    pub(super) pid_file: String,
+    /// The process of the agent's own instance, if it runs on this machine.
     pub(super) process: Option<Process>,
     /// The id of that process. It is known even if the agent has no rights over the process.
     pub(super) id: Option<i32>,

@@ -223,7 +223,7 @@ impl Mysql {
     /// replication again.
     async fn forget_primary(&mut self, look: &Look) {
         let stale = look.seen.replication.replica.is_some() && self.was_primary();
-        if stale {
+        if stale && !self.upkeep.can_wait(&look.seen) {
             let text = look.dialect.forget_primary();
             // The next look shows whether this helped.
             let _ = self.send("removing old replication settings", text).await;

@@ -2,6 +2,7 @@
 //! the process, and elsewhere by the time of the start.
 
 use std::fs;
+use std::sync::{Arc, Mutex};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::super::pid::{self, LocalProcess};
@@ -18,17 +19,40 @@ impl Process {
     /// The process that wrote this file, if it also holds the socket that listens on the port. Must be called
     /// within a tokio runtime.
     pub(super) fn find(pid_file: &str, port: u16) -> Option<Self> {
-        let id: i32 = fs::read_to_string(pid_file).ok()?.trim().parse().ok()?;
+        let id = read_id(pid_file)?;
         let local = LocalProcess::find(id, port)?;
         let name = pid::name(id)?;
         Some(Self { local, name })
     }
 }
 
+/// The process that was found last. All clones share it.
+///
+/// [`Process::find`] makes Linux walk its whole table of sockets, which blocks the agent for 5 to 10 ms. A change of
+/// primary opens up to three connections, so the agent searches only once for each process.
+#[derive(Debug, Clone, Default)]
+pub(super) struct KnownProcess(Arc<Mutex<Option<Process>>>);
+
+impl KnownProcess {
+    /// As [`Process::find`]. The port must always be the same.
+    pub(super) fn find(&self, pid_file: &str, port: u16) -> Option<Process> {
+        let name = pid::name(read_id(pid_file)?)?;
+        let mut known = crate::lock(&self.0);
+        if known.as_ref().is_none_or(|it| it.name != name) {
+            *known = Process::find(pid_file, port);
+        }
+        known.clone()
+    }
+}
+
+fn read_id(pid_file: &str) -> Option<i32> {
+    fs::read_to_string(pid_file).ok()?.trim().parse().ok()
+}
+
 /// The id of the process that wrote this file, if the process is as old as the server says. Unlike
 /// [`Process::find`], this takes no rights over the process.
 pub(super) fn id(pid_file: &str, uptime_s: u64) -> Option<i32> {
-    let id: i32 = fs::read_to_string(pid_file).ok()?.trim().parse().ok()?;
+    let id = read_id(pid_file)?;
     pid::has_run_for(id, uptime_s).then_some(id)
 }
 

@@ -9,8 +9,10 @@ use tenure_core::Endpoint;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
+use super::connection::host_and_port;
 use super::copy::{Job, Progress};
 use super::dialect::Dialect;
+use super::process::Process;
 use super::{DriverError, Mysql};
 
 /// How long one call waits for the copy.
@@ -87,12 +89,14 @@ impl Mysql {
                 .to_primary
                 .as_ref()
                 .filter(|(endpoint, _)| endpoint == primary);
+            let (_, port) = host_and_port(primary);
             let job = Job {
                 settings: Arc::clone(&self.settings),
                 dialect,
                 connector: self.connector.clone(),
                 primary: primary.clone(),
-                beside: beyond.is_some_and(|(_, conn)| conn.process.is_some()),
+                beside: beyond
+                    .is_some_and(|(_, conn)| Process::find(&conn.pid_file, port).is_some()),
                 datadir: PathBuf::from(&self.last.datadir),
                 service: self.service.to_string(),
                 progress: Arc::default(),

@@ -91,6 +91,7 @@ impl Mysql {
         }
         self.prepare(dialect).await?;
         self.epoch = epoch;
+        self.upkeep.promoted_at = Some(Instant::now());
         self.supervisor.fence_due = false;
         self.supervisor.probe().turn(Some(epoch));
         Ok(ActionResult::Done)

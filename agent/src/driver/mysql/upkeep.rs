@@ -37,6 +37,7 @@ const NET_TIMEOUT: u64 = 5;
 #[derive(Default)]
 pub(super) struct Upkeep {
     read_at: Option<Instant>,
+    pub(super) promoted_at: Option<Instant>,
     /// Problems that only an operator can solve.
     remarks: Vec<String>,
     /// The transactions that the binary log leaves out. Every replica of this instance would lack them.
@@ -53,6 +54,11 @@ pub(super) struct Upkeep {
 }
 
 impl Upkeep {
+    /// Whether a new primary still waits for its first replica. Clients wait too, so work that can wait does.
+    pub(super) fn can_wait(&self, seen: &Status) -> bool {
+        seen.semi.clients == 0 && self.promoted_at.is_some_and(|at| at.elapsed() < READ_EVERY)
+    }
+
     pub(super) fn remarks(&self) -> impl Iterator<Item = String> {
         self.remarks.clone().into_iter()
     }
@@ -186,7 +192,7 @@ impl Mysql {
             }
         }
         let due = self.upkeep.read_at;
-        if due.is_some_and(|at| at.elapsed() < READ_EVERY) {
+        if due.is_some_and(|at| at.elapsed() < READ_EVERY) || self.upkeep.can_wait(seen) {
             return;
         }
         self.upkeep.read_at = Some(Instant::now());
