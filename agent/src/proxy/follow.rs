@@ -47,7 +47,8 @@ impl Follower {
 
     /// Runs until its future is dropped.
     pub(super) async fn run(self, client: Client) {
-        tokio::join!(self.follow(&client), self.keep_saved());
+        let routes = self.publish.subscribe();
+        tokio::join!(self.follow(&client), self.keep_saved(routes));
     }
 
     async fn follow(&self, client: &Client) {
@@ -65,6 +66,7 @@ impl Follower {
         }
         let (service, mut mirror) = (&self.service, client.mirror(&filter));
         let (mut routes, mut early_until) = (Routes::default(), Instant::now());
+        let mut is_first = true;
         loop {
             let news = tokio::select! {
                 records = mirror.next() => records.map(|records| View { records, service }.routes(self.role, &self.node)),
@@ -85,8 +87,9 @@ impl Follower {
                     continue;
                 }
             }
-            // Each change wakes every connection.
-            if *self.publish.borrow() != routes {
+            // Each change wakes every connection. The first answer counts even without a change: it outdates the
+            // saved routes.
+            if std::mem::take(&mut is_first) || *self.publish.borrow() != routes {
                 self.publish.send_replace(routes.clone());
             }
         }
@@ -94,15 +97,14 @@ impl Follower {
 
     /// Saves the routes. Otherwise an agent that restarts while all servers are away would cut its clients off.
     /// An outdated route is safe, because a former primary is fenced.
-    async fn keep_saved(&self) {
-        let mut routes = self.publish.subscribe();
+    async fn keep_saved(&self, mut routes: watch::Receiver<Routes>) {
         if tokio::time::timeout(SAVED_AFTER, routes.changed())
             .await
             .is_err()
         {
             let bytes = tokio::fs::read(&self.file).await.unwrap_or_default();
             match serde_json::from_slice(&bytes) {
-                Ok((VERSION, groups)) if *routes.borrow() == Routes::default() => {
+                Ok((VERSION, groups)) if !routes.borrow().has_changed() => {
                     self.publish.send_replace(Routes::to(groups));
                 }
                 Ok(_) | Err(_) => {
