@@ -20,7 +20,6 @@ mod join;
 mod launch;
 mod proxy;
 mod runner;
-mod secret_file;
 mod shared_state;
 mod state;
 

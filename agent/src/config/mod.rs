@@ -25,13 +25,8 @@ pub enum ConfigError {
         why: String,
     },
     /// The file holds a password, and other users have access to it.
-    #[error("{} holds a password, and {why}", path.display())]
-    Exposed {
-        /// The file.
-        path: PathBuf,
-        /// Its mode, and how to change it.
-        why: String,
-    },
+    #[error("the configuration holds a password: {0}")]
+    Exposed(String),
     /// The file is not TOML, lacks a key, or has an unknown one.
     #[error("{}: {why}", path.display())]
     Syntax {
@@ -160,14 +155,11 @@ impl Config {
         })?;
         let config = Config::parse(path, &text)?;
         let mut keys = config.services.iter().flat_map(|it| it.settings.keys());
-        let has_secret = keys.any(|key| key.ends_with("password"));
-        match crate::secret_file::exposure(path).filter(|_| has_secret) {
-            Some(why) => Err(ConfigError::Exposed {
-                path: path.to_owned(),
-                why,
-            }),
-            None => Ok(config),
+        if keys.any(|key| key.ends_with("password")) {
+            tenure_client::read_secret(path)
+                .map_err(|why| ConfigError::Exposed(why.to_string()))?;
         }
+        Ok(config)
     }
 
     /// Checks the text of a configuration. Errors name `path` as its file.

@@ -52,8 +52,6 @@ pub(super) fn read(key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
 
 /// Like [`read`], for a secret. Refuses a file to which other users have access.
 pub(super) fn read_private(key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
-    match crate::secret_file::exposure(path) {
-        Some(why) => Err(ConfigError(format!("{key} = {path:?} is refused: {why}"))),
-        None => read(key, path),
-    }
+    tenure_client::read_secret(path)
+        .map_err(|why| ConfigError(format!("{key} cannot be used: {why}")))
 }

@@ -196,7 +196,7 @@ mod tests {
             ("password = 'a'\nstart = []", "start = [] names no program"),
             (
                 "password_file = '/nowhere/b'",
-                "password_file = \"/nowhere/b\" cannot be read: No such file",
+                "password_file cannot be used: /nowhere/b: No such file",
             ),
         ];
         for (text, sentence) in table {

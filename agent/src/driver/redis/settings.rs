@@ -230,7 +230,7 @@ mod tests {
             ),
             (
                 "password_file = '/nowhere/b'",
-                "password_file = \"/nowhere/b\" cannot be read: No such file",
+                "password_file cannot be used: /nowhere/b: No such file",
             ),
             (
                 "[tls]\nca_file = '/nowhere/ca'",
