@@ -11,11 +11,13 @@ use std::time::Duration;
 use clap::Parser;
 use tenure_benches::group::Group;
 use tenure_benches::run::bounded;
+use tenure_client::access::Terms;
+use tenure_core::access::Role;
 use testkit::failover::network::Host;
 use testkit::redis::{PROGRAM, Redis, link};
 use testkit::site::launcher::Launcher;
 use testkit::site::processes::Site;
-use testkit::site::{NODES, SERVERS, config};
+use testkit::site::{NODES, SERVERS, config, secure};
 use testkit::store::Store as _;
 use testkit::wait::Wait;
 use testkit::{Error, tools};
@@ -56,7 +58,8 @@ fn main() -> ExitCode {
 async fn bench(options: &Options) -> Result<(), Error> {
     let data = tempfile::tempdir().map_err(Error::failed("making a folder"))?;
     let group = Group::begin(data.path()).map_err(Error::file("watch over", data.path()))?;
-    let launcher = Launcher::new(data.path(), Some(group.id()));
+    let mut launcher = Launcher::new(data.path(), Some(group.id()));
+    launcher.secure = true;
     let (tenure, host, hosts) = (&options.tenure, &Host::LOOPBACK, [Host::LOOPBACK; NODES]);
     let stores = Redis::start_on(&launcher, PROGRAM.as_ref(), &hosts, Redis::SERVICE, "").await?;
     let (_servers, apis) = launcher.servers(tenure, &[Host::LOOPBACK; SERVERS])?;
@@ -66,6 +69,9 @@ async fn bench(options: &Options) -> Result<(), Error> {
 
     let (local, other) = (host.free_address()?, host.free_address()?);
     let table = config::proxy(local, Redis::SERVICE, "primary");
+    let app = config::AgentConfig::new(NODES + 1, &apis, data.path());
+    let terms = Terms::new(Role::Node, app.node.as_str());
+    secure::enrol(&site.client, &terms, &app.state_dir.join("login.pem")).await?;
     let agent = launcher.agent(tenure, host, NODES + 1, &apis, &table)?;
     let single = host.free_address()?;
     let program = tools::find("haproxy").unwrap_or_else(|| "haproxy".into());
