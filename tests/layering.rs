@@ -56,8 +56,9 @@ const EVERYTHING: &[&str] = &[
 const OWNED: &[(&str, &[&str])] = &[
     ("openraft", &["storage", "server", "tests"]),
     ("sled", &["storage"]),
-    ("aws-lc-rs", &["proto"]),
-    ("rustls-webpki", &["proto"]),
+    // The agent derives the passwords of stores, and reads the dates of their certificates.
+    ("aws-lc-rs", &["proto", "agent"]),
+    ("rustls-webpki", &["proto", "agent"]),
     ("bincode", &["storage"]),
     ("tonic", &["proto", "server", "client", "tests", "benches"]),
 ];
