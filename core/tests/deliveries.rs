@@ -2,7 +2,7 @@
 
 use crate::fixture::*;
 use tenure_core::limits::{DELIVERIES_MAX, HOOK_QUEUE_MAX};
-use tenure_core::{Applied, Command, HookName, Key, Revision, State};
+use tenure_core::{Command, HookName, Key, Revision, State};
 
 fn hook(name: &str) -> HookName {
     HookName::new(name).expect("a name")
@@ -14,8 +14,11 @@ fn delivered(name: &str, upto: u64) -> Command {
 }
 
 /// Applies a command without the fixture's checks, which take too long for 10,000 entries.
-fn apply(state: &mut State, command: Command) -> Applied {
-    state.apply(state.applied().next(), &envelope(None, command))
+/// Returns the hidden keys that the next checkpoint writes.
+fn apply(state: &mut State, command: Command) -> Vec<Key> {
+    state
+        .apply(state.applied().next(), &envelope(None, command))
+        .hidden
 }
 
 #[test]
@@ -41,9 +44,9 @@ fn the_history_waits_for_a_hook_until_its_queue_is_full() {
         apply(&mut state, add_node(&format!("node-{number}")));
     }
     assert_eq!(sizes(&state), (10_000, 0));
-    let applied = apply(&mut state, add_node("one-too-many"));
+    let written = apply(&mut state, add_node("one-too-many"));
     assert_eq!(sizes(&state), (10_000, 1));
-    assert!(applied.hidden.contains(&Key::Delivery(chat.clone())));
+    assert!(written.contains(&Key::Delivery(chat.clone())));
     apply(&mut state, delivered("chat", u64::MAX));
     apply(&mut state, add_node("later"));
     assert_eq!(sizes(&state), (1_000, 1));
