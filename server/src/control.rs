@@ -62,20 +62,21 @@ pub(crate) struct Control {
 }
 
 impl Control {
-    /// Starts the task on the current runtime. Call this on the runtime of consensus, so that load on the API
-    /// cannot delay the task. The task ends when `consensus` closes.
+    /// Starts the task on `runtime`, which must be its own. Otherwise load on the API could delay the task,
+    /// and a long step could delay consensus. The task ends when `consensus` closes.
     pub(crate) fn start(
-        consensus: Consensus,
-        hub: Arc<HeartbeatHub>,
+        consensus: &Consensus,
+        hub: &Arc<HeartbeatHub>,
         raft_lease: Duration,
+        runtime: &tokio::runtime::Handle,
     ) -> (Control, JoinHandle<()>) {
         let site = Site {
             server: consensus.id(),
             raft_lease: Millis(u64::try_from(raft_lease.as_millis()).unwrap_or(u64::MAX)),
         };
         let (requests, asked) = mpsc::channel(REQUESTS_MAX);
-        let driver = driver::Driver::new(consensus, hub, Controller::new(site));
-        let task = tokio::spawn(driver.run(asked));
+        let driver = driver::Driver::new(consensus.clone(), hub.clone(), Controller::new(site));
+        let task = runtime.spawn(driver.run(asked));
         (Control { requests }, task)
     }
 

@@ -30,8 +30,8 @@ mod threads;
 use assemble::{Ended, Opened, Parts, assemble, serve_api};
 use threads::Threads;
 
-/// Threads for consensus alone.
-const RAFT_THREADS: usize = 2;
+/// Threads for consensus alone. Its tasks take turns, so a second thread only doubles the context switches.
+const RAFT_THREADS: usize = 1;
 /// Threads for the API. Each server has its own, so that none of its tasks outlives it.
 const API_THREADS: usize = 2;
 /// Time limit for the leadership transfer during a shutdown.
@@ -149,6 +149,7 @@ impl Server {
             consensus: parts.consensus,
             checkpoints: parts.checkpoints,
             ended: parts.ended,
+            control_thread: parts.control_thread,
             stop_api: stop_api.drop_guard(),
             api,
             api_threads,
@@ -272,6 +273,7 @@ pub struct Running {
     api: JoinHandle<()>,
     api_threads: Threads,
     port_threads: Option<Threads>,
+    control_thread: Threads,
     raft_threads: Threads,
     /// Released last, so that no other process opens the folder before.
     _folder: DataFolder,
@@ -319,6 +321,7 @@ impl Running {
             mut api,
             api_threads,
             port_threads,
+            control_thread,
             raft_threads,
             _folder,
             ..
@@ -336,6 +339,7 @@ impl Running {
             api.abort();
         }
         api_threads.end(DRAIN_TIMEOUT).await;
+        control_thread.end(DRAIN_TIMEOUT).await;
         let peers = &consensus.links().peers;
         peers.closing.cancel();
         peers.rollback.keep().await;

@@ -11,6 +11,10 @@ use tokio::sync::watch;
 use crate::format::Meta;
 use crate::image::{Changes, Image};
 use crate::types::{LogId, Membership, StoredMembership};
+use crate::work;
+
+/// Attempts to take the lock before the thread waits for it. Most readers need only microseconds.
+const SPINS: usize = 200;
 
 /// How much of the log the state includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -89,8 +93,22 @@ impl Shared {
         read(&self.live.read().unwrap_or_else(PoisonError::into_inner))
     }
 
+    /// Like `read`, but the thread's other tasks go on while it waits for the lock.
+    pub(crate) fn read_aside<T>(&self, read: impl FnOnce(&Live) -> T) -> T {
+        match self.live.try_read() {
+            Ok(live) => read(&live),
+            Err(_) => work::aside(|| self.read(read)),
+        }
+    }
+
     fn change<T>(&self, change: impl FnOnce(&mut Live) -> T) -> T {
-        change(&mut self.live.write().unwrap_or_else(PoisonError::into_inner))
+        for _ in 0..SPINS {
+            if let Ok(mut live) = self.live.try_write() {
+                return change(&mut live);
+            }
+            std::hint::spin_loop();
+        }
+        work::aside(|| change(&mut self.live.write().unwrap_or_else(PoisonError::into_inner)))
     }
 
     /// Applies entries in order and notifies the readers. Returns an outcome for each entry.

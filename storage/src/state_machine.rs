@@ -27,6 +27,9 @@ const ENTRIES_AT_ONCE: usize = 512;
 /// Items in those entries, at most. A single entry may have more.
 const ITEMS_AT_ONCE: usize = 8_192;
 
+/// A larger entry has hundreds of items or commands.
+const LARGE_BYTES: usize = 16 << 10;
+
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
 /// The state machine that openraft drives. There is one per store.
@@ -81,6 +84,11 @@ fn parts(entries: Vec<Decoded>) -> Vec<Vec<Decoded>> {
     parts
 }
 
+/// Whether applying an entry may take milliseconds.
+fn is_large(entry: &Entry) -> bool {
+    matches!(&entry.payload, EntryPayload::Normal(payload) if payload.0.len() > LARGE_BYTES)
+}
+
 fn respond(responders: Vec<Option<ApplyResponder<TypeConfig>>>, outcomes: Vec<Outcome>) {
     for (responder, outcome) in responders.into_iter().zip(outcomes) {
         if let Some(responder) = responder {
@@ -122,7 +130,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let mut batches = entries.ready_chunks(ENTRIES_AT_ONCE);
         while let Some(batch) = batches.next().await {
-            self.apply_batch(batch.into_iter().collect::<Result<_, _>>()?)?;
+            let batch: Vec<_> = batch.into_iter().collect::<Result<_, _>>()?;
+            if batch.len() == ENTRIES_AT_ONCE || batch.iter().any(|(entry, _)| is_large(entry)) {
+                work::aside(|| self.apply_batch(batch))?;
+            } else {
+                self.apply_batch(batch)?;
+            }
         }
         Ok(())
     }

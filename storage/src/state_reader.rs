@@ -37,6 +37,11 @@ impl StateReader {
         self.shared.read(|live| read(&live.state))
     }
 
+    /// Like [`read`](Self::read), for the thread of consensus: its other tasks go on while entries are applied.
+    pub fn read_aside<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        self.shared.read_aside(|live| read(&live.state))
+    }
+
     /// Subscribes to the progress of the state. Several steps may arrive as one.
     #[must_use]
     pub fn progress(&self) -> watch::Receiver<Progress> {

@@ -5,7 +5,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tokio::task::{JoinError, spawn_blocking};
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::task::{JoinError, block_in_place, spawn_blocking};
 
 static SIMULATED: AtomicBool = AtomicBool::new(false);
 
@@ -30,4 +31,15 @@ pub async fn blocking<T: Send + 'static>(
         return Ok(work());
     }
     spawn_blocking(work).await
+}
+
+/// Runs work that may take long on the caller's thread. The runtime moves its other tasks to another thread.
+/// Otherwise consensus, which has one thread, would send no heartbeats meanwhile.
+pub(crate) fn aside<T>(work: impl FnOnce() -> T) -> T {
+    let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
+    if matches!(flavor, Ok(RuntimeFlavor::MultiThread)) {
+        block_in_place(work)
+    } else {
+        work()
+    }
 }

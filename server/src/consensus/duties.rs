@@ -55,7 +55,7 @@ pub(crate) async fn run(consensus: Consensus) {
 }
 
 fn is_retired(consensus: &Consensus) -> bool {
-    consensus.reader().read(|state| {
+    consensus.reader().read_aside(|state| {
         state
             .servers()
             .get(&consensus.id())
@@ -80,7 +80,7 @@ async fn lead(consensus: &Consensus) -> Result<(), MembershipError> {
     let now = clock::wall();
     let due = consensus
         .reader()
-        .read(|state| commands(consensus, state, &servers, now));
+        .read_aside(|state| commands(consensus, state, &servers, now));
     for command in due {
         // Each command names the fact that it was decided on. A reject means that the fact has changed.
         match own::commit(consensus, command).await {
@@ -178,7 +178,7 @@ async fn finish_changes(
     if joint {
         membership::settle(consensus).await?;
     }
-    let retired: Vec<ServerId> = consensus.reader().read(|state| {
+    let retired: Vec<ServerId> = consensus.reader().read_aside(|state| {
         let ids = servers.iter().map(|known| known.peer.id);
         ids.filter(|id| {
             let record = state.servers().get(id);

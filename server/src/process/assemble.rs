@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::StartError;
 use super::limiter::{Limit, limited};
+use super::threads::Threads;
 use crate::config::Config;
 use crate::consensus::{Consensus, duties};
 use crate::control::Control;
@@ -36,6 +37,7 @@ pub(super) struct Opened {
 pub(super) struct Parts {
     pub(super) consensus: Consensus,
     pub(super) control: Control,
+    pub(super) control_thread: Threads,
     pub(super) hub: Arc<HeartbeatHub>,
     pub(super) checkpoints: Checkpoints,
     pub(super) ended: watch::Receiver<Ended>,
@@ -100,7 +102,8 @@ pub(super) async fn assemble(
     tokio::spawn(relay(raft.clone(), links.clone(), hub.clone(), leadership));
     // Followers refuse to vote for this long after each append of a leader.
     let raft_lease = config.timing.election_max;
-    let (control, task) = Control::start(consensus.clone(), hub.clone(), raft_lease);
+    let control_thread = Threads::new("control", id, 1)?;
+    let (control, task) = Control::start(&consensus, &hub, raft_lease, &control_thread.handle());
     tokio::spawn(watch_control(task, end.clone()));
     tokio::spawn(async move {
         let servers = with_own(config.servers, &own);
@@ -112,6 +115,7 @@ pub(super) async fn assemble(
     Ok(Parts {
         consensus,
         control,
+        control_thread,
         hub,
         checkpoints: store.checkpoints,
         ended,
@@ -232,6 +236,9 @@ async fn watch_past(folder: DataFolder, peers: Arc<Peers>, end: watch::Sender<En
 
 /// Reports how the Raft core has ended.
 async fn watch_end(raft: Raft, end: watch::Sender<Ended>) {
+    // The full metrics change with every message. These change seldom, and end with the core.
+    let mut seldom = raft.server_metrics();
+    while seldom.changed().await.is_ok() {}
     let mut metrics = raft.metrics();
     loop {
         let state = metrics.borrow_and_update().running_state.clone();

@@ -308,7 +308,7 @@ impl Peers {
 
     fn record(&self, id: u64) -> Option<Arc<ServerRecord>> {
         self.reader
-            .read(|state| state.servers().get(&ServerId(id)).cloned())
+            .read_aside(|state| state.servers().get(&ServerId(id)).cloned())
     }
 
     /// The data folder that a server reported last.
