@@ -19,7 +19,11 @@ use tenure_storage::types::TypeConfig;
 
 /// The ends of the unanswered appends, in the order in which openraft made them.
 #[derive(Debug, Default)]
-pub(super) struct AppendEnds(VecDeque<u64>);
+pub(super) struct AppendEnds {
+    ends: VecDeque<u64>,
+    /// The number of oldest appends whose answers would confirm an append that was withdrawn.
+    hidden: usize,
+}
 
 impl AppendEnds {
     /// Notes an append that openraft has handed over.
@@ -27,17 +31,27 @@ impl AppendEnds {
         let last = append.entries.last().map(|entry| entry.log_id);
         let last = last.or(append.prev_log_id);
         // One past the last entry: an empty log ends before index 0.
-        self.0.push_back(last.map_or(0, |last| last.index + 1));
+        self.ends.push_back(last.map_or(0, |last| last.index + 1));
+    }
+
+    /// Forgets the latest append, which is never sent. Another append must follow at once.
+    pub(super) fn withdrawn(&mut self) {
+        self.ends.pop_back();
+        self.hidden = self.ends.len();
     }
 
     /// Takes the answer to the oldest append. Returns whether openraft may see it.
     pub(super) fn answered(&mut self) -> bool {
-        let end = self.0.pop_front();
-        end.is_none() || end != self.0.front().copied()
+        let end = self.ends.pop_front();
+        if self.hidden > 0 {
+            self.hidden -= 1;
+            return false;
+        }
+        end.is_none() || end != self.ends.front().copied()
     }
 
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.ends.len()
     }
 }
 
@@ -94,6 +108,14 @@ mod tests {
         ends.taken(&append(Some(5), 5));
         ends.taken(&append(Some(5), 6));
         assert_eq!([ends.answered(), ends.answered()], [true, true]);
+    }
+
+    #[test]
+    fn an_answer_vouches_for_no_later_append_that_was_withdrawn() {
+        let mut ends = of(&[append(Some(4), 5), append(Some(5), 5)]);
+        ends.withdrawn();
+        ends.taken(&append(Some(5), 6));
+        assert_eq!([ends.answered(), ends.answered()], [false, true]);
     }
 
     #[test]

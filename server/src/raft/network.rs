@@ -22,6 +22,7 @@ use tenure_proto::raft as pb;
 use tenure_proto::raft::link_request::Body as Ask;
 use tenure_proto::raft::link_response::Body as Answer;
 use tenure_storage::types::{ServerAddr, ServerId, TypeConfig, Vote};
+use tokio::time::{Instant, sleep_until};
 
 use super::connection::Appends;
 use super::ends::AppendEnds;
@@ -29,6 +30,13 @@ use super::error::LinkError;
 use super::link::Link;
 use super::links::Links;
 use super::{APPEND_BYTES, APPEND_WINDOW, snapshot, wire};
+
+/// Commits that follow each other within this time are a series.
+const SERIES: Duration = Duration::from_millis(2);
+/// How long the notice of a commit in a series waits for the next append, which carries the notice too.
+const NOTICE_WAITS: Duration = Duration::from_millis(1);
+/// The most notices that are withdrawn between two answers that openraft sees.
+const WITHDRAWN_MAX: u32 = 8;
 
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 type AppendResult = Rpc<StreamAppendResult<TypeConfig>>;
@@ -247,6 +255,9 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
                 parts: VecDeque::new(),
                 appends: Some(appends),
                 ends: AppendEnds::default(),
+                noticed: None,
+                held_until: None,
+                withdrawn: 0,
             };
             sending.take(first);
             Ok(stream::unfold(sending, AppendStream::step).boxed())
@@ -265,6 +276,12 @@ struct AppendStream<'s, S> {
     appends: Option<Appends>,
     /// Where the unanswered appends end, sent or not.
     ends: AppendEnds,
+    /// The time of the latest notice: an append that only says that everything is committed.
+    noticed: Option<Instant>,
+    /// Set while `parts` has only a notice, which waits. Without the wait each write costs two round trips.
+    held_until: Option<Instant>,
+    /// Notices that were withdrawn since openraft saw an answer.
+    withdrawn: u32,
 }
 
 impl<S> AppendStream<'_, S>
@@ -282,12 +299,27 @@ where
                 return Some((result, self));
             }
             if self.ends.answered() {
+                self.withdrawn = 0;
                 return Some((result, self));
             }
         }
     }
 
     fn take(&mut self, request: AppendEntriesRequest<TypeConfig>) {
+        if self.held_until.take().is_some() {
+            self.parts.pop_back();
+            self.ends.withdrawn();
+            self.withdrawn += 1;
+        } else if request.entries.is_empty() && request.leader_commit == request.prev_log_id {
+            let now = Instant::now();
+            let in_series = self
+                .noticed
+                .replace(now)
+                .is_some_and(|last| now - last < SERIES);
+            // A withdrawal hides answers. Without a limit, openraft would never see those of a slower follower.
+            let waits = in_series && self.parts.is_empty() && self.withdrawn < WITHDRAWN_MAX;
+            self.held_until = waits.then_some(now + NOTICE_WAITS);
+        }
         for part in wire::split(request, APPEND_BYTES) {
             self.ends.taken(&part);
             self.parts.push_back(wire::append_to_wire(part));
@@ -302,13 +334,16 @@ where
             let appends = self.appends.as_mut()?;
             let unanswered = self.ends.len() - self.parts.len();
             let may_send = unanswered < APPEND_WINDOW;
-            if may_send && let Some(part) = self.parts.pop_front() {
+            if may_send
+                && self.held_until.is_none()
+                && let Some(part) = self.parts.pop_front()
+            {
                 if let Err(error) = appends.send(part).await {
                     return Some(Err(error));
                 }
                 continue;
             }
-            if self.input.is_none() && unanswered == 0 {
+            if self.input.is_none() && self.ends.len() == 0 {
                 return None;
             }
             tokio::select! {
@@ -318,8 +353,17 @@ where
                     Some(request) => self.take(request),
                     None => self.input = None,
                 },
+                () = until(self.held_until) => self.held_until = None,
             }
         }
+    }
+}
+
+/// Waits for a moment, or for ever.
+async fn until(moment: Option<Instant>) {
+    match moment {
+        Some(moment) => sleep_until(moment).await,
+        None => std::future::pending().await,
     }
 }
 
