@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use tenure_core::controller::Input;
-use tenure_core::{Heartbeat, Member, ServerId};
+use tenure_core::{Heartbeat, Member, Role, ServerId};
 use tenure_proto::v1;
 
 mod disks;
@@ -21,6 +21,10 @@ use sessions::Sessions;
 pub(crate) use sessions::{Next, NotOpened, SessionHandle};
 
 use crate::lock;
+
+/// From this many sessions on, heartbeats of peers wait for the next tick of the controller or the relay.
+/// Otherwise each of them would wake two threads and cost a message between servers.
+const CROWD: usize = 256;
 
 /// The key of an input for the controller. A newer input replaces the one with the same key.
 ///
@@ -72,10 +76,17 @@ impl HeartbeatHub {
     /// Takes a member's heartbeat from its session with this server.
     pub(crate) fn beat(&self, member: Member, beat: Heartbeat) {
         self.disks.hear(member.node, &beat);
-        self.outbox.insert_clone(member, &beat);
+        let urgent = !is_routine(&beat) || self.sessions.count() < CROWD;
+        let (session, sequence) = (beat.session, beat.sequence);
+        self.outbox.insert_with(member, urgent, || beat.clone());
         let via = self.own;
         let input = Input::Heartbeat { via, member, beat };
-        self.heard.insert(Source::Session(member), input);
+        if self
+            .heard
+            .insert_with(Source::Session(member), urgent, || input)
+        {
+            self.sessions.passed_on(member, session, sequence);
+        }
     }
 
     /// Notes that a session with this server has ended.
@@ -134,6 +145,17 @@ impl HeartbeatHub {
             grants.remove(&of);
         }
     }
+}
+
+/// Whether no failover and no repair can wait for this heartbeat.
+fn is_routine(beat: &Heartbeat) -> bool {
+    beat.statuses.iter().all(|status| {
+        let has_orders = status
+            .store
+            .as_ref()
+            .is_some_and(|store| !store.orders.is_empty());
+        matches!(status.report.role, Some((Role::Peer, _))) && !has_orders
+    })
 }
 
 #[cfg(test)]

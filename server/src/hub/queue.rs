@@ -15,6 +15,7 @@ pub(crate) struct CoalescingQueue<K, V> {
 
 struct Waiting<K, V> {
     open: bool,
+    urgent: bool,
     values: BTreeMap<K, V>,
 }
 
@@ -23,6 +24,7 @@ impl<K: Ord, V> CoalescingQueue<K, V> {
         Self {
             waiting: Mutex::new(Waiting {
                 open,
+                urgent: false,
                 values: BTreeMap::new(),
             }),
             bell: Notify::new(),
@@ -48,37 +50,38 @@ impl<K: Ord, V> CoalescingQueue<K, V> {
     pub(crate) fn close(&self) {
         let mut waiting = lock(&self.waiting);
         waiting.open = false;
+        waiting.urgent = false;
         waiting.values.clear();
         self.bell.notify_one();
     }
 
     /// Adds a value if the queue is open. Replaces an earlier value with the same key.
     pub(crate) fn insert(&self, key: K, value: V) {
-        self.insert_with(key, || value);
+        self.insert_with(key, true, || value);
     }
 
-    /// Like `insert`, but clones the value only if the queue is open.
-    pub(crate) fn insert_clone(&self, key: K, value: &V)
-    where
-        V: Clone,
-    {
-        self.insert_with(key, || value.clone());
-    }
-
-    fn insert_with(&self, key: K, value: impl FnOnce() -> V) {
+    /// Like `insert`, but makes the value only if the queue is open, and returns whether it is. A value that is
+    /// not urgent does not wake the reader.
+    pub(crate) fn insert_with(&self, key: K, urgent: bool, value: impl FnOnce() -> V) -> bool {
         let mut waiting = lock(&self.waiting);
         if waiting.open {
             waiting.values.insert(key, value());
-            self.bell.notify_one();
+            if urgent {
+                waiting.urgent = true;
+                self.bell.notify_one();
+            }
         }
+        waiting.open
     }
 
     /// Takes all waiting values, in the order of their keys.
     pub(crate) fn take(&self) -> BTreeMap<K, V> {
-        std::mem::take(&mut lock(&self.waiting).values)
+        let mut waiting = lock(&self.waiting);
+        waiting.urgent = false;
+        std::mem::take(&mut waiting.values)
     }
 
-    /// Waits for a value (true) or for the queue to close (false). Only one reader may call this.
+    /// Waits for an urgent value (true) or for the queue to close (false). Only one reader may call this.
     pub(crate) async fn ready(&self) -> bool {
         loop {
             {
@@ -86,7 +89,7 @@ impl<K: Ord, V> CoalescingQueue<K, V> {
                 if !waiting.open {
                     return false;
                 }
-                if !waiting.values.is_empty() {
+                if waiting.urgent {
                     return true;
                 }
             }

@@ -2,6 +2,7 @@
 //! a slow session.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -49,6 +50,8 @@ pub(crate) struct SessionHandle {
     /// An id that the member's agent has chosen. Its heartbeats carry it.
     pub(crate) session: u64,
     heard_at: Mutex<Instant>,
+    /// The number of the latest heartbeat that went to this server's controller; 0 before the first.
+    passed_on: AtomicU64,
     waiting: watch::Sender<Waiting>,
 }
 
@@ -134,6 +137,7 @@ impl Sessions {
             member,
             session,
             heard_at: Mutex::new(Instant::now()),
+            passed_on: AtomicU64::new(0),
             waiting: watch::Sender::default(),
         });
         if let Some(earlier) = handles.insert(member, handle.clone()) {
@@ -151,6 +155,28 @@ impl Sessions {
             handles.remove(&handle.member);
         }
         is_latest
+    }
+
+    /// The number of sessions.
+    pub(crate) fn count(&self) -> usize {
+        lock(&self.0).len()
+    }
+
+    /// Notes that a heartbeat of a session went to this server's controller.
+    pub(super) fn passed_on(&self, member: Member, session: u64, sequence: u64) {
+        if let Some(handle) = lock(&self.0)
+            .get(&member)
+            .filter(|it| it.session == session)
+        {
+            handle.passed_on.store(sequence, Ordering::Release);
+        }
+    }
+
+    /// Whether this heartbeat, or a later one of its session, went to this server's controller.
+    pub(crate) fn has_passed_on(&self, member: Member, session: u64, sequence: u64) -> bool {
+        lock(&self.0).get(&member).is_some_and(|it| {
+            it.session == session && (1..=it.passed_on.load(Ordering::Acquire)).contains(&sequence)
+        })
     }
 
     /// Sends a grant to the member's session. Replaces a grant that still waits.

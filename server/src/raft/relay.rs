@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
-use tenure_core::{Heartbeat, Member, ServerId};
+use tenure_core::{Heartbeat, Incarnation, Member, NodeId, ServerId};
 use tenure_proto::{raft as pb, v1};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Interval, MissedTickBehavior, interval, sleep, timeout};
@@ -66,7 +66,7 @@ pub(super) fn answer(
 async fn hear(peers: &Peers, hub: &HeartbeatHub, from: ServerId, mut ups: Streaming<pb::RelayUp>) {
     while let Ok(Ok(Some(up))) = timeout(SILENCE_MAX, ups.message()).await {
         let mut complete = true;
-        for beat in up.beats {
+        for beat in up.beats.into_iter().filter(|beat| !is_copy(hub, beat)) {
             match heard(beat) {
                 Ok((member, beat)) => hub.relayed(from, member, beat),
                 Err(why) => {
@@ -79,6 +79,25 @@ async fn hear(peers: &Peers, hub: &HeartbeatHub, from: ServerId, mut ups: Stream
             hub.relay_alive(from);
         }
     }
+}
+
+/// The first fields of a [`v1::Heartbeat`].
+#[derive(Message)]
+struct Numbers {
+    #[prost(uint64, tag = "1")]
+    session: u64,
+    #[prost(uint64, tag = "2")]
+    sequence: u64,
+}
+
+/// Whether the member itself has brought this heartbeat. Otherwise the leader would parse each one three times.
+fn is_copy(hub: &HeartbeatHub, beat: &pb::RelayedHeartbeat) -> bool {
+    let member = Member {
+        node: NodeId(beat.node),
+        incarnation: Incarnation(beat.incarnation),
+    };
+    let numbers = Numbers::decode(&beat.beat[..]);
+    numbers.is_ok_and(|it| hub.sessions.has_passed_on(member, it.session, it.sequence))
 }
 
 fn heard(beat: pb::RelayedHeartbeat) -> Result<(Member, Heartbeat), String> {
