@@ -54,6 +54,10 @@ pub struct ProbeImageArgs {
 
 pub(super) async fn run(args: ServerArgs, global: Global) -> Result<Exit, Failure> {
     args.daemon.take_up()?;
+    // Huge pages make the unused parts of all buffers resident: 39 KB for each connection instead of 24 KB.
+    if let Err(why) = rustix::thread::disable_transparent_huge_pages(true) {
+        tracing::debug!(%why, "cannot switch huge pages off");
+    }
     // The log and the image contain everything that clients stored. Other users must not read them.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let config = Config::load(&args.config).map_err(Failure::invalid)?;
