@@ -4,6 +4,7 @@
 mod access;
 mod agents;
 mod bad_input;
+mod calls;
 mod chaos;
 mod client_surface;
 mod copies;

@@ -110,11 +110,14 @@ impl Startup {
     }
 
     fn client(&self) -> Result<Client, Error> {
-        let options = Options {
+        let mut options = Options {
             actor: format!("agent of {}", self.config.node),
             login: join::login(&self.config)?,
             ..Options::default()
         };
+        if self.config.services.iter().all(|it| it.driver == "peer") {
+            options.keepalive = Options::KEEPALIVE_SLOW;
+        }
         let servers = self.config.servers.iter().map(Endpoint::to_string);
         Client::new(servers, options).map_err(Error::Refused)
     }

@@ -26,7 +26,11 @@ pub struct Options {
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     pub dir: PathBuf,
     /// Which systems to measure, in this order in every round.
-    #[arg(long, value_delimiter = ',', default_value = "etcd,tenure")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "etcd,tenure,tenure-unary"
+    )]
     pub systems: Vec<System>,
     /// Which measurements to take.
     #[arg(long, value_delimiter = ',', default_values_t = Part::ALL)]

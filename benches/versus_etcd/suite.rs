@@ -92,6 +92,7 @@ pub fn method(options: &Options) -> Vec<String> {
             "Leader loss: from SIGKILL to the acknowledgement of a write sent afterwards, a new one to every member each {} ms; the member is back and has caught up before the next kill",
             leader_loss::RETRY.as_millis()
         ),
+        "Calls: etcd and tenure-unary make one gRPC call for each request. tenure and tenure-tls send them on one stream for each connection, with the transport of the client library. No write has a request id".to_owned(),
         "Watchers: each on its own connection, spread over all members; from the sending of the write until the last one has the change".to_owned(),
     ]
 }
@@ -112,6 +113,10 @@ async fn turn(
                 add_load(report, system.name(), kind.name(), *clients, &tally);
             }
         }
+    }
+    // Elections and watches are the same for both ways to call Tenure.
+    if system == System::TenureUnary && options.systems.contains(&System::Tenure) {
+        return cluster.stop().await;
     }
     if options.measures(Part::LeaderLoss) {
         for kill in 1..=options.kills {

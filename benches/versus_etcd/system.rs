@@ -27,7 +27,10 @@ pub enum System {
     /// Tenure with mutual TLS, identities and roles.
     TenureTls,
     Etcd,
+    /// Calls travel as in the client library: on one stream for each connection.
     Tenure,
+    /// Each call is a plain gRPC call, as with etcd.
+    TenureUnary,
 }
 
 impl System {
@@ -39,6 +42,7 @@ impl System {
             Self::TenureTls => "tenure-tls",
             Self::Etcd => "etcd",
             Self::Tenure => "tenure",
+            Self::TenureUnary => "tenure-unary",
         }
     }
 
@@ -50,7 +54,7 @@ impl System {
                 Ok(tenure::describe(options)? + "; mutual TLS, each call checked against its role")
             }
             Self::Etcd => etcd::describe(options),
-            Self::Tenure => tenure::describe(options),
+            Self::Tenure | Self::TenureUnary => tenure::describe(options),
         }
     }
 }
@@ -70,9 +74,11 @@ impl Cluster {
             System::Etcd | System::EtcdTls => Ok(Self::Etcd(
                 etcd::Cluster::start(options, dir, secure).await?,
             )),
-            System::Tenure | System::TenureTls => Ok(Self::Tenure(
-                tenure::Cluster::start(options, dir, secure).await?,
-            )),
+            System::Tenure | System::TenureTls | System::TenureUnary => {
+                let mut cluster = tenure::Cluster::start(options, dir, secure).await?;
+                cluster.streams = system != System::TenureUnary;
+                Ok(Self::Tenure(cluster))
+            }
         }
     }
 
@@ -119,7 +125,9 @@ impl Cluster {
         let channel = connect(address, tls.clone()).await?;
         Ok(match self {
             Self::Etcd(_cluster) => Connection::Etcd(etcd::Connection::new(channel)),
-            Self::Tenure(_cluster) => Connection::Tenure(tenure::Connection::new(channel)),
+            Self::Tenure(cluster) => {
+                Connection::Tenure(tenure::Connection::new(channel, cluster.streams))
+            }
         })
     }
 

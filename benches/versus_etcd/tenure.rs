@@ -1,4 +1,4 @@
-//! The Tenure side: three `tenure server` processes with default settings, and plain unary calls to the wire API.
+//! The Tenure side: three `tenure server` processes with default settings, and calls to the wire API.
 //!
 //! A key is a service with one instance; a write replaces that instance's report, which holds the value as an
 //! attribute. Like etcd's put it is unconditional and carries no request id.
@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tenure_benches::process::Process;
 use tenure_benches::run::version_of;
+use tenure_proto::calls::CallStream;
 use tenure_proto::v1::{
     self, admin_client::AdminClient, discovery_client::DiscoveryClient, watch_response::Kind,
 };
@@ -53,6 +54,8 @@ pub struct Cluster {
     // Before `data`: fields are dropped in this order, and processes must be gone before their files.
     members: Vec<Member>,
     data: TempDir,
+    /// Whether new connections send their calls on a stream.
+    pub streams: bool,
 }
 
 impl Cluster {
@@ -93,7 +96,12 @@ impl Cluster {
                 address,
             });
         }
-        Ok(Self { tls, members, data })
+        Ok(Self {
+            tls,
+            members,
+            data,
+            streams: false,
+        })
     }
 
     /// Makes the node, and a service with an instance for every key.
@@ -237,11 +245,13 @@ fn value_in(instance: Option<&v1::Instance>) -> Option<&[u8]> {
 pub struct Connection {
     admin: AdminClient<Channel>,
     discovery: DiscoveryClient<Channel>,
+    stream: Option<CallStream>,
 }
 
 impl Connection {
-    pub fn new(channel: Channel) -> Self {
+    pub fn new(channel: Channel, streams: bool) -> Self {
         Self {
+            stream: streams.then(|| CallStream::new(channel.clone())),
             admin: AdminClient::new(channel.clone()),
             discovery: DiscoveryClient::new(channel),
         }
@@ -263,7 +273,10 @@ impl Connection {
             report: Some(report),
         };
         let kind = v1::command::Kind::ReportInstance(report);
-        self.admin.execute(request(kind)).await?;
+        match &self.stream {
+            Some(stream) => stream.execute(request(kind)).await?,
+            None => self.admin.execute(request(kind)).await?.into_inner(),
+        };
         Ok(())
     }
 
@@ -273,7 +286,10 @@ impl Connection {
             node: Some(node()),
             consistency: None,
         };
-        let answer = self.discovery.get_instance(request).await?.into_inner();
+        let answer = match &self.stream {
+            Some(stream) => stream.get_instance(request).await?,
+            None => self.discovery.get_instance(request).await?.into_inner(),
+        };
         match value_in(answer.instance.as_ref()).map_or(0, <[u8]>::len) {
             VALUE_BYTES => Ok(()),
             got => Err(CallError::WrongValue {
@@ -287,7 +303,7 @@ impl Connection {
         let request = v1::WatchRequest {
             services: vec![key.to_owned()],
             kinds: vec![v1::RecordKind::Instance.into()],
-            after_revision: None,
+            ..v1::WatchRequest::default()
         };
         let mut changes = Changes {
             stream: self.discovery.watch(request).await?.into_inner(),

@@ -16,8 +16,11 @@ pub struct Options {
     pub attempt: Duration,
     /// Timeout of a connect to a server. Default: 300 ms.
     pub connect: Duration,
+    /// How long a connection may be silent before the client pings its server. Sessions wait half as long.
+    /// Default: 1 s. A member that never holds a primary should use [`Options::KEEPALIVE_SLOW`].
+    pub keepalive: Duration,
     /// How long a watched server may be silent, or its state may be outdated, before the watch moves to
-    /// another server. Servers send a message every second. Default: 3 s.
+    /// another server. Servers send three messages in this time, but at most one a second. Default: 3 s.
     pub watch_silence: Duration,
     /// Follow primaries and peers with two watches at two servers. A server that hangs or is cut off then
     /// delays no news. Default: true.
@@ -40,6 +43,7 @@ impl Default for Options {
             change_deadline: Duration::from_secs(120),
             attempt: Duration::from_secs(1),
             connect: Duration::from_millis(300),
+            keepalive: Duration::from_secs(1),
             watch_silence: Duration::from_secs(3),
             watch_twice: true,
             spread_reads: false,
@@ -51,12 +55,17 @@ impl Default for Options {
 }
 
 impl Options {
+    /// A `keepalive` that still replaces a broken session within a peer's default lease. With the default
+    /// `keepalive`, a peer's pings cost the servers more than its heartbeats.
+    pub const KEEPALIVE_SLOW: Duration = Duration::from_secs(10);
+
     pub(crate) fn check(&self) -> Result<(), Error> {
         let durations = [
             ("deadline", self.deadline),
             ("change_deadline", self.change_deadline),
             ("attempt", self.attempt),
             ("connect", self.connect),
+            ("keepalive", self.keepalive),
             ("watch_silence", self.watch_silence),
         ];
         if let Some((name, _)) = durations.iter().find(|(_, value)| value.is_zero()) {

@@ -42,7 +42,6 @@ requests! {
     admin.add_server(AddServerRequest) -> AddServerResponse;
     admin.checkpoint(CheckpointRequest) -> CheckpointResponse;
     admin.digest(DigestRequest) -> DigestResponse;
-    admin.execute(ExecuteRequest) -> ExecuteResponse;
     admin.explain(ExplainRequest) -> ExplainResponse;
     admin.failover(FailoverRequest) -> MovedResponse;
     admin.hearing(HearingRequest) -> HearingResponse;
@@ -65,6 +64,23 @@ requests! {
     copies.report(ReportCopiesRequest) -> ReportCopiesResponse;
     copies.status(CopiesStatusRequest) -> CopiesStatusResponse;
     copies.verify(VerifyRequest) -> VerifyResponse;
-    discovery.get_instance(GetInstanceRequest) -> GetInstanceResponse;
-    discovery.resolve(ResolveRequest) -> ResolveResponse;
+}
+
+/// The frequent requests. A busy client sends them on one stream.
+macro_rules! frequent {
+    ($($method:ident($request:ident) -> $answer:ident;)*) => {$(
+        impl Request for v1::$request {
+            type Answer = v1::$answer;
+
+            fn send(self, to: &Server) -> BoxFuture<'static, Result<v1::$answer, Status>> {
+                to.calls.$method(self)
+            }
+        }
+    )*};
+}
+
+frequent! {
+    execute(ExecuteRequest) -> ExecuteResponse;
+    get_instance(GetInstanceRequest) -> GetInstanceResponse;
+    resolve(ResolveRequest) -> ResolveResponse;
 }

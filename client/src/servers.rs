@@ -10,6 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tenure_core::{Endpoint, ServerId};
+use tenure_proto::calls::CallStream;
 use tenure_proto::net::Security;
 use tenure_proto::v1::{
     access_client::AccessClient, admin_client::AdminClient, copies_client::CopiesClient,
@@ -18,12 +19,11 @@ use tenure_proto::v1::{
 use tokio::sync::watch;
 use tonic::transport::{self, Channel};
 
-/// Maximum size of an answer, in bytes. A plan or a history of the largest clusters fits.
-pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 20;
+pub(crate) use tenure_proto::calls::ANSWER_BYTES_MAX;
 
-/// Interval and timeout of keepalive pings. The timeout is longer than an attempt, so that a busy server
-/// keeps its connections.
-const KEEPALIVE: Duration = Duration::from_secs(1);
+/// Interval of keepalive pings beside a watch. The watch notices silence by itself.
+const KEEPALIVE_WATCH: Duration = Duration::from_secs(60);
+/// Timeout of keepalive pings. It is longer than an attempt, so that a busy server keeps its connections.
 const KEEPALIVE_ANSWER: Duration = Duration::from_secs(2);
 
 /// How long the client avoids a server after a failed connection, and after a timeout.
@@ -38,6 +38,7 @@ pub(crate) struct Server {
     /// Whether the caller named this server. Such a server is never forgotten.
     given: bool,
     channel: Channel,
+    pub(crate) calls: CallStream,
     target: transport::Endpoint,
     pub(crate) security: Security,
     origin: Instant,
@@ -85,7 +86,11 @@ impl Server {
     /// Opens a separate connection. On the shared one, a slow reader would fill the flow-control window and
     /// block all other calls.
     pub(crate) fn own_discovery(&self) -> DiscoveryClient<Channel> {
-        DiscoveryClient::new(self.security.connect_lazy(&self.target))
+        let target = self
+            .target
+            .clone()
+            .http2_keep_alive_interval(KEEPALIVE_WATCH);
+        DiscoveryClient::new(self.security.connect_lazy(&target))
             .max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
@@ -128,6 +133,7 @@ pub(crate) struct Servers {
     leader: watch::Sender<Option<Arc<Server>>>,
     next: AtomicUsize,
     connect: Duration,
+    keepalive: Duration,
     user_agent: Option<String>,
     security: Security,
     origin: Instant,
@@ -146,6 +152,7 @@ impl Servers {
             leader: watch::Sender::new(None),
             next: AtomicUsize::new(start),
             connect: options.connect,
+            keepalive: options.keepalive,
             user_agent: options.user_agent.clone(),
             security,
             origin: Instant::now(),
@@ -162,7 +169,7 @@ impl Servers {
 
     fn open(&self, api: &Endpoint, id: u64, given: bool) -> Arc<Server> {
         let mut target = connection(api, self.connect)
-            .http2_keep_alive_interval(KEEPALIVE)
+            .http2_keep_alive_interval(self.keepalive)
             .keep_alive_timeout(KEEPALIVE_ANSWER)
             .keep_alive_while_idle(true);
         if let Some(agent) = &self.user_agent {
@@ -170,11 +177,13 @@ impl Servers {
                 .user_agent(agent.as_str())
                 .expect("the options are checked");
         }
+        let channel = self.security.connect_lazy(&target);
         Arc::new(Server {
             api: api.clone(),
             id: AtomicU64::new(id),
             given,
-            channel: self.security.connect_lazy(&target),
+            calls: CallStream::new(channel.clone()),
+            channel,
             security: self.security.clone(),
             target,
             origin: self.origin,

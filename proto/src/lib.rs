@@ -7,6 +7,8 @@
 //! The comments in `proto/proto` are the reference of the API. After a change there, `cargo run -p tenure-generate`
 //! writes `src/generated` again.
 
+pub mod calls;
+mod codec;
 mod convert;
 pub mod copies;
 mod error;

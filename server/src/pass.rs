@@ -15,6 +15,7 @@ struct Claim {
     /// The free places for known callers.
     places: Arc<Semaphore>,
     taken: OnceLock<OwnedSemaphorePermit>,
+    calls: Arc<Semaphore>,
 }
 
 impl Pass {
@@ -23,6 +24,7 @@ impl Pass {
         Pass(Arc::new(Claim {
             places,
             taken: OnceLock::new(),
+            calls: Arc::new(Semaphore::new(tenure_proto::calls::CALLS_MAX)),
         }))
     }
 
@@ -38,6 +40,11 @@ impl Pass {
         // Another request of this connection may have taken a place meanwhile. One is enough.
         let _second = self.0.taken.set(place);
         true
+    }
+
+    /// The free places for calls on the connection's streams of calls.
+    pub(crate) fn calls(&self) -> Arc<Semaphore> {
+        self.0.calls.clone()
     }
 
     /// Whether the connection has a lasting place.

@@ -24,9 +24,8 @@ const PAUSE_LONGEST: Duration = Duration::from_millis(500);
 /// After a session that lasted this long, the next pause is the shortest again.
 const LASTED: Duration = Duration::from_secs(1);
 
-/// Interval and timeout of keepalive pings. A broken connection must be dropped soon, because TCP resends its
+/// Timeout of keepalive pings. A broken connection must be dropped soon, because TCP resends its
 /// data at growing intervals, and heartbeats would arrive late.
-const KEEPALIVE: Duration = Duration::from_millis(500);
 const KEEPALIVE_ANSWER: Duration = Duration::from_secs(1);
 
 /// The data that all sessions of a member share.
@@ -111,8 +110,8 @@ impl SessionTask {
         let options = &self.shared.options;
         let target = server.target().clone();
         let target = target
-            .http2_keep_alive_interval(KEEPALIVE)
-            .keep_alive_timeout(KEEPALIVE_ANSWER);
+            .http2_keep_alive_interval(options.keepalive / 2)
+            .keep_alive_timeout(KEEPALIVE_ANSWER.max(options.keepalive / 4));
         let silent = |_| format!("server {} does not answer", server.api());
         let connected = timeout(options.connect, server.security.connect(&target)).await;
         let channel: Channel = match connected.map_err(silent)? {

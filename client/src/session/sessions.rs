@@ -119,7 +119,7 @@ impl Group {
             services: BTreeSet::new(),
         };
         loop {
-            let mut watch = Watch::new(self.shared().clone(), &filter);
+            let mut watch = Watch::new(self.shared().clone(), &filter).unhurried();
             let error = loop {
                 match watch.next().await {
                     Ok(event) => self.take(event),

@@ -35,6 +35,7 @@ pub struct Watch {
     /// Its place in a pair of watches.
     slot: Option<PairSlot>,
     heard: Instant,
+    silence_max: Duration,
     silence: Pin<Box<Sleep>>,
     /// Attempts since the last message.
     attempts: u32,
@@ -58,6 +59,7 @@ impl Watch {
         let (kinds, services) = filter_to_wire(filter);
         let now = Instant::now();
         Self {
+            silence_max: shared.options.watch_silence,
             shared,
             kinds,
             services,
@@ -70,6 +72,14 @@ impl Watch {
             attempts: 0,
             interrupted: false,
         }
+    }
+
+    /// Asks for signs of progress no more often than the client pings.
+    pub(crate) fn unhurried(mut self) -> Self {
+        self.silence_max = self
+            .silence_max
+            .max(self.shared.options.keepalive.saturating_mul(3));
+        self
     }
 
     /// Waits for the next event, without a timeout. You may drop the future and call again; no event is lost.
@@ -135,6 +145,7 @@ impl Watch {
             services: self.services.clone(),
             kinds: self.kinds.clone(),
             after_revision: self.cursor.resume_after(),
+            progress_ms: u64::try_from(self.silence_max.as_millis() / 3).unwrap_or(u64::MAX),
         };
         let every_server_at_once = u32::try_from(self.shared.servers.count()).unwrap_or(u32::MAX);
         let pause = match self.attempts.checked_sub(every_server_at_once) {
@@ -189,7 +200,7 @@ impl Watch {
     }
 
     fn poll_silence(&mut self, context: &mut Context<'_>) -> Poll<Lost> {
-        let silence = self.shared.options.watch_silence;
+        let silence = self.silence_max;
         let until = self.heard + silence;
         if self.silence.deadline() != until {
             self.silence.as_mut().reset(until);

@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 
 use prost::Message;
 
-const API: [&str; 7] = [
+const API: [&str; 8] = [
     "tenure/v1/types.proto",
+    "tenure/v1/calls.proto",
     "tenure/v1/discovery.proto",
     "tenure/v1/admin.proto",
     "tenure/v1/session.proto",
@@ -34,8 +35,13 @@ fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     let sources = [of_proto("proto")];
     let api = protox::compile(API, &sources)?;
     fs::write(into.join("tenure.v1.fds.bin"), api.encode_to_vec())?;
-    for described in [api, protox::compile(RAFT, &sources)?] {
+    let raft = protox::compile(RAFT, &sources)?;
+    for (described, codec) in [
+        (api, "crate::codec::Small"),
+        (raft, "tonic_prost::ProstCodec"),
+    ] {
         tonic_prost_build::configure()
+            .codec_path(codec)
             .bytes(".")
             .btree_map(".")
             .out_dir(into)

@@ -125,6 +125,7 @@ impl v1::discovery_server::Discovery for Service {
             filter,
             request.after_revision,
         );
+        let watcher = watcher.with_progress_ms(request.progress_ms);
         Ok(Response::new(Box::pin(watcher.answers())))
     }
 }

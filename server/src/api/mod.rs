@@ -3,6 +3,7 @@
 
 mod access;
 mod admin;
+mod calls;
 mod command;
 mod copies;
 pub(crate) mod directory;
@@ -10,6 +11,7 @@ mod discovery;
 mod envoy;
 mod gate;
 pub(crate) mod http;
+mod interests;
 mod metrics;
 mod parse;
 mod portion;
@@ -82,6 +84,12 @@ pub async fn routes(
             .add_service(access.max_decoding_message_size(access::REQUEST_BYTES_MAX))
             .add_service(health_service.max_decoding_message_size(1 << 10))
             .add_service(reflection);
+    // Each call on a stream passes the gate and the counter by itself.
+    let single = gate
+        .around(grpc.clone())
+        .into_axum_router()
+        .layer(count.clone());
+    let grpc = grpc.add_service(calls::service(consensus.clone(), single.into()));
     let routes = http::beside(gate.around(grpc), consensus, reads, web);
     let routes = routes.into_axum_router().route("/metrics", scrape);
     Ok((routes.layer(count).into(), directory))

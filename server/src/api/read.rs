@@ -6,7 +6,7 @@
 //! The same confirmation gives the age of a local read. The state has everything that was committed when the
 //! last successful confirmation *began*. So the state is at most as old as that moment.
 
-use super::refusal;
+use super::{interests::Interests, refusal};
 use crate::consensus::Consensus;
 use std::{
     sync::{
@@ -30,6 +30,7 @@ const READ_WITHIN: Duration = Duration::from_secs(2);
 pub(super) struct Reads {
     consensus: Consensus,
     freshness: Arc<Freshness>,
+    pub(super) interests: Arc<Interests>,
 }
 
 /// When the state was last known to be current, in microseconds after `origin`; 0 means never.
@@ -65,8 +66,10 @@ impl Reads {
         let reads = Self {
             consensus,
             freshness,
+            interests: Arc::default(),
         };
         tokio::spawn(refresh(reads.clone()));
+        tokio::spawn(wake_watchers(reads.clone()));
         reads
     }
 
@@ -143,6 +146,15 @@ impl Reads {
 /// Rounds up, so that an answer is never older than its header says.
 fn whole_ms(age: Duration) -> u64 {
     u64::try_from(age.as_micros().div_ceil(1000)).unwrap_or(u64::MAX)
+}
+
+/// Wakes watchers until the server begins to stop.
+async fn wake_watchers(reads: Reads) {
+    tokio::select! {
+        biased;
+        () = reads.consensus.closed() => {}
+        () = reads.interests.run(reads.consensus.reader()) => {}
+    }
 }
 
 /// Refreshes the age until the server begins to stop.

@@ -7,21 +7,23 @@
 //! Records are state, not history: of several changes to one record, only the latest is sent.
 
 use super::{
+    interests::Interest,
     portion::{Portion, Purpose},
     read::Reads,
 };
 use crate::{consensus::Consensus, meters::Watching};
 use futures::{Stream, stream};
-use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, sync::atomic::Ordering::Relaxed, time::Duration};
 use tenure_core::{Batch, Compacted, Event, Filter, Key, Record, Revision};
 use tenure_proto::v1::{self, watch_response::Kind};
-use tenure_storage::{Progress, StateReader};
-use tokio::sync::watch;
+use tenure_storage::StateReader;
 use tonic::Status;
 
 /// After this long without a change the watcher gets a sign of progress. So silence means a broken
 /// connection.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+/// The longest interval that a watcher may ask for.
+const PROGRESS_EVERY_MAX: Duration = Duration::from_secs(60);
 
 /// Records in one page of a snapshot.
 const PAGE_RECORDS: usize = 512;
@@ -45,9 +47,10 @@ enum Stage {
 pub(super) struct Watcher {
     consensus: Consensus,
     reader: StateReader,
-    progress: watch::Receiver<Progress>,
+    interest: Interest,
+    progress_every: Duration,
     reads: Reads,
-    filter: Filter,
+    filter: Arc<Filter>,
     stage: Stage,
     portion: Option<Portion>,
     _counted: Watching,
@@ -62,20 +65,30 @@ impl Watcher {
         after: Option<u64>,
     ) -> Self {
         let reader = consensus.reader().clone();
-        let progress = reader.progress();
+        let filter = Arc::new(filter);
+        let revision = reader.read(|state| state.revision());
+        let interest = reads.interests.add(filter.clone(), revision);
         let stage = after.map_or(Stage::Compacted, |revision| {
             Stage::Following(Revision(revision))
         });
         Self {
             consensus: consensus.clone(),
             reader,
-            progress,
+            interest,
+            progress_every: PROGRESS_EVERY,
             reads,
             filter,
             stage,
             portion: None,
             _counted: consensus.meters().watcher("grpc"),
         }
+    }
+
+    /// Sets the interval between signs of progress, within the limits.
+    pub(super) fn with_progress_ms(mut self, every: u64) -> Self {
+        self.progress_every =
+            Duration::from_millis(every).clamp(PROGRESS_EVERY, PROGRESS_EVERY_MAX);
+        self
     }
 
     /// The stream of messages. Each is made when the connection has room for it.
@@ -161,10 +174,11 @@ impl Watcher {
     /// A watcher that comes from another server may be ahead of this one. It then waits until this server has
     /// caught up: a watch never goes backwards.
     async fn follow(&mut self, mut cursor: Revision) -> Option<v1::WatchResponse> {
-        let quiet = tokio::time::sleep(PROGRESS_EVERY);
+        let quiet = tokio::time::sleep(self.progress_every);
         tokio::pin!(quiet);
+        let mut is_due = false;
         loop {
-            self.progress.borrow_and_update();
+            cursor = self.interest.skip(cursor);
             let batches = match self.reader.events_after(cursor, PORTION_EVENTS) {
                 Ok(batches) => batches,
                 Err(compacted) => return Some(self.fell_behind(compacted)),
@@ -182,14 +196,15 @@ impl Watcher {
                 self.portion = (!finished).then_some(portion);
                 return Some(self.answer(revision, kind));
             }
+            if is_due {
+                self.stage = Stage::Following(cursor);
+                let progress = v1::watch_response::Progress {};
+                return Some(self.answer(cursor, Kind::Progress(progress)));
+            }
             tokio::select! {
                 () = self.consensus.closed() => return None,
-                changed = self.progress.changed() => changed.ok()?,
-                () = &mut quiet => {
-                    self.stage = Stage::Following(cursor);
-                    let progress = v1::watch_response::Progress {};
-                    return Some(self.answer(cursor, Kind::Progress(progress)));
-                }
+                () = self.interest.woken() => {}
+                () = &mut quiet => is_due = true,
             }
         }
     }

@@ -6,8 +6,9 @@ use std::fmt;
 use std::time::Duration;
 
 use tenure_core::{Command, Note, Reject, ServerId};
+use tenure_proto::calls::CallStream;
 use tenure_proto::v1::refusal::Reason;
-use tenure_proto::v1::{self, admin_client::AdminClient, discovery_client::DiscoveryClient};
+use tenure_proto::v1::{self, admin_client::AdminClient};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 
@@ -125,7 +126,8 @@ pub struct Calls {
     pub server: ServerId,
     bound: Duration,
     admin: AdminClient<Channel>,
-    discovery: DiscoveryClient<Channel>,
+    /// Writes and reads travel as in the client library: first as plain calls, then on a stream.
+    stream: CallStream,
 }
 
 type Answer<T> = Result<T, CallError>;
@@ -158,7 +160,7 @@ impl Calls {
             server,
             bound: CALL_BOUND,
             admin: AdminClient::new(channel.clone()),
-            discovery: DiscoveryClient::new(channel),
+            stream: CallStream::new(channel),
         }
     }
 
@@ -215,8 +217,8 @@ impl Calls {
             actor: "test".to_owned(),
             command: Some(command),
         };
-        let mut admin = self.admin.clone();
-        bounded(self.bound, admin.execute(Request::new(request))).await
+        let call = self.stream.execute(request);
+        bounded(self.bound, async { call.await.map(Response::new) }).await
     }
 
     /// One instance.
@@ -238,8 +240,8 @@ impl Calls {
             node: Some(node),
             consistency,
         };
-        let mut discovery = self.discovery.clone();
-        bounded(self.bound, discovery.get_instance(Request::new(request))).await
+        let call = self.stream.get_instance(request);
+        bounded(self.bound, async { call.await.map(Response::new) }).await
     }
 
     /// Adds a server to the group.

@@ -25,6 +25,7 @@ pub(super) fn rule(path: &str) -> Option<Rule> {
         | ("tenure.v1.Copies", "Place" | "Report" | "Remove")
         | ("tenure.v1.Access", "Standing" | "Renew" | "Confirm") => Rule::Identity,
         ("tenure.v1.Discovery", "Resolve" | "GetInstance" | "List" | "Watch")
+        | ("tenure.v1.Calls", "Exchange")
         | ("tenure.v1.Admin", "Status" | "RaftStatus")
         | ("tenure.v1.Copies", "Locate" | "List" | "Status" | "Obstacles")
         | ("grpc.reflection.v1.ServerReflection", "ServerReflectionInfo") => Rule::Needs(Ask::Read),
