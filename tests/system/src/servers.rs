@@ -39,11 +39,11 @@ pub struct Keeping {
 pub fn config(server: usize, folder: &Path, keeping: Keeping) -> Config {
     let listed = (0..SERVERS).map(|at| {
         let (id, host) = (at + 1, host(at));
-        format!("[[servers]]\nid = {id}\nraft = \"{host}:{RAFT}\"\napi = \"{host}:{API}\"\naccess.open = true\n")
+        format!("[[servers]]\nid = {id}\nraft = \"{host}:{RAFT}\"\napi = \"{host}:{API}\"\n")
     });
     let Keeping { checkpoint, log } = keeping;
     let text = format!(
-        "cluster = \"simulated\"\nserver = {}\ndata_dir = {folder:?}\n\
+        "cluster = \"simulated\"\nserver = {}\ndata_dir = {folder:?}\naccess.open = true\n\
          raft.listen = \"0.0.0.0:{RAFT}\"\napi.listen = \"0.0.0.0:{API}\"\n\
          [storage]\ncheckpoint_entries = {checkpoint}\nlog_keep_entries = {log}\n{}",
         server + 1,
