@@ -19,14 +19,14 @@ fn channel(address: std::net::SocketAddr) -> Channel {
         .connect_lazy()
 }
 
-fn resolve(service: &str) -> v1::ResolveRequest {
+pub fn resolve(service: &str) -> v1::ResolveRequest {
     v1::ResolveRequest {
         service: service.to_owned(),
         consistency: None,
     }
 }
 
-fn add(service: &str) -> v1::ExecuteRequest {
+pub fn add(service: &str) -> v1::ExecuteRequest {
     let command = Command::AddService {
         name: ServiceName::new(service).expect("a name"),
         policy: Policy::Peers(PeersPolicy::default()),
@@ -37,7 +37,7 @@ fn add(service: &str) -> v1::ExecuteRequest {
     }
 }
 
-async fn opened(channel: Channel) -> CallStream {
+pub async fn opened(channel: Channel) -> CallStream {
     let calls = CallStream::new(channel);
     eventually("an open stream", async || {
         if !calls.is_open() {

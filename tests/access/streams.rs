@@ -1,0 +1,34 @@
+//! A stream of calls gives its caller no further right.
+
+use tenure_core::access::Role;
+use tonic::Code;
+
+use super::raw;
+use super::world::World;
+use crate::calls::{add, opened, resolve};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_call_on_a_stream_is_judged_by_itself() {
+    let world = World::start(1).await;
+    let stream_of = async |role, name| {
+        let login = world.enrol(role, name, &[]).await;
+        opened(raw::channel(world.apis[0], &raw::security(&login))).await
+    };
+    let reader = stream_of(Role::Reader, "ann").await;
+    let admin = stream_of(Role::Admin, "bob").await;
+    let refused = reader.execute(add("web")).await.expect_err("a reader");
+    assert_eq!(refused.code(), Code::PermissionDenied);
+    admin.execute(add("web")).await.expect("an admin");
+    reader
+        .resolve(resolve("web"))
+        .await
+        .expect("a reader reads");
+    assert!(reader.is_open() && admin.is_open());
+    world
+        .root
+        .access()
+        .revoke("login/ann", false)
+        .await
+        .expect("revoked");
+    reader.resolve(resolve("web")).await.expect_err("revoked");
+}
