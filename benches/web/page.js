@@ -14,7 +14,8 @@ function report(what, times) {
 }
 
 // Runs in the page. Returns the time after the first frame that shows `text`.
-const painted = (text) => new Promise((done) => {
+const painted = (text) => new Promise((done, fail) => {
+  setTimeout(() => fail(new Error(`no ${text} within 30 s: ${document.body.innerText}`)), 30e3);
   const watcher = new MutationObserver(() => {
     if (!document.querySelector('main').textContent.includes(text)) return;
     watcher.disconnect();

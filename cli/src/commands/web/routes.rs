@@ -183,6 +183,28 @@ impl Route {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
+    use tenure_garble::{frugally, garbled_text};
+
+    fn parsed(parser: &mut clap::Command, address: &str, body: &str) -> Option<Command> {
+        let uri: Uri = address.parse().ok()?;
+        let (route, mut given) = find(uri.path())?;
+        given.extend(parameters(&uri, body.as_bytes()).ok()?);
+        route.command(parser, &given).ok()
+    }
+
+    #[test]
+    fn garbage_in_a_request_never_becomes_another_command() {
+        let parser = std::cell::RefCell::new(parser());
+        let (address, body) = ("/v1/switchover/a?to=id%3A7", r#"{"reason": "--to b"}"#);
+        assert!(parsed(&mut parser.borrow_mut(), address, body).is_some());
+        let texts = garbled_text(Just(format!("{address} {body}")).boxed());
+        proptest!(|(text in texts)| {
+            let (address, body) = text.split_once(' ').unwrap_or((&text, ""));
+            let found = frugally(text.len(), || parsed(&mut parser.borrow_mut(), address, body));
+            prop_assert!(matches!(found, None | Some(Command::Switchover(_))));
+        });
+    }
 
     #[test]
     fn every_parameter_is_an_argument_of_its_command() {
