@@ -14,12 +14,15 @@ use crate::api::directory::{Catalog, Listing, host_and_port};
 
 /// The longest delay of an answer. Some clients wait only 100 ms for a Sentinel.
 const ANSWER_WITHIN: Duration = Duration::from_millis(60);
+/// The same for `SENTINEL MASTER` during a failover. node-redis asks so, and sleeps for 1 s if it gets a dead primary.
+const RECORD_WITHIN: Duration = Duration::from_millis(400);
 /// The wait of `CKQUORUM`.
 const QUORUM_WITHIN: Duration = Duration::from_millis(500);
 
 /// Waits a moment for the best answer about a service. After that, this server's own state must do.
-async fn settle(port: &Port, service: Option<&ServiceName>) {
-    let until = Instant::now() + ANSWER_WITHIN;
+async fn settle(port: &Port, service: Option<&ServiceName>, within: Duration) {
+    let began = Instant::now();
+    let until = began + ANSWER_WITHIN;
     if !port.directory.confirm(until).await {
         // Some clients ask all servers and take the first answer. A server without a quorum must lose that race.
         return sleep_until(until).await;
@@ -30,12 +33,12 @@ async fn settle(port: &Port, service: Option<&ServiceName>) {
         listing.is_none_or(|it| !it.is_changing())
     };
     let mut catalog = port.directory.catalog();
-    drop(timeout_at(until, catalog.wait_for(settled)).await);
+    drop(timeout_at(began + within, catalog.wait_for(settled)).await);
 }
 
-async fn find(port: &Port, name: &str) -> Option<(ServiceName, Arc<Listing>)> {
+async fn find(port: &Port, name: &str, within: Duration) -> Option<(ServiceName, Arc<Listing>)> {
     let service = port.service(name)?;
-    settle(port, Some(&service)).await;
+    settle(port, Some(&service), within).await;
     let listing = port
         .directory
         .catalog()
@@ -83,7 +86,7 @@ pub(super) fn other_servers(port: &Port) -> Vec<(String, String)> {
 }
 
 pub(super) async fn address(port: &Port, name: &str) -> Reply {
-    find(port, name)
+    find(port, name, ANSWER_WITHIN)
         .await
         .map_or(Reply::NoArray, |(_, listing)| {
             let (host, port) = host_and_port(records::endpoint(&listing));
@@ -97,7 +100,7 @@ pub(super) async fn primaries(port: &Port) -> Reply {
         [(name, _)] => port.service(name),
         _ => None,
     };
-    settle(port, only.as_ref()).await;
+    settle(port, only.as_ref(), ANSWER_WITHIN).await;
     let (listed, counts) = (listed(port), counts(port));
     Reply::Array(
         listed
@@ -108,7 +111,12 @@ pub(super) async fn primaries(port: &Port) -> Reply {
 }
 
 pub(super) async fn about(port: &Port, question: Question, name: &str) -> Result<Reply, String> {
-    let (service, listing) = find(port, name)
+    let within = if question == Question::Primary {
+        RECORD_WITHIN
+    } else {
+        ANSWER_WITHIN
+    };
+    let (service, listing) = find(port, name, within)
         .await
         .ok_or("ERR No such master with that name")?;
     match question {
