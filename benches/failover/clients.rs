@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tenure_benches::summary::{median, range, table};
 use testkit::Error;
 use testkit::process::Process;
@@ -24,7 +25,7 @@ use crate::tenure::{self, Tenure};
 const FOLLOW_WITHIN: Duration = Duration::from_secs(20);
 
 const METHOD: &str = "Each client sends SET and WAIT 1 100, then pauses for 10 ms. All four write through the same faults.\n\
-    The systems run one after the other. Each fault has its own sites, and those of one system run at the same time.\n\
+    The systems run one after the other. Each fault has its own sites. Only Sentinel's sites run at the same time.\n\
     Gap: the longest time between two acknowledged writes in one round, in ms. Lost: acknowledged, and missing afterwards.\n\
     A stopped primary wakes when all clients have left it, or after 20 s.\n";
 
@@ -53,7 +54,16 @@ pub async fn run(context: &Context<'_>) -> Result<String, Error> {
                     .map(move |at| site(context, setup, fault, (options.rounds + at) / sites)),
             )
         };
-        let all = try_join_all(options.faults().into_iter().map(of_fault)).await?;
+        // Sentinel's sites mostly wait. Tenure's rounds follow each other at once, and its sites would compete for the CPU.
+        let at_once = if setup == Setup::Tenure {
+            1
+        } else {
+            Fault::ALL.len()
+        };
+        let all = stream::iter(options.faults())
+            .map(of_fault)
+            .buffered(at_once);
+        let all: Vec<_> = all.try_collect().await?;
         for (fault, sites) in options.faults().into_iter().zip(all) {
             for error in sites.iter().filter_map(|it| it.1.as_ref()) {
                 text += &format!("{}: {fault}: a site ended early: {error}\n", setup.name());
