@@ -1,5 +1,5 @@
 //! Measures failover under Tenure: the primary is killed, stopped, cut off or switched over, or a server is lost.
-//! For Redis, the same run measures Redis Sentinel.
+//! For Redis, the same run measures Redis Sentinel and a Valkey cluster.
 //!
 //! The bench always stops its processes and removes its data, even when it is killed.
 
@@ -12,10 +12,12 @@ mod options;
 mod report;
 mod sentinel;
 mod sentinel_follow;
+mod soak;
 mod stack;
 mod stores;
 mod suite;
 mod tenure;
+mod valkey;
 
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
@@ -72,9 +74,13 @@ async fn bench(options: &Options, no_cut: Option<String>) -> Result<(), Error> {
         let text = clients::run(&context).await?;
         return write!(std::io::stdout(), "{text}").map_err(Error::failed("printing the report"));
     }
-    let mut report = match options.store {
-        StoreKind::Redis => suite::run::<Redis>(&context).await?,
-        StoreKind::Mariadb => suite::run::<Mariadb>(&context).await?,
+    let mut report = match (options.store, options.soak_minutes) {
+        (StoreKind::Redis, Some(minutes)) => return soak::run::<Redis>(&context, minutes).await,
+        (StoreKind::Mariadb, Some(minutes)) => {
+            return soak::run::<Mariadb>(&context, minutes).await;
+        }
+        (StoreKind::Redis, None) => suite::run::<Redis>(&context).await?,
+        (StoreKind::Mariadb, None) => suite::run::<Mariadb>(&context).await?,
     };
     if let Some(why) = no_cut {
         report.note(format!("no node was cut off: {why}"));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 
-/// Measure failover under Tenure on this machine. For Redis, also measure Redis Sentinel.
+/// Measure failover under Tenure on this machine. For Redis, also measure Redis Sentinel and a Valkey cluster.
 ///
 /// Example: cargo xtask bench-failover --store mariadb --rounds 10 --json failover.json
 #[derive(Clone, Debug, Parser)]
@@ -41,6 +41,18 @@ pub struct Options {
     /// Systems to leave out.
     #[arg(long, value_delimiter = ',', value_name = "SYSTEM")]
     pub skip: Vec<System>,
+    /// The valkey-server program, of version 9 or later.
+    #[arg(long, value_name = "PATH", default_value_os_t = installed("valkey-server"))]
+    pub valkey_server: PathBuf,
+    /// Valkey's cluster-node-timeout; each value gets its own column. Valkey checks its peers every 100 ms.
+    #[arg(long, value_delimiter = ',', value_name = "MS", default_values_t = [300])]
+    pub valkey_node_timeout: Vec<u64>,
+    /// Give Tenure's service this outage objective. Each fault waits until the leader has fitted the leases.
+    #[arg(long, value_name = "MS")]
+    pub outage_ms: Option<u64>,
+    /// Inflict no fault: keep all cores busy for this long, and count Tenure's false failovers.
+    #[arg(long, value_name = "MINUTES")]
+    pub soak_minutes: Option<u32>,
     /// Sentinel's down-after-milliseconds; each value gets its own column.
     #[arg(long, value_delimiter = ',', value_name = "MS", default_values_t = [500, 1_000])]
     pub sentinel_down_after: Vec<u64>,
@@ -97,6 +109,7 @@ pub enum StoreKind {
 pub enum Setup {
     Secure { strangers: usize },
     Sentinel { down_after: u64 },
+    Valkey { node_timeout: u64 },
     Tenure,
 }
 
@@ -105,6 +118,7 @@ impl Setup {
     pub fn name(self) -> String {
         match self {
             Self::Sentinel { down_after } => format!("sentinel-{down_after}"),
+            Self::Valkey { node_timeout } => format!("valkey-{node_timeout}"),
             Self::Tenure => "tenure".to_owned(),
             Self::Secure { strangers: 0 } => "tenure-tls".to_owned(),
             Self::Secure { .. } => "tenure-flooded".to_owned(),
@@ -114,7 +128,7 @@ impl Setup {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Fault {
-    /// One of the Sentinels, or the leader of Tenure's servers, is killed: nothing should happen.
+    /// A Sentinel, a voter of Valkey, or the leader of Tenure's servers, is killed: nothing should happen.
     ServerLoss,
     /// An operator moves the primary.
     Switchover,
@@ -158,6 +172,7 @@ impl std::fmt::Display for Fault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum System {
     Sentinel,
+    Valkey,
     Tenure,
 }
 
@@ -202,6 +217,10 @@ impl Options {
             let values = self.sentinel_down_after.iter();
             setups.extend(values.map(|&down_after| Setup::Sentinel { down_after }));
         }
+        if self.store == StoreKind::Redis && !self.skip.contains(&System::Valkey) {
+            let values = self.valkey_node_timeout.iter();
+            setups.extend(values.map(|&node_timeout| Setup::Valkey { node_timeout }));
+        }
         if !self.skip.contains(&System::Tenure) {
             setups.push(Setup::Tenure);
         }
@@ -217,7 +236,8 @@ impl Options {
             StoreKind::Mariadb => (120, 150),
         };
         let round_s = (start_s + fault_s * self.faults().len()) * self.setups().len();
-        let all_s = round_s as u64 * u64::from(self.rounds);
+        let all_s = round_s as u64 * u64::from(self.rounds)
+            + 61 * u64::from(self.soak_minutes.unwrap_or(0));
         Duration::from_secs(self.limit_s.unwrap_or(all_s))
     }
 }
@@ -226,6 +246,11 @@ impl Options {
 fn beside(name: &str) -> PathBuf {
     let own = std::env::current_exe().unwrap_or_default();
     own.with_file_name(name)
+}
+
+/// A program in PATH, or one that `cargo xtask` has installed.
+fn installed(name: &str) -> PathBuf {
+    testkit::tools::find(name).unwrap_or_else(|| name.into())
 }
 
 #[cfg(test)]
@@ -242,7 +267,7 @@ mod tests {
     fn by_default_every_system_suffers_every_fault_thirty_times() {
         let options = Options::try_parse_from(["failover"]).expect("no argument needed");
         assert_eq!(options.faults(), Fault::ALL);
-        assert_eq!((options.rounds, options.setups().len()), (30, 3));
+        assert_eq!((options.rounds, options.setups().len()), (30, 4));
     }
 
     #[test]
@@ -259,7 +284,7 @@ mod tests {
         let args = [
             "failover",
             "--only=kill,stop",
-            "--skip=tenure",
+            "--skip=tenure,valkey",
             "--sentinel-down-after=500",
         ];
         let options = Options::try_parse_from(args).expect("valid");

@@ -13,9 +13,11 @@ use crate::stores::Measured;
 /// The wait for a system to settle.
 pub const SETTLE: Wait = Wait::seconds(90).every_ms(20);
 
-/// A store under Tenure or under Sentinel. Dropping it kills all its processes.
+/// A store under Tenure or under a peer. Dropping it kills all its processes.
 pub trait Stack: Sized {
     type Store: Measured;
+    /// The start of all keys. It keeps the keys of a cluster in one slot.
+    const KEY_PREFIX: &str = "";
 
     /// A node's store.
     fn store(&mut self, node: usize) -> &mut Self::Store;
@@ -50,6 +52,11 @@ pub trait Stack: Sized {
     /// The receipt of the latest change of primary, if the system keeps receipts.
     async fn receipt(&self) -> Result<Option<Receipt>, Error> {
         Ok(None)
+    }
+
+    /// Waits until the system has chosen its settings. Returns what a reader of the figures must know about them.
+    async fn remark(&self) -> Option<String> {
+        None
     }
 
     /// Stops all processes.

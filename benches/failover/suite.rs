@@ -16,6 +16,7 @@ use crate::sentinel::{self, Sentinel};
 use crate::stack::{SETTLE, Stack};
 use crate::stores::Measured;
 use crate::tenure::{self, Tenure};
+use crate::valkey::{self, Valkey};
 
 /// Runs all rounds and judges the store's aims.
 pub async fn run<S: Measured>(context: &Context<'_>) -> Result<Report, Error> {
@@ -42,6 +43,10 @@ pub async fn run<S: Measured>(context: &Context<'_>) -> Result<Report, Error> {
                 }
                 Setup::Sentinel { down_after } => {
                     let stack = Sentinel::start(context, &launcher, down_after).await?;
+                    turn.run(stack, &mut report).await?;
+                }
+                Setup::Valkey { node_timeout } => {
+                    let stack = Valkey::start(context, &launcher, node_timeout).await?;
                     turn.run(stack, &mut report).await?;
                 }
                 Setup::Tenure => {
@@ -74,6 +79,7 @@ fn conditions<S: Measured>(context: &Context<'_>) -> Result<Conditions, Error> {
     for setup in options.setups() {
         let settings = match setup {
             Setup::Sentinel { down_after } => sentinel::describe(options, down_after),
+            Setup::Valkey { node_timeout } => valkey::describe(options, node_timeout)?,
             Setup::Tenure => tenure::describe(options)?,
             Setup::Secure { strangers } => format!(
                 "{}; mutual TLS; {strangers} strangers",
@@ -105,7 +111,7 @@ fn method(options: &Options) -> Vec<String> {
          data, runs alone, and suffers each fault once.\n\
          Writers: {writers}, each with one write in flight and a pause of {pace} ms. A writer follows the primary and \
          retries each write until it is acknowledged.\n\
-         Notice: the writer learns of a new primary, from Tenure's watch or from any Sentinel.\n\
+         Notice: the writer learns of a new primary, from Tenure's watch, any Sentinel or a voter of Valkey.\n\
          Old primary: during stop and cut, more writers stay on its node. It wakes or reconnects {frozen} ms after the \
          new primary's first write. Its acknowledgements count after waking, or while the new primary serves, if the \
          write was sent after the signal or is lost.\n\
@@ -124,14 +130,17 @@ struct Turn<'a> {
 
 impl Turn<'_> {
     /// Inflicts each fault. A timeout or a refusal ends this turn and goes into the report.
-    async fn run(&self, mut stack: impl Stack, report: &mut Report) -> Result<(), Error> {
+    async fn run<T: Stack>(&self, mut stack: T, report: &mut Report) -> Result<(), Error> {
         let (system, round) = (&self.system, self.round);
         for (at, fault) in self.context.options.faults().into_iter().enumerate() {
             if fault == Fault::Cut && !self.context.network.can_cut() {
                 continue;
             }
             self.progress(fault.name());
-            let label = format!("{at}-{fault}");
+            if let Some(remark) = stack.remark().await {
+                report.note(format!("{system}: before {fault}: {remark}"));
+            }
+            let label = format!("{}{at}-{fault}", T::KEY_PREFIX);
             let term = stack.term().await;
             let observed = match faults::measure(self.context, &mut stack, fault, &label).await {
                 Err(error @ (Error::TooLate { .. } | Error::Refused(_))) => {

@@ -3,14 +3,16 @@
 use std::net::SocketAddr;
 
 use tenure_benches::run::version_of;
-use tenure_core::{Note, Receipt};
+use tenure_client::Consistency;
+use tenure_core::decision::{Fact, LeaseLimit};
+use tenure_core::{Command, Millis, Note, Policy, Receipt};
 use testkit::Error;
 use testkit::failover::follower::Follower;
 use testkit::process::{self, Process};
 use testkit::redis::apps::sentinel_tables;
 use testkit::site::launcher::Launcher;
 use testkit::site::processes::Site;
-use testkit::site::{NODES, SERVERS};
+use testkit::site::{NODES, SERVERS, operator};
 
 use crate::context::Context;
 use crate::options::Options;
@@ -20,9 +22,13 @@ use crate::stores::Measured;
 /// Version and settings, in one line.
 pub fn describe(options: &Options) -> Result<String, Error> {
     let version = version_of(&options.tenure)?;
+    let objective = options
+        .outage_ms
+        .map(|ms| format!("; an outage objective of {ms} ms shortens lease and heartbeat"));
+    let objective = objective.unwrap_or_default();
     Ok(format!(
         "{version}; {SERVERS} servers and {NODES} agents with default settings (heartbeat 100 ms, lease 1 s, \
-         control_loss pledge); loss never, write_acks 1, no anti-flap window"
+         control_loss pledge); loss never, write_acks 1, no anti-flap window{objective}"
     ))
 }
 
@@ -54,7 +60,64 @@ impl<S: Measured> Tenure<S> {
         };
         let primary = stack.settled().await?;
         S::prepare(stack.store(primary).address()).await?;
+        if let Some(outage_ms) = context.options.outage_ms {
+            SETTLE
+                .until("the objective", async || {
+                    stack.aim_at(Millis(outage_ms)).await
+                })
+                .await?;
+        }
         Ok(stack)
+    }
+
+    async fn aim_at(&self, outage: Millis) -> Result<(), String> {
+        let (client, name) = (&self.site.client, self.site.service());
+        let service = operator::resolve(client, &name).await?.service;
+        let (expected, mut policy) = (service.modified, service.policy);
+        if let Policy::Primary(policy) = &mut policy {
+            policy.outage_ms = outage;
+        }
+        let update = Command::UpdateService {
+            name,
+            expected,
+            policy,
+        };
+        client
+            .admin()
+            .execute(update)
+            .await
+            .map(drop)
+            .map_err(|error| error.to_string())
+    }
+
+    /// What the leader says about the objective. Fails while the leader still measures a node.
+    async fn objective(&self) -> Result<Option<String>, String> {
+        let explained = self.site.client.admin().explain(&self.site.service()).await;
+        let facts = explained.map_err(|error| error.to_string())?.1.facts;
+        let (mut verdict, mut leases) = (None, Vec::new());
+        for fact in facts {
+            if let Fact::Objective { met, .. } = fact {
+                verdict = Some(if met { "met" } else { "NOT met" });
+            } else if let Fact::Lease { lease, limit, .. } = fact {
+                if matches!(limit, LeaseLimit::Measuring { .. }) {
+                    return Err(format!("{limit:?}"));
+                }
+                leases.push(format!("lease {lease}, limit {limit:?}"));
+            }
+        }
+        leases.dedup();
+        Ok(verdict.map(|verdict| format!("objective {verdict}: {}", leases.join("; "))))
+    }
+
+    /// The epoch of the service, and the term of the servers.
+    pub async fn epoch_and_term(&self) -> Result<(u64, u64), Error> {
+        let client = &self.site.client;
+        let resolved = operator::resolve(client, &self.site.service())
+            .await
+            .map_err(Error::Refused)?;
+        let status = client.admin().status(Consistency::Linearizable).await;
+        let term = status.map_err(Error::failed("asking for the term"))?.term;
+        Ok((resolved.assignment.map_or(0, |it| it.epoch.0), term))
     }
 }
 
@@ -112,6 +175,22 @@ impl<S: Measured> Stack for Tenure<S> {
 
     async fn receipt(&self) -> Result<Option<Receipt>, Error> {
         self.site.latest_receipt().await.map(Some)
+    }
+
+    async fn remark(&self) -> Option<String> {
+        // A lease changes only at the heartbeat after the measurement. So two answers in a row must agree.
+        let mut before = Ok(None);
+        let steady = async || {
+            let now = self.objective().await;
+            let is_steady = std::mem::replace(&mut before, now.clone()) == now;
+            if is_steady {
+                now
+            } else {
+                Err(format!("{now:?}"))
+            }
+        };
+        let said = SETTLE.every_ms(250).until("fitted leases", steady).await;
+        said.unwrap_or_else(|error| Some(error.to_string()))
     }
 
     async fn stop(mut self) -> Result<(), Error> {

@@ -2,8 +2,12 @@
 
 use clap::Args;
 
+use crate::packages::Package;
 use crate::stage::{Cargo, Failure};
 use crate::tools::{self, Need};
+
+/// Debian has no Valkey 9.
+const VALKEY: Package = Package::Conda("valkey-server=9.1.0");
 
 /// Tenure and etcd in turns on this machine.
 #[derive(Debug, Args)]
@@ -77,6 +81,11 @@ impl BenchFailover {
     pub fn run(&self) -> Result<(), Failure> {
         if !asks_for_help(&self.arguments) {
             tools::ensure(self.need())?;
+            // An argument that mentions Valkey may skip it, or name its program.
+            let is_settled = |it: &String| it.contains("valkey") && !it.contains("timeout");
+            if self.need() == Need::BenchFailover && !self.arguments.iter().any(is_settled) {
+                VALKEY.ensure()?;
+            }
         }
         run(&self.commands())
     }
@@ -93,6 +102,51 @@ impl BenchFailover {
 
     fn commands(&self) -> Vec<Cargo> {
         commands("failover", &self.arguments)
+    }
+}
+
+/// A large site: memory, CPU and failovers.
+#[derive(Debug, Args)]
+#[command(disable_help_flag = true)]
+pub struct BenchSize {
+    /// Passed on to the bench, for instance `--agents 5000` or `--help`.
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    arguments: Vec<String>,
+}
+
+impl BenchSize {
+    /// Builds `tenure` and the bench for release, and runs the bench.
+    ///
+    /// # Errors
+    /// When something does not build, or the bench fails.
+    pub fn run(&self) -> Result<(), Failure> {
+        run(&commands("size", &self.arguments))
+    }
+}
+
+/// Redis under short leases while all cores are busy.
+#[derive(Debug, Args)]
+pub struct Soak {
+    /// Keep the cores busy for this long.
+    #[arg(long, default_value_t = 60)]
+    minutes: u32,
+    /// The outage objective of the service.
+    #[arg(long, default_value_t = 350)]
+    outage_ms: u64,
+}
+
+impl Soak {
+    /// Builds `tenure` and the failover bench for release, and runs the soak.
+    ///
+    /// # Errors
+    /// When Redis is missing, something does not build, or the primary moves.
+    pub fn run(&self) -> Result<(), Failure> {
+        tools::ensure(Need::BenchFailover)?;
+        let arguments = [
+            format!("--soak-minutes={}", self.minutes),
+            format!("--outage-ms={}", self.outage_ms),
+        ];
+        run(&commands("failover", &arguments))
     }
 }
 

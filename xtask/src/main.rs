@@ -45,8 +45,12 @@ enum Chore {
     Bench(benches::Bench),
     /// The local proxy beside a direct connection and HAProxy; every argument is passed on to the bench.
     BenchProxy(benches::BenchProxy),
-    /// Failover of Redis (beside Sentinel) or of MariaDB; every argument is passed on to the bench.
+    /// Failover of Redis (beside Sentinel and Valkey) or of MariaDB; every argument is passed on to the bench.
     BenchFailover(benches::BenchFailover),
+    /// 10,000 agents, 10,000 watchers, 2,000 services and a million items; every argument is passed on to the bench.
+    BenchSize(benches::BenchSize),
+    /// Short leases while all cores are busy: no primary may move.
+    Soak(benches::Soak),
     /// Random faults in the model world: more seeds than the gate tries, or one of them again.
     Simulate(simulate::Simulate),
     /// Which lines of the core its tests reach, by file.
@@ -88,6 +92,8 @@ fn run(chore: Chore) -> Result<(), Failure> {
         Chore::Bench(bench) => bench.run(),
         Chore::BenchProxy(bench) => bench.run(),
         Chore::BenchFailover(bench) => bench.run(),
+        Chore::BenchSize(bench) => bench.run(),
+        Chore::Soak(soak) => soak.run(),
         Chore::Simulate(simulate) => simulate.run(),
         Chore::Coverage(coverage) => coverage.run(),
         Chore::Fuzz(fuzz) => fuzz.run(),

@@ -1,0 +1,191 @@
+//! Measures a large site: many agents, watchers, services and items at once, and failovers in their midst.
+//!
+//! The servers, the client library and the core's agent are the real ones. The stores are models that obey at
+//! once. The bench always stops its processes and removes its data.
+
+mod crowd;
+mod member;
+mod primaries;
+mod site;
+
+use std::io::Write as _;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Parser;
+use tempfile::TempDir;
+use tenure_benches::conditions::Machine;
+use tenure_benches::group::Group;
+use tenure_benches::run::bounded;
+use tenure_benches::summary::{median, quantile, readable};
+use testkit::Error;
+use testkit::site::launcher::Launcher;
+
+use crate::crowd::Crowd;
+use crate::member::Fault;
+use crate::primaries::Trio;
+use crate::site::Site;
+
+/// Measure memory, CPU and failovers of a large site on this machine.
+///
+/// Example: cargo xtask bench-size --agents 5000 --slow-heartbeat-ms 3000
+#[derive(Debug, Parser)]
+#[command(name = "size")]
+struct Options {
+    /// Agents of peers. Each has its own connection to every server, and one to watch the servers.
+    #[arg(long, default_value_t = 10_000)]
+    agents: usize,
+    /// Watchers of one service each, each on its own connection.
+    #[arg(long, default_value_t = 10_000)]
+    watchers: usize,
+    /// Services with a primary and two replicas, rounded up to whole nodes.
+    #[arg(long, default_value_t = 2_000)]
+    services: usize,
+    /// The primaries on one node.
+    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..))]
+    per_node: u16,
+    /// Items with three copies each, on up to 100 of the agents.
+    #[arg(long, default_value_t = 1_000_000)]
+    items: usize,
+    /// The heartbeat interval of peers; at most a third of their lease of 10 s.
+    #[arg(long, value_name = "MS", default_value_t = 1_000)]
+    slow_heartbeat_ms: u64,
+    /// Failovers of single services. Each further node with primaries dies once.
+    #[arg(long, default_value_t = 10)]
+    rounds: usize,
+    /// Measure the idle site for this long.
+    #[arg(long, default_value_t = 10)]
+    seconds: u64,
+    /// The tenure program; by default the one beside this bench.
+    #[arg(long, value_name = "PATH", env = "TENURE_PROGRAM")]
+    tenure: Option<PathBuf>,
+    /// Keep all data in a temporary folder below this one.
+    #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
+    dir: PathBuf,
+    /// End the bench after this many seconds.
+    #[arg(long, value_name = "SECONDS", default_value_t = 900)]
+    limit_s: u64,
+    /// Run this part of the agents and watchers, for the bench that started this process.
+    #[arg(long, hide = true)]
+    part: Option<usize>,
+    #[arg(long, hide = true)]
+    server: Vec<SocketAddr>,
+}
+
+fn main() -> ExitCode {
+    let options = Options::parse();
+    let done = match options.part {
+        Some(part) => crowd::run(&options, part),
+        None => bounded(Duration::from_secs(options.limit_s), bench(&options)),
+    };
+    if let Err(error) = done {
+        let _closed = writeln!(std::io::stderr(), "size: {error}");
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
+}
+
+/// Prints each figure at once, so that a run that fails later still shows it.
+fn say(line: &str) {
+    let _closed = writeln!(std::io::stdout(), "{line}");
+}
+
+fn say_times(what: &str, samples: &[f64]) {
+    let figures = [
+        median(samples),
+        quantile(samples, 0.95),
+        quantile(samples, 1.0),
+    ];
+    if let [Some(median), Some(p95), Some(max)] = figures.map(|it| it.map(readable)) {
+        let count = samples.len();
+        say(&format!(
+            "{what}: median {median} ms, p95 {p95}, max {max} ({count} times)"
+        ));
+    }
+}
+
+async fn bench(options: &Options) -> Result<(), Error> {
+    let data = TempDir::with_prefix_in("size-", &options.dir);
+    let data = data.map_err(Error::file("create a folder in", &options.dir))?;
+    let dir = data.path();
+    let group = Group::begin(dir).map_err(Error::file("watch over", dir))?;
+    let machine = Machine::look(dir).map_err(Error::file("time fdatasync in", dir))?;
+    say(&format!(
+        "{} cores for three servers and all their callers, load average {:.2}, no TLS. Peers beat every {} ms.\n\
+         Stores are models, and agents save nothing. A failover lasts until a watcher knows that the new primary serves.",
+        machine.cores, machine.load_average, options.slow_heartbeat_ms
+    ));
+    let own = std::env::current_exe().map_err(Error::failed("finding this program"))?;
+    let tenure = options
+        .tenure
+        .clone()
+        .unwrap_or_else(|| own.with_file_name("tenure"));
+    let launcher = Launcher::new(dir, Some(group.id()));
+    let mut site = Site::start(&launcher, &tenure, options.slow_heartbeat_ms).await?;
+
+    let beyond = options.services + usize::from(options.per_node);
+    let alone = Trio::start(&mut site, beyond..beyond + options.rounds).await?;
+    say_times(
+        "one primary exits, alone",
+        &alone.singly(&site, options.rounds).await?,
+    );
+
+    let crowd = Crowd::start(&mut site, &launcher, &own, options).await?;
+    say(&format!(
+        "idle with {} agents and {} watchers:",
+        options.agents, options.watchers
+    ));
+    site.idle(options.seconds, &crowd.processes).await?;
+
+    site.add_items(options.items).await?;
+    let (mut trios, per_node) = (Vec::new(), usize::from(options.per_node));
+    for first in (0..options.services).step_by(per_node) {
+        trios.push(Trio::start(&mut site, first..first + per_node).await?);
+    }
+    let services = trios.len() * per_node;
+    say(&format!(
+        "idle with {services} services and {} items too:",
+        options.items
+    ));
+    site.idle(options.seconds, &crowd.processes).await?;
+
+    let caused = options.rounds + fail_over(&site, &trios, options).await?;
+    let (changes, peers) = site.census().await?;
+    say(&format!(
+        "at the end: {changes} failovers after {caused} faults, {peers} of {} peers healthy, {} watches interrupted",
+        options.agents,
+        crowd.interruptions()
+    ));
+    Ok(())
+}
+
+/// Fails single services on the first node, and each other node as a whole. Returns the number of lost primaries.
+async fn fail_over(site: &Site, trios: &[Trio], options: &Options) -> Result<usize, Error> {
+    let Some((first, others)) = trios.split_first() else {
+        return Ok(0);
+    };
+    let singles = first.singly(site, options.rounds).await?;
+    say_times("one primary exits, among all", &singles);
+    let (silent, exiting) = others.split_at(others.len() / 3);
+    for (trios, silence, what) in [
+        (exiting, false, "exit on one node"),
+        (silent, true, "fall silent with their node (lease 1 s)"),
+    ] {
+        let mut times = Vec::new();
+        for trio in trios {
+            let fault = if silence {
+                Fault::Silence
+            } else {
+                Fault::Exit(trio.services.clone())
+            };
+            times.push(trio.suffer(site, fault).await?);
+        }
+        say_times(
+            &format!("{} primaries {what}, to the last", options.per_node),
+            &times,
+        );
+    }
+    Ok(singles.len() + others.len() * usize::from(options.per_node))
+}

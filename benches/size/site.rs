@@ -1,0 +1,240 @@
+//! The three servers: what they store, and what they cost.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use tenure_client::copies::PlaceItem;
+use tenure_client::{Client, Consistency, Options};
+use tenure_core::copies::{ItemName, Reported};
+use tenure_core::{
+    Attributes, Automation, Command, Endpoint, Filter, Incarnation, Millis, NodeId, NodeRef,
+    Record, Revision, Role, ServiceName, Zone,
+};
+use testkit::Error;
+use testkit::failover::network::Host;
+use testkit::process::Process;
+use testkit::site::config::node_name;
+use testkit::site::launcher::Launcher;
+use testkit::wait::Wait;
+
+use crate::say;
+
+pub const WAIT: Wait = Wait::seconds(60).every_ms(100);
+/// Commands, or items, in one call.
+const PER_CALL: usize = 1_000;
+/// The unit of times in `/proc`.
+const TICKS_PER_SECOND: f64 = 100.0;
+
+pub struct Site {
+    pub client: Client,
+    pub apis: Vec<SocketAddr>,
+    servers: Vec<Process>,
+    nodes: u64,
+}
+
+pub fn name(kind: &str, number: usize) -> ServiceName {
+    ServiceName::new(&format!("{kind}-{number}")).expect("a valid name")
+}
+
+pub fn add_instance(service: &ServiceName, node: NodeId) -> Command {
+    Command::AddInstance {
+        service: service.clone(),
+        node: NodeRef::Id(node),
+        endpoint: Endpoint::new(&format!("{service}.n{}.invalid:1", node.0))
+            .expect("a valid endpoint"),
+        preference: 100,
+    }
+}
+
+/// A patient client: thousands of callers share the cores with it.
+pub fn client(apis: &[SocketAddr], keepalive: Duration) -> Result<Client, Error> {
+    let options = Options {
+        deadline: Duration::from_secs(60),
+        attempt: Duration::from_secs(10),
+        connect: Duration::from_secs(10),
+        keepalive,
+        ..Options::default()
+    };
+    Client::new(apis.iter().map(ToString::to_string), options)
+        .map_err(Error::failed("making a client"))
+}
+
+impl Site {
+    pub async fn start(
+        launcher: &Launcher,
+        tenure: &Path,
+        slow_heartbeat_ms: u64,
+    ) -> Result<Self, Error> {
+        let (servers, apis) = launcher.servers(tenure, &[Host::LOOPBACK; 3])?;
+        let client = client(&apis, Options::default().keepalive)?;
+        let automation = Automation {
+            slow_heartbeat: Millis(slow_heartbeat_ms),
+            ..Automation::default()
+        };
+        let set = Command::SetAutomation {
+            expected: Revision(0),
+            automation,
+        };
+        client
+            .admin()
+            .execute(set)
+            .await
+            .map_err(Error::failed("setting the heartbeat"))?;
+        Ok(Self {
+            client,
+            apis,
+            servers,
+            nodes: 0,
+        })
+    }
+
+    pub async fn execute(&self, commands: Vec<Command>) -> Result<(), Error> {
+        for part in commands.chunks(PER_CALL) {
+            let done = self
+                .client
+                .admin()
+                .execute(Command::Batch(part.to_vec()))
+                .await;
+            done.map_err(Error::failed("building the site"))?;
+        }
+        Ok(())
+    }
+
+    pub async fn list(&self, filter: &Filter) -> Result<Vec<Record>, Error> {
+        let listed = self
+            .client
+            .discovery()
+            .list(filter, Consistency::Linearizable)
+            .await;
+        Ok(listed.map_err(Error::failed("listing"))?.records)
+    }
+
+    /// Adds nodes in ten zones, and joins each once.
+    pub async fn add_nodes(&mut self, count: usize) -> Result<Vec<NodeId>, Error> {
+        let nodes: Vec<_> = (self.nodes + 1..).take(count).map(NodeId).collect();
+        self.nodes += count as u64;
+        let commands = nodes.iter().flat_map(|node| {
+            let add = Command::AddNode {
+                name: node_name(node.0),
+                zone: Zone::new(&format!("z{}", node.0 % 10)).ok(),
+                labels: Attributes::default(),
+                weight: 100,
+            };
+            [
+                add,
+                Command::JoinNode {
+                    node: NodeRef::Id(*node),
+                    last: Incarnation(0),
+                },
+            ]
+        });
+        self.execute(commands.collect()).await?;
+        Ok(nodes)
+    }
+
+    /// Places items, and reports one write of each.
+    pub async fn add_items(&self, count: usize) -> Result<(), Error> {
+        let (copies, began) = (self.client.copies(name("peers", 0)), Instant::now());
+        let item = |number| {
+            PlaceItem::new(ItemName::new(&format!("repo/{number:016x}")).expect("a valid name"))
+        };
+        for first in (0..count).step_by(PER_CALL) {
+            let items: Vec<_> = (first..count).take(PER_CALL).map(item).collect();
+            let placed = copies
+                .place(&items)
+                .await
+                .map_err(Error::failed("placing"))?;
+            let mut reports = Vec::new();
+            for (item, located) in items.into_iter().zip(placed.items) {
+                let holders = located.map_err(Error::failed("placing"))?.writable;
+                reports.push(Reported {
+                    item: item.name,
+                    replaces: 0,
+                    version: 1,
+                    checksum: None,
+                    size: 1 << 20,
+                    holders,
+                });
+            }
+            for answer in copies
+                .report(&reports)
+                .await
+                .map_err(Error::failed("reporting"))?
+            {
+                answer.map_err(Error::failed("reporting"))?;
+            }
+        }
+        say(&format!(
+            "placed and wrote {count} items in {:.1?}",
+            began.elapsed()
+        ));
+        Ok(())
+    }
+
+    /// The number of failovers so far, and of healthy peers.
+    pub async fn census(&self) -> Result<(u64, usize), Error> {
+        let (mut failovers, mut peers) = (0, 0);
+        for record in self.list(&Filter::default()).await? {
+            if let Record::Assignment(assignment) = record {
+                failovers += assignment.epoch.0.saturating_sub(1);
+            } else if let Record::Instance(instance) = record {
+                peers += usize::from(matches!(instance.report.role, Some((Role::Peer, _))));
+            }
+        }
+        Ok((failovers, peers))
+    }
+
+    /// Prints what each server costs during some seconds, and what the bench itself takes from the same cores.
+    pub async fn idle(&self, seconds: u64, crowd: &[Process]) -> Result<(), Error> {
+        let processes = self.servers.iter().chain(crowd);
+        let pids: Vec<_> = processes
+            .filter_map(Process::pid)
+            .chain([std::process::id()])
+            .collect();
+        let look = || {
+            let all: Option<Vec<_>> = pids.iter().map(|pid| Usage::of(*pid)).collect();
+            all.ok_or_else(|| Error::Refused("a process of the bench has ended".to_owned()))
+        };
+        let (before, began) = (look()?, Instant::now());
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        let (after, took) = (look()?, began.elapsed().as_secs_f64());
+        let status = self.client.admin().status(Consistency::Linearizable).await;
+        let status = status.map_err(Error::failed("asking for the leader"))?;
+        let cores = |at: usize| (after[at].cpu_s - before[at].cpu_s) / took;
+        for (at, usage) in after.iter().enumerate().take(self.servers.len()) {
+            let leads = status.leader.is_some_and(|id| id.0 == at as u64 + 1);
+            let role = if leads { "leader" } else { "follower" };
+            say(&format!(
+                "  {role} in term {}: {:.0} MB resident, {:.2} cores, {} open files",
+                status.term,
+                usage.resident_mb,
+                cores(at),
+                usage.files
+            ));
+        }
+        let callers: f64 = (self.servers.len()..pids.len()).map(cores).sum();
+        say(&format!("  agents and watchers: {callers:.2} cores"));
+        Ok(())
+    }
+}
+
+struct Usage {
+    cpu_s: f64,
+    resident_mb: f64,
+    files: usize,
+}
+
+impl Usage {
+    fn of(pid: u32) -> Option<Self> {
+        let read = |file| std::fs::read_to_string(format!("/proc/{pid}/{file}")).ok();
+        let word = |text: &str, at| text.split_whitespace().nth(at)?.parse::<f64>().ok();
+        let (stat, status) = (read("stat")?, read("status")?);
+        let after_name = stat.rsplit_once(')')?.1;
+        Some(Self {
+            cpu_s: (word(after_name, 11)? + word(after_name, 12)?) / TICKS_PER_SECOND,
+            resident_mb: word(status.split_once("VmRSS:")?.1, 0)? * 1_024.0 / 1e6,
+            files: std::fs::read_dir(format!("/proc/{pid}/fd")).ok()?.count(),
+        })
+    }
+}
