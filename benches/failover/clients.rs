@@ -42,6 +42,7 @@ pub async fn run(context: &Context<'_>) -> Result<String, Error> {
                 sentinel::describe(options, down_after),
                 options.sentinel_sites.min(options.rounds),
             ),
+            Setup::Valkey { .. } => continue,
             Setup::Tenure | Setup::Secure { .. } => (tenure::describe(options)?, 1),
         };
         text += &format!(
@@ -132,6 +133,7 @@ async fn site(
             )
             .await
         }
+        Setup::Valkey { .. } => Err(Error::Refused("a cluster has no Sentinel".to_owned())),
         Setup::Tenure | Setup::Secure { .. } => {
             rounds(
                 Tenure::<Redis>::start(context, &launcher).await?,

@@ -137,6 +137,10 @@ impl Stack for Valkey {
         &mut self.stores[node]
     }
 
+    fn sentinels(&self) -> &[SocketAddr] {
+        &[]
+    }
+
     async fn server(&mut self) -> Result<&mut Process, Error> {
         Ok(&mut self.stores[NODES + 1].process)
     }

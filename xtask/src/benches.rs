@@ -82,7 +82,9 @@ impl BenchFailover {
         if !asks_for_help(&self.arguments) {
             tools::ensure(self.need())?;
             // An argument that mentions Valkey may skip it, or name its program.
-            let is_settled = |it: &String| it.contains("valkey") && !it.contains("timeout");
+            let is_settled = |it: &String| {
+                it == "--clients" || (it.contains("valkey") && !it.contains("timeout"))
+            };
             if self.need() == Need::BenchFailover && !self.arguments.iter().any(is_settled) {
                 VALKEY.ensure()?;
             }
