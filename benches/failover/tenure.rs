@@ -190,7 +190,10 @@ impl<S: Measured> Stack for Tenure<S> {
             }
         };
         let said = SETTLE.every_ms(250).until("fitted leases", steady).await;
-        said.unwrap_or_else(|error| Some(error.to_string()))
+        let said = said.unwrap_or_else(|error| Some(error.to_string()))?;
+        // A lease that was granted before the fit runs to its end.
+        tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
+        Some(said)
     }
 
     async fn stop(mut self) -> Result<(), Error> {
