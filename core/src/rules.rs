@@ -3,7 +3,8 @@
 //! Everything is denied unless a rule allows it. A new command does not compile without a rule.
 
 use crate::access::{
-    AccessCommand, Denied, Fingerprint, Identity, Invite, Principal, Registry, Role,
+    AccessCommand, DAY, Denied, Fingerprint, INVITE_LASTS_MAX, Identity, Invite, Principal,
+    Registry, Role,
 };
 use crate::copies::CopiesCommand;
 use crate::{ClientId, Command, NodeId, NodeRef, ServerStatus, ServiceName, State, Timestamp};
@@ -84,6 +85,11 @@ impl State {
     pub fn invite(&self, id: &Fingerprint, now: Timestamp) -> Result<&Invite, Denied> {
         let invite = self.access.invites.get(id).ok_or(Denied::UnknownInvite)?;
         let until = invite.until;
+        // A leader whose clock was far ahead would leave an invite that is valid for years.
+        require(
+            until.0.saturating_sub(now.0) <= INVITE_LASTS_MAX.plus(DAY).0,
+            Denied::UnknownInvite,
+        )?;
         require(now < until, Denied::Ended { until, now })?;
         require(
             self.may(&invite.by, Ask::Administer, now).is_ok(),

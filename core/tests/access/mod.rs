@@ -223,7 +223,13 @@ fn invites_end_with_their_author_and_fit_their_kind() {
         .unwrap();
     world.lead(revoke("login/ann")).unwrap();
     world.enrol(invite(4, Role::Admin, "ann", &[]));
-    for void in [2, 3] {
+    world
+        .lead(Access::Invite(Invite {
+            until: Timestamp(9 * DAY.0),
+            ..invite(8, Role::Admin, "future", &[])
+        }))
+        .unwrap();
+    for void in [2, 3, 8] {
         assert_eq!(
             denied(world.lead(redeem(void, 9, None))),
             Denied::UnknownInvite
