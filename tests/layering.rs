@@ -57,7 +57,8 @@ const OWNED: &[(&str, &[&str])] = &[
     ("openraft", &["storage", "server", "tests"]),
     ("sled", &["storage"]),
     // The agent derives the passwords of stores, and reads the dates of their certificates.
-    ("aws-lc-rs", &["proto", "agent"]),
+    // The server hashes the passwords of its Sentinel port.
+    ("aws-lc-rs", &["proto", "agent", "server"]),
     ("rustls-webpki", &["proto", "agent"]),
     ("bincode", &["storage"]),
     ("tonic", &["proto", "server", "client", "tests", "benches"]),

@@ -48,9 +48,17 @@ impl Machine {
             format!("TENURE_DIR={}", self.dir.path().display()),
         ];
         if self.ahead != 0 {
-            words.push(format!("FAKETIME={:+}", self.ahead));
-            let settings = "LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1 FAKETIME_DONT_FAKE_MONOTONIC=1 NO_FAKE_STAT=1";
-            words.extend(settings.split(' ').map(str::to_owned));
+            let library = self.dir.path().join("clock.so");
+            if !library.exists() {
+                let source = concat!(env!("CARGO_MANIFEST_DIR"), "/access/clock.c");
+                let built = Command::new("cc")
+                    .args(["-shared", "-fPIC", source, "-o"])
+                    .arg(&library)
+                    .status();
+                assert!(built.expect("a C compiler").success());
+            }
+            words.push(format!("CLOCK_AHEAD={}", self.ahead));
+            words.push(format!("LD_PRELOAD={}", library.display()));
         }
         words.push(tenure().display().to_string());
         words.extend(line.split_whitespace().map(str::to_owned));

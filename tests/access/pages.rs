@@ -73,11 +73,15 @@ impl Drop for Shell {
 /// Pastes each part that begins with `# On`. `LINE` stands for the latest invite. Returns the screen of machine 1.
 async fn follow(page: &str, hosts: &[Host], network: &str) -> String {
     let (page, began, mut lines) = (page.replace("10.0.0.", network), Instant::now(), 0);
-    let mut shells: Vec<Shell> = hosts
-        .iter()
-        .zip(1..)
-        .map(|(host, number)| Shell::on(host, number))
-        .collect();
+    // This thread must stay in the network of the bridge, or that network would vanish.
+    let open = || {
+        hosts
+            .iter()
+            .zip(1..)
+            .map(|(host, number)| Shell::on(host, number))
+            .collect()
+    };
+    let mut shells: Vec<Shell> = std::thread::scope(|it| it.spawn(open).join()).expect("shells");
     for part in page.split("\n# On ").skip(1) {
         let (place, commands) = part.split_once('\n').expect("commands");
         let commands = commands.split("```").next().unwrap_or_default();

@@ -78,6 +78,7 @@ fn request(method: &str) -> Vec<u8> {
         cluster: "test".to_owned(),
         from: 3,
         to: 1,
+        reached: Some(raft::Reached::default()),
         store: vec![3; 16].into(),
         ..Default::default()
     });

@@ -218,6 +218,7 @@ async fn nobody_can_pose_as_a_server_or_read_its_secrets() {
         cluster: "test".to_owned(),
         from: 9,
         to: 1,
+        reached: Some(raft::Reached::default()),
         store: vec![9; 16].into(),
         ..Default::default()
     });

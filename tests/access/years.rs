@@ -1,4 +1,4 @@
-//! Wrong clocks, long absences and lost files, through the command line. The clocks need libfaketime.
+//! Wrong clocks, long absences and lost files, through the command line.
 
 use super::machines::{Machine, YEAR};
 use super::world::{WAIT, refused, says};
@@ -48,6 +48,11 @@ async fn machines_in_1970_and_2100_form_one_cluster() {
     for machine in others.iter().chain([&first, &node]) {
         machine.until("node list", "db-1").await;
     }
+    node.daemon
+        .as_mut()
+        .expect("an agent")
+        .check()
+        .expect("it runs");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -71,7 +71,6 @@ pub const TOOLS: &[Tool] = &[
     needed("ruby", "ruby", &[Need::Clients]),
     needed("php", "php-cli", &[Need::Clients]),
     needed("npm", "npm", &[Need::Tests]),
-    needed("faketime", "faketime", &[Need::Tests]),
     needed("dig", "bind9-dnsutils", &[Need::Tests]),
     Tool {
         binary: "ip",
