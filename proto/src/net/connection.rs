@@ -17,7 +17,7 @@ use super::{Remote, Wire};
 
 /// How long a stranger's connection lasts. This one limit ends every slow trick.
 const STRANGER_LASTS: Duration = Duration::from_secs(10);
-/// How many bytes a stranger may send. To join takes a few hundred.
+/// How many bytes of a stranger are read. To join takes a few hundred.
 const STRANGER_BYTES: usize = 32 << 10;
 
 /// A connection that came in.
@@ -93,8 +93,7 @@ impl Connection {
     /// The wire, unless the connection is over. Writes ask too: a caller that reads nothing must not stay.
     fn wire(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut Box<dyn Wire>>> {
         if let Some(guard) = &mut self.guard {
-            let is_beyond = !guard.visit.remote.stays()
-                && (guard.received > STRANGER_BYTES || guard.until.as_mut().poll(cx).is_ready());
+            let is_beyond = !guard.visit.remote.stays() && guard.until.as_mut().poll(cx).is_ready();
             if guard.is_over || is_beyond || Pin::new(&mut guard.visit.cut).poll(cx).is_ready() {
                 guard.is_over = true;
                 return Err(io::ErrorKind::ConnectionAborted.into());
@@ -123,7 +122,16 @@ impl AsyncRead for Connection {
             return Poll::Ready(Ok(()));
         }
         let before = into.filled().len();
-        ready!(self.wire(cx)?.poll_read(cx, into))?;
+        self.wire(cx)?;
+        // A large request may arrive before the gate has let its caller stay. So the rest waits, and is not refused.
+        if let Some(guard) = self
+            .guard
+            .as_ref()
+            .filter(|it| it.received > STRANGER_BYTES)
+        {
+            ready!(guard.visit.remote.poll_stays(cx));
+        }
+        ready!(Pin::new(&mut self.wire).poll_read(cx, into))?;
         if let Some(guard) = &mut self.guard {
             guard.received = guard.received.saturating_add(into.filled().len() - before);
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::task::{Context, Poll, Waker};
 
 use tenure_core::access::Fingerprint;
 use tokio::sync::oneshot;
@@ -18,6 +19,8 @@ pub struct Remote {
     pub(super) presented: OnceLock<Presented>,
     /// Whether the limits of time and bytes for strangers are lifted.
     stays: AtomicBool,
+    /// The reader that waits for `stays`.
+    paused: Mutex<Option<Waker>>,
     known: AtomicBool,
     /// Dropping the sender closes the connection.
     open: Mutex<Option<oneshot::Sender<()>>>,
@@ -45,6 +48,21 @@ impl Remote {
     /// Lets a stranger's connection stay, until newer strangers need its place.
     pub fn let_stay(&self) {
         self.stays.store(true, Ordering::Relaxed);
+        if let Some(reader) = lock(&self.paused).take() {
+            reader.wake();
+        }
+    }
+
+    /// Waits until the connection may stay.
+    pub(super) fn poll_stays(&self, cx: &Context<'_>) -> Poll<()> {
+        if !self.stays() {
+            *lock(&self.paused) = Some(cx.waker().clone());
+        }
+        if self.stays() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
     }
 
     pub(super) fn stays(&self) -> bool {
@@ -148,6 +166,7 @@ impl Visitors {
             address,
             presented: OnceLock::new(),
             stays: AtomicBool::new(false),
+            paused: Mutex::default(),
             known: AtomicBool::new(false),
             open: Mutex::new(Some(open)),
             visitors: Arc::downgrade(self),

@@ -90,18 +90,24 @@ fn a_flood_pushes_out_only_its_own_connections() {
     assert!(visitors.known().is_empty());
 }
 
-#[tokio::test]
-async fn a_stranger_can_send_only_a_few_bytes() {
-    let visitors = Visitors::new(4, 2);
+#[tokio::test(start_paused = true)]
+async fn a_stranger_is_read_only_a_little_until_it_may_stay() {
+    let (visitors, second) = (Visitors::new(4, 2), std::time::Duration::from_secs(1));
     for stays in [true, false] {
-        let ((here, mut there), visit) = (duplex(1 << 10), visitors.arrive([10, 0, 0, 1].into()));
+        let (here, mut there) = duplex(1 << 10);
+        let visit = visitors.arrive([10, 0, 0, 1].into());
+        let remote = visit.remote.clone();
+        let sent = tokio::spawn(async move { there.write_all(&vec![0; 1 << 16]).await });
+        let mut connection = Connection::admitted(Box::new(here), visit);
+        let read = tokio::spawn(async move { connection.read_to_end(&mut Vec::new()).await });
+        // The stopped clock goes on only when all tasks wait.
+        tokio::time::sleep(second).await;
+        assert!(!sent.is_finished());
         if stays {
-            visit.remote.let_stay();
+            remote.let_stay();
         }
-        tokio::spawn(async move { there.write_all(&vec![0; 1 << 16]).await });
-        let read = Connection::admitted(Box::new(here), visit)
-            .read_to_end(&mut Vec::new())
-            .await;
-        assert_eq!(read.is_ok(), stays);
+        tokio::time::sleep(second).await;
+        assert_eq!(read.is_finished(), stays);
+        assert_eq!(read.await.unwrap().is_ok(), stays);
     }
 }
