@@ -91,6 +91,10 @@ impl Access {
         self.door(&self.raft, |access, remote| {
             let why = match remote.presented().map(|who| (who, &who.principal)) {
                 Some((who, Principal::Server(id))) => match access.is_server(*id, who) {
+                    // A removed server stays only while its vote is needed. The handler knows that.
+                    Ok(()) if access.identify(who) == Err(Denied::Removed) => {
+                        return Admission::Stranger;
+                    }
                     Ok(()) => return Admission::Known,
                     // A server that has lost its disk must learn that from `Hello`.
                     Err(_) if who.vouched => return Admission::Stranger,

@@ -1,13 +1,12 @@
 //! The gate: no request reaches a handler of a secure cluster before the core's rules have allowed it.
 
 pub(super) mod deputy;
+mod guarded;
 mod table;
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Request, State};
-use axum::middleware::{Next, from_fn_with_state};
-use axum::response::Response;
 use tenure_core::access::{Denied, Principal};
 use tenure_core::{Ask, Subject};
 use tenure_proto::identity::Presented;
@@ -20,7 +19,7 @@ use crate::caller::Caller;
 use crate::clock;
 use crate::config::Surface;
 use crate::consensus::Consensus;
-use table::Rule;
+use guarded::Guarded;
 
 /// How long a server tries to catch up with a new key. The caller must have time left to ask another server.
 const CATCH_UP_WITHIN: Duration = Duration::from_millis(300);
@@ -42,7 +41,11 @@ impl Gate {
         if !self.consensus.is_secure() {
             return routes;
         }
-        let layer = from_fn_with_state(self.clone(), guard);
+        let gate = Arc::new(self.clone());
+        let layer = tower_layer::layer_fn(move |route| Guarded {
+            gate: gate.clone(),
+            route,
+        });
         routes.into_axum_router().layer(layer).into()
     }
 
@@ -166,29 +169,4 @@ impl Gate {
 
 fn is_unknown(why: &Denied) -> bool {
     matches!(why, Denied::UnknownIdentity | Denied::UnknownKey)
-}
-
-async fn guard(State(gate): State<Gate>, mut request: Request, next: Next) -> Response {
-    let mut caller: Caller = request.extensions().get().cloned().unwrap_or_default();
-    match gate.named(&caller, request.headers_mut()).await {
-        Ok(None) => {}
-        Ok(Some(named)) => {
-            request.extensions_mut().insert(named.clone());
-            caller = named;
-        }
-        Err(status) => return status.into_http(),
-    }
-    let uri = request.uri().clone();
-    let path = uri.path();
-    let verdict = match table::rule(path) {
-        None => Err(Status::unimplemented("this server has no such method")),
-        Some(Rule::Everybody) => Ok(()),
-        Some(Rule::Identity) => gate.check(&caller, None, path).await,
-        Some(Rule::Needs(ask)) => gate.check(&caller, Some(ask), path).await,
-        Some(Rule::Surface(surface)) => gate.surface(&caller, surface).await.map(drop),
-    };
-    match verdict {
-        Ok(()) => next.run(request).await,
-        Err(status) => status.into_http(),
-    }
 }

@@ -177,7 +177,8 @@ impl Upkeep {
         loop {
             let due = (self.consensus.leads() && self.is_current()).then(|| self.unrecorded());
             let command = due.flatten().map(|it| Command::Access(Box::new(it)));
-            let is_done = match command.map(|it| self.consensus.submit_own("leader", it)) {
+            let submitted = command.map(|it| self.consensus.submit_own("leader", it));
+            let is_done = match submitted {
                 Some(Ok(outcome)) => outcome.await.is_ok_and(|it| it.into_result().is_ok()),
                 Some(Err(_)) | None => false,
             };

@@ -45,6 +45,14 @@ impl Service {
         self.admit(&author, &command).await?;
         let id = request.request.map(RequestId::try_from).transpose();
         let id = id.map_err(|error| refusal::invalid(error.within("request")))?;
+        let has_no_history = matches!(
+            command,
+            Command::Acknowledge { .. } | Command::SetInSync { .. }
+        );
+        if has_no_history && author.by.is_some() {
+            command::permit(&self.consensus, &author, &command)?;
+            tracing::info!(target: "audit", ?command, "{} asks", author.actor);
+        }
         let outcome = command::commit(&self.consensus, "command", id, &author, command).await?;
         let done = outcome.into_result();
         done.map_err(|reject| refusal::rejected(&reject))

@@ -32,6 +32,12 @@ pub(in crate::api) fn user_agent(caller: &Caller) -> String {
     )
 }
 
+/// The part of the user agent that names another caller.
+pub(super) fn named_in(headers: &HeaderMap) -> Option<&str> {
+    let agent = headers.get(USER_AGENT)?.to_str().ok()?;
+    agent.strip_prefix(START)?.split(' ').next()
+}
+
 fn parse(cluster: &str, text: &str) -> Option<Caller> {
     if text == ONLOOKER {
         return Some(Caller {
@@ -64,8 +70,7 @@ impl Gate {
         caller: &Caller,
         headers: &mut HeaderMap,
     ) -> Result<Option<Caller>, Status> {
-        let agent = headers.get(USER_AGENT).and_then(|it| it.to_str().ok());
-        let Some(text) = agent.and_then(|it| it.strip_prefix(START)?.split(' ').next()) else {
+        let Some(text) = named_in(headers) else {
             return Ok(None);
         };
         let what = "a request for another caller";

@@ -1,0 +1,88 @@
+//! The gate as a service around one route.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use axum::extract::Request;
+use axum::response::Response;
+use axum::routing::{Route, future::RouteFuture};
+use futures::future::{BoxFuture, Either};
+use tenure_core::Ask;
+use tonic::Status;
+use tonic::codegen::Service;
+
+use super::table::{self, Rule};
+use super::{Gate, deputy};
+use crate::caller::Caller;
+
+#[derive(Clone)]
+pub(super) struct Guarded {
+    pub(super) gate: Arc<Gate>,
+    pub(super) route: Route,
+}
+
+impl Service<Request> for Guarded {
+    type Response = Response;
+    type Error = Infallible;
+    type Future = Either<RouteFuture<Infallible>, BoxFuture<'static, Result<Response, Infallible>>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, mut request: Request) -> Self::Future {
+        if self.gate.admits_at_once(&request) {
+            return Either::Left(self.route.call(request));
+        }
+        let Guarded { gate, mut route } = self.clone();
+        Either::Right(Box::pin(async move {
+            match gate.admit(&mut request).await {
+                Ok(()) => route.call(request).await,
+                Err(status) => Ok(status.into_http()),
+            }
+        }))
+    }
+}
+
+impl Gate {
+    /// Nearly all requests are reads and writes with a key that counts. They pass without a future of their own.
+    fn admits_at_once(&self, request: &Request) -> bool {
+        let ask = match table::rule(request.uri().path()) {
+            Some(Rule::Identity) => None,
+            Some(Rule::Needs(Ask::Read)) => Some(Ask::Read),
+            Some(_) | None => return false,
+        };
+        let counts = |caller: &Caller| {
+            caller
+                .presented()
+                .is_some_and(|who| self.judge(caller, who, ask).is_ok())
+        };
+        deputy::named_in(request.headers()).is_none()
+            && request.extensions().get().is_some_and(counts)
+    }
+
+    async fn admit(&self, request: &mut Request) -> Result<(), Status> {
+        let mut caller: Caller = request.extensions().get().cloned().unwrap_or_default();
+        if let Some(named) = self.named(&caller, request.headers_mut()).await? {
+            request.extensions_mut().insert(named.clone());
+            caller = named;
+        }
+        let uri = request.uri().clone();
+        let path = uri.path();
+        match table::rule(path) {
+            None => Err(Status::unimplemented("this server has no such method")),
+            Some(Rule::Everybody) => Ok(()),
+            Some(Rule::Identity) => self.check(&caller, None, path).await,
+            Some(Rule::Surface(surface)) => self.surface(&caller, surface).await.map(drop),
+            Some(Rule::Needs(ask)) => {
+                self.check(&caller, Some(ask), path).await?;
+                // Some acts leave no entry in the history, such as a transfer of leadership.
+                if let (Ask::Operate | Ask::Administer, Some(name)) = (ask, caller.name()) {
+                    tracing::info!(target: "audit", from = %caller.address(), "{name} calls {path}");
+                }
+                Ok(())
+            }
+        }
+    }
+}
