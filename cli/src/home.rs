@@ -54,12 +54,10 @@ impl Home {
     /// The person's login, or else the server's, or else the node's.
     pub fn any_login(&self) -> Option<PathBuf> {
         let there = |path: PathBuf| path.exists().then_some(path);
+        // Until its first start the server has no login. A command must not go to `tenure dev` then.
         let of_server = || {
-            there(
-                tenure_server::Config::load(&self.server())
-                    .ok()?
-                    .login_file(),
-            )
+            let config = tenure_server::Config::load(&self.server()).ok()?;
+            config.is_secure().then(|| config.login_file())
         };
         let of_node = || there(tenure_agent::Config::load(&self.agent()).ok()?.login_file());
         there(self.login()).or_else(of_server).or_else(of_node)
