@@ -15,7 +15,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use crate::{Error, lock};
 
 /// How often a client reads its file again. Another process may have replaced the key.
-pub(crate) const RELOAD_EVERY: Duration = Duration::from_secs(1);
+pub(crate) const RELOAD_EVERY: Duration = Duration::from_millis(500);
 
 /// Reads a file that holds a secret. Its mode must be 0600 or stricter, or 0640 if root owns it.
 ///

@@ -99,7 +99,7 @@ impl Access {
             login.save(LoginFile::issued(key, issued)).await?;
         }
         // Other processes with this file must read it before the old key stops counting.
-        sleep(2 * RELOAD_EVERY).await;
+        sleep(4 * RELOAD_EVERY).await;
         // The open connections show the old key.
         let servers: Vec<_> = self
             .shared
