@@ -127,7 +127,7 @@ impl Machine {
     pub async fn found(mut self) -> Self {
         self.set_up("init site-1");
         self.start("server");
-        self.until("access who", "valid").await;
+        self.until("access who", " valid ").await;
         self
     }
 }

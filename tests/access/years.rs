@@ -94,6 +94,11 @@ async fn a_node_returns_after_a_year_and_three_rotations() {
     ann.until("history", "node db-1 replaced its key").await;
     ann.until("history", "login ann replaced its key").await;
     server.run("status");
+    server.run("raft digest");
+    says(
+        server.daemon.as_ref().expect("a server").log(),
+        "audit: server 1 calls /tenure.v1.Admin/Digest",
+    );
     assert_eq!(away.run("authority show"), server.run("authority show"));
     assert_eq!(away.run("authority show").matches("BEGIN").count(), 1);
 }
