@@ -87,7 +87,11 @@ async fn a_line_lets_one_key_in() {
         .expect("the same key is answered again")
         .login;
     findings(&client(&again)).await.expect("a status");
+}
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expired_line_lets_nobody_in() {
+    let world = World::start(1).await;
     let late = world
         .invite(Terms {
             valid: Duration::from_millis(1),
@@ -95,7 +99,10 @@ async fn a_line_lets_one_key_in() {
         })
         .await;
     findings(&world.root).await.expect("a status");
-    refused(join(&late, "late").await, "it ended at");
+    refused(
+        world.join(&late, Place::Invited, "late").await,
+        "it ended at",
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

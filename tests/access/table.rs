@@ -186,11 +186,7 @@ async fn identities(world: &World) -> Vec<(&'static str, Login)> {
         .join(&world.invite(short).await, Place::Invited, "ended")
         .await;
     let replaced = world.copy(&world.enrol(Role::Admin, "admin", &[]).await, "replaced");
-    let elsewhere = Signer {
-        cluster: "other".to_owned(),
-        ..world.authority()
-    };
-    vec![
+    let mut all = vec![
         ("reader", world.enrol(Role::Reader, "reader", &[]).await),
         (
             "service",
@@ -216,6 +212,17 @@ async fn identities(world: &World) -> Vec<(&'static str, Login)> {
         ("replaced key of the admin", replaced),
         ("removed node", removed_node(world).await),
         ("removed server", retired),
+    ];
+    all.extend(forged_identities(world));
+    all
+}
+
+fn forged_identities(world: &World) -> Vec<(&'static str, Login)> {
+    let elsewhere = Signer {
+        cluster: "other".to_owned(),
+        ..world.authority()
+    };
+    vec![
         (
             "admin of another authority",
             world.forge(&other_authority(), "login/admin"),

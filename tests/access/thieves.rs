@@ -89,6 +89,10 @@ async fn the_key_of_a_node_speaks_for_that_node_until_it_is_revoked() {
             .await,
         "an admin has revoked it",
     );
+    the_history_names_each_author(&world).await;
+}
+
+async fn the_history_names_each_author(world: &World) {
     let history = world
         .root
         .admin()
@@ -149,7 +153,9 @@ async fn both_ends_of_a_pledge_are_the_nodes_that_they_claim_to_be() {
             .expect("a port");
         let at = endpoint(questions.address());
         tokio::spawn(async move {
-            questions.next().await.map(|it| it.answer(true));
+            if let Some(question) = questions.next().await {
+                question.answer(true);
+            }
             questions.next().await
         });
         PledgeSender::with_login(asker.cloned())
@@ -192,7 +198,6 @@ async fn both_ends_of_a_pledge_are_the_nodes_that_they_claim_to_be() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_can_pose_as_a_server_or_read_its_secrets() {
-    use std::os::unix::fs::PermissionsExt;
     let world = World::start(1).await;
     let listed = world
         .root
@@ -248,6 +253,11 @@ async fn nobody_can_pose_as_a_server_or_read_its_secrets() {
         .checkpoint(tenure_client::Target::At(endpoint(world.apis[0])))
         .await
         .expect("a checkpoint");
+    only_one_private_file_has_the_authority(&world);
+}
+
+fn only_one_private_file_has_the_authority(world: &World) {
+    use std::os::unix::fs::PermissionsExt;
     let pem = world.authority().key.pem();
     let secret = pem.lines().nth(2).expect("a line of the key").as_bytes();
     let (mut left, mut holders) = (vec![world.launcher.dir.join("server-1")], Vec::new());

@@ -111,7 +111,6 @@ impl Programs {
             page
         })
         .await;
-        println!("Envoy, systemd-resolved and the exporter name {primary}");
     }
 }
 
