@@ -212,14 +212,18 @@ async fn no_client_is_told_that_nothing_happened_when_it_may_have() {
 
 /// Makes many calls, and cancels them before they can be answered.
 async fn be_impatient(client: &Client, round: u64) {
-    let calls =
-        (0..60).map(|at| {
-            let name = node_name("impatient", round, at);
-            let admin = client.admin();
-            async move {
-                tokio::time::timeout(Duration::from_millis(20), admin.add_node(name, None)).await
-            }
-        });
+    let calls = (0..60).map(|at| {
+        let name = node_name("impatient", round, at);
+        let admin = client.admin();
+        async move {
+            // Writes share one stream, so their cancellation resets nothing. Each read of the history has its own.
+            let both = futures::future::join(
+                admin.add_node(name, None),
+                admin.history(1, Consistency::Linearizable),
+            );
+            tokio::time::timeout(Duration::from_millis(20), both).await
+        }
+    });
     futures::future::join_all(calls).await;
 }
 
