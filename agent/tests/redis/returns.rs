@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use tenure_agent::driver::DriverError;
 use tenure_core::agent::{Action, ActionResult, Observed};
 use tenure_core::{Health, Rejoin};
 
@@ -117,7 +118,11 @@ async fn a_tail_for_an_unknown_database_is_not_replayed_into_another() {
     pair.part().await;
     assert!(client.ask(&["SET", "only", "here"]).is("OK"));
     pair.promote_by_hand().await;
-    let action_result = pair.follow().await;
+    // The save reads 9 MB, and may outlast one action. The agent then repeats the action, and so does this test.
+    let (began, mut action_result) = (Instant::now(), pair.follow().await);
+    while matches!(action_result, Err(DriverError::UnderWay { .. })) && began.elapsed() < BOUND {
+        action_result = pair.follow().await;
+    }
     let Ok(ActionResult::Follows(Some((Rejoin::Ahead, note)))) = action_result else {
         panic!("{action_result:?}");
     };
