@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use prometheus_client::metrics::histogram::Histogram;
-use tenure_core::{Cause, HookName, Millis, Phase, ServiceName, Timeline, buckets};
+use tenure_core::{Cause, Epoch, HookName, Millis, Phase, Receipt, ServiceName, Timeline, buckets};
 use tenure_storage::LogReader;
 
 use crate::config::hooks::Hook;
@@ -48,6 +48,8 @@ struct Method {
 struct Rare {
     watchers: BTreeMap<&'static str, Arc<AtomicU64>>,
     outages: BTreeMap<(ServiceName, Cause), Histogram>,
+    /// The epoch of each service's latest change in `outages`.
+    counted: BTreeMap<ServiceName, Epoch>,
     steps: BTreeMap<Phase, Histogram>,
     /// Failed and successful attempts.
     hooks: BTreeMap<HookName, [u64; 2]>,
@@ -123,10 +125,14 @@ impl Meters {
         self.heartbeats.observe(gap.as_secs_f64());
     }
 
-    /// Counts a change of primary that the new primary has confirmed.
-    pub(crate) fn change(&self, service: &ServiceName, cause: Cause, timeline: &Timeline) {
+    /// Counts a change of primary that the new primary has confirmed. A repeated confirmation is ignored.
+    pub(crate) fn change(&self, receipt: &Receipt, timeline: &Timeline) {
+        let (service, cause) = (&receipt.service, receipt.account.cause);
         let seconds = |millis: Millis| millis.0 as f64 / 1_000.0;
         let mut rare = lock(&self.rare);
+        if rare.counted.insert(service.clone(), receipt.epoch) == Some(receipt.epoch) {
+            return;
+        }
         for (phase, start, end) in Phase::spans(timeline) {
             let step = rare.steps.entry(phase).or_insert_with(outage);
             step.observe(seconds(end.minus(start)));

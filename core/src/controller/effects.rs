@@ -17,7 +17,7 @@ pub(super) enum Proposal {
     Membership(ServiceName),
     /// Reports of instances.
     Reports(Vec<(ServiceName, NodeId)>),
-    /// An addition to a receipt. Losing it is harmless.
+    /// An addition to a receipt.
     Receipt(ServiceName),
     /// A change to the copies of a service.
     Copies(ServiceName, CopiesProposal),

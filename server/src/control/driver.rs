@@ -343,7 +343,7 @@ impl Driver {
             let (reader, meters) = (self.consensus.reader(), self.consensus.meters());
             let receipt = reader.read(|state| state.receipt(service, *epoch).cloned());
             if let Some(receipt) = receipt.filter(|it| it.from.is_some()) {
-                meters.change(service, receipt.account.cause, timeline);
+                meters.change(&receipt, timeline);
             }
         }
     }

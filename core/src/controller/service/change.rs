@@ -5,7 +5,7 @@ use crate::controller::Moved;
 use crate::controller::effects::{Effects, Proposal};
 use crate::{
     Account, Cause, Command, Completeness, Considered, Epoch, FenceProof, Member, Millis, Moment,
-    NodeId, Note, Phase, Timeline, decision::Evidence,
+    NodeId, Note, Phase, Receipt, Timeline, decision::Evidence,
 };
 use std::collections::BTreeSet;
 
@@ -112,30 +112,68 @@ impl Change {
     pub fn committed(&self, epoch: Epoch, now: Moment) -> Unconfirmed {
         let mut change = self.clone();
         change.mark(Phase::Committed, now);
-        Unconfirmed { epoch, change }
+        Unconfirmed {
+            epoch,
+            timeline: change.timeline,
+            clock: (self.base, Millis(0)),
+            retry_at: now,
+        }
     }
 }
 
-/// A committed change of primary that the new primary has not confirmed yet.
+/// A committed change of primary whose receipt has no confirmation yet.
 #[derive(Debug, Clone)]
 pub(super) struct Unconfirmed {
     epoch: Epoch,
-    change: Change,
+    timeline: Timeline,
+    /// A moment of this leader's clock, and its place in the timeline.
+    clock: (Moment, Millis),
+    retry_at: Moment,
 }
 
 impl Unconfirmed {
+    /// Takes over a receipt that an earlier leader left open. The wall clock bridges the time since then.
+    pub fn inherit(view: &View<'_>) -> Option<Self> {
+        let receipt = open_receipt(view)?;
+        let timeline = receipt.account.timeline.clone();
+        let proposed = timeline.values().max().copied().unwrap_or_default();
+        let since = Millis(view.ctx.wall.0.saturating_sub(receipt.stamp.0));
+        Some(Self {
+            epoch: receipt.epoch,
+            timeline,
+            clock: (view.now, proposed.plus(since)),
+            retry_at: view.now,
+        })
+    }
+
     /// Completes the receipt once the new primary says that it serves. Returns whether the wait is over.
+    ///
+    /// An open receipt starts no anti-flap window. So the leader proposes until the state has the confirmation.
     pub fn complete(&mut self, view: &View<'_>, effects: &mut Effects) -> bool {
-        if view.assignment.epoch != self.epoch || !view.is_confirmed() {
+        if view.assignment.epoch != self.epoch {
             return view.assignment.epoch > self.epoch;
         }
-        self.change.mark(Phase::Confirmed, view.now);
-        let command = Command::CompleteReceipt {
-            service: view.name.clone(),
-            epoch: self.epoch,
-            timeline: self.change.timeline.clone(),
-        };
-        effects.propose(Proposal::Receipt(view.name.clone()), command);
-        true
+        if open_receipt(view).is_none() {
+            return true;
+        }
+        if view.is_confirmed() && view.now >= self.retry_at {
+            let (moment, place) = self.clock;
+            let confirmed = place.plus(view.now.since(moment));
+            self.timeline.entry(Phase::Confirmed).or_insert(confirmed);
+            self.retry_at = view.now.after(RETRY_AFTER);
+            let command = Command::CompleteReceipt {
+                service: view.name.clone(),
+                epoch: self.epoch,
+                timeline: self.timeline.clone(),
+            };
+            effects.propose(Proposal::Receipt(view.name.clone()), command);
+        }
+        false
     }
+}
+
+/// The receipt of the current primary, if it has no confirmation.
+fn open_receipt<'a>(view: &View<'a>) -> Option<&'a Receipt> {
+    let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch)?;
+    (!receipt.account.timeline.contains_key(&Phase::Confirmed)).then_some(receipt)
 }

@@ -54,7 +54,7 @@ pub(super) struct ServiceState {
     held: Option<(Hold, Moment)>,
     /// Earliest moment for another attempt after a hold.
     retry_at: Moment,
-    /// A committed change of primary that the new primary has not confirmed yet.
+    /// A committed change of primary whose receipt has no confirmation yet.
     unconfirmed: Option<Unconfirmed>,
     /// The current directive for each node.
     directives: BTreeMap<NodeId, Directive>,
@@ -74,6 +74,7 @@ impl ServiceState {
     pub fn inherit(view: &View<'_>) -> Self {
         Self {
             observed: Observed::inherit(view),
+            unconfirmed: Unconfirmed::inherit(view),
             ..Self::default()
         }
     }

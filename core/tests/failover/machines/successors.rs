@@ -114,6 +114,31 @@ fn the_receipt_is_completed_though_the_outcome_overtook_the_state() {
     assert!(proposed.any(|(_, it)| matches!(it, Command::CompleteReceipt { .. })));
 }
 
+#[test]
+fn the_receipt_is_completed_after_a_lost_proposal_and_by_the_next_leader() {
+    for changes_leader in [false, true] {
+        let mut scene = Scene::steady(&strict());
+        scene.says(1, exited());
+        scene.answer(0);
+        scene.settle();
+        scene.says(2, serving(2));
+        scene.bench.proposed.clear();
+        if changes_leader {
+            scene.bench.lead();
+        }
+        let completions = |scene: &Scene| {
+            let all = scene.bench.proposed.iter();
+            all.filter(|(_, it)| matches!(it, Command::CompleteReceipt { .. }))
+                .count()
+        };
+        scene.run(500);
+        assert_eq!(completions(&scene), 1);
+        scene.settle();
+        scene.run(1_000);
+        assert_eq!(completions(&scene), 0);
+    }
+}
+
 /// It may serve already. A directive to stand by would fence it.
 #[test]
 fn the_first_primary_may_serve_before_the_leader_has_the_outcome() {
