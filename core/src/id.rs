@@ -78,6 +78,14 @@ pub struct Member {
     #[n(1)] pub incarnation: Incarnation,
 }
 
+impl Member {
+    /// Whether an agent has ever joined for the node. Before that, the node gets no lease.
+    #[must_use]
+    pub fn has_joined(self) -> bool {
+        self.incarnation > Incarnation(0)
+    }
+}
+
 impl fmt::Display for Member {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "node {} (incarnation {})", self.node, self.incarnation)

@@ -2,7 +2,7 @@
 //!
 //! | number | what must hold | promise |
 //! |---|---|---|
-//! | I1 | an epoch never falls, and grows whenever the primary changes | 1 |
+//! | I1 | an epoch never falls, and grows whenever the primary changes; its node's first join is no change | 1 |
 //! | I2 | a loss number never falls, and grows by no more than the epoch | 3 |
 //! | I3 | a primary is an instance of its service on a present node | 1 |
 //! | I4 | an in-sync set is bounded, and holds the primary and only instances of the service | 3 |
@@ -311,7 +311,11 @@ fn assignment_steps(before: &State, after: &State, found: &mut Found) {
         };
         // One entry may hold several changes of the same assignment: a batch.
         let grown = now.epoch.0.checked_sub(was.epoch.0);
-        let moved = was.primary != now.primary && now.primary.is_some();
+        let is_first_join = was
+            .primary
+            .zip(now.primary)
+            .is_some_and(|(was, now)| was.node == now.node && !was.has_joined());
+        let moved = was.primary != now.primary && now.primary.is_some() && !is_first_join;
         let epochs = grown.is_some_and(|grown| grown > 0 || !moved);
         found.check(1, epochs, || describe(was, now));
         let lost = now.loss.0.checked_sub(was.loss.0);

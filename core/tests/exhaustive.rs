@@ -242,8 +242,12 @@ fn explore(
         let mut holders = holders.clone();
         let now = after.assignment(&db());
         if let Some((epoch, primary)) = now.and_then(|now| Some((now.epoch, now.primary?))) {
-            let known = *holders.entry(epoch).or_insert(primary);
-            assert_eq!(known, primary, "two primaries by epoch {epoch}: {after:?}");
+            let known = holders.entry(epoch).or_insert(primary);
+            // A node gets no lease before its first join. Its first agent is the epoch's only holder.
+            if !known.has_joined() {
+                known.incarnation = primary.incarnation;
+            }
+            assert_eq!(*known, primary, "two primaries by epoch {epoch}: {after:?}");
         }
         sequences += explore(letters, &after, left - 1, &holders);
     }

@@ -82,16 +82,17 @@ fn a_service_with_a_primary() {
 #[test]
 fn a_report_of_an_earlier_incarnation_does_not_count() {
     let mut world = primary();
+    world.must(join(1, 0));
     world.must(set_primary("it", 1, 0));
     world.must(set_in_sync("it", 1, world.at_assignment("it"), &[1, 2, 3]));
     says(&mut world, "it", 1, Health::Healthy);
     assert_eq!(shown(&world.state), []);
-    world.must(join(1, 0));
+    world.must(join(1, 1));
     let restarted = (
         Warning,
         Problem::PrimaryRestarted {
-            assigned: member(1, 0),
-            now: tenure_core::Incarnation(1),
+            assigned: member(1, 1),
+            now: tenure_core::Incarnation(2),
         },
     );
     let unknown = primary_is(Health::Unknown);

@@ -2,8 +2,9 @@
 
 use super::{Verdict, copies, node, present_node, unchanged, within_limit};
 use crate::{
-    Attributes, Command, Created, Detail, Incarnation, Key, Lifecycle, Node, NodeName, NodeRef,
-    Note, Record, Reject, RejectCode, Revision, Scope, ServiceName, Subject, Zone,
+    Assignment, Attributes, Command, Created, Detail, Incarnation, Key, Lifecycle, Member, Node,
+    NodeName, NodeRef, Note, Record, Reject, RejectCode, Revision, Scope, ServiceName, Subject,
+    Zone,
     change::Change,
     limits::{NODES_MAX, WEIGHT_MAX},
     policy::within,
@@ -120,8 +121,29 @@ fn join(change: &mut Change<'_>, wanted: &NodeRef, last: Incarnation) -> Verdict
         lifecycle,
         ..(*now).clone()
     };
+    if !now.member().has_joined() {
+        hand_primaries_to(change, next.member());
+    }
     put_if_other(change, &now, next);
     Ok(None)
+}
+
+/// Gives a node's first agent the primaries that were assigned before it joined. Otherwise the leader would take
+/// the join for a reboot. The epoch stays, because no member has held a lease in it.
+fn hand_primaries_to(change: &mut Change<'_>, first: Member) {
+    let state = &*change.state;
+    let placed = state
+        .services_on(first.node)
+        .filter_map(|it| state.assignment(it));
+    let waiting = placed.filter(|it| it.primary.is_some_and(|it| it.node == first.node));
+    for now in waiting.cloned().collect::<Vec<_>>() {
+        let next = Assignment {
+            primary: Some(first),
+            modified: change.revision,
+            ..(*now).clone()
+        };
+        change.put(Record::Assignment(Arc::new(next)));
+    }
 }
 
 fn set_lifecycle(

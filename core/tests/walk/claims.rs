@@ -42,6 +42,11 @@ pub fn check(before: &State, after: &State, envelope: &Envelope, applied: &Appli
                 | Command::RemoveService { .. }
                 | Command::Batch(_)
         );
+        // A node's first agent takes over the primaries that were named before it.
+        let primary = match primary.has_joined() {
+            true => primary,
+            false => after.nodes()[&primary.node].member(),
+        };
         let kept = after.assignment(name).and_then(|now| now.primary) == Some(primary);
         assert!(kept || !unasked, "{label}: {name} moved by another command");
         let same_kind = after

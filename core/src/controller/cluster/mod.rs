@@ -50,7 +50,11 @@ impl Cluster {
         member: Member,
         beat: Heartbeat,
     ) -> Taken {
-        let node = ctx.state.nodes().get(&member.node);
+        let node = ctx
+            .state
+            .nodes()
+            .get(&member.node)
+            .filter(|_| member.has_joined());
         if node.is_none_or(|node| !node.is_present() || node.member() != member) {
             return Taken::Late;
         }

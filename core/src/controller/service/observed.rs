@@ -93,8 +93,9 @@ impl Observed {
 /// confirms, its reports that it is not primary do not release its lease.
 fn is_adopting(view: &View<'_>) -> bool {
     let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch);
-    receipt.is_some_and(|receipt| {
-        let account = &receipt.account;
-        account.cause == Cause::First && !account.timeline.contains_key(&Phase::Confirmed)
-    })
+    view.is_only_named()
+        || receipt.is_some_and(|receipt| {
+            let account = &receipt.account;
+            account.cause == Cause::First && !account.timeline.contains_key(&Phase::Confirmed)
+        })
 }

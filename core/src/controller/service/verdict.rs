@@ -155,6 +155,11 @@ fn idle(view: &View<'_>, since: Moment, known: &MemberState, status: &InstanceSt
 /// The leader has not heard the primary's agent within its lease.
 fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Verdict {
     let (node, leader) = (view.ctx.name_of(primary.node), &view.cluster.lease);
+    // The primary's agent has not started yet. A survey would detach the replicas from a store that serves.
+    if view.primary().is_none() && (!primary.has_joined() || view.is_only_named()) {
+        let service = view.name.clone();
+        return Verdict::Watching(Hold::NotReported { service, node });
+    }
     if !leader.hears(view.ctx) {
         return Verdict::Watching(Hold::ServersSilent { node });
     }

@@ -5,7 +5,7 @@ use crate::controller::{
     cluster::{Cluster, MemberState},
 };
 use crate::{
-    Assignment, Instance, InstanceStatus, Member, Millis, Moment, NodeId, NodeName, Policy,
+    Assignment, Epoch, Instance, InstanceStatus, Member, Millis, Moment, NodeId, NodeName, Policy,
     Presence, PrimaryPolicy, Role, ServiceName, Surveyed, limits::CONSIDERED_MAX,
 };
 
@@ -83,6 +83,18 @@ impl<'a> View<'a> {
         let role = self.primary_status().and_then(|status| status.report.role);
         role == Some((Role::Primary, self.assignment.epoch))
             && self.primary().is_some_and(|known| known.is_heard(self.ctx))
+    }
+
+    /// Whether a topology or an operator has named the first primary, and that primary does not serve under Tenure yet.
+    pub fn is_only_named(&self) -> bool {
+        let has_role = |node| {
+            self.instance(node)
+                .is_some_and(|it| it.report.role.is_some())
+        };
+        self.assignment.epoch == Epoch(1)
+            && self.assignment.acknowledgers().next().is_none()
+            && self.ctx.state.receipt(self.name, Epoch(1)).is_none()
+            && !self.primary_node().is_some_and(has_role)
     }
 
     /// A node's member, if the leader heard it within its lease.

@@ -2,7 +2,9 @@
 //! release its lease.
 
 use super::controller::{Bench, answering, beat, idle, is_primary, serving, told};
+use super::scene::{Scene, strict};
 use crate::failover::world::{Setup, service};
+use crate::fixture::{add_instance, add_node, join, set_primary};
 use tenure_core::{
     Command, Epoch, InstanceStatus, LossPolicy, Millis, NodeId, NodeRef, Note, PrimaryState,
     Wanted,
@@ -96,4 +98,40 @@ fn an_idle_report_after_serving_proves_a_fence() {
     status.primary_state = PrimaryState::Idle(Epoch(1));
     let after = replaced_after(bench, &status);
     assert!(after < Millis(1_000), "it has let go: {after}");
+}
+
+#[test]
+fn a_first_primary_that_is_named_before_its_agent_starts_gets_the_role() {
+    let mut scene = Scene::elected(&strict().unassigned());
+    scene.statuses = [(2, untold()), (3, untold())].into();
+    scene.bench.commit(add_node("n4"));
+    scene.bench.commit(add_instance(service().as_str(), 4, 100));
+    for step in [set_primary(service().as_str(), 4, 0), join(4, 0)] {
+        scene.bench.commit(step);
+        let unjoined = Input::Heartbeat {
+            via: tenure_core::ServerId(1),
+            member: crate::fixture::member(4, 0),
+            beat: beat(7, 1, (5, 1), untold()),
+        };
+        assert!(scene.bench.tell(unjoined).is_empty());
+        for _ in 0..100 {
+            scene.run(20);
+            assert_eq!(scene.says(2, untold()).survey, None);
+        }
+    }
+    let directive = scene.says(4, untold());
+    assert!(matches!(directive.wanted, Wanted::Primary { .. }));
+    assert_eq!(directive.epoch, Epoch(1));
+}
+
+#[test]
+fn an_idle_report_of_a_primary_that_a_topology_has_named_proves_no_fence() {
+    let mut bench = Bench::of(&Setup::new(1, LossPolicy::Available), Millis(140));
+    bench.lead();
+    bench.pass(400);
+    for node in 1..=3 {
+        bench.beat(node, beat(7, 1, (5, 1), untold()));
+    }
+    let after = replaced_after(bench, &untold());
+    assert!(after >= Millis(1_000), "its lease ran: {after}");
 }
