@@ -90,11 +90,14 @@ impl<S: Measured> Tenure<S> {
             .map_err(|error| error.to_string())
     }
 
-    /// What the leader says about the objective. Fails while the leader still measures a node.
+    /// What the leader says about the objective. Fails while the leader measures a node, or a longer lease still runs.
     async fn objective(&self) -> Result<Option<String>, String> {
         let explained = self.site.client.admin().explain(&self.site.service()).await;
         let facts = explained.map_err(|error| error.to_string())?.1.facts;
         let (mut verdict, mut leases) = (None, Vec::new());
+        if Fact::lease_is_shrinking(&facts) {
+            return Err("a longer lease still runs".to_owned());
+        }
         for fact in facts {
             if let Fact::Objective { met, .. } = fact {
                 verdict = Some(if met { "met" } else { "NOT met" });
@@ -178,22 +181,10 @@ impl<S: Measured> Stack for Tenure<S> {
     }
 
     async fn remark(&self) -> Option<String> {
-        // A lease changes only at the heartbeat after the measurement. So two answers in a row must agree.
-        let mut before = Ok(None);
-        let steady = async || {
-            let now = self.objective().await;
-            let is_steady = std::mem::replace(&mut before, now.clone()) == now;
-            if is_steady {
-                now
-            } else {
-                Err(format!("{now:?}"))
-            }
-        };
-        let said = SETTLE.every_ms(250).until("fitted leases", steady).await;
-        let said = said.unwrap_or_else(|error| Some(error.to_string()))?;
-        // A lease that was granted before the fit runs to its end.
-        tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
-        Some(said)
+        let fitted = SETTLE
+            .every_ms(100)
+            .until("fitted leases", async || self.objective().await);
+        fitted.await.unwrap_or_else(|error| Some(error.to_string()))
     }
 
     async fn stop(mut self) -> Result<(), Error> {

@@ -5,14 +5,17 @@ use super::{
     policy::{KindArg, PolicyArgs},
 };
 use crate::{
+    cluster::Cluster,
     exit::{Exit, Failure},
     fields,
     output::{Out, escape, shape},
 };
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use std::time::Duration;
 use tenure_core::decision::Fact;
 use tenure_core::{Command, Policy, RecordKind, Revision, Service, ServiceName, State};
+use tokio::time::{sleep, timeout};
 
 /// The commands of `service`.
 #[derive(Debug, Subcommand)]
@@ -219,12 +222,12 @@ async fn update(args: UpdateArgs, context: &Context) -> Result<Exit, Failure> {
         return Ok(exit);
     }
     // The update is committed, so a leader that cannot answer must not make it look failed.
-    let Ok((_, mut explained)) = cluster.admin().explain(&args.service).await else {
+    let lasting = lasting_facts(&cluster, &args.service);
+    let Ok(Some(mut facts)) = timeout(context.global.deadline(), lasting).await else {
         return Ok(exit);
     };
-    let facts = &mut explained.facts;
     facts.retain(|fact| matches!(fact, Fact::Objective { .. } | Fact::Lease { .. }));
-    for fact in &*facts {
+    for fact in &facts {
         context.out.show(fact, || escape(&fact.to_string()))?;
     }
     let missed = |fact: &Fact| matches!(fact, Fact::Objective { met: false, .. });
@@ -233,6 +236,17 @@ async fn update(args: UpdateArgs, context: &Context) -> Result<Exit, Failure> {
     } else {
         exit
     })
+}
+
+/// The leader's facts, once the earlier and longer lease has ended. Until then no objective is met.
+async fn lasting_facts(cluster: &Cluster, service: &ServiceName) -> Option<Vec<Fact>> {
+    loop {
+        let facts = cluster.admin().explain(service).await.ok()?.1.facts;
+        if !Fact::lease_is_shrinking(&facts) {
+            return Some(facts);
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
 }
 
 async fn remove(

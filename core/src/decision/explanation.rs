@@ -126,3 +126,22 @@ impl From<Unknown> for Fact {
         Self::Unknown(unknown)
     }
 }
+
+impl Fact {
+    /// Whether the primary still has a longer lease than its objective gives it. The predicted outage falls meanwhile.
+    #[must_use]
+    pub fn lease_is_shrinking(facts: &[Self]) -> bool {
+        let (mut primary, mut left) = (None, Millis(0));
+        for fact in facts {
+            if let Self::Primary { node, .. } = fact {
+                primary = Some(node);
+            } else if let Self::Objective {
+                node_lost, exited, ..
+            } = fact
+            {
+                left = node_lost.minus(*exited);
+            }
+        }
+        facts.iter().any(|it| matches!(it, Self::Lease { node, lease, .. } if Some(node) == primary && *lease < left))
+    }
+}

@@ -1,9 +1,10 @@
 //! Answers `explain` and `what-if`, by the functions that decide. Nothing here changes any state.
 
 use super::{
-    ServiceState, Stage, View, candidates,
+    RETRY_AFTER, ServiceState, Stage, View, candidates,
     failover::Failover,
     gate,
+    observed::Observed,
     verdict::{self, Verdict},
 };
 use crate::controller::{Explanation, Forecast, Outlook, cluster::TAKEOVER};
@@ -17,7 +18,7 @@ impl ServiceState {
     pub fn explain(&self, view: &View<'_>) -> Explanation {
         Explanation {
             decision: self.activity(view).map_or_else(|| self.intent(view), Ok),
-            facts: facts(view),
+            facts: facts(view, &self.observed),
         }
     }
 
@@ -74,7 +75,7 @@ impl ServiceState {
             service: view.name.clone(),
             outage_ms: decision.is_ok().then_some((least.0, most.0)),
             decision,
-            facts: facts(view),
+            facts: facts(view, &self.observed),
         }
     }
 
@@ -145,7 +146,7 @@ fn failover_activity(view: &View<'_>, failover: &Failover) -> Activity {
     }
 }
 
-fn facts(view: &View<'_>) -> Vec<Fact> {
+fn facts(view: &View<'_>, observed: &Observed) -> Vec<Fact> {
     let (loss, write_acks) = (view.policy.loss, view.policy.write_acks);
     let mut facts = vec![Fact::Policy { loss, write_acks }];
     if let Some(primary) = view.primary_node() {
@@ -163,7 +164,7 @@ fn facts(view: &View<'_>) -> Vec<Fact> {
     });
     facts.extend(view.is_storm().then_some(Fact::Storm));
     if view.policy.outage_ms > Millis(0) {
-        facts.push(objective_fact(view));
+        facts.push(objective_fact(view, observed));
         facts.extend(view.nodes().filter_map(|node| lease_fact(view, node)));
     }
     facts
@@ -176,17 +177,27 @@ fn next_lease(view: &View<'_>, node: Option<NodeId>) -> Millis {
         .unwrap_or(view.ctx.automation().fast_lease)
 }
 
-fn objective_fact(view: &View<'_>) -> Fact {
+fn objective_fact(view: &View<'_>, observed: &Observed) -> Fact {
     let (objective, automation) = (view.policy.outage_ms, view.ctx.automation());
-    let node_lost = next_lease(view, view.primary_node()).plus(TAKEOVER);
+    let next = next_lease(view, view.primary_node());
+    // A longer lease that was granted earlier runs to its end.
+    let left = view
+        .assignment
+        .primary
+        .map(|it| observed.leases.until(it).since(view.now));
+    let longer = left.filter(|left| *left > view.ctx.with_drift(next));
+    let node_lost = longer.unwrap_or(next).plus(TAKEOVER);
     Fact::Objective {
         objective,
         met: node_lost <= objective,
         node_lost,
         exited: TAKEOVER,
+        // A frozen store fails the switchover and confirms no fence. Then the leader waits for its lease.
         stuck: automation
             .stuck_after
             .plus(automation.switchover)
+            .plus(RETRY_AFTER)
+            .plus(next)
             .plus(TAKEOVER),
     }
 }

@@ -51,7 +51,7 @@ fn is_met(world: &World) -> bool {
 fn a_lost_node_is_replaced_within_the_objective() {
     for seed in 1..=5 {
         let mut world = fitted(seed, ControlLoss::Pledge);
-        assert!(is_met(&world));
+        assert!(is_met(&world) && !Fact::lease_is_shrinking(&facts(&world)));
         world.isolate(1);
         world.run_until(OBJECTIVE, |world| world.moved_to(2));
         done(world);
@@ -117,6 +117,7 @@ fn a_failover_with_a_short_lease_still_waits_for_the_earlier_long_one() {
     world.run(Millis(11_000));
     world.set_objective(OBJECTIVE);
     world.run_until(Millis(200), |world| lease(world, "n1").0 == Millis(350));
+    assert!(!is_met(&world) && Fact::lease_is_shrinking(&facts(&world)));
     world.isolate(1);
     let took = world.run_until(Millis(1_500), |world| world.moved_to(2));
     assert!(took > Millis(800), "{took}");
