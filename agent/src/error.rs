@@ -32,7 +32,7 @@ pub enum Error {
     Proxy {
         /// The address or the path.
         listen: String,
-        /// What the system said.
+        /// The system's error.
         why: String,
     },
     /// The driver of a service is missing, is not wanted, or has invalid settings.

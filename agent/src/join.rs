@@ -114,8 +114,8 @@ fn explain(config: &Config, error: JoinError) -> Error {
     }
 }
 
-/// Starts the task that keeps the addresses of the other Redis and MySQL instances known, and those of the
-/// proxies' primaries and replicas.
+/// Starts the task that caches addresses. It covers the other Redis and MySQL instances, and the proxies' primaries and
+/// replicas.
 pub(crate) fn watch_stores(config: &Config, client: &Client, tasks: &mut JoinSet<()>) {
     let services = config.services.iter();
     let stores = services.filter(|it| matches!(it.driver.as_str(), "redis" | "mysql"));

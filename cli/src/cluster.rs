@@ -50,7 +50,7 @@ impl Cluster {
         Self::connect_as(global, None).await
     }
 
-    /// As [`Cluster::connect`]. With `user_agent`, a server names the caller whose rights count.
+    /// As [`Cluster::connect`]. A server sets `user_agent` to act with the rights of the caller named there.
     pub async fn connect_as(global: &Global, user_agent: Option<String>) -> Result<Self, Failure> {
         let endpoints = global.server.iter().map(ToString::to_string);
         let options = Options {
@@ -179,7 +179,7 @@ impl Cluster {
     }
 }
 
-/// Keeps a person's own login current. A file that was only named may be a copy, so it is left alone.
+/// Renews a person's default login. Skips any other file, because a renewal would invalidate its copies.
 pub async fn renew_own_login(global: &Global) {
     if global.login != Some(crate::home::Home::find().login()) {
         return;
@@ -189,7 +189,7 @@ pub async fn renew_own_login(global: &Global) {
         deadline: LOOK_WITHIN,
         ..Options::default()
     };
-    // After a failure the old key still counts, and the next command tries again.
+    // After a failure the old key is still valid, and the next command tries again.
     if let Ok(client) = Client::new(global.server.iter().map(ToString::to_string), options)
         && client.access().renew(false).await == Ok(true)
     {
@@ -233,7 +233,7 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let why = match &error {
             Error::Rejected(reject) => return Self::new(Why::Rejected, &error).with_reason(reject),
-            // A check of a monitoring system that is locked out knows nothing of the cluster.
+            // A monitoring check without a valid login cannot tell the cluster's health. So it exits with "unknown".
             Error::Refused {
                 reason: Refusal::UnknownCaller,
                 detail,

@@ -54,7 +54,8 @@ impl Home {
     /// The person's login, or else the server's, or else the node's.
     pub fn any_login(&self) -> Option<PathBuf> {
         let there = |path: PathBuf| path.exists().then_some(path);
-        // Until its first start the server has no login. A command must not go to `tenure dev` then.
+        // The server's login may not exist before its first start. Name the file anyway, or a command would go to
+        // `tenure dev`.
         let of_server = || {
             let config = tenure_server::Config::load(&self.server()).ok()?;
             config.is_secure().then(|| config.login_file())

@@ -133,7 +133,7 @@ impl Login {
             loop {
                 tokio::time::sleep(RELOAD_EVERY).await;
                 let Some(login) = login.upgrade() else { return };
-                // Promise 7: with a missing or damaged file, the key in memory goes on.
+                // Promise 7: if the file is missing or damaged, the client keeps using the key in memory.
                 if let Err(why) = Self(login).reload().await {
                     tracing::debug!(%why, "the login was not read again");
                 }

@@ -75,8 +75,8 @@ pub async fn serve(listen: SocketAddr) -> io::Result<PledgeListener> {
     serve_as(listen, None).await
 }
 
-/// Like [`serve`]. With a login, only other nodes of the cluster may ask, and each only for itself. The authority's
-/// word is enough for that, because pledges are for the time when no server answers.
+/// Like [`serve`]. With a login, only other nodes of the cluster may ask, and each only for itself. The listener checks
+/// only the authority's signature, because pledges must work while no server answers.
 ///
 /// # Errors
 /// As for [`serve`].
@@ -179,7 +179,7 @@ impl PledgeSender {
         Self::default()
     }
 
-    /// An asker that shows its login, and believes only the node that it asks.
+    /// An asker that presents its login, and verifies that the right node answers.
     #[must_use]
     pub fn with_login(login: Option<Login>) -> Self {
         Self {

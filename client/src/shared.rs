@@ -50,7 +50,7 @@ impl Shared {
         options: Options,
         security: Security,
     ) -> Result<Self, Error> {
-        // A client that joins may not list the servers yet. Each attempt would count as a refusal.
+        // A joining client has no right to list the servers. The server would log each attempt as a refusal.
         let refresh_after_ms = if matches!(security, Security::Pinned(_)) {
             u64::MAX
         } else {

@@ -309,7 +309,7 @@ pub enum Command {
         /// The epoch that the operator has seen.
         #[n(1)] epoch: Epoch,
     },
-    /// Notes how far a hook has got in the history.
+    /// Advances a hook's cursor in the history.
     #[n(60)] NoteDelivered {
         /// The hook.
         #[n(0)] hook: crate::HookName,

@@ -1,9 +1,9 @@
-//! Deliveries: how far each hook has got in the history. A new leader goes on from there.
+//! Deliveries: each hook's cursor in the history. A new leader resumes from there.
 
 use crate::{HookName, Revision};
 use minicbor::{Decode, Encode};
 
-/// The place of one hook in the history. The later entries are its queue.
+/// One hook's cursor in the history. The later entries are the hook's queue.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Delivery {

@@ -32,7 +32,7 @@ pub const CLIENT_WINDOW_MAX: usize = 512;
 /// All text (subjects and details of rejects) in the answers kept for one client, in bytes. With
 /// [`CLIENT_WINDOW_MAX`] it keeps a client's record within one stored row of 64 KiB.
 pub const CLIENT_TEXT_BYTES_MAX: usize = 24 * 1024;
-/// Most hooks whose place in the history is kept.
+/// Most hooks whose cursor the state keeps.
 pub const DELIVERIES_MAX: usize = 64;
 /// Most entries that the history keeps for a hook: one change of primary for every possible service.
 pub const HOOK_QUEUE_MAX: u32 = 10_000;

@@ -46,7 +46,7 @@ pub enum Key {
     Item(ServiceName, ItemName),
     /// An identity, an invite, or the authorities.
     Access(AccessKey),
-    /// The place of a hook in the history.
+    /// A hook's cursor in the history.
     Delivery(HookName),
 }
 
@@ -152,7 +152,7 @@ pub enum Record {
     Item(Arc<ItemRecord>),
     /// An identity, an invite, or the authorities.
     Access(AccessRecord),
-    /// The place of a hook in the history.
+    /// A hook's cursor in the history.
     Delivery(Arc<Delivery>),
 }
 

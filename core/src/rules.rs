@@ -1,4 +1,4 @@
-//! The rules of access. A server asks them before it acts or proposes, and `apply` asks them again.
+//! The access rules. A server checks them before it acts or proposes, and `apply` checks them again.
 //!
 //! Everything is denied unless a rule allows it. A new command does not compile without a rule.
 
@@ -37,10 +37,10 @@ impl State {
         &self.access
     }
 
-    /// The identity of this name, if it counts at the time `now`.
+    /// The identity of this name, if it is valid at the time `now`.
     ///
     /// # Errors
-    /// Why it does not count.
+    /// The identity is unknown, removed, revoked or expired.
     pub fn identity(&self, who: &Principal, now: Timestamp) -> Result<&Identity, Denied> {
         let identity = self
             .access
@@ -66,7 +66,7 @@ impl State {
     /// The identity of a caller that has proven to own `key`.
     ///
     /// # Errors
-    /// Why the identity or the key does not count. Only the owner of the key learns more than that.
+    /// The identity or the key is not valid. Only the key's owner learns of a removal, revocation or expiry.
     pub fn identify(
         &self,
         who: &Principal,
@@ -81,7 +81,7 @@ impl State {
     /// The invite of this id, if it has not ended and its author may still invite. It may be used up.
     ///
     /// # Errors
-    /// Why it is void.
+    /// The invite is unknown or expired, or its author may no longer invite.
     pub fn invite(&self, id: &Fingerprint, now: Timestamp) -> Result<&Invite, Denied> {
         let invite = self.access.invites.get(id).ok_or(Denied::UnknownInvite)?;
         let until = invite.until;
@@ -101,7 +101,7 @@ impl State {
     /// Decides whether `who` may do something at the time `now`.
     ///
     /// # Errors
-    /// Why not.
+    /// The identity is not valid, or lacks the right.
     pub fn may(&self, who: &Principal, ask: Ask<'_>, now: Timestamp) -> Result<(), Denied> {
         let caller = self.identity(who, now)?;
         let rules = Rules {
@@ -224,7 +224,7 @@ impl Rules<'_> {
         require(self.caller.principal == *principal, Denied::NotOwn)
     }
 
-    /// Nodes and operators. A reader could otherwise fill the log with commands that change nothing.
+    /// A reader could fill the log with commands that change nothing. So only nodes, operators and higher roles pass.
     fn writes(&self) -> Result<(), Denied> {
         if self.caller.rights.role == Role::Node {
             return Ok(());
@@ -232,7 +232,7 @@ impl Rules<'_> {
         self.at_least(Role::Operator)
     }
 
-    /// With another caller's registration, a caller could plant answers to that caller's next requests.
+    /// An attacker with a victim's registration could plant the answers to the victim's next requests.
     fn own_client(&self, id: ClientId) -> Result<(), Denied> {
         self.writes()?;
         let owner = self.state.clients.get(&id).and_then(|it| it.owner.as_ref());

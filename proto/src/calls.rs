@@ -156,7 +156,7 @@ async fn run(channel: Channel, state: Weak<Mutex<State>>) {
             let why = "this server is shutting down; nothing happened";
             status(Code::Unavailable, because(Reason::ShuttingDown, why))
         }
-        // A refusal of the stream says nothing about its calls. Passed on, it would mean "nothing happened".
+        // A refusal of the stream says nothing about its calls. Callers would take it for "nothing happened".
         Err(broken) => unknown(broken.message()),
     };
     let Some(state) = state.upgrade() else { return };

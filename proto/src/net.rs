@@ -139,7 +139,7 @@ async fn open_tcp(to: String) -> io::Result<Box<dyn Wire>> {
     Err(last)
 }
 
-/// Opens connections as tonic wants it.
+/// The connector for tonic.
 struct Open(Security);
 
 impl Service<Uri> for Open {

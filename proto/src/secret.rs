@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 /// Only this many bytes of a file are read.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// Reads a file that other users cannot read or write. The group may read a file of root, as containers need it.
+/// Reads a file that other users cannot read or write. If root owns the file, the group may read it: containers need
+/// that.
 ///
 /// # Errors
 /// The system's error, or `PermissionDenied` with the `chmod` that helps. Each names the file.

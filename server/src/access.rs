@@ -1,4 +1,4 @@
-//! What a server of a secure cluster has besides: its keys, its visitors, and its record of refusals.
+//! The parts that only a secure server has: its keys, its visitors, and its record of refusals.
 //!
 //! `api/gate.rs` judges requests with these parts, and `api/access/upkeep.rs` keeps them current.
 
@@ -39,7 +39,7 @@ pub(crate) struct Access {
     pub(crate) raft: Arc<Visitors>,
     /// The keys that this server has found at the addresses of other servers.
     pub(crate) seen: Mutex<BTreeMap<ServerId, Fingerprint>>,
-    /// How far the wall clocks of other servers are from this one's.
+    /// The clock skew between this server and each other server.
     pub(crate) clocks: Mutex<BTreeMap<ServerId, Millis>>,
     /// Whether a quorum has lately confirmed that this server's state is complete.
     pub(crate) is_current: AtomicBool,
@@ -47,7 +47,7 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    /// `strangers` is how many connections of strangers each port keeps.
+    /// `strangers` limits the connections of strangers at the API. The port for servers keeps at most 128.
     pub(crate) fn new(
         keyring: Keyring,
         reader: StateReader,
@@ -86,12 +86,12 @@ impl Access {
         })
     }
 
-    /// The port for servers reads no request of anybody else.
+    /// The port for servers reads requests only from servers.
     pub(crate) fn raft_door(self: &Arc<Self>) -> Door {
         self.door(&self.raft, |access, remote| {
             let why = match remote.presented().map(|who| (who, &who.principal)) {
                 Some((who, Principal::Server(id))) => match access.is_server(*id, who) {
-                    // A removed server stays only while its vote is needed. The handler knows that.
+                    // A removed server may stay only while its vote is needed. The handler decides that.
                     Ok(()) if access.identify(who) == Err(Denied::Removed) => {
                         return Admission::Stranger;
                     }
@@ -128,8 +128,8 @@ impl Access {
 
     /// Checks that a certificate is that of server `id`.
     ///
-    /// The key in the state decides. The authority's word is enough only while the state cannot have the key: the
-    /// server is new, or this one is behind. Otherwise a follower could never learn of a new leader.
+    /// The key in the state decides. The state may lack the key if that server is new, or this one is behind. Only then
+    /// is the authority's signature enough. Otherwise a follower could never learn of a new leader.
     pub(crate) fn is_server(&self, id: ServerId, who: &Presented) -> Result<(), Denied> {
         if who.principal != Principal::Server(id) {
             return Err(Denied::NotOwn);

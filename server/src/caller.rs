@@ -17,7 +17,7 @@ pub(crate) struct Caller {
     pub(crate) pass: Option<Pass>,
     /// None in an open cluster.
     pub(crate) remote: Option<Arc<Remote>>,
-    /// The name for people. The gate sets it once the caller's key has counted.
+    /// The name for people. The gate sets it after accepting the caller's key.
     pub(crate) name: Arc<OnceLock<String>>,
     /// Whether `strangers_may_see` makes this caller a reader.
     pub(crate) is_onlooker: bool,
@@ -28,9 +28,9 @@ pub(crate) struct Caller {
 /// The author of a change.
 #[derive(Debug, Clone)]
 pub(crate) struct Author {
-    /// Whose rights count. None for the leader itself, and in an open cluster.
+    /// The identity whose rights apply. None for the leader itself, and in an open cluster.
     pub(crate) by: Option<Principal>,
-    /// What the history shows.
+    /// The author's name in the history.
     pub(crate) actor: Note,
     pub(crate) from: IpAddr,
 }
@@ -40,7 +40,7 @@ impl Caller {
         request.extensions().get().cloned().unwrap_or_default()
     }
 
-    /// What the caller's certificate claims. Only the gate makes that a fact.
+    /// The claims of the caller's certificate. Do not trust them before the gate has checked them.
     pub(crate) fn presented(&self) -> Option<&Presented> {
         match &self.named {
             Some(named) => Some(&named.0),
@@ -62,7 +62,7 @@ impl Caller {
         self.name.get().map(String::as_str)
     }
 
-    /// The caller as the author of a change. `remark` is its own word on who it is.
+    /// The caller as the author of a change. `remark` is the unverified name that the caller supplied.
     pub(crate) fn author(&self, remark: Note) -> Author {
         let from = self.address();
         let actor = match (self.name(), remark.as_str()) {

@@ -62,8 +62,8 @@ pub(crate) struct Control {
 }
 
 impl Control {
-    /// Starts the task on `runtime`, which must be its own. Otherwise load on the API could delay the task,
-    /// and a long step could delay consensus. The task ends when `consensus` closes.
+    /// Starts the task on a dedicated `runtime`. On a shared one, API load could delay the task, and a long step could
+    /// delay consensus. The task ends when `consensus` closes.
     pub(crate) fn start(
         consensus: &Consensus,
         hub: &Arc<HeartbeatHub>,

@@ -1,7 +1,7 @@
-//! Hooks tell others of the events in the history: in order, and at least once.
+//! Hooks send the history's events to other systems: in order, and at least once.
 //!
-//! The replicated history is the queue. The leader sends an entry, and then commits how far the hook has got.
-//! A leader that dies in between leaves the entry to its successor, which sends it again.
+//! The replicated history is the queue. The leader sends an entry, and then commits the hook's cursor. If the leader
+//! dies in between, its successor sends the entry again.
 
 mod event;
 mod post;
@@ -24,7 +24,7 @@ const PAUSE_FIRST: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long a change of primary waits for its confirmation before it is sent without one.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
-/// The same for a trace. Nobody waits for a trace, and a slow promotion is what it should show.
+/// The same limit for a trace. It is longer, because a trace is not urgent and should show a slow promotion.
 const TRACED_WITHIN: Duration = Duration::from_secs(60);
 /// Entries of the history that are read at once.
 const PORTION: usize = 256;
@@ -42,7 +42,7 @@ pub(crate) async fn run(consensus: Consensus, hook: Hook, started: Timestamp) {
         tokio::select! {
             biased;
             () = sender.consensus.closed() => return,
-            // This ends a running attempt. A late one could undo what the next leader's hook has done.
+            // A late attempt could undo the work of the next leader's hook. So cancel the running attempt.
             Ok(()) = leadership.changed() => {}
             () = sender.lead(), if leads => {}
         }
@@ -71,10 +71,10 @@ impl Sender {
         }
     }
 
-    /// Sends the next wanted entry, and commits the hook's new place.
+    /// Sends the next wanted entry, and commits the hook's new cursor.
     async fn advance(&self) -> Result<(), String> {
         let reader = self.consensus.reader();
-        // Without the quorum's word, a deposed leader would send old news.
+        // A deposed leader would send stale events. So ask a quorum first.
         let Ok(index) = self.consensus.read_index().await else {
             sleep(PAUSE_FIRST).await;
             return Ok(());
@@ -108,7 +108,7 @@ impl Sender {
         Some(state.history().range(from..).map(|(_, entry)| entry))
     }
 
-    /// A new hook gets the events since this server was started with it. Older ones would page people again.
+    /// Old events would page people again. So a new hook gets only the events since this server started.
     fn first_place(&self, state: &State) -> Revision {
         let last = state.history().values().rfind(|it| it.stamp < self.started);
         last.map_or(Revision(0), |entry| entry.revision)

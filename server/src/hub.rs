@@ -147,7 +147,7 @@ impl HeartbeatHub {
     }
 }
 
-/// Whether no failover and no repair can wait for this heartbeat.
+/// Whether the heartbeat may be delayed, because no failover or repair depends on it.
 fn is_routine(beat: &Heartbeat) -> bool {
     beat.statuses.iter().all(|status| {
         let has_orders = status

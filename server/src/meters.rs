@@ -1,4 +1,4 @@
-//! What a server counts while it works. Everything else in `/metrics` is read from the state at each scrape.
+//! The server's counters. Each scrape reads the other metrics from the state or the controller.
 //!
 //! A scrape copies the counts and formats them afterwards. Otherwise requests would wait for it.
 

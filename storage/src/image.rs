@@ -207,8 +207,6 @@ impl Image {
         let _ = step;
     }
 
-    /// Makes a durable checkpoint the current one. Also records its number outside the database, so that its
-    /// loss is noticed.
     /// When the last checkpoint became durable.
     pub(crate) fn written_at(&self) -> Option<std::time::SystemTime> {
         mark::time(self.db.path())

@@ -1,4 +1,4 @@
-//! The checks, with which load balancers and people ask for the state of this node.
+//! The health checks. Load balancers and people use them to read this node's state.
 
 mod answer;
 mod metrics;
@@ -78,7 +78,7 @@ pub(crate) async fn listen(address: SocketAddr) -> io::Result<(TcpListener, Sock
     Ok((listener, address))
 }
 
-/// What a port of the checks speaks.
+/// The protocol of a health check port.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Protocol {
     Http,
@@ -115,7 +115,7 @@ pub(crate) async fn serve(listener: TcpListener, protocol: Protocol, context: Ar
                 Protocol::Line => timeout(REQUEST_WITHIN, agent_check(stream, &context)).await,
             };
         }));
-        // This thread also fences. A flood of connections must not keep it.
+        // A flood of connections could delay a fence, which runs on this thread too.
         tokio::task::yield_now().await;
     }
 }
@@ -128,7 +128,7 @@ async fn agent_check(mut stream: TcpStream, context: &CheckContext) {
         return;
     }
     let path = format!("/{}", line.trim().replacen(' ', "/", 1));
-    // A replica is not down. With `down`, an alert on failed servers would never end.
+    // With `down`, an alert on failed servers would fire for ever on each healthy replica.
     let answer = match context.check(&path).status {
         200 => "ready up\n",
         503 => "maint\n",

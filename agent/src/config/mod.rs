@@ -186,7 +186,7 @@ impl Config {
         &self.node
     }
 
-    /// Where the node has its identity in a secure cluster.
+    /// The file with the node's identity in a secure cluster.
     #[must_use]
     pub fn login_file(&self) -> PathBuf {
         self.login

@@ -220,7 +220,7 @@ impl Instance {
     }
 }
 
-/// Awaits a call of the driver. Reports an exit of the process at once, and lets an urgent order interrupt it.
+/// Awaits a call of the driver. Reports an exit of the process at once. An urgent order interrupts the call.
 async fn beside<T>(
     context: &mut TaskContext,
     mut doing: impl Future<Output = T> + Unpin,

@@ -25,13 +25,13 @@ const CONNECT_WITHIN: Duration = Duration::from_millis(500);
 /// The pause after a failure. New routes end it early.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-/// What one proxy has done since the agent started. `/status` shows it.
+/// The counters of one proxy since the agent started. `/status` shows them.
 #[derive(Debug, Serialize)]
 pub(crate) struct Counters {
     pub(crate) listen: String,
     pub(crate) service: ServiceName,
     pub(crate) role: Role,
-    /// The open connections, with those that wait.
+    /// The open connections, including those that wait.
     pub(crate) connections: AtomicU64,
     pub(crate) accepted: AtomicU64,
     /// Connections beyond `connections_max`.
@@ -43,7 +43,7 @@ pub(crate) struct Counters {
     pub(crate) waited_us: AtomicU64,
     #[serde(skip)]
     pub(crate) waits: Histogram,
-    /// Connections that waited in vain.
+    /// Connections that timed out while they waited for an instance.
     pub(crate) timed_out: AtomicU64,
 }
 

@@ -28,7 +28,7 @@ pub(super) struct Flow {
 }
 
 impl Flow {
-    /// Copies until the sender ends, and passes the end on. `hold` may name a time until which some bytes wait.
+    /// Copies until the sender closes, and forwards the EOF. `hold` may return a time until which some bytes wait.
     pub(super) fn poll(
         &mut self,
         context: &mut Context<'_>,

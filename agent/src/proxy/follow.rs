@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::routes::{Routes, View};
 use crate::config::{Config, ProxyConfig};
 
-/// How long new connections wait for a new primary to take writes. After that they go there anyway: it may
-/// answer reads, or only its agent may be away.
+/// How long new connections wait for a new primary to take writes. After that the proxy connects them anyway. The
+/// primary may answer reads, or only its agent may be down.
 const EARLY_FOR: Duration = Duration::from_secs(2);
 /// A starting agent uses the saved routes if no server answers within this time.
 const SAVED_AFTER: Duration = Duration::from_secs(1);
@@ -87,8 +87,8 @@ impl Follower {
                     continue;
                 }
             }
-            // Each change wakes every connection. The first answer counts even without a change: it outdates the
-            // saved routes.
+            // Publishing wakes every connection, so skip unchanged routes. Always publish the first answer, or
+            // `keep_saved` would fall back to the saved routes.
             if std::mem::take(&mut is_first) || *self.publish.borrow() != routes {
                 self.publish.send_replace(routes.clone());
             }

@@ -89,7 +89,7 @@ fn make_room(wanted: u64) -> u64 {
         let _read_back_below = setrlimit(Resource::Nofile, Rlimit { current, maximum });
     }
     let files = needed.min(getrlimit(Resource::Nofile).current.unwrap_or(needed));
-    // While Linux enlarges the table of descriptors, a fence may wait for its connection. So it grows now, once.
+    // A fence could stall while Linux enlarges the descriptor table. So enlarge the table once, now.
     let highest = i32::try_from(files - 1).unwrap_or(0);
     let _grown = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), highest);
     let possible = wanted.min(files.saturating_sub(RESERVED_FILES).max(files / 4) / 2);

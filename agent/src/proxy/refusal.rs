@@ -1,8 +1,8 @@
 //! Holds back a fenced primary's refusal of a write.
 //!
-//! The fence comes some milliseconds before the proxy learns that the role has moved. Most clients hand a refusal
-//! to the application, but connect again after a reset. So the refusal waits for that news. The proxy changes no
-//! byte, so data that only look like a refusal are merely late.
+//! The fence comes some milliseconds before the proxy learns that the role has moved. Most clients pass a refusal to
+//! the application, but reconnect after a reset. So the proxy delays the refusal until it learns of the move. The proxy
+//! changes no byte, so data that only look like a refusal are merely late.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 /// The default budget of a switchover.
 const HELD_FOR: Duration = Duration::from_secs(1);
-/// A primary that keeps refusing must not become slow too. So an epoch has one hold in this time.
+/// Repeated holds would slow down a primary that keeps refusing. So each epoch gets at most one hold in this time.
 const ONCE_IN: Duration = Duration::from_secs(60);
 
 /// Whether an answer begins with a refusal of Redis, or with error 1290 of MariaDB or MySQL.
@@ -27,7 +27,7 @@ pub(super) fn is_refusal(answer: &[u8]) -> bool {
 pub(super) struct Hold(Mutex<Option<(Epoch, Instant)>>);
 
 impl Hold {
-    /// Until when a refusal waits that arrives now. None if it passes at once.
+    /// The time until which the proxy holds a refusal that arrives now. None if the refusal passes at once.
     pub(super) fn until(&self, epoch: Epoch, now: Instant) -> Option<Instant> {
         let mut latest = crate::lock(&self.0);
         latest.take_if(|(of, began)| *of != epoch || now >= *began + ONCE_IN);

@@ -1,4 +1,4 @@
-//! Derives from a service's records where a proxy's connections go.
+//! Computes a proxy's routes from a service's records.
 
 use std::collections::{BTreeMap, BTreeSet};
 

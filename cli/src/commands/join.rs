@@ -256,7 +256,7 @@ impl Joining<'_> {
         )
     }
 
-    /// The address of this machine. To connect a UDP socket sends nothing, but chooses the route.
+    /// The address of this machine. Connecting a UDP socket selects the route and sends nothing.
     fn address(&self) -> Result<IpAddr, Failure> {
         let towards = |server: &Endpoint| {
             let server = server.as_str().to_socket_addrs().ok()?.next()?;
@@ -279,7 +279,7 @@ impl Joining<'_> {
     }
 }
 
-/// Prints who this machine is. `next` is None if nothing was changed.
+/// Prints this machine's identity. `next` is None if nothing was changed.
 fn tell(context: &Context, who: &str, file: &Path, next: Option<&str>) -> Result<Exit, Failure> {
     let (who, file) = (crate::output::escape(who), file.display().to_string());
     let shape = json!({ "identity": who, "file": file, "changed": next.is_some() });

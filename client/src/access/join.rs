@@ -20,7 +20,7 @@ use crate::{Error, Login, Options};
 #[derive(Clone)]
 pub struct Invitation(InviteLine);
 
-/// What the cluster must know of the one that joins.
+/// The details that the cluster needs about the joining server, node or login.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
     /// Nothing: the invite names the node or login.
@@ -72,12 +72,12 @@ impl Invitation {
         &self.0.servers
     }
 
-    /// Makes a key, has the cluster accept it, and writes the login to `path`. Only a server of the invite's
+    /// Makes a key, registers it with the cluster, and writes the login to `path`. Only a server of the invite's
     /// authority gets the secret.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the invite is used up or over. A retry is safe, also after a crash: the key waits beside
-    /// `path`, and the cluster answers the same key again.
+    /// [`Error::Refused`] if the invite is used up or has expired. A retry is safe, also after a crash. The key is
+    /// saved beside `path`, and the cluster accepts the same key again.
     pub async fn join(
         &self,
         place: Place,
@@ -118,8 +118,7 @@ impl Invitation {
     }
 }
 
-/// The key of an earlier attempt, or a new one. A folder that cannot be written fails here, and not after the
-/// invite is used up.
+/// The key of an earlier attempt, or a new one. An unwritable folder fails here, before the invite is used up.
 fn waiting_key(path: &Path) -> io::Result<PrivateKey> {
     if !path.exists() {
         secret::write(path, PrivateKey::generate()?.pem().as_bytes())?;

@@ -45,7 +45,7 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// An invite for one, valid for an hour.
+    /// A single-use invite, valid for an hour.
     #[must_use]
     pub fn new(role: Role, name: &str) -> Self {
         Self {
@@ -95,7 +95,7 @@ impl Access {
     /// Makes an invite, and returns its secret line.
     ///
     /// # Errors
-    /// A retry is safe: nobody has the line of a lost answer.
+    /// A retry is safe: if the answer was lost, nobody has that invite's secret.
     pub async fn invite(&self, terms: &Terms) -> Result<String, Error> {
         let ms = |time: Duration| u64::try_from(time.as_millis().max(1)).unwrap_or(u64::MAX);
         let request = v1::InviteRequest {

@@ -1,4 +1,4 @@
-//! Replaces the client's own key. The file holds a key that counts after each step, so a crash locks nobody out.
+//! Replaces the client's key. The file holds a valid key after each step, so a crash locks nobody out.
 //!
 //! 1. The cluster accepts the next key beside the old one.
 //! 2. The client writes the next key to its file.
@@ -22,7 +22,7 @@ use crate::login::{RELOAD_EVERY, local, on_disk};
 use crate::shared::Shared;
 use crate::{Error, Login};
 
-/// How often [`Access::keep_login`] asks the leader. So long does the news of a rotation take.
+/// How often [`Access::keep_login`] asks the leader. A client learns of a rotation within this time.
 const ASK_EVERY: Duration = Duration::from_secs(3);
 /// The pause after trouble with the file. Each attempt may add an entry to the log.
 const AFTER_TROUBLE: Duration = Duration::from_secs(60);
@@ -31,7 +31,7 @@ impl Access {
     /// Keeps the login current until the future is dropped: see [`Access::renew`]. A failure is logged, and
     /// changes nothing. Returns at once without a login.
     ///
-    /// Do not use it with a file that was copied to other machines: their key would stop counting.
+    /// Do not use this with a file that was copied to other machines: their key would become invalid.
     pub fn keep_login(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while self.shared.options.login.is_some() {
@@ -49,8 +49,8 @@ impl Access {
         })
     }
 
-    /// Updates the authorities and servers in the login's file. Replaces its key if that is due, or if `now` is
-    /// set; this takes two seconds. Returns whether it did.
+    /// Updates the authorities and servers in the login's file. Replaces the key if that is due, or if `now` is set. A
+    /// replacement takes two seconds. Returns whether the key was replaced.
     ///
     /// # Errors
     /// [`Error::Invalid`] if the file is read-only or cannot be written. A retry is safe.
@@ -68,7 +68,7 @@ impl Access {
             match on_disk(move || lock_file(&path)).await {
                 Ok(_lock) => self.renew_locked(login, now).await,
                 Err(error) => {
-                    // A retired authority must lose this process's trust, even if the file cannot change.
+                    // This process must stop trusting a retired authority, even if the file cannot change.
                     trusting
                         .map(|it| login.credentials().replace(it))
                         .transpose()
@@ -98,9 +98,9 @@ impl Access {
             let issued = self.ask(Repeat::Harmless, request).await?;
             login.save(LoginFile::issued(key, issued)).await?;
         }
-        // Other processes with this file must read it before the old key stops counting.
+        // Other processes with this file would be locked out. Give them time to read the new key.
         sleep(4 * RELOAD_EVERY).await;
-        // The open connections show the old key.
+        // The open connections use the old key, so the confirmation needs new ones.
         let servers: Vec<_> = self
             .shared
             .servers

@@ -13,13 +13,13 @@ pub enum AccessCommand {
     #[n(0)] AddAuthority { #[n(0)] succeeds: Option<Fingerprint>, #[n(1)] authority: Authority },
     /// Ends the trust in all authorities but the newest, `keep`. Without `force`, every node must have renewed.
     #[n(1)] RetireAuthorities { #[n(0)] keep: Fingerprint, #[n(1)] force: bool },
-    /// Binds a server that had the authority's file to the key that it came with.
+    /// Records the key of a server that started from the authority's file.
     #[n(2)] BindServer { #[n(0)] id: ServerId, #[n(1)] key: KeyEntry },
     /// Adds an invite.
     #[n(3)] Invite(#[n(0)] Invite),
     /// Removes an invite.
     #[n(4)] Withdraw(#[n(0)] Fingerprint),
-    /// Makes an identity of an invite. A node may bring its name. A server brings its Raft and API addresses.
+    /// Creates an identity from an invite. A node may supply its name. A server supplies its Raft and API addresses.
     #[n(5)] Redeem {
         #[n(0)] invite: Fingerprint,
         #[n(1)] key: KeyEntry,
@@ -28,7 +28,7 @@ pub enum AccessCommand {
     },
     /// Adds the next key of an identity that is still at the revision `expected`.
     #[n(6)] Renew { #[n(0)] of: Principal, #[n(1)] expected: Revision, #[n(2)] key: KeyEntry },
-    /// Strikes the old key, because the owner has used the next one.
+    /// Removes the old key, because the owner has used the next one.
     #[n(7)] Confirm { #[n(0)] of: Principal, #[n(1)] key: Fingerprint },
     /// Ends an identity. Without `now`, a node must not be a primary.
     #[n(8)] Revoke { #[n(0)] of: Principal, #[n(1)] now: bool },

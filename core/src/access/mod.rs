@@ -1,5 +1,5 @@
-//! Who may do what. A certificate says who the caller is. The records here say whether its key counts, and what
-//! the caller may do.
+//! Access control. A certificate names the caller. The records here say whether its key is valid, and what the caller
+//! may do.
 //!
 //! The core compares fingerprints. It hashes nothing, and holds no secret. [`State::may`](crate::State::may) has
 //! the rules.

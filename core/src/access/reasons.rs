@@ -27,7 +27,7 @@ pub enum Denied {
     #[n(6)] Ended { #[n(0)] until: Timestamp, #[n(1)] now: Timestamp },
     /// The caller's role is not enough.
     #[n(7)] NeedsRole { #[n(0)] has: Role, #[n(1)] needs: Role },
-    /// The caller tried to speak for another one.
+    /// The caller tried to act as another identity.
     #[n(8)] NotOwn,
     /// The service is not among the caller's.
     #[n(9)] OtherService(#[n(0)] ServiceName),

@@ -86,13 +86,13 @@ pub struct KeyEntry {
 }
 
 impl KeyEntry {
-    /// The key's age in whole days. A date in the future counts too: the leader's clock was wrong then.
+    /// The key's age in whole days. A future date also gives an age, because the leader's clock was wrong then.
     #[must_use]
     pub fn days(&self, now: Timestamp) -> u64 {
         now.0.abs_diff(self.since.0).checked_div(DAY.0).unwrap_or(0)
     }
 
-    /// Whether the owner should replace the key. That is after 27 to 30 days, so that not all do it on one day.
+    /// Whether the owner should replace the key. Keys are due after 27 to 30 days, which spreads the renewals.
     #[must_use]
     pub fn is_due(&self, now: Timestamp) -> bool {
         self.days(now).saturating_add((self.key.0[0] % 4).into()) >= 30
@@ -109,7 +109,7 @@ pub struct Identity {
     #[n(1)] pub rights: Rights,
     /// Its key.
     #[n(2)] pub key: KeyEntry,
-    /// The key that is to replace `key`. Both count until the owner has confirmed this one.
+    /// The key that will replace `key`. Both are valid until the owner has confirmed this one.
     #[n(3)] pub next: Option<KeyEntry>,
     /// When a login ends. None means never.
     #[n(4)] pub until: Option<Timestamp>,

@@ -10,7 +10,7 @@ pub struct Registry {
     pub authorities: Arc<Vec<Authority>>,
     /// The identities, revoked ones included.
     pub identities: BTreeMap<Principal, Arc<Identity>>,
-    /// The invites. Those that have ended go when the next one is made.
+    /// The invites. Each new invite removes the expired ones.
     pub invites: BTreeMap<Fingerprint, Arc<Invite>>,
 }
 

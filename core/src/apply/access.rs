@@ -71,7 +71,7 @@ pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessComma
     }
 }
 
-/// The identity of a node or login. That of a server never changes: an admin removes the server instead.
+/// The identity of a node or login. A server's identity never changes: an admin removes the server instead.
 fn changeable(change: &Change<'_>, of: &Principal) -> Result<(Subject, Identity), Reject> {
     let subject = change.state.subject(of);
     match change.state.access.identities.get(of) {
@@ -177,7 +177,7 @@ fn invite(change: &mut Change<'_>, now: Timestamp, invite: &Invite) -> Verdict {
         Some(_) => invite.uses == 1 && role != Role::Server,
         None => invite.uses > 0 && !role.is_of_logins(),
     };
-    // Promise 7: no date ever stops a node or a server.
+    // Promise 7: the identity of a node or a server must never expire.
     if !fits || (invite.lasts.is_some() && !role.is_of_logins()) {
         return Err(Reject::new(RejectCode::Invalid, Subject::Invite));
     }

@@ -5,12 +5,13 @@ use crate::limits::{DELIVERIES_MAX, HOOK_QUEUE_MAX};
 use crate::{Delivery, HookName, Key, Record, Revision, State, change::Change};
 use std::sync::Arc;
 
-/// Moves a hook forward. A late command of an earlier leader does not move it back.
+/// Advances a hook's cursor. A late command of an earlier leader does not move the cursor back.
 pub(super) fn note(change: &mut Change<'_>, hook: &HookName, upto: Revision) -> Verdict {
     let upto = upto.min(change.state.revision);
     let known = change.state.delivery(hook).cloned();
     if known.is_none() && change.state.deliveries.len() >= DELIVERIES_MAX {
-        // The state does not know which hooks are still configured. A removed one falls behind all others.
+        // The state does not know which hooks are still configured. Evict the oldest cursor, because a removed hook
+        // falls behind all others.
         let all = change.state.deliveries.values();
         if let Some(last) = all.min_by_key(|it| it.upto).cloned() {
             change.delete(&Key::Delivery(last.hook.clone()));
@@ -24,8 +25,8 @@ pub(super) fn note(change: &mut Change<'_>, hook: &HookName, upto: Revision) -> 
     Ok(None)
 }
 
-/// Drops the oldest entries of the history over its limit. A mass failover can fill the history before a hook
-/// has sent anything. So entries that a hook still needs have the higher limit of its queue.
+/// Drops the oldest entries of the history over its limit. A mass failover can fill the history before a hook has sent
+/// anything. So the higher limit `HOOK_QUEUE_MAX` applies to entries that a hook still needs.
 pub(super) fn trim_history(state: &mut State, hidden: &mut Vec<Key>) {
     let max = usize::try_from(state.settings.history_max).unwrap_or(usize::MAX);
     while state.history.len() > max
@@ -44,7 +45,7 @@ pub(super) fn trim_history(state: &mut State, hidden: &mut Vec<Key>) {
 }
 
 impl State {
-    /// The place of a hook in the history. None before a leader has run the hook.
+    /// A hook's cursor in the history. None before a leader has run the hook.
     #[must_use]
     pub fn delivery(&self, hook: &HookName) -> Option<&Arc<Delivery>> {
         self.deliveries.get(hook)

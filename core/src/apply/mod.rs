@@ -46,7 +46,7 @@ impl State {
             .as_ref()
             .and_then(|it| self.answer_known(it));
         let early = match self.permits(envelope) {
-            // Promise 6: the retry of a command that took effect must not hear that nothing changed.
+            // Promise 6: if the first attempt took effect, a reject would wrongly say that nothing changed.
             Err(reject) => known
                 .filter(|it| matches!(it, Outcome::Done(_)))
                 .or(Some(Outcome::Rejected(reject))),

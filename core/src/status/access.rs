@@ -6,7 +6,7 @@ use crate::{Millis, State, Subject, Timestamp};
 
 /// A key of this age has missed its renewal by a month.
 const OLD_KEY_DAYS: u64 = 60;
-/// A login gets a warning in its last quarter, but no earlier than this before its end.
+/// A login gets a warning in the last quarter of its lifetime, but at most this long before it expires.
 const ENDS_SOON: Millis = Millis(14 * DAY.0);
 
 impl Concern {
@@ -63,7 +63,7 @@ fn concern(identity: &Identity, now: Timestamp) -> Option<Concern> {
             return Some(Concern::LoginEnds(left));
         }
     }
-    // A server's key lies beside the authority's. To replace it would protect nothing.
+    // Replacing a server's key would protect nothing, because the authority's key is on the same disk.
     let days = identity.next.unwrap_or(identity.key).days(now);
     (days >= OLD_KEY_DAYS && identity.rights.role != Role::Server)
         .then_some(Concern::OldKey { days })

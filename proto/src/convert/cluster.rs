@@ -51,7 +51,7 @@ impl From<&ServerRecord> for v1::ServerRecord {
             id: server.id.0,
             raft: server.raft.as_str().to_owned(),
             api: server.api.as_str().to_owned(),
-            // In an open cluster, the id of its folder is all that proves a server. So clients do not get it.
+            // In an open cluster, a client with the folder's id could pose as the server. So the message omits the id.
             bound: server.store.is_some(),
             status: v1::ServerStatus::from(server.status).into(),
             modified: server.modified.0,

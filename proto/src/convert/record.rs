@@ -10,9 +10,9 @@ const REGISTRATION: NotOnWire = NotOnWire("a client's registration");
 const RECEIPT: NotOnWire = NotOnWire("a receipt among records");
 /// Watchers are told of services, nodes and instances; items are asked for.
 const COPIES: NotOnWire = NotOnWire("an item among records");
-/// Only operators see identities, by a call of their own.
+/// Only operators see identities, through a separate call.
 const ACCESS: NotOnWire = NotOnWire("an identity among records");
-/// Only servers read the place of a hook.
+/// Only servers read a hook's cursor.
 const DELIVERY: NotOnWire = NotOnWire("the place of a hook");
 
 impl TryFrom<v1::Record> for Record {

@@ -12,7 +12,7 @@ use super::fingerprint;
 /// The date at which every certificate is verified, in seconds since 1970.
 const ALWAYS: Duration = Duration::from_secs(1_000_000_000);
 
-/// What a certificate claims. Believe the claim only if `vouched` is set, or if the state has `key` for `principal`.
+/// The claims of a certificate. Trust them only if `vouched` is set, or if the state has `key` for `principal`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Presented {
     /// The cluster's name.
@@ -21,7 +21,7 @@ pub struct Presented {
     pub principal: Principal,
     /// The key. A handshake proves that the other end owns it.
     pub key: Fingerprint,
-    /// The revision from which the state knows the key. A server that is not there yet cannot judge the key.
+    /// The revision at which the key entered the state. A server behind that revision cannot check the key.
     pub since: Revision,
     /// Whether a trusted authority signed the certificate, itself or through endorsements.
     pub vouched: bool,
@@ -53,7 +53,7 @@ impl Presented {
     }
 }
 
-/// A stranger could send a long chain that takes much time to verify. So the rest is ignored.
+/// A stranger could send a long chain that is slow to verify. So this truncates the chain.
 fn certificates(all: &[Vec<u8>]) -> Vec<CertificateDer<'_>> {
     let first = all.iter().take(AUTHORITIES_MAX + 1);
     first.map(|der| der.as_slice().into()).collect()

@@ -52,7 +52,7 @@ impl LoginFile {
         }
     }
 
-    /// What its own certificate says.
+    /// The claims of this file's certificate.
     ///
     /// # Errors
     /// The parts do not fit together.

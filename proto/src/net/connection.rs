@@ -15,9 +15,9 @@ use tonic::transport::server::Connected;
 use super::visitors::Visit;
 use super::{Remote, Wire};
 
-/// How long a stranger's connection lasts. This one limit ends every slow trick.
+/// How long a stranger's connection lasts. This limit stops slow attacks such as Slowloris.
 const STRANGER_LASTS: Duration = Duration::from_secs(10);
-/// How many bytes of a stranger are read. To join takes a few hundred.
+/// The most bytes that a port reads from a stranger. A join needs a few hundred.
 const STRANGER_BYTES: usize = 32 << 10;
 
 /// A connection that came in.
@@ -71,13 +71,13 @@ impl Connection {
         }
     }
 
-    /// Where it comes from. None if it was closed before it was accepted.
+    /// The remote address. None if the connection was closed before it was accepted.
     #[must_use]
     pub fn address(&self) -> Option<IpAddr> {
         self.address
     }
 
-    /// Who is at the other end. None at a port without identities.
+    /// The other end. None at a port without identities.
     #[must_use]
     pub fn remote(&self) -> Option<Arc<Remote>> {
         Some(self.guard.as_ref()?.visit.remote.clone())
@@ -90,7 +90,7 @@ impl Connection {
         Ok(byte)
     }
 
-    /// The wire, unless the connection is over. Writes ask too: a caller that reads nothing must not stay.
+    /// The wire, unless the connection has ended. Writes check this too, or a caller that never reads could stay.
     fn wire(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut Box<dyn Wire>>> {
         if let Some(guard) = &mut self.guard {
             let is_beyond = !guard.visit.remote.stays() && guard.until.as_mut().poll(cx).is_ready();
@@ -123,7 +123,7 @@ impl AsyncRead for Connection {
         }
         let before = into.filled().len();
         self.wire(cx)?;
-        // A large request may arrive before the gate has let its caller stay. So the rest waits, and is not refused.
+        // A valid large request may arrive before the gate lifts the limits. So pause the read instead of failing.
         if let Some(guard) = self
             .guard
             .as_ref()

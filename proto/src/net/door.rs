@@ -17,21 +17,21 @@ use super::{Connection, Credentials, Remote, Visitors, Wire};
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(2);
 /// Handshakes of one address at a time. More have to wait.
 const TURNS: usize = 32;
-/// A stranger's handshake keeps its turn for this long. So one address costs only [`TURNS`] of them in this time.
+/// A stranger's handshake keeps its turn for this long. So one address gets only [`TURNS`] handshakes in this time.
 const PENALTY: Duration = Duration::from_secs(1);
 /// Pause when the system has no more files for connections.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The first byte of a TLS connection. No HTTP request begins with it.
 const TLS: u8 = 0x16;
 
-/// What becomes of a connection after its handshake.
+/// The verdict on a connection after its handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Admission {
-    /// It stays as long as it wants.
+    /// The connection has no limit of time or bytes.
     Known,
-    /// It is served for a short time and a few bytes.
+    /// The port serves the connection for a short time and a few bytes.
     Stranger,
-    /// It is closed.
+    /// The port closes the connection.
     Refused,
 }
 

@@ -1,7 +1,8 @@
 //! TLS 1.3 between Tenure's parts.
 //!
-//! The handshake proves only that the other end owns the key of its certificate. The certificate is judged right
-//! after it, before any data are sent. So a refusal can say why, and a key in the state counts under any authority.
+//! The handshake proves only that the other end owns its certificate's key. Tenure checks the certificate right after
+//! the handshake, before it sends any data. So a refusal can give its reason, and a key in the state is valid under any
+//! authority.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -50,7 +51,7 @@ impl Ready {
         }))
     }
 
-    /// Two clusters may share an authority by mistake. That authority still vouches for one of them only.
+    /// Two clusters may share an authority by mistake. So `vouched` also requires this cluster's name.
     fn examine(&self, session: &CommonState) -> Option<Presented> {
         let mut presented = Presented::of(&chain_of(session), &self.file.authorities)?;
         presented.vouched &= presented.cluster == self.own.cluster;
@@ -90,7 +91,7 @@ impl Credentials {
         self.ready().file.clone()
     }
 
-    /// What the own certificate says.
+    /// The claims of this identity's certificate.
     #[must_use]
     pub fn own(&self) -> Presented {
         self.ready().own.clone()
@@ -179,7 +180,7 @@ async fn handshake(
     config: Arc<ClientConfig>,
     wire: Box<dyn Wire>,
 ) -> io::Result<tokio_rustls::client::TlsStream<Box<dyn Wire>>> {
-    // Identities are compared, and not names. With an address as its name, the client sends no name.
+    // Tenure verifies identities, not host names. With an IP address as the name, the client sends no SNI.
     let name = ServerName::from(Ipv4Addr::UNSPECIFIED);
     let connected = TlsConnector::from(config).connect(name, wire).await;
     connected.map_err(|error| {

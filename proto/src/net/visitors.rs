@@ -34,7 +34,7 @@ impl Remote {
         self.address
     }
 
-    /// What its certificate claims. None without TLS, or without a certificate of Tenure.
+    /// The claims of the other end's certificate. None without TLS, or without a certificate of Tenure.
     #[must_use]
     pub fn presented(&self) -> Option<&Presented> {
         self.presented.get()
@@ -75,7 +75,7 @@ impl Remote {
         self.known.load(Ordering::Relaxed)
     }
 
-    /// Notes that its key counts. From now on no stranger can push the connection out.
+    /// Marks the connection's key as valid. From now on no stranger can evict the connection.
     pub fn welcome(&self) {
         if self.is_known() {
             return;
@@ -119,7 +119,7 @@ struct Lists {
 }
 
 impl Visitors {
-    /// Makes room for this many connections of all strangers together, and of each known key.
+    /// `strangers_max` limits the connections of all strangers together. `per_key` limits those of each known key.
     #[must_use]
     pub fn new(strangers_max: usize, per_key: usize) -> Arc<Self> {
         let lists = Mutex::new(Lists {
@@ -134,7 +134,7 @@ impl Visitors {
         })
     }
 
-    /// The connections whose key counted when it was last judged.
+    /// The connections whose key was valid at the last check.
     #[must_use]
     pub fn known(&self) -> Vec<Arc<Remote>> {
         let lists = lock(&self.lists);
@@ -147,8 +147,8 @@ impl Visitors {
             .collect()
     }
 
-    /// Every connection begins as a stranger's. On a full port the address with the most of them loses its oldest.
-    /// So a flood from some addresses does not keep the others out.
+    /// Adds a connection as a stranger's. A flood from a few addresses could keep all others out. So on a full port,
+    /// the address with the most strangers loses its oldest connection.
     pub(super) fn arrive(self: &Arc<Self>, address: IpAddr) -> Visit {
         let mut lists = lock(&self.lists);
         if lists.strangers.count >= self.strangers_max {

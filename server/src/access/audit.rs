@@ -18,7 +18,7 @@ const COUNTED_FOR: Duration = Duration::from_secs(600);
 const LOGGED_EVERY: Duration = Duration::from_secs(60);
 /// More refusals than this are a finding.
 const USUAL_MAX: u64 = 20;
-/// Most strangers that are told apart. As many places again are kept for callers with a name.
+/// Most strangers that the audit tracks separately. Named callers get the same number of extra entries.
 const CALLERS_MAX: usize = 256;
 
 /// The recent refusals of one server, by address and name.

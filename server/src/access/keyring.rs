@@ -27,7 +27,7 @@ pub fn new_authority(path: &Path) -> io::Result<()> {
     secret::write(path, PrivateKey::generate()?.pem().as_bytes())
 }
 
-/// The authorities that count, and the servers.
+/// The trusted authorities, and the servers.
 pub(crate) fn trust(state: &State) -> v1::Trust {
     let trusted = state.access().authorities.iter().filter(|it| it.trusted);
     let admitted = state
@@ -141,7 +141,7 @@ impl Keyring {
         Ok(())
     }
 
-    /// Makes the server's own login fit these authorities. New connections use it even if the disk fails.
+    /// Updates the server's login for these authorities. New connections use the new login even if the disk fails.
     pub(crate) fn follow(&self, authorities: &[Authority], trust: v1::Trust) -> io::Result<()> {
         let mut file = self.credentials.file().trusting(trust);
         if let Some(signer) = self.signer(authorities) {

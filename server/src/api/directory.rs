@@ -102,7 +102,7 @@ impl Catalog {
         self.services.get(&ServiceName::new(name).ok()?)
     }
 
-    /// Takes over the changes up to `revision`. Returns whether a listing has changed.
+    /// Applies the changes up to `revision`. Returns whether a listing has changed.
     fn advance(&mut self, reader: &StateReader, revision: Revision) -> bool {
         if revision <= self.revision {
             return false;

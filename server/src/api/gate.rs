@@ -75,7 +75,7 @@ impl Gate {
         Ok(caller.clone())
     }
 
-    /// Checks the caller's key, and its right to `ask`. Only the key is checked without an `ask`.
+    /// Checks the caller's key, and its right to `ask`. Without an `ask`, checks only the key.
     async fn check(&self, caller: &Caller, ask: Option<Ask<'_>>, what: &str) -> Result<(), Status> {
         if !self.consensus.is_secure()
             || (caller.is_onlooker && matches!(ask, Some(Ask::Read | Ask::Inspect)))
@@ -139,7 +139,7 @@ impl Gate {
         allowed
     }
 
-    /// Whether the key may have entered the state after all that this server has applied.
+    /// Whether the key may be newer than this server's state.
     fn may_be_behind(&self, who: &Presented) -> bool {
         matches!(who.principal, Principal::Server(_))
             || self

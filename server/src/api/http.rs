@@ -1,4 +1,4 @@
-//! Plain HTTP on the API port: the checks of load balancers, and a place for the page and the JSON API.
+//! HTTP without gRPC on the API port: health checks, the page and the JSON API.
 
 use super::{
     gate::{Gate, deputy},
@@ -18,15 +18,15 @@ use futures::{StreamExt, future::BoxFuture};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tonic::{Code, Status, service::Routes};
 
-/// A server is ready while a quorum has confirmed its state within this time. Several elections fit in.
+/// A server is ready while a quorum has confirmed its state within this time. The time covers several elections.
 const READY_AGE: Duration = Duration::from_secs(3);
 
-/// Answers the HTTP requests that the server does not know. The program `tenure` serves its page and `/v1` so.
+/// Answers the HTTP requests for which the server has no route. The program `tenure` uses this for its page and `/v1`.
 pub trait Web: Send + Sync {
     /// Answers one request. The future runs on the threads of the API, so it must leave long work to others.
     fn answer(&self, visitor: Visitor, request: Request) -> BoxFuture<'static, Response>;
 
-    /// Words the answer to a caller whom the server did not admit. `for_now` says that a retry may help.
+    /// Builds the answer to a caller whom the server did not admit. `for_now` says that a retry may help.
     fn refuse(&self, why: &str, for_now: bool) -> Response;
 }
 
@@ -35,8 +35,8 @@ pub trait Web: Send + Sync {
 pub struct Visitor {
     /// Where the API of this server listens.
     pub api: SocketAddr,
-    /// In a secure cluster: the user agent with which a client of the server's login has only this caller's
-    /// rights. Never use that login without it.
+    /// In a secure cluster: the user agent that limits the server's login to this caller's rights. Without this user
+    /// agent, the caller would get an admin's rights.
     pub user_agent: Option<String>,
     /// Such as "login ann". None for strangers, and in an open cluster.
     pub name: Option<String>,

@@ -1,4 +1,4 @@
-//! Wakes only the watchers that want a change. Otherwise each change would cost a turn of every watcher.
+//! Wakes only the watchers that want a change. Otherwise each change would wake every watcher.
 //!
 //! One task reads the event ring for all watchers. It passes no events on: a watcher that is woken reads the
 //! ring itself. A watcher also learns which revisions had nothing for it. So a sleeping watcher does not fall
@@ -18,7 +18,7 @@ const BATCHES_MAX: usize = 1_024;
 /// A filter with more services is listed as one for all services. That bounds the index for each watcher.
 const SERVICES_LISTED_MAX: usize = 64;
 
-/// A heading in the index of watchers.
+/// A key in the index of watchers.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Topic {
     /// The records of a kind that belong to no service.
@@ -41,7 +41,7 @@ fn topics(filter: &Filter) -> Vec<Topic> {
     topics
 }
 
-/// What is known about one watcher: it wants nothing after `from`, up to `until`.
+/// One watcher. The revisions after `from`, up to `until`, have no event for this watcher.
 struct Entry {
     filter: Arc<Filter>,
     bell: Arc<Notify>,
@@ -69,7 +69,7 @@ struct Index {
 }
 
 impl Index {
-    /// Takes in what the ring has after `self.read`.
+    /// Processes the ring's events after `self.read`.
     fn take_in(&mut self, batches: Result<Vec<Batch>, Compacted>) {
         let batches = match batches {
             Ok(batches) => batches,

@@ -27,7 +27,7 @@ use crate::control::Control;
 use crate::hub::HeartbeatHub;
 use crate::meters::{Page, names};
 
-/// A server with an older state tells nothing of it. If it is cut off, it would say for ever that all is well.
+/// A server that is cut off would report a healthy state for ever. So a scrape omits a state older than this.
 const STALE_AFTER: Duration = Duration::from_secs(5);
 
 struct Scraper {

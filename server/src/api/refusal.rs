@@ -73,7 +73,7 @@ pub(super) fn denied(
     status(code, told)
 }
 
-/// Refuses unless the caller's key counts and the caller may do this.
+/// Refuses unless the caller's key is valid and the caller has the right.
 pub(crate) fn unless_allowed(
     consensus: &Consensus,
     caller: &Caller,

@@ -17,7 +17,7 @@ const KINDS: &[&str] = &[
 ];
 /// The name of the hook that exports traces.
 const TRACES: &str = "traces";
-/// Most hooks. The state remembers twice as many, so that a rolling change of the files loses no place.
+/// Most hooks. The state keeps twice as many cursors, so that a rolling change of the configuration loses none.
 const HOOKS_MAX: usize = tenure_core::limits::DELIVERIES_MAX / 2;
 
 #[derive(Debug, Default, Deserialize)]
@@ -173,7 +173,7 @@ fn url(text: &str) -> Result<Uri, Wrong> {
             .port()
             .map(|port| format!(":{port}"))
             .unwrap_or_default();
-        // Anything else before the path is a password, or a port that is no number.
+        // Any other text before the path is a password or an invalid port.
         !host.is_empty()
             && url
                 .authority()

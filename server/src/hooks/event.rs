@@ -120,7 +120,7 @@ fn change(state: &State, cluster: &str, receipt: &Receipt) -> Value {
     })
 }
 
-/// The primary of this moment. A receiver that routes by it is right also after a late or repeated event.
+/// The current primary. A receiver that routes by this field stays correct after a late or repeated event.
 fn primary(state: &State, service: &ServiceName) -> Option<Value> {
     let assignment = state.assignment(service)?;
     let node = state.nodes().get(&assignment.primary?.node)?;

@@ -84,7 +84,7 @@ fn summary(state: &State, receipt: &Receipt) -> Vec<Value> {
     all
 }
 
-/// What a step found.
+/// The findings of one step.
 fn details(state: &State, receipt: &Receipt, phase: Phase) -> Vec<Value> {
     use tenure_core::wording::join;
     let account = &receipt.account;

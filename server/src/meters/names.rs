@@ -2,7 +2,7 @@
 
 use super::page::Metric;
 
-// The server itself. Each server always tells these.
+// The server itself. Each server always exports these.
 pub(crate) const BUILD: Metric = Metric("build_info", &["version"],
     "Always 1; the label has the program's version.");
 pub(crate) const HAS_LEADER: Metric = Metric("raft_has_leader", &[],
@@ -48,7 +48,7 @@ pub(crate) const CHANGE_STEP: Metric = Metric("change_step_seconds", &["step"],
 pub(crate) const HOOK_ATTEMPTS: Metric = Metric("hook_attempts_total", &["hook", "outcome"],
     "Attempts of this server to send an event: delivered or failed.");
 
-// The replicated state. Each server tells these, unless its state is older than 5 s.
+// The replicated state. Each server exports these, unless its state is older than 5 s.
 pub(crate) const LIFECYCLE: Metric = Metric("node_lifecycle", &["node", "lifecycle"],
     "1 for the present lifecycle of a node.");
 pub(crate) const PAUSED: Metric = Metric("paused", &["scope", "name"],
@@ -86,7 +86,7 @@ pub(crate) const HOOK_DROPPED: Metric = Metric("hook_dropped_total", &["hook"],
 pub(crate) const SPACE: Metric = Metric("node_space_bytes", &["service", "node", "state"],
     "The free and the used space that a holder of copies last reported.");
 
-// The leader's view. Only the leader tells these.
+// The leader's view. Only the leader exports these.
 pub(crate) const PEER_LAG: Metric = Metric("raft_peer_lag_entries", &["peer"],
     "Log entries that a server still lacks.");
 pub(crate) const NODE_UP: Metric = Metric("node_up", &["node"],

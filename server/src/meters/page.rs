@@ -28,7 +28,7 @@ type Sample = Arc<dyn prometheus_client::registry::Metric>;
 pub(crate) struct Page(BTreeMap<&'static str, (&'static str, Vec<Series>)>);
 
 impl Page {
-    /// Adds a whole number, or a truth as 1 or 0. The metric is a counter if its name ends in `_total`.
+    /// Adds an integer, or a boolean as 1 or 0. The metric is a counter if its name ends in `_total`.
     pub(crate) fn put(&mut self, metric: Metric, labels: Labels<'_>, value: impl TryInto<u64>) {
         let value = value.try_into().unwrap_or_default();
         let sample: Sample = match metric.0.ends_with("_total") {

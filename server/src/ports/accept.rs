@@ -67,7 +67,7 @@ pub(super) async fn accept(
                 biased;
                 _ended = &mut served => {}
                 _over = timeout(GUEST_MAX, replaced) => if place.get().is_some() {
-                    // A broken connection is the client's business.
+                    // The server need not act on a broken connection.
                     let _ended = served.await;
                 },
             }

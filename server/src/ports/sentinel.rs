@@ -27,7 +27,7 @@ use credentials::CredentialFiles;
 
 /// The Redis version whose answers this port gives. Clients choose their commands by it.
 const VERSION: &str = "7.0.0";
-/// A subscriber that lags by so many changes is disconnected. All subscribers share this queue.
+/// The port disconnects a subscriber that lags by this many changes. All subscribers share this queue.
 const CHANGES_MAX: usize = 8_192;
 
 /// The number of subscribers that take their messages at one time.

@@ -236,7 +236,8 @@ async fn watch_past(folder: DataFolder, peers: Arc<Peers>, end: watch::Sender<En
 
 /// Reports how the Raft core has ended.
 async fn watch_end(raft: Raft, end: watch::Sender<Ended>) {
-    // The full metrics change with every message. These change seldom, and end with the core.
+    // The full metrics would wake this task at every message. The server metrics seldom change, and their channel
+    // closes when the Raft core ends.
     let mut seldom = raft.server_metrics();
     while seldom.changed().await.is_ok() {}
     let mut metrics = raft.metrics();

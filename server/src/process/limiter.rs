@@ -74,7 +74,7 @@ impl Limit {
         (api.known / 3).clamp(16, 1_024)
     }
 
-    /// Gives `wanted` places to another port, but at most half of those for anybody. Returns their number.
+    /// Gives `wanted` connection slots to another port, but at most half of the unreserved ones. Returns their number.
     pub(super) fn cede(&mut self, wanted: usize) -> usize {
         let ceded = wanted.min(self.most / 2);
         self.most -= ceded;

@@ -37,7 +37,7 @@ struct Account {
     is_lasting: bool,
     /// Whether its password has expired, and must be set again.
     is_expired: bool,
-    /// Whether its password is not the derived one. False if the server does not show that.
+    /// Whether the account's password differs from the derived one. False if the server hides the hash.
     is_foreign: bool,
     /// Whether it has its right.
     is_granted: bool,
@@ -86,7 +86,7 @@ fn reading(dialect: Dialect, agent: &str) -> String {
     )
 }
 
-/// A password as MariaDB stores it. If the server computed this, each check would send it the password.
+/// Hashes a password as MariaDB does. If MariaDB computed the hash, each check would have to send the password.
 fn native_hash(password: &str) -> String {
     let once = digest(&SHA1_FOR_LEGACY_USE_ONLY, password.as_bytes());
     let twice = digest(&SHA1_FOR_LEGACY_USE_ONLY, once.as_ref());

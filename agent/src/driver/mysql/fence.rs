@@ -33,7 +33,7 @@ enum Whose {
     Writers,
     /// The connections of all clients: an idle one may hold a lock.
     Clients,
-    /// Those of all accounts but the agents'.
+    /// The connections of all accounts except the agents'.
     Applications,
 }
 

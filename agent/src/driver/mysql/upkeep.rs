@@ -54,7 +54,7 @@ pub(super) struct Upkeep {
 }
 
 impl Upkeep {
-    /// Whether a new primary still waits for its first replica. Clients wait too, so work that can wait does.
+    /// Whether upkeep should be postponed. Upkeep would delay clients while a new primary waits for its first replica.
     pub(super) fn can_wait(&self, seen: &Status) -> bool {
         seen.semi.clients == 0 && self.promoted_at.is_some_and(|at| at.elapsed() < READ_EVERY)
     }

@@ -95,7 +95,7 @@ impl Redis {
             });
         }
         let shared = &self.settings.replication;
-        // Redis logs in with this password itself, so the agent would never see that it is outdated.
+        // The agent would never notice an outdated password, because only Redis logs in with it.
         let _read_again = shared.has_changed();
         let login = match &shared.username {
             Some(user) => Some((user.clone(), shared.secret())),

@@ -1,7 +1,7 @@
 //! Ends the clients' connections at a former primary.
 //!
-//! Some clients ask for the primary only when they connect. They would get `READONLY` for ever. The fence does not
-//! end them, because they would come back before there is a new primary.
+//! Some clients ask for the primary only when they connect. They would get `READONLY` for ever. The fence leaves their
+//! connections open, because the clients would reconnect before a new primary exists.
 
 use std::time::Duration;
 

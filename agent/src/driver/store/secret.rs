@@ -58,12 +58,12 @@ impl Secret {
             .iter()
             .take(14)
             .map(|byte| format!("{byte:02x}"));
-        // MySQL takes 32 characters for a replica. The prefix has each kind of character that a policy asks for.
+        // MySQL limits a replica's password to 32 characters. The prefix satisfies password policies.
         format!("Tn1-{}", digits.collect::<String>())
     }
 
-    /// The own password of an account that the agent makes. Every agent with this secret derives the same one.
-    /// A replica stores its password in plain text, so that password must open no other account.
+    /// Derives the password of an account that the agent makes. Every agent with this secret derives the same one. A
+    /// replica stores its password in plain text, so that password must open no other account.
     pub(in super::super) fn of_account(&self, account: &str) -> Self {
         Self {
             account: Some(account.to_owned()),

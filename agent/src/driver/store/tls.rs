@@ -19,7 +19,7 @@ use crate::lock;
 
 /// How often the agent checks the certificates.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
-/// The agent names a certificate this many days before it expires.
+/// The agent warns this many days before a certificate expires.
 const WARNED_DAYS: i64 = 14;
 
 /// The table `tls` as the operator writes it. Files are PEM.
@@ -35,7 +35,7 @@ pub(in super::super) struct TlsSettings {
     server_name: Option<String>,
 }
 
-/// The settings of TLS, and what the agent made of their files.
+/// The TLS settings, and the connector built from their files.
 #[derive(Clone)]
 pub(in super::super) struct Tls {
     pub(in super::super) settings: TlsSettings,
@@ -186,7 +186,7 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
 
 /// The whole days until a certificate expires; negative afterwards. None if it cannot be read.
 pub(in super::super) fn days_left(certificate: &CertificateDer<'_>) -> Option<i64> {
-    // webpki tells the date only in an error. So this verifies the certificate at the end of time.
+    // webpki reveals the expiry date only in an error. So verify the certificate at a date far in the future.
     let never = UnixTime::since_unix_epoch(Duration::MAX);
     let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
     let usage = webpki::KeyUsage::server_auth();
@@ -217,7 +217,7 @@ impl TlsCheck {
         self.at = Some(Instant::now());
         self.remarks = Vec::from_iter(tls.read_again().err().map(|why| why.to_string()));
         let pem = tls.pem();
-        // During a rotation the file has the old authority too. So the latest date counts.
+        // During a rotation the file has the old authority too. Its expiry must not cause a warning.
         let authorities = certificates(&pem.authorities).unwrap_or_default();
         self.expiry(
             "tls.ca_file",
@@ -233,7 +233,7 @@ impl TlsCheck {
         true
     }
 
-    /// Takes in the result of a new connection: the days that the instance's certificate has left.
+    /// Records the result of a new connection: the days until the instance's certificate expires.
     pub(in super::super) fn connected(&mut self, days: Result<Option<i64>, StoreError>) {
         if let Err(StoreError::Denied(Denial::Login(why))) = &days {
             self.remarks.push(format!("new connections fail: {why}"));
@@ -250,7 +250,7 @@ impl TlsCheck {
         self.remarks.push(format!("{what} {when}: renew it"));
     }
 
-    /// What the latest check found.
+    /// The warnings of the latest check.
     pub(in super::super) fn said(&self) -> Option<String> {
         (!self.remarks.is_empty()).then(|| self.remarks.join("; "))
     }

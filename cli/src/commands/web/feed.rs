@@ -26,9 +26,9 @@ use tokio::{
     time::{sleep, timeout, timeout_at},
 };
 
-/// A stream is never silent for longer.
+/// The longest silence on a stream.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
-/// A stream rests for so long after it has caught up. A burst of changes then costs few writes.
+/// The pause after a stream has caught up. Without it, a burst of changes would cost many small writes.
 const REST: Duration = Duration::from_millis(10);
 /// How long a new stream waits for the first snapshot, and then for the revision that it resumes after.
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(20);
@@ -39,7 +39,7 @@ const REVISION_WITHIN: Duration = Duration::from_secs(2);
 pub(super) enum Content {
     /// Every record, for `/v1/watch`.
     Records,
-    /// What every view of the page needs. Instances change most often, so the outlook sums them up.
+    /// The records that every view of the page needs. Instances change most often, so the outlook summarises them.
     Page,
 }
 
@@ -181,7 +181,7 @@ async fn next(rows: &mut watch::Receiver<Rows>, reader: &mut Reader) -> Option<S
             rows.ended.is_none().then(|| reader.portion(&rows))?
         };
         if !text.is_empty() {
-            // This thread also hears agents, so a long snapshot must not keep it.
+            // A long snapshot could delay agents' heartbeats, which this thread handles too.
             tokio::task::yield_now().await;
             return Some(text);
         }

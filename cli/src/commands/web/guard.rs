@@ -23,7 +23,7 @@ const HEADERS: [(&str, &str); 6] = [
 pub(super) struct Guard {
     /// The names of this host, beside `localhost` and IP addresses.
     hosts: Vec<String>,
-    /// The secret of `tenure ui`. It is no cookie, because browsers send a cookie to every port of a host.
+    /// The secret of `tenure ui`. A cookie would leak it, because browsers send cookies to every port of a host.
     key: Option<String>,
 }
 
@@ -65,8 +65,8 @@ impl Guard {
         }
     }
 
-    /// An attacker can point a name of their own at this address (DNS rebinding). The browser then lets their
-    /// script read our answers. That needs a name, so only known names pass.
+    /// An attacker can point their domain at this address (DNS rebinding). The browser then lets their script read our
+    /// answers. The attack needs a host name, so the guard accepts only known names.
     fn is_own(&self, host: &str) -> bool {
         let Ok(authority) = host.parse::<Authority>() else {
             return false;
@@ -77,7 +77,7 @@ impl Guard {
     }
 }
 
-/// Takes the same time wherever the texts differ.
+/// Compares in constant time, so that timing does not reveal the key.
 fn is_equal(key: &str, given: &str) -> bool {
     let pairs = key.bytes().zip(given.bytes());
     let differing = pairs.fold(0, |bits, (a, b)| std::hint::black_box(bits | (a ^ b)));

@@ -1,8 +1,7 @@
 //! The page and the JSON API. A server serves them on its API port, `tenure ui` on a loopback port.
 //!
-//! A route of `/v1` runs a command of this program, and answers with what `--json` prints. So nothing is
-//! described twice. All that work runs on one thread: a crowd of pages cannot occupy the threads that hear
-//! the agents.
+//! A route of `/v1` runs a command of this program, and answers with what `--json` prints. So nothing is described
+//! twice. All commands run on one thread. Otherwise many open pages could delay the agents' heartbeats.
 
 mod answer;
 mod feed;

@@ -1,5 +1,5 @@
-//! What the page shows beside the records: the status, forecasts and receipts. No watch carries these. So one
-//! task asks for them again and again, however many pages are open.
+//! The outlook: the status, forecasts and receipts that the page shows. No watch carries these. So one task polls them
+//! for all open pages of a caller.
 
 use super::super::status::{self, served::is_served};
 use super::rows::{Audience, Row, Rows};
@@ -67,7 +67,7 @@ impl Outlook<'_> {
     /// Waits for the next round. Returns false when the feed has ended.
     async fn rested(&self, news: &mut watch::Receiver<()>) -> bool {
         let woken = timeout(self.rest.get(), news.changed()).await;
-        // The news may be a failover. The leader should finish it before it answers questions.
+        // The change may be a failover. Questions at this moment would slow the leader down.
         sleep(self.rest.get() / 8).await;
         news.mark_unchanged();
         !matches!(woken, Ok(Err(_)))

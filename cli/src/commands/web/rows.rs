@@ -14,7 +14,7 @@ const REMOVALS_MAX: usize = 10_000;
 /// A reader takes rows until it has this many bytes.
 const PORTION_BYTES: usize = 32 << 10;
 
-/// Which readers get a row, beside those that name no service.
+/// The filtered readers that get a row. A reader without a service filter gets every row.
 #[derive(PartialEq)]
 pub(super) enum Audience {
     NoOthers,

@@ -85,7 +85,7 @@ struct Worker {
     posts: Semaphore,
 }
 
-/// What the requests of one identity share. No identity gets an answer that was read for another one.
+/// The data that the requests of one identity share. No identity gets an answer that was read for another one.
 struct Caller {
     global: Global,
     visitor: Option<Visitor>,

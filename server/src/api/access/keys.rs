@@ -68,7 +68,7 @@ impl Service {
             .ok_or_else(|| failed("the gate has let a stranger through"))
     }
 
-    /// The read is linearizable. An old state would make the caller trust a retired authority again.
+    /// A stale state would make the caller trust a retired authority again. So the read is linearizable.
     pub(super) async fn standing_of(&self, caller: Caller) -> Result<v1::StandingResponse, Status> {
         let (who, keyring) = (self.owner(&caller)?, &self.access()?.keyring);
         let look = |state: &State| {

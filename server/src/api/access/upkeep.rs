@@ -1,4 +1,4 @@
-//! The background work of a secure server. Each task compares what should be with what is, again and again.
+//! The background tasks of a secure server. Each task is a reconciliation loop.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,7 +67,7 @@ impl Upkeep {
         all.filter(|it| it.id != self.consensus.id()).collect()
     }
 
-    /// Closes the connections whose key no longer counts: after each entry in the history, and every second.
+    /// Closes the connections whose key is no longer valid. Runs after each entry in the history, and every second.
     async fn cut_connections(&self) {
         let (mut seen, mut at) = (None, Instant::now());
         loop {
@@ -88,7 +88,7 @@ impl Upkeep {
             match remote.presented().map(|who| self.access.identify(who)) {
                 Some(Ok(())) => {}
                 Some(Err(Denied::UnknownKey)) => {
-                    // An agent has renewed its key. The servers take turns, so that it always has a session.
+                    // An agent that has renewed its key would lose all sessions at once. So the servers take turns.
                     let before = self
                         .others()
                         .iter()
@@ -172,7 +172,7 @@ impl Upkeep {
         matches!(written, Ok(Ok(())))
     }
 
-    /// As leader, records the first authority, and the keys of servers that had its file.
+    /// As leader, records the first authority, and the keys of servers that started from the authority's file.
     async fn record_servers(&self) {
         loop {
             let due = (self.consensus.leads() && self.is_current()).then(|| self.unrecorded());
@@ -194,7 +194,7 @@ impl Upkeep {
         seen.insert(keyring.id, keyring.credentials.own().key);
         self.read(|state| {
             let Some(newest) = state.access().authorities.last() else {
-                // From this entry on, a server without a record is refused. So all need theirs first.
+                // After this entry, the cluster refuses a server without a record. So wait until every server has one.
                 group
                     .iter()
                     .all(|it| state.servers().contains_key(&it.peer.id))
@@ -259,7 +259,7 @@ impl Upkeep {
         loop {
             let (others, mut apart) = (self.others(), BTreeMap::new());
             let own = self.access.keyring.credentials.own();
-            // The others would refuse a server without a record, and count that.
+            // Until this server has a record, the others would refuse it and log each refusal.
             for peer in others.iter().filter(|_| self.access.identify(&own).is_ok()) {
                 if let Ok(answer) = self.consensus.links().keys(peer, None).await {
                     apart.insert(peer.id, Millis(answer.wall_ms.abs_diff(clock::wall().0)));

@@ -169,7 +169,7 @@ impl Service {
             return Ok(());
         }
         refusal::unless_leading(&self.consensus)?;
-        // The controller notes the attempt, so the rights come first.
+        // The controller records each attempt, even a forbidden one. So check the rights first.
         command::permit(&self.consensus, author, command)?;
         let admitted = self.answered(self.control.admit(command.clone()).await)?;
         admitted.map_err(|reject| refusal::rejected(&reject))

@@ -1,8 +1,7 @@
 //! A server as the deputy of a caller of HTTP.
 //!
-//! A follower must ask the leader for many answers of `/v1`, and lacks the caller's key. So it connects with its
-//! own key, and names the caller in the user agent. The gate then judges that caller alone. A server has all
-//! rights, so it can only lose rights this way.
+//! A follower must ask the leader for many answers of `/v1`, and lacks the caller's key. So the follower connects with
+//! the server's key, and names the caller in the user agent. The gate then checks only that caller's rights.
 
 use std::sync::Arc;
 

@@ -46,7 +46,7 @@ impl Service<Request> for Guarded {
 }
 
 impl Gate {
-    /// Nearly all requests are reads and writes with a key that counts. They pass without a future of their own.
+    /// The fast path for reads and writes with a valid key, which are nearly all requests. It allocates no future.
     fn admits_at_once(&self, request: &Request) -> bool {
         let ask = match table::rule(request.uri().path()) {
             Some(Rule::Identity) => None,

@@ -1,4 +1,4 @@
-//! What each gRPC method asks of its caller. A method without a row reaches no handler.
+//! The right that each gRPC method requires. A method without a row reaches no handler.
 
 use tenure_core::Ask;
 
@@ -8,7 +8,7 @@ use crate::config::Surface;
 pub(super) enum Rule {
     /// Strangers too.
     Everybody,
-    /// Any key that counts. The handler asks for the rest, which depends on the request.
+    /// Any valid key. The handler checks the rights, which depend on the request.
     Identity,
     Needs(Ask<'static>),
     Surface(Surface),

@@ -18,7 +18,7 @@ use crate::meters::{Page, names};
 const PORTION: usize = 32;
 /// The pause after each question.
 const PAUSE: Duration = Duration::from_millis(1);
-/// The answers are reused for this many times as long as they took. So frequent scrapes add little work.
+/// Scrapes reuse the answers for this multiple of the time that they took. So frequent scrapes add little work.
 const REUSE_FACTOR: u32 = 20;
 /// After this long, a scrape asks again in any case.
 const REUSE_MAX: Duration = Duration::from_secs(5);

@@ -1,6 +1,6 @@
 //! The metrics of the replicated state.
 //!
-//! No entry is applied while the state is read. So each service is read by itself, and a page may mix revisions.
+//! A long read of the state would block `apply`. So a scrape reads one service at a time, and may mix revisions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -59,7 +59,7 @@ fn is_plain(header: &[u8; HEADER_BYTES], mut body: &[u8]) -> bool {
     )
 }
 
-/// A reply that is too long loses its additional records first. Then it sends the client to TCP.
+/// Drops the additional records of a reply that is too long. If that is not enough, tells the client to use TCP.
 fn fit(mut reply: Packet<'_>, most: u16) -> Option<Vec<u8>> {
     let encode = |reply: &Packet<'_>| {
         reply

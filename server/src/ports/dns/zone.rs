@@ -11,7 +11,7 @@ use simple_dns::{
 use crate::api::directory::{Catalog, Entry, Group, host_and_port};
 use crate::config::ports::Dns;
 
-/// The number of instances in one answer. So many always fit into a message over TCP.
+/// The most instances in one answer. This number always fits into a message over TCP.
 const ENTRIES_MAX: usize = 100;
 
 pub(super) struct Zone<'a> {

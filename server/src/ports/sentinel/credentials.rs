@@ -20,7 +20,7 @@ const READ_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) struct Credentials {
     username: String,
-    /// The hash of each password. Comparing hashes takes a time that reveals nothing.
+    /// The hash of each password. Comparing the passwords themselves would allow a timing attack.
     passwords: Option<Vec<Vec<u8>>>,
     pub(super) tls: Option<TlsAcceptor>,
 }

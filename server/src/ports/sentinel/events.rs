@@ -69,7 +69,7 @@ fn difference(name: &str, before: &Arc<Listing>, now: &Arc<Listing>, quorum: usi
         events.push(("+switch-master", format!("{name} {old} {new}")));
     }
     let primary = format!("master {name} {new}");
-    // After a switch, clients take every instance for new and healthy.
+    // After a switch, clients assume that every instance is new and healthy.
     match (before.is_down() && !moved, now.is_down()) {
         (false, true) => {
             let agreed = format!("{primary} #quorum {quorum}/{quorum}");

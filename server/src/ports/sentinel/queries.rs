@@ -14,12 +14,13 @@ use crate::api::directory::{Catalog, Listing, host_and_port};
 
 /// The longest delay of an answer. Some clients wait only 100 ms for a Sentinel.
 const ANSWER_WITHIN: Duration = Duration::from_millis(60);
-/// The same for `SENTINEL MASTER` during a failover. node-redis asks so, and sleeps for 1 s if it gets a dead primary.
+/// The same limit for `SENTINEL MASTER` during a failover. node-redis uses that command, and sleeps for 1 s if it gets
+/// a dead primary.
 const RECORD_WITHIN: Duration = Duration::from_millis(400);
 /// The wait of `CKQUORUM`.
 const QUORUM_WITHIN: Duration = Duration::from_millis(500);
 
-/// Waits a moment for the best answer about a service. After that, this server's own state must do.
+/// Waits briefly for a current answer about a service. After the wait, the server answers from its local state.
 async fn settle(port: &Port, service: Option<&ServiceName>, within: Duration) {
     let began = Instant::now();
     let until = began + ANSWER_WITHIN;

@@ -18,7 +18,7 @@ pub(super) struct Counts {
 struct Fields(Vec<(&'static str, Reply)>);
 
 impl Fields {
-    /// The fields that all records begin with. `down` are fields whose mere presence means down to some clients.
+    /// The fields that all records begin with. Some clients treat an instance as down if a field of `down` exists.
     fn new(
         listing: &Listing,
         [name, endpoint, id, flags]: [&str; 4],
