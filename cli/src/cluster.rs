@@ -216,7 +216,7 @@ async fn within<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, St
     }
 }
 
-/// The author of a change in the history: `--actor`, or else the login name.
+/// The author of a change in the history: `--actor`, or else `$USER`. A secure cluster puts the login first.
 fn actor(global: &Global) -> String {
     let login = || {
         std::env::var("USER")

@@ -383,7 +383,7 @@ pub struct Envelope {
     #[n(0)] pub request: Option<RequestId>,
     /// The caller's name and address, for the history.
     #[n(1)] pub actor: Note,
-    /// The proposer's wall clock: for the history.
+    /// The proposer's wall clock: for the history, and for the expiry of invites and logins.
     #[n(2)] pub stamp: Timestamp,
     /// The command.
     #[n(3)] pub command: Command,

@@ -231,7 +231,7 @@ pub struct Pledger {
 }
 
 /// A primary's request to a member that could be promoted in its place. The member agrees only if the
-/// leader's latest directive names this holder and this epoch, and for one lease at most.
+/// leader's latest directive names this holder and this epoch, and for `fast_lease` at most.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PledgeRequest {
     /// The service.

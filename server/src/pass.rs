@@ -6,7 +6,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// One connection's claim to a lasting place. Each request carries the pass of its connection.
 ///
-/// A port cannot tell an agent or a server from a stranger: all of them send bytes. The handler of a request
+/// The limiter checks no identity, so it cannot tell agents and servers from strangers. The handler of a request
 /// knows the caller, and uses the pass.
 #[derive(Clone)]
 pub(crate) struct Pass(Arc<Claim>);

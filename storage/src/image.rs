@@ -212,6 +212,8 @@ impl Image {
         mark::time(self.db.path())
     }
 
+    /// Makes a durable checkpoint the current one. Also records its number outside the database, so that its
+    /// loss is noticed.
     fn set_meta(&self, meta: &Meta) -> Result<(), ImageError> {
         mark::remember(self.db.path(), meta.checkpoint)?;
         *lock(&self.meta) = Some(meta.clone());

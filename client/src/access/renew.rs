@@ -2,7 +2,7 @@
 //!
 //! 1. The cluster accepts the next key beside the old one.
 //! 2. The client writes the next key to its file.
-//! 3. The client connects with the next key and confirms it. Only then does the cluster strike the old one.
+//! 3. The client connects with the next key and confirms it. Only then does the cluster remove the old one.
 
 use std::fs::{self, File};
 use std::io;

@@ -213,7 +213,7 @@ impl Agent {
     ///
     /// A pledge to a stranger would block every failover. So the leader's latest directive must name the
     /// holder and the epoch, and no pledge lasts longer than a lease. After a survey the instance pledges
-    /// nothing more for that epoch. So repeated requests delay a failover by one lease at most.
+    /// nothing more for that epoch. So repeated requests delay a failover by `fast_lease` at most.
     fn pledge(&mut self, now: Moment, request: &PledgeRequest) -> bool {
         let drift = self.drift_permille.max(10);
         let is_meant = request.of == self.start.member.node;

@@ -113,8 +113,8 @@ impl Sessions {
     /// While the member's own process is heard, another process is refused. Otherwise a forger, or an agent
     /// with a copied state folder, could take a healthy primary down.
     ///
-    /// After a restart this server knows no session, and the first process gets the place. A stranger may be
-    /// that process: the state holds no secret of a node. Only certificates could tell the two apart.
+    /// After a restart this server knows no session, and the first process gets the place. In an open cluster,
+    /// that process may be a stranger. In a secure cluster, the process needs the node's key.
     ///
     /// # Errors
     /// [`Full`](NotOpened::Full) or [`Duplicate`](NotOpened::Duplicate).

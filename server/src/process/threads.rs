@@ -7,7 +7,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::StartError;
 
-/// The runtime of one server. Dropping it ends its tasks without waiting for them. So it may be dropped where
+/// One runtime of a server. Dropping it ends its tasks without waiting for them. So it may be dropped where
 /// a thread must not block.
 pub(super) struct Threads {
     handle: Handle,

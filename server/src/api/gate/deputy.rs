@@ -2,6 +2,7 @@
 //!
 //! A follower must ask the leader for many answers of `/v1`, and lacks the caller's key. So the follower connects with
 //! the server's key, and names the caller in the user agent. The gate then checks only that caller's rights.
+//! The gate trusts the server to name the right caller.
 
 use std::sync::Arc;
 
