@@ -124,10 +124,13 @@ impl Agent {
         out: &mut Vec<Output>,
     ) {
         let (mut done, mut scopes) = (Vec::new(), Vec::new());
+        let mut has_seen_all = false;
         for input in inputs {
             // If a timer is due, other instances may have changed too. Then the agent looks at all of
-            // them.
-            let scope = input.scope().filter(|_| now < self.next_tick()).cloned();
+            // them, once.
+            let is_enough = has_seen_all || now < self.next_tick();
+            let scope = input.scope().filter(|_| is_enough).cloned();
+            has_seen_all |= scope.is_none();
             for (_, instance) in within(&mut self.instances, scope.as_ref()) {
                 instance.pass(now);
             }
