@@ -2,7 +2,7 @@
 
 use super::{
     Context, Input, OperatorRequest, Output, TICK,
-    cluster::{Cluster, Taken},
+    cluster::{Cluster, MemberState, Taken},
     copies::Copies,
     effects::{Effects, Proposal},
     reports::Reports,
@@ -145,7 +145,6 @@ impl LeaderState {
     }
 
     fn on_heartbeat(&mut self, ctx: Context<'_>, via: ServerId, member: Member, beat: Heartbeat) {
-        let mut services: Vec<_> = beat.statuses.iter().map(|it| it.service.clone()).collect();
         let (session, sequence) = (beat.session, beat.sequence);
         match self.cluster.on_heartbeat(ctx, via, member, beat) {
             Taken::News => {}
@@ -159,6 +158,8 @@ impl LeaderState {
                 return self.effects.grant(via, grant);
             }
         }
+        let known = self.cluster.members.get(member.node);
+        let services = known.map(MemberState::urgent_services).unwrap_or_default();
         for service in &services {
             self.step(ctx, service, |it, view, _| it.on_heartbeat(view, member));
         }
@@ -167,7 +168,6 @@ impl LeaderState {
             self.reports.on_heartbeat(ctx, cluster, known, effects);
             self.copies.on_heartbeat(ctx, known, effects);
         }
-        services.sort();
         self.outdated.remove(&member.node);
         self.grant(ctx, member.node, &services);
     }
@@ -241,7 +241,7 @@ impl LeaderState {
             if let Some(view) = View::of(ctx, &self.cluster, service) {
                 let state = state_of(&mut self.services, &view);
                 if stepped.binary_search(service).is_err() {
-                    state.update_directive(&view, member);
+                    state.refresh(&view, member);
                 }
                 grant.directives.extend(state.issue(&view, member));
             } else {

@@ -48,10 +48,10 @@ impl Reports {
                 continue;
             };
             let key = key_of(now);
-            let last = self.proposed_at.get(&key);
-            let rested = last.is_none_or(|at| ctx.now.since(*at) >= LOAD_EVERY);
+            let rested = |at: &Moment| ctx.now.since(*at) >= LOAD_EVERY;
             let differs = is_transition(now, member, &status.report)
-                || (rested && now.report.attributes != status.report.attributes);
+                || (now.report.attributes != status.report.attributes
+                    && self.proposed_at.get(&key).is_none_or(rested));
             // The log would reject a larger batch each time. The next heartbeat brings the rest.
             let fits = due.len() < BATCH_COMMANDS_MAX;
             if differs && fits && !self.proposed.contains(&key) {

@@ -3,9 +3,13 @@
 use super::fit::{self, Renewals};
 use crate::controller::Context;
 use crate::{
-    Heartbeat, InstanceStatus, Member, Millis, Moment, NodeId, Presence, ServerId, ServiceName,
+    Heartbeat, InstanceStatus, Member, Millis, Moment, NodeId, Presence, PrimaryState, ServerId,
+    ServiceName,
 };
 use std::collections::BTreeMap;
+
+/// A heartbeat with up to this many instances steps all their services.
+const STEPPED_MAX: usize = 8;
 
 /// What the leader knows about one member, by its latest heartbeat.
 #[derive(Debug, Clone)]
@@ -17,10 +21,8 @@ pub(in crate::controller) struct MemberState {
     pub heard_at: Moment,
     /// When the member last confirmed a new grant. This shows that grants reach it.
     pub hears_at: Moment,
-    /// When each instance was last seen running.
-    alive_at: BTreeMap<ServiceName, Moment>,
-    /// When the position of each instance last changed.
-    moved_at: BTreeMap<ServiceName, Moment>,
+    /// One entry for each status of `beat`, in the same order.
+    tracks: Vec<Track>,
     /// Whether the leader has counted the member's silence as a loss.
     pub lost: bool,
     /// `LeaderLease::deaf` when this heartbeat arrived, in microseconds. Only its growth since then is
@@ -44,6 +46,50 @@ pub(in crate::controller) struct MemberState {
     pub fitted: Option<Millis>,
     /// Whether the member could hold a primary at its latest heartbeat.
     pub is_fast: bool,
+}
+
+/// What the heartbeats so far say about one instance.
+#[derive(Debug, Clone, Copy)]
+struct Track {
+    /// When the instance was last seen running.
+    alive_at: Option<Moment>,
+    /// When its position last changed.
+    moved_at: Moment,
+    /// Whether it works, and has reported the same in the heartbeat before.
+    is_routine: bool,
+}
+
+impl Track {
+    fn next(before: Option<(&InstanceStatus, Self)>, status: &InstanceStatus, now: Moment) -> Self {
+        // The agent cannot see this instance's process, but reports that the instance serves. So it runs.
+        let unseen = status.presence == Presence::Unknown && status.report.health.serves();
+        let runs = status.presence == Presence::Running || unseen;
+        let unmoved = before.filter(|(it, _)| it.report.position == status.report.position);
+        Self {
+            alive_at: runs
+                .then_some(now)
+                .or(before.and_then(|(_, it)| it.alive_at)),
+            moved_at: unmoved.map_or(now, |(_, it)| it.moved_at),
+            is_routine: before.is_some_and(|(it, _)| {
+                works(it)
+                    && works(status)
+                    && it.report.role == status.report.role
+                    && it.primary_state == status.primary_state
+                    && it.permits == status.permits
+            }),
+        }
+    }
+}
+
+/// Whether an instance serves or follows, and takes no part in a change of primary.
+fn works(status: &InstanceStatus) -> bool {
+    (status.linked || matches!(status.primary_state, PrimaryState::Primary(_)))
+        && status.presence == Presence::Running
+        && status.report.health.serves()
+        && status.data_intact
+        && status.stalled == Millis(0)
+        && status.surveyed.is_none()
+        && status.sees_primary.is_none()
 }
 
 /// What the leader does with a heartbeat.
@@ -104,20 +150,22 @@ impl Members {
             .as_ref()
             .filter(|known| known.beat.heard == beat.heard);
         let hears_at = same.map_or(now, |known| known.hears_at);
-        let moved_at = known.as_ref().map(|known| known.moves(now, &beat));
+        let track = |status: &InstanceStatus| {
+            let before = known.as_ref().and_then(|it| it.tracked(&status.service));
+            Track::next(before, status, now)
+        };
+        let tracks = beat.statuses.iter().map(track).collect();
         let mut renewals = known.as_ref().map_or(Renewals::new(now), |it| it.renewals);
         if succeeded == Some(now) {
             renewals.interrupt();
         }
-        let alive_at = known.map(|known| std::mem::take(&mut known.alive_at));
-        let mut next = MemberState {
+        let next = MemberState {
             member,
             beat,
             via,
             heard_at: now,
             hears_at,
-            alive_at: alive_at.unwrap_or_default(),
-            moved_at: moved_at.unwrap_or_default(),
+            tracks,
             lost: false,
             deaf,
             ended: false,
@@ -130,14 +178,6 @@ impl Members {
             fitted: None,
             is_fast: true,
         };
-        for status in &next.beat.statuses {
-            // The agent cannot see this instance's process, but reports that the instance serves. So it
-            // runs.
-            let unseen = status.presence == Presence::Unknown && status.report.health.serves();
-            if status.presence == Presence::Running || unseen {
-                next.alive_at.insert(status.service.clone(), now);
-            }
-        }
         self.0.insert(member.node, next);
         Taken::News
     }
@@ -238,26 +278,32 @@ impl MemberState {
         self.other = known.or(Some((session, false)));
     }
 
-    /// When the position of each instance last changed, with the next heartbeat taken into account.
-    fn moves(&self, now: Moment, next: &Heartbeat) -> BTreeMap<ServiceName, Moment> {
-        let one = |status: &InstanceStatus| {
-            let before = self.status(&status.service);
-            let same = before.is_some_and(|it| it.report.position == status.report.position);
-            let at = self.moved_at(&status.service).filter(|_| same);
-            (status.service.clone(), at.unwrap_or(now))
-        };
-        next.statuses.iter().map(one).collect()
+    fn tracked(&self, service: &ServiceName) -> Option<(&InstanceStatus, Track)> {
+        let statuses = &self.beat.statuses;
+        let at = statuses
+            .binary_search_by(|status| status.service.cmp(service))
+            .ok()?;
+        statuses.get(at).zip(self.tracks.get(at).copied())
     }
 
     pub fn status(&self, service: &ServiceName) -> Option<&InstanceStatus> {
-        let statuses = &self.beat.statuses;
-        let found = statuses.binary_search_by(|status| status.service.cmp(service));
-        statuses.get(found.ok()?)
+        Some(self.tracked(service)?.0)
+    }
+
+    /// The services that the latest heartbeat steps, sorted.
+    ///
+    /// A step of every service at every heartbeat would saturate the leader of 2,000 services. So on a node with
+    /// many instances, services without news wait for the next sweep.
+    pub fn urgent_services(&self) -> Vec<ServiceName> {
+        let takes_all = self.tracks.len() <= STEPPED_MAX || self.beat.leaving;
+        let all = self.beat.statuses.iter().zip(&self.tracks);
+        let urgent = all.filter(|(_, track)| takes_all || !track.is_routine);
+        urgent.map(|(status, _)| status.service.clone()).collect()
     }
 
     /// When the instance's position last changed.
     pub fn moved_at(&self, service: &ServiceName) -> Option<Moment> {
-        self.moved_at.get(service).copied()
+        Some(self.tracked(service)?.1.moved_at)
     }
 
     /// Whether the leader heard the member within a primary's lease.
@@ -292,6 +338,6 @@ impl MemberState {
 
     /// When the instance was last seen running.
     pub fn alive_at(&self, service: &ServiceName) -> Option<Moment> {
-        self.alive_at.get(service).copied()
+        self.tracked(service)?.1.alive_at
     }
 }

@@ -214,8 +214,14 @@ impl ServiceState {
         self.membership.proposed = false;
     }
 
+    /// Prepares a grant without a step. The primary's position must stay current, because it bounds a loss.
+    pub fn refresh(&mut self, view: &View<'_>, member: Member) {
+        self.observed.note_position(view);
+        self.update_directive(view, member);
+    }
+
     /// Computes a member's directive. Returns whether the directive has changed.
-    pub fn update_directive(&mut self, view: &View<'_>, member: Member) -> bool {
+    fn update_directive(&mut self, view: &View<'_>, member: Member) -> bool {
         let directive = self.directive(view, member);
         let changed = self.directives.get(&member.node) != Some(&directive);
         self.directives.insert(member.node, directive);

@@ -56,13 +56,21 @@ impl Observed {
                 self.leases.claims(member, inherited);
                 if is_assigned && epoch == view.assignment.epoch {
                     self.leases.rule_out_unknown();
-                    // Until the primary has confirmed, it reports the position that it had as a replica.
-                    let confirmed = status.report.role == Some((Role::Primary, epoch));
-                    if confirmed && let Some(position) = &status.report.position {
-                        self.last = Some((epoch, position.clone()));
-                    }
+                    self.note_position(view);
                 }
             }
+        }
+    }
+
+    /// Notes the primary's position. Until the primary has confirmed, it reports the position that it had as a replica.
+    pub fn note_position(&mut self, view: &View<'_>) {
+        let epoch = view.assignment.epoch;
+        if let Some(status) = view.primary_status()
+            && status.primary_state.holds() == Some(epoch)
+            && status.report.role == Some((Role::Primary, epoch))
+            && let Some(position) = &status.report.position
+        {
+            self.last = Some((epoch, position.clone()));
         }
     }
 

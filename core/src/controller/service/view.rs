@@ -8,6 +8,7 @@ use crate::{
     Assignment, Epoch, Instance, InstanceStatus, Member, Millis, Moment, NodeId, NodeName, Policy,
     Presence, PrimaryPolicy, Role, ServiceName, Surveyed, limits::CONSIDERED_MAX,
 };
+use std::{collections::BTreeMap, sync::Arc};
 
 /// The surroundings of a service with a primary, during one step.
 pub(in crate::controller) struct View<'a> {
@@ -17,6 +18,10 @@ pub(in crate::controller) struct View<'a> {
     pub name: &'a ServiceName,
     pub policy: PrimaryPolicy,
     pub assignment: &'a Assignment,
+    // A step needs these many times, and each search among thousands of names is slow.
+    instances: Option<&'a BTreeMap<NodeId, Arc<Instance>>>,
+    primary: Option<&'a MemberState>,
+    primary_status: Option<&'a InstanceStatus>,
 }
 
 impl<'a> View<'a> {
@@ -26,6 +31,7 @@ impl<'a> View<'a> {
             return None;
         };
         let assignment = ctx.state.assignment(name)?;
+        let primary = assignment.primary.and_then(|it| cluster.members.member(it));
         Some(Self {
             ctx,
             now: ctx.now,
@@ -33,16 +39,19 @@ impl<'a> View<'a> {
             name: &assignment.service,
             policy,
             assignment,
+            instances: ctx.state.instances.get(name),
+            primary,
+            primary_status: primary.and_then(|it| it.status(name)),
         })
     }
 
     pub fn instance(&self, node: NodeId) -> Option<&Instance> {
-        self.ctx.state.instance(self.name, node).map(AsRef::as_ref)
+        self.instances?.get(&node).map(AsRef::as_ref)
     }
 
     /// The nodes of all instances.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.ctx.state.instances(self.name).map(|it| it.node)
+        self.instances.into_iter().flat_map(BTreeMap::keys).copied()
     }
 
     /// The nodes of all instances but the primary. If the primary's node has joined again, it is one of
@@ -59,7 +68,7 @@ impl<'a> View<'a> {
 
     /// The assigned primary's member, however long ago the leader heard it.
     pub fn primary(&self) -> Option<&'a MemberState> {
-        self.cluster.members.member(self.assignment.primary?)
+        self.primary
     }
 
     /// The lease and the heartbeat interval of the assigned primary.
@@ -75,7 +84,7 @@ impl<'a> View<'a> {
 
     /// The assigned primary's latest status, however old.
     pub fn primary_status(&self) -> Option<&'a InstanceStatus> {
-        self.primary()?.status(self.name)
+        self.primary_status
     }
 
     /// Whether the primary is heard, and says that it serves in the assignment's epoch.

@@ -100,7 +100,6 @@ fn the_failover_of_an_idle_primary_needs_no_dry_run() {
 /// The primary's write has stalled, and the replicas have advanced for the last time.
 fn stalled() -> Scene {
     let mut scene = Scene::steady(&strict());
-    scene.run(20);
     scene.says(
         1,
         InstanceStatus {
