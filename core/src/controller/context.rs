@@ -6,6 +6,11 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
+/// The short heartbeat interval is at least 1 ms for this many services with a primary.
+const SERVICES_PER_MS: u64 = 8;
+/// The long heartbeat interval is at least 1 ms for this many nodes.
+const NODES_PER_MS: u64 = 3;
+
 /// What the controller knows about this server, besides the state and the time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Site {
@@ -58,14 +63,31 @@ impl<'a> Context<'a> {
         services.any(|service| service.kind() == Kind::Primary)
     }
 
-    /// The configured lease and heartbeat interval, the short ones or the long ones.
+    /// The configured lease and the heartbeat interval, the short ones or the long ones.
+    ///
+    /// Heartbeats would saturate the leader of a large site. So their interval grows with the site, up to a part of
+    /// the lease. No failover gets slower: an agent sends news at once, and the lease stays the same.
     pub fn tempo(&self, is_fast: bool) -> (Millis, Millis) {
         let automation = self.automation();
-        if is_fast {
-            (automation.fast_lease, automation.fast_heartbeat)
+        let (lease, configured, stretched) = if is_fast {
+            let by_size = self.state.assignments.len() as u64 / SERVICES_PER_MS;
+            // A primary asks for pledges after half its lease.
+            let longest = automation.fast_lease.0 / 4;
+            (
+                automation.fast_lease,
+                automation.fast_heartbeat,
+                by_size.min(longest),
+            )
         } else {
-            (automation.slow_lease, automation.slow_heartbeat)
-        }
+            let by_size = self.state.derived.node_names.len() as u64 / NODES_PER_MS;
+            let longest = automation.slow_lease.0 / 3;
+            (
+                automation.slow_lease,
+                automation.slow_heartbeat,
+                by_size.min(longest),
+            )
+        };
+        (lease, configured.max(Millis(stretched)))
     }
 
     /// The node's current incarnation.

@@ -253,7 +253,7 @@ impl LeaderState {
             }
         }
         if may_grant && let Some(known) = self.cluster.members.member_mut(member) {
-            known.renewals.granted((grant.term, grant.number));
+            known.renewals.granted(ctx, &grant);
         }
         self.effects.grant(via, grant);
     }

@@ -9,7 +9,7 @@
 
 use crate::controller::Context;
 use crate::decision::LeaseLimit;
-use crate::{Millis, Moment, NodeId, Policy};
+use crate::{Grant, Millis, Moment, NodeId, Policy};
 
 /// The part of an objective that is kept for the survey, the commit and the promotion.
 pub(in crate::controller) const TAKEOVER: Millis = Millis(50);
@@ -35,10 +35,13 @@ struct Renewal {
 #[derive(Debug, Clone, Copy)]
 pub(in crate::controller) struct Renewals {
     since: Moment,
-    /// When the member last confirmed a grant, and `LeaderLease::deaf` at that time.
+    /// When the member last confirmed a grant, plus that grant's `stretch`, and `LeaderLease::deaf` at that time.
     confirmed: Option<(Moment, u64)>,
     /// The first grant with a lease since then: its term and its number.
     awaited: Option<(u64, u64)>,
+    /// How much the site's size has added to that grant's heartbeat interval. A fitted lease has no such addition,
+    /// so it must not count as a stall.
+    stretch: Millis,
     period_began: Moment,
     slowest: Renewal,
     slowest_before: Renewal,
@@ -50,14 +53,16 @@ impl Renewals {
             since: now,
             confirmed: None,
             awaited: None,
+            stretch: Millis(0),
             period_began: now,
             slowest: Renewal::default(),
             slowest_before: Renewal::default(),
         }
     }
 
-    pub fn granted(&mut self, grant: (u64, u64)) {
-        self.awaited.get_or_insert(grant);
+    pub fn granted(&mut self, ctx: Context<'_>, grant: &Grant) {
+        self.awaited.get_or_insert((grant.term, grant.number));
+        self.stretch = grant.heartbeat.minus(ctx.automation().fast_heartbeat);
     }
 
     /// Leaves the running renewal out. Otherwise the restart of an agent would count as a stall.
@@ -74,7 +79,9 @@ impl Renewals {
             self.period_began = ctx.now;
             self.slowest_before = std::mem::take(&mut self.slowest);
         }
-        let Some((began, deaf_before)) = self.confirmed.replace((ctx.now, deaf)) else {
+        let Some((began, deaf_before)) =
+            self.confirmed.replace((ctx.now.after(self.stretch), deaf))
+        else {
             return;
         };
         let took = ctx.now.since(began);
@@ -123,7 +130,7 @@ impl Renewals {
 
 /// The lease and the heartbeat interval of a member that can hold a primary.
 pub(super) fn intervals(ctx: Context<'_>, fitted: Option<Millis>) -> (Millis, Millis) {
-    let (lease, heartbeat) = (ctx.automation().fast_lease, ctx.automation().fast_heartbeat);
+    let (lease, heartbeat) = ctx.tempo(true);
     fitted.map_or((lease, heartbeat), |fitted| {
         (fitted.min(lease), Millis(fitted.0 / BEATS).min(heartbeat))
     })

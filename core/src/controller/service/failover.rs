@@ -131,7 +131,7 @@ impl Failover {
     /// and the leader notices them up to a heartbeat later.
     fn may_be_storm(&self, view: &View<'_>) -> bool {
         let lost = matches!(self.change.cause, Cause::NodeLost | Cause::AgentLost);
-        let noticed = view.ctx.automation().fast_heartbeat.plus(TICK).plus(TICK);
+        let noticed = view.ctx.tempo(true).1.plus(TICK).plus(TICK);
         // Losses count after the configured lease, also if the primary had a shorter one.
         let noticed = noticed.plus(view.ctx.primary_lease().minus(view.primary_lease()));
         lost && view.now.since(self.since) < noticed

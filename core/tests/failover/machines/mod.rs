@@ -8,6 +8,7 @@ mod endpoints;
 mod grants;
 mod holders;
 mod joins;
+mod large;
 mod late_answers;
 mod leader;
 mod lives;

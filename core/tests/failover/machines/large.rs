@@ -1,0 +1,91 @@
+//! The leader of a large site.
+
+use super::controller::{Bench, beat, granted, member, position, serving};
+use super::scene::{Scene, exited, following, strict};
+use crate::failover::world::{Setup, policy, service};
+use crate::fixture::{add_node, add_service};
+use tenure_core::controller::Input;
+use tenure_core::{
+    Command, Completeness, Heartbeat, InstanceStatus, Kind, LossPolicy, Millis, Policy, ServerId,
+    ServiceName, Surveyed,
+};
+
+/// Commits many commands. Each entry costs a check of the whole state.
+fn commit_all(bench: &mut Bench, commands: impl Iterator<Item = Command>) {
+    for part in commands.collect::<Vec<_>>().chunks(1_000) {
+        bench.commit(Command::Batch(part.to_vec()));
+    }
+}
+
+#[test]
+fn heartbeats_of_primaries_slow_down_with_the_services_and_leases_stay() {
+    let Scene { mut bench, .. } = Scene::elected(&strict());
+    let mut services = (0..).map(|at| {
+        add_service(
+            &format!("s{at}"),
+            Policy::Primary(policy(LossPolicy::Never)),
+        )
+    });
+    for (sequence, (more, interval)) in (1..).zip([(799, 100), (800, 200), (800, 250)]) {
+        commit_all(&mut bench, services.by_ref().take(more));
+        let grant = bench.answer(1, beat(7, sequence, (5, 1), serving(1)));
+        assert_eq!(
+            (grant.heartbeat, grant.lease),
+            (Millis(interval), Millis(1_000))
+        );
+    }
+}
+
+#[test]
+fn heartbeats_of_peers_slow_down_with_the_nodes_and_leases_stay() {
+    let mut setup = strict().unassigned();
+    setup.services[0].1 = Policy::default_for(Kind::Peers);
+    let Scene { mut bench, .. } = Scene::elected(&setup);
+    let mut nodes = (4..).map(|at| add_node(&format!("n{at}")));
+    for (sequence, (more, interval)) in (1..).zip([(2_997, 1_000), (3_000, 2_000), (4_500, 3_333)])
+    {
+        commit_all(&mut bench, nodes.by_ref().take(more));
+        let grant = bench.answer(1, beat(7, sequence, (5, 1), following()));
+        assert_eq!(
+            (grant.heartbeat, grant.lease),
+            (Millis(interval), Millis(10_000))
+        );
+    }
+}
+
+/// A heartbeat with twenty more instances.
+fn crowded(sequence: u64, status: InstanceStatus) -> Heartbeat {
+    let mut beat = beat(7, sequence, (5, u64::MAX), status);
+    beat.statuses.extend((0..20).map(|at| InstanceStatus {
+        service: ServiceName::new(&format!("s{at}")).expect("a name"),
+        ..following()
+    }));
+    beat
+}
+
+#[test]
+fn news_among_many_instances_need_no_tick_and_the_loss_counts_from_the_last_position() {
+    let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
+    scene.says(3, exited());
+    let mut advanced = serving(1);
+    advanced.report.position = position(170);
+    scene.bench.beat(1, crowded(100, advanced));
+    let out = scene.bench.tell(Input::Heartbeat {
+        via: ServerId(1),
+        member: member(1),
+        beat: crowded(101, exited()),
+    });
+    let directive = granted(&out, 2).expect("a grant").directives.remove(0);
+    assert_eq!(directive.service, service());
+    let mut answer = following();
+    answer.surveyed = directive.survey.map(|survey_id| Surveyed {
+        survey_id,
+        position: position(100),
+        pledged: Millis(0),
+    });
+    scene.bench.beat(2, crowded(102, answer));
+    assert_eq!(
+        scene.account().completeness,
+        Completeness::Bounded { lacks: 70 }
+    );
+}
