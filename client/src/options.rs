@@ -55,9 +55,9 @@ impl Default for Options {
 }
 
 impl Options {
-    /// A `keepalive` that still replaces a broken session within a peer's default lease. With the default
-    /// `keepalive`, a peer's pings cost the servers more than its heartbeats.
-    pub const KEEPALIVE_SLOW: Duration = Duration::from_secs(10);
+    /// The `keepalive` for peers. With the default one, a peer's pings cost the servers more than its heartbeats.
+    /// The kernel still ends a connection that takes no heartbeat for 5 s.
+    pub const KEEPALIVE_SLOW: Duration = Duration::from_secs(120);
 
     pub(crate) fn check(&self) -> Result<(), Error> {
         let durations = [

@@ -133,6 +133,35 @@ async fn every_server_hears_every_heartbeat_and_may_grant() {
 }
 
 #[tokio::test]
+async fn a_slow_peer_spares_the_followers_until_the_leader_misses_a_heartbeat() {
+    let cluster = Cluster::start(3).await;
+    let mut sessions = sessions(&cluster).await;
+    until(&cluster, "three sessions", |inner| inner.sayings.len() == 3).await;
+    for (sequence, servers) in [(1, 3), (2, 1), (3, 3)] {
+        let mut beat = beat(sequence);
+        beat.statuses[0].report.role = Some((tenure_core::Role::Peer, Epoch(0)));
+        sessions.beat(beat);
+        until(&cluster, "it was heard", |it| {
+            heard(it, sequence).len() >= servers
+        })
+        .await;
+        for at in (0..3).filter(|_| sequence == 1) {
+            let heartbeat = Millis(3_000);
+            says(
+                &cluster,
+                at,
+                Ok(granting(&Grant {
+                    heartbeat,
+                    ..grant(id(2), 1)
+                })),
+            );
+            next(&mut sessions).await;
+        }
+    }
+    assert_eq!(heard(&cluster.lock(), 2), [2].into());
+}
+
+#[tokio::test]
 async fn a_session_that_ends_is_opened_again_and_begins_with_the_latest_heartbeat() {
     let cluster = Cluster::start(2).await;
     let mut sessions = sessions(&cluster).await;

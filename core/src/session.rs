@@ -6,7 +6,7 @@
 
 use crate::{
     ControlLoss, CopyOrder, Endpoint, Epoch, HolderStatus, Incarnation, Member, Millis, NodeId,
-    Note, Position, Report, ServerId, ServiceName,
+    Note, Position, Report, Role, ServerId, ServiceName,
 };
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,15 @@ pub struct Heartbeat {
     pub leaving: bool,
     /// The report on each of its instances.
     pub statuses: Vec<InstanceStatus>,
+}
+
+impl Heartbeat {
+    /// Whether all instances serve as peers. Then no failover waits for this heartbeat.
+    #[must_use]
+    pub fn is_of_peers(&self) -> bool {
+        let is_peer = |status: &InstanceStatus| matches!(status.report.role, Some((Role::Peer, _)));
+        self.statuses.iter().all(is_peer)
+    }
 }
 
 /// A member's report on one of its instances.

@@ -33,6 +33,8 @@ pub use visitors::{Remote, Visitors};
 
 /// The wait before the next address of a name is tried.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(20);
+/// After a cut, TCP resends at growing intervals. So the kernel ends a connection whose data wait this long.
+const UNACKNOWLEDGED_MAX_MS: u32 = 5_000;
 
 /// A connection of a simulated network.
 pub trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -131,6 +133,7 @@ async fn open_tcp(to: String) -> io::Result<Box<dyn Wire>> {
         match attempt? {
             Ok(stream) => {
                 stream.set_nodelay(true)?;
+                rustix::net::sockopt::set_tcp_user_timeout(&stream, UNACKNOWLEDGED_MAX_MS)?;
                 return Ok(Box::new(stream));
             }
             Err(error) => last = error,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use tenure_core::controller::Input;
-use tenure_core::{Heartbeat, Member, Role, ServerId};
+use tenure_core::{Heartbeat, Member, ServerId};
 use tenure_proto::v1;
 
 mod disks;
@@ -149,13 +149,8 @@ impl HeartbeatHub {
 
 /// Whether the heartbeat may be delayed, because no failover or repair depends on it.
 fn is_routine(beat: &Heartbeat) -> bool {
-    beat.statuses.iter().all(|status| {
-        let has_orders = status
-            .store
-            .as_ref()
-            .is_some_and(|store| !store.orders.is_empty());
-        matches!(status.report.role, Some((Role::Peer, _))) && !has_orders
-    })
+    let mut stores = beat.statuses.iter().filter_map(|it| it.store.as_ref());
+    beat.is_of_peers() && stores.all(|store| store.orders.is_empty())
 }
 
 #[cfg(test)]

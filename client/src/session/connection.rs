@@ -1,13 +1,17 @@
 //! The session with one server. It is opened again whenever it ends.
 
-use super::states::SessionStates;
+use super::{route::Route, states::SessionStates};
 use crate::{
     classify::sentence,
+    lock,
     servers::{ANSWER_BYTES_MAX, Server},
     shared::Shared,
 };
 use futures::{Stream, StreamExt, stream};
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex, OnceLock},
+    time::Duration,
+};
 use tenure_core::{Endpoint, Grant, Heartbeat, Member, ServerId};
 
 use tenure_proto::v1::{self, member_message, server_message, session_client::SessionClient};
@@ -28,6 +32,9 @@ const LASTED: Duration = Duration::from_secs(1);
 /// data at growing intervals, and heartbeats would arrive late.
 const KEEPALIVE_ANSWER: Duration = Duration::from_secs(1);
 
+/// A heartbeat, and the only server that gets it. None stands for all servers.
+pub(super) type Outgoing = (Arc<Heartbeat>, Option<ServerId>);
+
 /// The data that all sessions of a member share.
 #[derive(Clone)]
 pub(super) struct SessionTask {
@@ -35,7 +42,8 @@ pub(super) struct SessionTask {
     pub(super) member: Member,
     pub(super) session: u64,
     pub(super) cluster: String,
-    pub(super) beats: watch::Receiver<Option<Arc<Heartbeat>>>,
+    pub(super) beats: watch::Receiver<Option<Outgoing>>,
+    pub(super) route: Arc<Mutex<Route>>,
     pub(super) grants: mpsc::Sender<Grant>,
     pub(super) session_states: SessionStates,
 }
@@ -45,7 +53,9 @@ impl SessionTask {
     fn note(&self, api: &Endpoint, server: Option<ServerId>, trouble: Option<String>) {
         let mut attended = self.session_states.lock();
         if let Some(now) = attended.get_mut(api) {
-            now.server = server;
+            if let Some(before) = std::mem::replace(&mut now.server, server) {
+                lock(&self.route).lost(before);
+            }
             now.trouble = trouble;
         }
     }
@@ -93,6 +103,7 @@ impl SessionTask {
                 Err(why) => return format!("cannot read a grant of server {id}: {why}"),
             };
             self.session_states.granted();
+            lock(&self.route).granted(id, &grant);
             // Waiting here only holds back the stream of this server.
             if self.grants.send(grant).await.is_err() {
                 std::future::pending::<()>().await;
@@ -119,22 +130,27 @@ impl SessionTask {
             Err(why) => return Err(sentence(&tonic::Status::from_error(why.into()))),
         };
         let mut client = SessionClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-        let asked = timeout(options.attempt, client.attend(self.messages(ended))).await;
+        let id = Arc::new(OnceLock::new());
+        let messages = self.messages(id.clone(), ended);
+        let asked = timeout(options.attempt, client.attend(messages)).await;
         let answers = asked.map_err(silent)?.map_err(|status| sentence(&status));
         let mut answers = answers?.into_inner();
         match timeout(options.attempt, next(&mut answers))
             .await
             .map_err(silent)??
         {
-            server_message::Kind::Welcome(welcome) => Ok((ServerId(welcome.server), answers)),
+            server_message::Kind::Welcome(welcome) => {
+                Ok((*id.get_or_init(|| ServerId(welcome.server)), answers))
+            }
             server_message::Kind::Grant(_) => Err("the first message was no welcome".into()),
         }
     }
 
     /// The messages to a server: a hello, and then the latest heartbeat whenever the connection is ready. A
-    /// slow server skips the heartbeats in between.
+    /// slow server skips the heartbeats in between. `id` is the server's, once it has answered.
     fn messages(
         &self,
+        id: Arc<OnceLock<ServerId>>,
         ended: oneshot::Receiver<()>,
     ) -> impl Stream<Item = v1::MemberMessage> + Send + 'static {
         let hello = member_message::Kind::Hello(v1::Hello {
@@ -145,13 +161,15 @@ impl SessionTask {
         });
         let mut beats = self.beats.clone();
         beats.mark_changed();
-        let beats = stream::unfold(beats, |mut beats| async move {
+        let beats = stream::unfold((beats, id), |(mut beats, id)| async move {
             loop {
                 beats.changed().await.ok()?;
                 let beat = beats.borrow_and_update().clone();
-                if let Some(beat) = beat {
+                if let Some((beat, only)) = beat
+                    && only.zip(id.get()).is_none_or(|(only, id)| only == *id)
+                {
                     let kind = member_message::Kind::Beat(beat.as_ref().into());
-                    return Some((kind, beats));
+                    return Some((kind, (beats, id)));
                 }
             }
         });

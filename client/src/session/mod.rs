@@ -2,6 +2,7 @@
 //! leader.
 
 mod connection;
+mod route;
 mod sessions;
 mod states;
 

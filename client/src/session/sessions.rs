@@ -1,13 +1,14 @@
 //! The sessions of a member: one with each current server.
 
 use super::{
-    connection::SessionTask,
+    connection::{Outgoing, SessionTask},
+    route::Route,
     states::{SessionState, SessionStates},
 };
-use crate::{Client, Watch, WatchEvent, servers::Server, shared::Shared};
+use crate::{Client, Watch, WatchEvent, lock, servers::Server, shared::Shared};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, Mutex},
     time::Duration,
 };
 use tenure_core::{
@@ -27,11 +28,12 @@ const WATCH_AGAIN: Duration = Duration::from_secs(1);
 
 /// The sessions of a member: one with each server of its cluster, each on its own connection.
 ///
-/// Every heartbeat goes to every server. A session that ends is opened again, after 10 ms to 500 ms. Sessions
+/// Heartbeats go to every server. A session that ends is opened again, after 10 ms to 500 ms. Sessions
 /// follow the list of servers when it changes. Dropping this value ends all sessions.
 #[derive(Debug)]
 pub struct Sessions {
-    beats: watch::Sender<Option<Arc<Heartbeat>>>,
+    beats: watch::Sender<Option<Outgoing>>,
+    route: Arc<Mutex<Route>>,
     grants: mpsc::Receiver<Grant>,
     session_states: SessionStates,
     /// Dropping the tasks ends all sessions.
@@ -50,7 +52,9 @@ impl Sessions {
         let (beats, to_send) = watch::channel(None);
         let (grant, grants) = mpsc::channel(GRANTS_MAX);
         let session_states = SessionStates::default();
+        let route = Arc::<Mutex<Route>>::default();
         let attending = SessionTask {
+            route: route.clone(),
             shared: client.shared().clone(),
             member,
             session,
@@ -63,6 +67,7 @@ impl Sessions {
         tasks.spawn(async move { Group::new(attending).run().await });
         Self {
             beats,
+            route,
             grants,
             session_states,
             _tasks: tasks,
@@ -71,8 +76,11 @@ impl Sessions {
 
     /// Sends a heartbeat to every server, without waiting. A slow server only gets the latest heartbeat. A
     /// new session starts with the latest one too.
+    ///
+    /// A peer with an interval above 1 s sends most heartbeats to the leader alone, while the leader answers each one.
     pub fn beat(&self, beat: Heartbeat) {
-        self.beats.send_replace(Some(Arc::new(beat)));
+        let only = lock(&self.route).only(&beat, tokio::time::Instant::now());
+        self.beats.send_replace(Some((Arc::new(beat), only)));
     }
 
     /// Waits for the next grant from any server. None when the runtime is shutting down. You may drop the

@@ -49,7 +49,8 @@ pub(crate) struct SessionHandle {
     pub(crate) member: Member,
     /// An id that the member's agent has chosen. Its heartbeats carry it.
     pub(crate) session: u64,
-    heard_at: Mutex<Instant>,
+    /// When the member was last heard, and the gap before that.
+    heard: Mutex<(Instant, Duration)>,
     /// The number of the latest heartbeat that went to this server's controller; 0 before the first.
     passed_on: AtomicU64,
     waiting: watch::Sender<Waiting>,
@@ -60,14 +61,18 @@ impl SessionHandle {
     /// Returns the time since the member was heard before.
     pub(crate) fn hear(&self) -> Duration {
         let now = Instant::now();
-        now - std::mem::replace(&mut *lock(&self.heard_at), now)
+        let mut heard = lock(&self.heard);
+        *heard = (now, now - heard.0);
+        heard.1
     }
 
     /// How long ago the member was heard. None when another process may take its place.
     fn is_heard(&self) -> Option<Duration> {
-        let ago = lock(&self.heard_at).elapsed();
+        let (at, gap) = *lock(&self.heard);
+        let ago = at.elapsed();
         let ended = self.waiting.borrow().ended.is_some();
-        (!ended && ago < SILENT).then_some(ago)
+        // Peers of a large site have longer intervals.
+        (!ended && ago < SILENT.max(3 * gap)).then_some(ago)
     }
 
     /// Ends the session. Only the first call counts.
@@ -136,7 +141,7 @@ impl Sessions {
         let handle = Arc::new(SessionHandle {
             member,
             session,
-            heard_at: Mutex::new(Instant::now()),
+            heard: Mutex::new((Instant::now(), Duration::ZERO)),
             passed_on: AtomicU64::new(0),
             waiting: watch::Sender::default(),
         });

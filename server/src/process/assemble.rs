@@ -197,7 +197,8 @@ pub(super) async fn serve_api(
     };
     let served = tonic::transport::Server::builder()
         .accept_http1(true)
-        .http2_keepalive_interval(Some(Duration::from_secs(10)))
+        // Pings only free the connections of lost machines. More of them would cost a large site half a core.
+        .http2_keepalive_interval(Some(Duration::from_secs(90)))
         .http2_keepalive_timeout(Some(Duration::from_secs(10)))
         .add_routes(routes)
         .serve_with_incoming_shutdown(
