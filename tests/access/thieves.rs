@@ -284,3 +284,25 @@ fn only_one_private_file_has_the_authority(world: &World) {
         [world.launcher.dir.join("server-1/access/authority.pem")]
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deputy_invents_no_method_and_sends_no_heartbeat() {
+    let world = World::start(1).await;
+    let to = tonic::transport::Endpoint::from_shared(format!("http://{}", world.apis[0]));
+    let to = to
+        .and_then(|it| it.user_agent("tenure-for/onlooker"))
+        .expect("an address");
+    let server = raw::security(world.root.login().expect("a login"));
+    for (security, method, why) in [
+        (
+            &Default::default(),
+            "tenure.v1.Admin/Invented",
+            "no such method",
+        ),
+        (&server, "tenure.v1.Session/Attend", "for another caller"),
+        (&server, "tenure.v1.Access/Renew", "for another caller"),
+    ] {
+        let channel = tenure_proto::net::Security::connect_lazy(security, &to);
+        refused(raw::call(channel, method, vec![Vec::new()]).await, why);
+    }
+}

@@ -51,7 +51,9 @@ impl tonic::codegen::Service<http::Request<Body>> for Service {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let method = StreamEndpoints(self.0.clone());
         Box::pin(async move {
-            if !request.uri().path().ends_with("/StreamEndpoints") {
+            if request.uri().path()
+                != "/envoy.service.endpoint.v3.EndpointDiscoveryService/StreamEndpoints"
+            {
                 return Ok(Status::unimplemented(
                     "only StreamEndpoints is served; set `api_type: GRPC`",
                 )

@@ -38,6 +38,14 @@ pub(super) fn named_in(headers: &HeaderMap) -> Option<&str> {
     agent.strip_prefix(START)?.split(' ').next()
 }
 
+/// Heartbeats and new keys need the owner's own key. No route of `/v1` makes these calls.
+pub(super) fn may_call(path: &str) -> bool {
+    !matches!(
+        path,
+        "/tenure.v1.Session/Attend" | "/tenure.v1.Access/Renew" | "/tenure.v1.Access/Confirm"
+    )
+}
+
 fn parse(cluster: &str, text: &str) -> Option<Caller> {
     if text == ONLOOKER {
         return Some(Caller {

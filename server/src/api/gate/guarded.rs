@@ -63,20 +63,34 @@ impl Gate {
     }
 
     async fn admit(&self, request: &mut Request) -> Result<(), Status> {
+        let uri = request.uri().clone();
+        // Any other answer would give an invented method its own series in the metrics.
+        rule(uri.path())?;
         let mut caller: Caller = request.extensions().get().cloned().unwrap_or_default();
         if let Some(named) = self.named(&caller, request.headers_mut()).await? {
+            if !deputy::may_call(uri.path()) {
+                return Err(Status::permission_denied(
+                    "a server cannot make this call for another caller",
+                ));
+            }
             request.extensions_mut().insert(named.clone());
             caller = named;
         }
-        let uri = request.uri().clone();
-        let path = uri.path();
-        match table::rule(path) {
-            None => Err(Status::unimplemented("this server has no such method")),
-            Some(Rule::Everybody) => Ok(()),
-            Some(Rule::Identity) => self.check(&caller, None, path).await,
-            Some(Rule::Surface(surface)) => self.surface(&caller, surface).await.map(drop),
-            Some(Rule::Needs(ask)) => {
-                self.check(&caller, Some(ask), path).await?;
+        self.admit_call(&caller, uri.path()).await
+    }
+
+    /// Checks one call of a method.
+    pub(in crate::api) async fn admit_call(
+        &self,
+        caller: &Caller,
+        path: &str,
+    ) -> Result<(), Status> {
+        match rule(path)? {
+            Rule::Everybody => Ok(()),
+            Rule::Identity => self.check(caller, None, path).await,
+            Rule::Surface(surface) => self.surface(caller, surface).await.map(drop),
+            Rule::Needs(ask) => {
+                self.check(caller, Some(ask), path).await?;
                 // Some acts leave no entry in the history, such as a transfer of leadership.
                 if let (Ask::Operate | Ask::Administer, Some(name)) = (ask, caller.name()) {
                     tracing::info!(target: "audit", from = %caller.address(), "{name} calls {path}");
@@ -85,4 +99,8 @@ impl Gate {
             }
         }
     }
+}
+
+fn rule(path: &str) -> Result<Rule, Status> {
+    table::rule(path).ok_or_else(|| Status::unimplemented("this server has no such method"))
 }
