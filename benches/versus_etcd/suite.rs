@@ -74,7 +74,7 @@ pub async fn run(options: &Options, dir: &Path, report: &mut Report) -> Result<(
 pub fn method(options: &Options) -> Vec<String> {
     let whom = |spread| match spread {
         Spread::Leader => "the leader",
-        Spread::All => "all members evenly",
+        Spread::All => "all members evenly, the leader first",
     };
     vec![
         format!(
@@ -164,7 +164,8 @@ async fn load(
     for connection in 0..clients.min(options.connections) {
         let member = match kind.spread(options) {
             Spread::Leader => leader,
-            Spread::All => connection % addresses.len(),
+            // A single client would otherwise get the leader in some turns, and a follower in others.
+            Spread::All => (leader + connection) % addresses.len(),
         };
         connections.push(cluster.connect(&addresses[member]).await?);
     }

@@ -58,6 +58,13 @@ fn check(text: &str, max: usize) -> Result<(), TextError> {
             max,
         });
     }
+    // Most texts are printable ASCII. Without an early exit, the compiler checks many bytes at once.
+    if text
+        .bytes()
+        .fold(true, |all, byte| all & matches!(byte, b' '..=b'~'))
+    {
+        return Ok(());
+    }
     match text.char_indices().find(|(_, c)| c.is_control()) {
         Some((at, _)) => Err(TextError::Control(at)),
         None => Ok(()),

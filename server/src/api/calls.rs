@@ -1,43 +1,35 @@
 //! The answering end of `Calls.Exchange`.
 //!
-//! Each call becomes a request to the same routes that serve plain calls, with the stream's caller and
-//! headers. So no check of a plain call can be missing here.
+//! Each call passes the gate and the counter, and goes to the handler of the plain call.
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Instant;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{StreamExt, stream};
-use http_body_util::{BodyExt, Full};
-use tenure_proto::calls::{CALL_BYTES_MAX, METHODS};
-use tenure_proto::v1::{self, calls_server::CallsServer};
+use prost::Message;
+use tenure_proto::calls::METHODS;
+use tenure_proto::v1::{self, admin_server::Admin, discovery_server::Discovery};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::codegen::{Service as _, http};
-use tonic::service::Routes;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::refusal;
+use super::{admin, discovery, gate::Gate, metrics, refusal};
+use crate::caller::Caller;
 use crate::consensus::Consensus;
 use crate::pass::Pass;
-
-/// Bytes before each gRPC message: a flag and the length.
-const PREFIX: usize = 5;
 
 /// An answer keeps its call's place until the connection takes it. That bounds the queue of answers.
 type Queued = (Result<v1::CallAnswer, Status>, Option<OwnedSemaphorePermit>);
 
 #[derive(Clone)]
 pub(super) struct Service {
-    consensus: Consensus,
-    routes: Routes,
-}
-
-/// The service that passes calls to `routes`.
-pub(super) fn service(consensus: Consensus, routes: Routes) -> CallsServer<Service> {
-    let routes = routes.prepare();
-    CallsServer::new(Service { consensus, routes }).max_decoding_message_size(CALL_BYTES_MAX)
+    pub(super) consensus: Consensus,
+    pub(super) gate: Gate,
+    pub(super) admin: Arc<admin::Service>,
+    pub(super) discovery: Arc<discovery::Service>,
 }
 
 #[tonic::async_trait]
@@ -50,15 +42,10 @@ impl v1::calls_server::Calls for Service {
     ) -> Result<Response<Self::ExchangeStream>, Status> {
         let pass =
             Pass::of(&request).ok_or_else(|| refusal::invalid("a stream needs a connection"))?;
-        let (metadata, extensions, calls) = request.into_parts();
-        let mut head = http::Request::new(());
-        *head.method_mut() = http::Method::POST;
-        *head.version_mut() = http::Version::HTTP_2;
-        *head.headers_mut() = metadata.into_headers();
-        *head.extensions_mut() = extensions;
+        let (caller, calls) = (Caller::of(&request), request.into_inner());
         let (answers, queued) = mpsc::unbounded_channel();
         // A task runs the calls. Otherwise a caller that reads no answers would keep places of proposals for ever.
-        tokio::spawn(self.clone().serve(head, calls, pass.calls(), answers));
+        tokio::spawn(self.clone().serve(caller, calls, pass.calls(), answers));
         let answers = UnboundedReceiverStream::new(queued).map(|(answer, _place)| answer);
         Ok(Response::new(answers.boxed()))
     }
@@ -68,7 +55,7 @@ impl Service {
     /// Takes calls until the caller or this server stops. Then finishes the calls that have begun.
     async fn serve(
         self,
-        head: http::Request<()>,
+        caller: Caller,
         calls: Streaming<v1::Call>,
         places: Arc<Semaphore>,
         answers: mpsc::UnboundedSender<Queued>,
@@ -88,7 +75,7 @@ impl Service {
                 // The last branch notices a caller that has gone away.
                 Some(answer) = running.next() => drop(answers.send(answer)),
                 next = placed.next(), if end.is_none() => match next {
-                    Some((Ok(call), place)) => running.push(self.answer(&head, call, place)),
+                    Some((Ok(call), place)) => running.push(self.answer(&caller, call, place)),
                     Some((Err(status), _)) => end = Some(Err(status)),
                     None => end = Some(Ok(v1::CallAnswer { last: true, ..Default::default() })),
                 },
@@ -100,7 +87,7 @@ impl Service {
 
     async fn answer(
         &self,
-        head: &http::Request<()>,
+        caller: &Caller,
         call: v1::Call,
         place: Option<OwnedSemaphorePermit>,
     ) -> Queued {
@@ -108,7 +95,7 @@ impl Service {
             id: call.id,
             ..v1::CallAnswer::default()
         };
-        match self.pass_on(head, call).await {
+        match self.pass_on(caller, call).await {
             Ok(body) => answer.body = body,
             Err(status) => {
                 answer.code = status.code().into();
@@ -120,33 +107,48 @@ impl Service {
     }
 
     /// Makes a plain call within this process. Returns the encoded response.
-    async fn pass_on(&self, head: &http::Request<()>, call: v1::Call) -> Result<Bytes, Status> {
-        let Some(path) = METHODS.iter().find(|path| **path == call.method) else {
-            return Err(refusal::invalid(format!(
+    async fn pass_on(&self, caller: &Caller, call: v1::Call) -> Result<Bytes, Status> {
+        let (admin, discovery) = (&self.admin, &self.discovery);
+        match call.method.as_str() {
+            "/tenure.v1.Admin/Execute" => self.call(caller, call, |it| admin.execute(it)).await,
+            "/tenure.v1.Discovery/GetInstance" => {
+                self.call(caller, call, |it| discovery.get_instance(it))
+                    .await
+            }
+            "/tenure.v1.Discovery/Resolve" => {
+                self.call(caller, call, |it| discovery.resolve(it)).await
+            }
+            _ => Err(refusal::invalid(format!(
                 "method: must be one of {}",
                 METHODS.join(", ")
-            )));
-        };
-        let mut body = BytesMut::with_capacity(PREFIX + call.request.len());
-        body.put_u8(0);
-        body.put_u32(u32::try_from(call.request.len()).unwrap_or(u32::MAX));
-        body.put(call.request);
-        let mut request = head.clone().map(|()| Full::new(body.freeze()));
-        *request.uri_mut() = http::Uri::from_static(path);
-        let Ok(response) = self.routes.clone().call(request).await;
-        check(response.headers())?;
-        let body = response.into_body().collect().await?;
-        body.trailers().map_or(Ok(()), check)?;
-        let body = body.to_bytes();
-        if body.len() < PREFIX {
-            return Err(Status::internal("the call has no response"));
+            ))),
         }
-        Ok(body.slice(PREFIX..))
     }
-}
 
-/// Fails if headers or trailers carry a failure.
-fn check(headers: &http::HeaderMap) -> Result<(), Status> {
-    let failure = Status::from_header_map(headers).filter(|status| status.code() != Code::Ok);
-    failure.map_or(Ok(()), Err)
+    async fn call<
+        Q: Message + Default,
+        A: Message,
+        F: Future<Output = Result<Response<A>, Status>>,
+    >(
+        &self,
+        caller: &Caller,
+        v1::Call {
+            method, request, ..
+        }: v1::Call,
+        handler: impl FnOnce(Request<Q>) -> F,
+    ) -> Result<Bytes, Status> {
+        let began = Instant::now();
+        let answer = async {
+            self.gate.admit_call(caller, &method).await?;
+            // tonic gives a plain call this code.
+            let request = Q::decode(request).map_err(|why| Status::internal(why.to_string()))?;
+            let mut request = Request::new(request);
+            request.extensions_mut().insert(caller.clone());
+            Ok(handler(request).await?.get_ref().encode_to_vec().into())
+        };
+        let answer: Result<Bytes, Status> = answer.await;
+        let code = answer.as_ref().map_or_else(Status::code, |_| Code::Ok);
+        metrics::count_call(self.consensus.meters(), &method, code, began);
+        answer
+    }
 }

@@ -88,7 +88,7 @@ impl Gate {
         };
         let mut verdict = self.judge(caller, who, ask);
         if verdict.as_ref().is_err_and(is_unknown) && self.may_be_behind(who) {
-            let caught_up = timeout(CATCH_UP_WITHIN, self.reads.read(None, |_| ())).await;
+            let caught_up = Box::pin(timeout(CATCH_UP_WITHIN, self.reads.read(None, |_| ()))).await;
             verdict = self.judge(caller, who, ask);
             let is_certain = matches!(caught_up, Ok(Ok(_))) && !self.is_unbound_server(who);
             if verdict.as_ref().is_err_and(is_unknown) && !is_certain {

@@ -4,7 +4,7 @@ mod leader;
 mod requests;
 mod state;
 
-pub(super) use requests::count;
+pub(super) use requests::{count, count_call};
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -22,8 +22,9 @@ mod watch;
 use crate::{consensus::Consensus, control::Control, hub::HeartbeatHub, session};
 use read::Reads;
 use std::sync::Arc;
+use tenure_proto::calls::CALL_BYTES_MAX;
 use tenure_proto::v1::{
-    DESCRIPTORS, access_server::AccessServer, admin_server::AdminServer,
+    DESCRIPTORS, access_server::AccessServer, admin_server::AdminServer, calls_server::CallsServer,
     copies_server::CopiesServer, discovery_server::DiscoveryServer, session_server::SessionServer,
 };
 use tonic::service::Routes;
@@ -53,7 +54,7 @@ pub async fn routes(
     let directory = directory::Directory::new(consensus.clone(), reads.clone());
     let scrape = metrics::route(&consensus, &reads, &control, &hub);
     let count = axum::middleware::from_fn_with_state(consensus.meters().clone(), metrics::count);
-    let discovery = discovery::Service::new(consensus.clone(), reads.clone());
+    let discovery = Arc::new(discovery::Service::new(consensus.clone(), reads.clone()));
     let copies = copies::Service::new(
         consensus.clone(),
         reads.clone(),
@@ -61,7 +62,17 @@ pub async fn routes(
         hub.clone(),
     );
     let session = session::Service::new(consensus.clone(), hub);
-    let admin = admin::Service::new(consensus.clone(), control, reads.clone());
+    let admin = Arc::new(admin::Service::new(
+        consensus.clone(),
+        control,
+        reads.clone(),
+    ));
+    let calls = CallsServer::new(calls::Service {
+        consensus: consensus.clone(),
+        gate: gate.clone(),
+        admin: admin.clone(),
+        discovery: discovery.clone(),
+    });
     let (health, health_service) = tonic_health::server::health_reporter();
     health
         .set_serving::<DiscoveryServer<discovery::Service>>()
@@ -75,21 +86,17 @@ pub async fn routes(
         .register_encoded_file_descriptor_set(DESCRIPTORS)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1()?;
-    let grpc =
-        Routes::new(DiscoveryServer::new(discovery).max_decoding_message_size(REQUEST_BYTES_MAX))
-            .add_service(AdminServer::new(admin).max_decoding_message_size(REQUEST_BYTES_MAX))
-            .add_service(envoy::Service(directory.clone()))
-            .add_service(CopiesServer::new(copies).max_decoding_message_size(REQUEST_BYTES_MAX))
-            .add_service(SessionServer::new(session).max_decoding_message_size(REQUEST_BYTES_MAX))
-            .add_service(access.max_decoding_message_size(access::REQUEST_BYTES_MAX))
-            .add_service(health_service.max_decoding_message_size(1 << 10))
-            .add_service(reflection);
-    // Each call on a stream passes the gate and the counter by itself.
-    let single = gate
-        .around(grpc.clone())
-        .into_axum_router()
-        .layer(count.clone());
-    let grpc = grpc.add_service(calls::service(consensus.clone(), single.into()));
+    let grpc = Routes::new(
+        DiscoveryServer::from_arc(discovery).max_decoding_message_size(REQUEST_BYTES_MAX),
+    )
+    .add_service(AdminServer::from_arc(admin).max_decoding_message_size(REQUEST_BYTES_MAX))
+    .add_service(envoy::Service(directory.clone()))
+    .add_service(CopiesServer::new(copies).max_decoding_message_size(REQUEST_BYTES_MAX))
+    .add_service(SessionServer::new(session).max_decoding_message_size(REQUEST_BYTES_MAX))
+    .add_service(access.max_decoding_message_size(access::REQUEST_BYTES_MAX))
+    .add_service(health_service.max_decoding_message_size(1 << 10))
+    .add_service(calls.max_decoding_message_size(CALL_BYTES_MAX))
+    .add_service(reflection);
     let routes = http::beside(gate.around(grpc), consensus, reads, web);
     let routes = routes.into_axum_router().route("/metrics", scrape);
     Ok((routes.layer(count).into(), directory))

@@ -1,11 +1,13 @@
-//! Proposals: each batch takes every proposal that waits, and never waits for more.
+//! Proposals: each batch takes every proposal that waits. A single writer never waits.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use tenure_core::Outcome;
 use tenure_storage::types::Payload;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::timeout;
 
 use super::write_error;
 use crate::error::ProposeError;
@@ -16,6 +18,11 @@ pub(super) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Proposals in one message to the Raft core, at most.
 const BATCH_MAX: usize = 512;
+
+/// Each batch costs a sync and two messages on every server. With this many under way, further proposals share one.
+const UNDER_WAY_MAX: usize = 2;
+/// Batches without a quorum may never end. So the next one waits only this long.
+const TURN_WITHIN: Duration = Duration::from_millis(5);
 
 /// A proposal, and the channel for its outcome.
 pub(super) struct Write {
@@ -36,13 +43,20 @@ pub(super) fn label(result: &Result<Outcome, ProposeError>) -> &'static str {
 /// Hands proposals to the Raft core until every sender is dropped.
 pub(super) async fn serve(mut proposed: mpsc::Receiver<Write>, raft: Raft) {
     let mut batch = Vec::with_capacity(BATCH_MAX);
-    while proposed.recv_many(&mut batch, BATCH_MAX).await > 0 {
+    let turns = Arc::new(Semaphore::new(UNDER_WAY_MAX));
+    loop {
+        let turn = timeout(TURN_WITHIN, turns.clone().acquire_owned()).await;
+        if proposed.recv_many(&mut batch, BATCH_MAX).await == 0 {
+            return;
+        }
         let (payloads, answers): (Vec<_>, Vec<_>) = batch
             .drain(..)
             .map(|write| (write.payload, write.answer))
             .unzip();
         match raft.client_write_many(payloads).await {
-            Ok(outcomes) => drop(tokio::spawn(deliver(outcomes, answers))),
+            Ok(outcomes) => drop(tokio::spawn(
+                deliver(outcomes, answers).map(|()| drop(turn)),
+            )),
             Err(error) => {
                 let why = fatal(&error);
                 for answer in answers {

@@ -39,10 +39,9 @@ pub(in crate::api) async fn count(
         } else {
             "grpc"
         };
-        let method = path.rsplit('.').next().unwrap_or(path);
         (
             surface,
-            method,
+            method(path),
             CODES[code as usize],
             code != Code::Unimplemented,
         )
@@ -57,6 +56,16 @@ pub(in crate::api) async fn count(
         began.elapsed(),
     );
     response
+}
+
+/// Counts a call that came on a stream.
+pub(in crate::api) fn count_call(meters: &Meters, path: &str, code: Code, began: Instant) {
+    meters.request("grpc", method(path), CODES[code as usize], began.elapsed());
+}
+
+/// A gRPC path without the package.
+fn method(path: &str) -> &str {
+    path.rsplit('.').next().unwrap_or(path)
 }
 
 /// A path without the names of services, nodes and items.
