@@ -50,6 +50,8 @@ pub(crate) struct Peers {
     configured: BTreeMap<u64, String>,
     /// The data folders that other servers reported.
     seen: Mutex<BTreeMap<u64, u128>>,
+    /// When the latest append or heartbeat of a leader arrived.
+    pub(super) led_at: Mutex<Instant>,
     /// Counts links that came up.
     ups: watch::Sender<u64>,
     /// Until this moment the server neither votes nor asks for votes.
@@ -93,6 +95,7 @@ impl Peers {
             reader,
             raft: OnceLock::new(),
             seen: Mutex::default(),
+            led_at: Mutex::new(Instant::now()),
             ups: watch::Sender::new(0),
             quiet_until: Instant::now() + quiet,
             logged: Mutex::default(),

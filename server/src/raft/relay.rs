@@ -167,7 +167,13 @@ pub(crate) async fn run(
             Ended::Broken(error) => {
                 tracing::debug!(server = links.peers.id(), ?leader, %error, "no relay to the leader");
                 if let Some(lost) = leader.filter(|_| pause == BACKOFF_MIN) {
-                    tokio::spawn(succession::stand(raft.clone(), leadership.clone(), lost));
+                    let led_at = *crate::lock(&links.peers.led_at);
+                    tokio::spawn(succession::stand(
+                        raft.clone(),
+                        leadership.clone(),
+                        lost,
+                        led_at,
+                    ));
                 }
                 tokio::select! {
                     () = sleep(pause) => pause = pause.saturating_mul(2).min(BACKOFF_MAX),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 use tenure_core::ServerId;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use super::Raft;
 use super::leadership::Leadership;
@@ -20,7 +20,15 @@ const SKEW: Duration = Duration::from_millis(2);
 const TURN: Duration = Duration::from_millis(20);
 
 /// Stands for election after the Raft lease, unless the term or the leader changes first.
-pub(super) async fn stand(raft: Raft, mut leadership: watch::Receiver<Leadership>, lost: ServerId) {
+///
+/// The lease counts from the leader's last message, at `led_at`. The kernel closes the connections of a killed process
+/// much later, after it has freed the memory.
+pub(super) async fn stand(
+    raft: Raft,
+    mut leadership: watch::Receiver<Leadership>,
+    lost: ServerId,
+    led_at: Instant,
+) {
     let known = *leadership.borrow_and_update();
     if known.leader != Some(lost) {
         return;
@@ -33,10 +41,13 @@ pub(super) async fn stand(raft: Raft, mut leadership: watch::Receiver<Leadership
     let ahead = |id: &u64| id < raft.node_id() && *id != lost.0;
     let turns: Duration = membership.voter_ids().filter(ahead).map(|_| TURN).sum();
     let lease = Duration::from_millis(raft.config().election_timeout_max);
-    if timeout(lease + SKEW + turns, leadership.changed())
-        .await
-        .is_err()
-    {
+    let first = led_at + lease + SKEW + turns;
+    // Another follower may have had one more heartbeat, and refuses the first attempt.
+    let round: Duration = membership.voter_ids().skip(1).map(|_| TURN).sum();
+    for at in [first, first + round] {
+        if timeout_at(at, leadership.changed()).await.is_ok() {
+            return;
+        }
         // The Raft core may have ended.
         let _ended = raft.trigger().elect(true).await;
     }
