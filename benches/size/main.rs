@@ -28,6 +28,10 @@ use crate::member::Fault;
 use crate::primaries::Trio;
 use crate::site::Site;
 
+/// The allocator of the real agent.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Measure memory, CPU and failovers of a large site on this machine.
 ///
 /// Example: cargo xtask bench-size --agents 5000 --slow-heartbeat-ms 3000
@@ -113,7 +117,7 @@ async fn bench(options: &Options) -> Result<(), Error> {
     let group = Group::begin(dir).map_err(Error::file("watch over", dir))?;
     let machine = Machine::look(dir).map_err(Error::file("time fdatasync in", dir))?;
     say(&format!(
-        "{} cores for three servers and all their callers, load average {:.2}, no TLS. Peers beat every {} ms.\n\
+        "{} cores for three servers and all their callers, load average {:.2}, no TLS. Peers beat every {} ms, or as slowly as the leader asks.\n\
          Stores are models, and agents save nothing. A failover lasts until a watcher knows that the new primary serves.",
         machine.cores, machine.load_average, options.slow_heartbeat_ms
     ));
