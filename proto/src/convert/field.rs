@@ -42,8 +42,16 @@ pub(super) fn list<W, T>(
     parse: impl Fn(&str, W) -> Result<T, ParseError>,
 ) -> Result<Vec<T>, ParseError> {
     bounded(field, wire.len(), max)?;
-    let one = |(at, element)| parse(&format!("{field}[{at}]"), element);
-    wire.into_iter().enumerate().map(one).collect()
+    let mut parsed = Vec::with_capacity(wire.len());
+    for (at, element) in wire.into_iter().enumerate() {
+        // Only an error needs the element's path. A heartbeat has hundreds of elements.
+        let placed = |error: ParseError| ParseError {
+            field: format!("{field}[{at}]{}", error.field),
+            ..error
+        };
+        parsed.push(parse("", element).map_err(placed)?);
+    }
+    Ok(parsed)
 }
 
 /// Parses a repeated field of at most `max` messages.
@@ -68,8 +76,11 @@ pub(super) fn bounded(field: &str, count: usize, max: usize) -> Result<(), Parse
 /// Refuses a repeated field with duplicates.
 pub(super) fn distinct<'a, N: Ord + fmt::Display + 'a>(
     field: &str,
-    names: impl Iterator<Item = &'a N>,
+    names: impl Iterator<Item = &'a N> + Clone,
 ) -> Result<(), ParseError> {
+    if names.clone().is_sorted_by(|a, b| a < b) {
+        return Ok(());
+    }
     let mut seen = BTreeSet::new();
     for (at, name) in names.enumerate() {
         if !seen.insert(name) {
