@@ -117,7 +117,10 @@ impl Settings {
             raw.replication_password,
             raw.replication_password_file.as_ref(),
         )?;
-        let Some(replication_password) = replication_password.or(password.clone()) else {
+        let Some(replication_password) = replication_password
+            .or(password.clone())
+            .filter(|it| !it.text().is_empty())
+        else {
             return Err(ConfigError(
                 "password_file is not set: name a file that has only the password of the agent's account \
                  in it, and that only the agent can read"

@@ -109,7 +109,14 @@ fn load(key: &str, path: &Path) -> Result<String, ConfigError> {
         let path = path.display().to_string();
         ConfigError(format!("{key} = {path:?} does not hold UTF-8 text"))
     })?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+    let text = text.trim_end_matches(['\r', '\n']);
+    // A failed rotation may leave the file empty. Anybody could compute the passwords that derive from that.
+    if text.is_empty() {
+        return Err(ConfigError(format!(
+            "{key} = {path:?} is empty: write the password into it"
+        )));
+    }
+    Ok(text.to_owned())
 }
 
 /// A user's name and password. `Name` is `Option<String>` for a store that has a default user.
@@ -175,6 +182,8 @@ mod tests {
             (secret.read_again(), clone.text()),
             (Ok(true), "two".to_owned())
         );
+        std::fs::write(&path, "\n").unwrap();
+        assert!(secret.read_again().is_err() && clone.text() == "two");
         std::fs::remove_file(&path).unwrap();
         assert!(secret.read_again().is_err() && clone.text() == "two");
         assert_eq!(format!("{secret:?}"), "Secret");
