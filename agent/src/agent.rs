@@ -118,7 +118,18 @@ impl Startup {
         if self.config.services.iter().all(|it| it.driver == "peer") {
             options.keepalive = Options::KEEPALIVE_SLOW;
         }
-        let servers = self.config.servers.iter().map(Endpoint::to_string);
+        // The configuration may list only the servers of the day when the node joined.
+        let learnt = options
+            .login
+            .as_ref()
+            .map(|it| it.servers())
+            .unwrap_or_default();
+        let servers = self
+            .config
+            .servers
+            .iter()
+            .chain(&learnt)
+            .map(Endpoint::to_string);
         Client::new(servers, options).map_err(Error::Refused)
     }
 

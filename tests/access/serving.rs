@@ -209,3 +209,34 @@ async fn a_failover_and_a_join_succeed_among_strangers_on_every_port() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_finds_the_servers_of_its_login_when_those_in_its_file_are_gone() {
+    let world = World::start(1).await;
+    let terms = tenure_client::access::Terms::new(tenure_core::access::Role::Node, "db-1");
+    let file = world.file("agent-1/login");
+    testkit::site::secure::enrol(&world.root, &terms, &file)
+        .await
+        .expect("it joins");
+    let gone = [([127, 0, 0, 1], 1).into()];
+    let service =
+        testkit::site::config::service("web", "peer", "127.0.0.1:2") + "settings.check = 'tcp'\n";
+    let mut agent = world
+        .launcher
+        .agent(&tenure(), &Host::LOOPBACK, 1, &gone, &service)
+        .expect("an agent");
+    let joined = async || {
+        agent.check().expect("it runs");
+        let history = world
+            .root
+            .admin()
+            .history(9, Consistency::Linearizable)
+            .await
+            .ok()?;
+        history
+            .iter()
+            .any(|it| matches!(it.what, tenure_core::HistoryEvent::Joined(_)))
+            .then_some(())
+    };
+    WAIT.eventually("the agent's join", joined).await;
+}
