@@ -32,7 +32,8 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     read().map_err(|error| named(path, &error))
 }
 
-/// Replaces a file by one that only its owner can read. After a crash, the old or the new file is there.
+/// Replaces a file by one that only its owner can read. A file of root with the mode 0640 stays readable for its group.
+/// After a crash, the old or the new file is there.
 ///
 /// # Errors
 /// The system's error, with the file's name. A retry is safe.
@@ -54,7 +55,11 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
             .open(&new)?;
         // Root may renew the file of another user, who must still be able to read it.
         if let Ok(old) = fs::metadata(path) {
-            fchown(&file, Some(old.uid()), None)?;
+            let is_for_group = old.uid() == 0 && old.mode() & 0o777 == 0o640;
+            fchown(&file, Some(old.uid()), is_for_group.then_some(old.gid()))?;
+            if is_for_group {
+                file.set_permissions(old.permissions())?;
+            }
         }
         file.write_all(bytes)?;
         file.sync_all()?;
@@ -72,4 +77,22 @@ pub fn beside(path: &Path, extension: &str) -> PathBuf {
 
 pub(crate) fn named(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn a_replaced_file_stays_open_to_the_group_only_if_root_owns_it() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for before in [0o640, 0o644] {
+            fs::set_permissions(&file, fs::Permissions::from_mode(before)).unwrap();
+            write(file.path(), b"next").unwrap();
+            let found = fs::metadata(&file).unwrap();
+            let is_shared = found.uid() == 0 && before == 0o640;
+            assert_eq!(found.mode() & 0o777, if is_shared { 0o640 } else { 0o600 });
+        }
+    }
 }

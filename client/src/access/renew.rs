@@ -6,6 +6,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +40,10 @@ impl Access {
                     Ok(true) => tracing::info!("replaced the key of the login"),
                     Ok(false) => {}
                     Err(Error::Invalid(why)) => {
-                        tracing::warn!(why, "the login was not renewed; its old key still counts");
+                        tracing::warn!(
+                            why,
+                            "the login was not renewed; its old key is still valid"
+                        );
                         sleep(AFTER_TROUBLE).await;
                     }
                     Err(why) => tracing::debug!(%why, "the login was not checked"),
@@ -137,7 +141,11 @@ fn lock_file(file: &Path) -> io::Result<File> {
     }
     // The file is replaced during the renewal, so a lock on it would not last.
     let lock = tenure_proto::secret::beside(file, "lock");
-    let lock = File::open(&lock).or_else(|_| File::create_new(&lock))?;
+    // A lock that root has made must not shut the file's owner out.
+    let create = |_| {
+        File::create_new(&lock).and_then(|new| fchown(&new, Some(found.uid()), None).map(|()| new))
+    };
+    let lock = File::open(&lock).or_else(create)?;
     lock.try_lock()
         .map_err(|_| trouble("is being renewed by another process"))?;
     Ok(lock)
