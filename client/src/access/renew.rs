@@ -23,7 +23,7 @@ use crate::login::{RELOAD_EVERY, local, on_disk};
 use crate::shared::Shared;
 use crate::{Error, Login};
 
-/// How often [`Access::keep_login`] asks the leader. A client learns of a rotation within this time.
+/// How often [`Access::keep_login`] asks the leader at most. A client learns of a rotation within this time.
 const ASK_EVERY: Duration = Duration::from_secs(3);
 /// The pause after trouble with the file. Each attempt may add an entry to the log.
 const AFTER_TROUBLE: Duration = Duration::from_secs(60);
@@ -35,8 +35,9 @@ impl Access {
     /// Do not use this with a file that was copied to other machines: their key would become invalid.
     pub fn keep_login(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            let mut pause = ASK_EVERY;
             while self.shared.options.login.is_some() {
-                match self.renew(false).await {
+                match self.renew_and_pace(false, &mut pause).await {
                     Ok(true) => tracing::info!("replaced the key of the login"),
                     Ok(false) => {}
                     Err(Error::Invalid(why)) => {
@@ -48,7 +49,7 @@ impl Access {
                     }
                     Err(why) => tracing::debug!(%why, "the login was not checked"),
                 }
-                sleep(ASK_EVERY).await;
+                sleep(pause).await;
             }
         })
     }
@@ -59,28 +60,32 @@ impl Access {
     /// # Errors
     /// [`Error::Invalid`] if the file is read-only or cannot be written. A retry is safe.
     pub fn renew(&self, now: bool) -> BoxFuture<'_, Result<bool, Error>> {
-        Box::pin(async move {
-            let login = self.shared.options.login.as_ref();
-            let login = login.filter(|it| !matches!(it.principal(), Principal::Server(_)));
-            let login = login.ok_or_else(|| local("only nodes and logins have a key to renew"))?;
-            let standing = self.ask(Repeat::Harmless, v1::StandingRequest {}).await?;
-            let trusting = with_new_trust(login, &standing);
-            if !(now || standing.due || is_waiting(login, &standing) || trusting.is_some()) {
-                return Ok(false);
+        Box::pin(async move { self.renew_and_pace(now, &mut Duration::default()).await })
+    }
+
+    /// Renews, and sets `pause` to the time after which the leader wants the next question.
+    async fn renew_and_pace(&self, now: bool, pause: &mut Duration) -> Result<bool, Error> {
+        let login = self.shared.options.login.as_ref();
+        let login = login.filter(|it| !matches!(it.principal(), Principal::Server(_)));
+        let login = login.ok_or_else(|| local("only nodes and logins have a key to renew"))?;
+        let standing = self.ask(Repeat::Harmless, v1::StandingRequest {}).await?;
+        *pause = ASK_EVERY.max(Duration::from_millis(standing.ask_again_ms));
+        let trusting = with_new_trust(login, &standing);
+        if !(now || standing.due || is_waiting(login, &standing) || trusting.is_some()) {
+            return Ok(false);
+        }
+        let path = login.path().to_owned();
+        match on_disk(move || lock_file(&path)).await {
+            Ok(_lock) => self.renew_locked(login, now).await,
+            Err(error) => {
+                // This process must stop trusting a retired authority, even if the file cannot change.
+                trusting
+                    .map(|it| login.credentials().replace(it))
+                    .transpose()
+                    .map_err(local)?;
+                Err(error)
             }
-            let path = login.path().to_owned();
-            match on_disk(move || lock_file(&path)).await {
-                Ok(_lock) => self.renew_locked(login, now).await,
-                Err(error) => {
-                    // This process must stop trusting a retired authority, even if the file cannot change.
-                    trusting
-                        .map(|it| login.credentials().replace(it))
-                        .transpose()
-                        .map_err(local)?;
-                    Err(error)
-                }
-            }
-        })
+        }
     }
 
     async fn renew_locked(&self, login: &Login, now: bool) -> Result<bool, Error> {

@@ -6843,6 +6843,9 @@ pub struct StandingResponse {
     /// The caller is an operator or an admin.
     #[prost(bool, tag = "5")]
     pub may_operate: bool,
+    /// Wait at least this long before the next routine call.
+    #[prost(uint64, tag = "6")]
+    pub ask_again_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RenewRequest {

@@ -12,6 +12,9 @@ use crate::api::{parse, refusal};
 use crate::caller::{Author, Caller};
 use crate::clock;
 
+/// All identities together ask for their standing at most this often. Otherwise 10,000 agents would keep the leader busy.
+const STANDING_EVERY_MS: u64 = 10;
+
 impl Service {
     pub(super) async fn redeem(
         &self,
@@ -81,6 +84,7 @@ impl Service {
                 may_operate: state
                     .may(&who.principal, Ask::Operate, clock::wall())
                     .is_ok(),
+                ask_again_ms: STANDING_EVERY_MS * state.access().identities.len() as u64,
                 modified: identity.modified.0,
                 due: is_due && identity.rights.role != Role::Server,
                 next_key: identity
