@@ -89,7 +89,13 @@ async fn planned(wanted: &Wanted, context: &Context) -> Result<(Cluster, Plan), 
     let topology = match (&wanted.file, wanted.topology.as_deref()) {
         (Some(file), _) => topology::read(file).map_err(Failure::invalid)?,
         (None, text) => {
-            topology::parse("topology", text.unwrap_or_default()).map_err(Failure::invalid)?
+            // The text comes by HTTP. Parsing it here would stall the thread that feeds all pages.
+            let text = text.unwrap_or_default().to_owned();
+            let parsed = tokio::task::spawn_blocking(move || topology::parse("topology", &text));
+            parsed
+                .await
+                .map_err(Failure::local)?
+                .map_err(Failure::invalid)?
         }
     };
     let cluster = context.cluster().await?;

@@ -16,6 +16,7 @@ use axum::{
 };
 use futures::{StreamExt, future::BoxFuture};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
+use tenure_core::access::{Fingerprint, Principal};
 use tonic::{Code, Status, service::Routes};
 
 /// A server is ready while a quorum has confirmed its state within this time. The time covers several elections.
@@ -40,6 +41,8 @@ pub struct Visitor {
     pub user_agent: Option<String>,
     /// Such as "login ann". None for strangers, and in an open cluster.
     pub name: Option<String>,
+    /// The identity and the key in the caller's certificate.
+    pub key: Option<(Principal, Fingerprint)>,
 }
 
 /// A [`Web`], and the address of its server.
@@ -96,6 +99,7 @@ async fn other(consensus: Consensus, gate: Gate, web: Mounted, request: Request)
     let visitor = Visitor {
         api,
         user_agent: consensus.is_secure().then(|| deputy::user_agent(&caller)),
+        key: caller.presented().map(|it| (it.principal.clone(), it.key)),
         name: caller.name().map(str::to_owned),
     };
     let response = web.answer(visitor, request).await;

@@ -26,13 +26,17 @@ use axum::{
 };
 use futures::future::BoxFuture;
 use guard::Guard;
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 use tenure_server::{Config, Visitor, Web};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use worker::Job;
 
-/// Requests that wait for their answer. Open streams do not count.
-const WAITING_MAX: usize = 256;
+/// Requests that wait for their answer. Open streams do not count. One identity gets half of these places.
+const WAITING_MAX: usize = 512;
 /// The limits of a request's body. A topology of some ten thousand instances fits.
 const BODY_BYTES_MAX: usize = 1 << 20;
 const BODY_WITHIN: Duration = Duration::from_secs(10);
@@ -42,6 +46,8 @@ const BODY_WITHIN: Duration = Duration::from_secs(10);
 pub(super) struct Front {
     guard: Arc<Guard>,
     waiting: Arc<Semaphore>,
+    /// The places that each identity has left. Strangers count as one identity.
+    shares: Arc<Mutex<BTreeMap<Option<String>, Arc<Semaphore>>>>,
     jobs: mpsc::UnboundedSender<Job>,
 }
 
@@ -56,6 +62,7 @@ impl Front {
         Ok(Self {
             guard: Arc::new(guard),
             waiting: Arc::new(Semaphore::new(WAITING_MAX)),
+            shares: Arc::default(),
             jobs: worker::start(global)?,
         })
     }
@@ -64,6 +71,16 @@ impl Front {
     async fn serve(self, visitor: Option<Visitor>, request: Request) -> Response {
         let answered = self.pass(visitor, request).await;
         guard::harden(answered.unwrap_or_else(|why| answer::failure(&why)))
+    }
+
+    /// A place for one request. One identity could otherwise take all places, and keep the operators out.
+    fn place(&self, visitor: Option<&Visitor>) -> Option<[OwnedSemaphorePermit; 2]> {
+        let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
+        shares.retain(|_, share| Arc::strong_count(share) > 1);
+        let share = shares.entry(visitor.and_then(|it| it.name.clone()));
+        let share = share.or_insert_with(|| Arc::new(Semaphore::new(WAITING_MAX / 2)));
+        let take = |places: &Arc<Semaphore>| places.clone().try_acquire_owned().ok();
+        Some([take(share)?, take(&self.waiting)?])
     }
 
     async fn pass(&self, visitor: Option<Visitor>, request: Request) -> Result<Response, Failure> {
@@ -76,9 +93,7 @@ impl Front {
         if let Some(file) = file {
             return Ok(file);
         }
-        let Ok(place) = self.waiting.clone().try_acquire_owned() else {
-            return Err(answer::busy());
-        };
+        let place = self.place(visitor.as_ref()).ok_or_else(answer::busy)?;
         let bytes_max = if is_read { 0 } else { BODY_BYTES_MAX };
         let Ok(Ok(body)) = tokio::time::timeout(BODY_WITHIN, to_bytes(body, bytes_max)).await
         else {
@@ -113,5 +128,32 @@ impl Web for Front {
 
     fn answer(&self, visitor: Visitor, request: Request) -> BoxFuture<'static, Response> {
         Box::pin(self.clone().serve(Some(visitor), request))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_identity_cannot_take_all_places() {
+        let front = Front {
+            guard: Arc::new(Guard::new(Default::default(), None)),
+            waiting: Arc::new(Semaphore::new(WAITING_MAX)),
+            shares: Arc::default(),
+            jobs: mpsc::unbounded_channel().0,
+        };
+        let place = |name: &str| {
+            front.place(Some(&Visitor {
+                api: ([127, 0, 0, 1], 1).into(),
+                user_agent: None,
+                key: None,
+                name: Some(name.to_owned()),
+            }))
+        };
+        let taken: Vec<_> = std::iter::from_fn(|| place("node db-1")).collect();
+        assert!(place("login ann").is_some());
+        drop(taken);
+        assert!(place("node db-1").is_some());
     }
 }

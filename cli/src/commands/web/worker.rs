@@ -18,6 +18,7 @@ use std::{
     rc::Rc,
     time::Duration,
 };
+use tenure_core::access::{Fingerprint, Principal};
 use tenure_core::{Endpoint, Note, ServiceName};
 use tenure_server::Visitor;
 use tokio::{
@@ -33,6 +34,8 @@ const POSTS_AT_ONCE: usize = 4;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Beyond this many callers, the clients of idle ones are closed.
 const CALLERS_KEPT: usize = 32;
+/// The most feeds. Each costs a copy of the records.
+const FEEDS_MAX: usize = 64;
 
 /// A request that has passed the guard.
 pub(super) struct Job {
@@ -40,7 +43,7 @@ pub(super) struct Job {
     pub(super) head: Parts,
     pub(super) body: Bytes,
     pub(super) reply: oneshot::Sender<Response>,
-    pub(super) _place: OwnedSemaphorePermit,
+    pub(super) _place: [OwnedSemaphorePermit; 2],
 }
 
 /// Starts the thread. It ends with the last sender.
@@ -65,6 +68,8 @@ async fn work(global: Global, mut jobs: mpsc::UnboundedReceiver<Job>) {
         callers: RefCell::default(),
         reads: Semaphore::new(READS_AT_ONCE),
         posts: Semaphore::new(POSTS_AT_ONCE),
+        plans: Semaphore::new(1),
+        feeds: RefCell::default(),
     });
     while let Some(job) = jobs.recv().await {
         let worker = worker.clone();
@@ -77,12 +82,18 @@ async fn work(global: Global, mut jobs: mpsc::UnboundedReceiver<Job>) {
     }
 }
 
+type FeedKey = (Option<(Principal, Fingerprint)>, Content);
+
 struct Worker {
     global: Global,
     parser: LazyCell<RefCell<clap::Command>>,
     callers: RefCell<BTreeMap<String, Rc<Caller>>>,
     reads: Semaphore,
     posts: Semaphore,
+    /// Every identity can send a large topology. That must not delay a switchover.
+    plans: Semaphore,
+    /// By key, and not by address: a thousand machines may share one login.
+    feeds: RefCell<BTreeMap<FeedKey, Feed>>,
 }
 
 /// The data that the requests of one identity share. No identity gets an answer that was read for another one.
@@ -90,7 +101,6 @@ struct Caller {
     global: Global,
     visitor: Option<Visitor>,
     cluster: OnceCell<Cluster>,
-    feeds: RefCell<BTreeMap<Content, Feed>>,
 }
 
 impl Worker {
@@ -115,15 +125,13 @@ impl Worker {
             )),
             "/v1/watch" => {
                 let (services, after) = watched(head, given)?;
-                caller
-                    .feed(Content::Records)
+                self.feed(&caller, Content::Records)
                     .await?
                     .stream(services, after)
                     .await
             }
             "/page/live" => {
-                caller
-                    .feed(Content::Page)
+                self.feed(&caller, Content::Page)
                     .await?
                     .stream(BTreeSet::new(), None)
                     .await
@@ -141,7 +149,11 @@ impl Worker {
         caller: &Caller,
         is_post: bool,
     ) -> Result<Response, Failure> {
-        let turns = if is_post { &self.posts } else { &self.reads };
+        let turns = match (&command, is_post) {
+            (super::super::Command::Plan(_), _) => &self.plans,
+            (_, true) => &self.posts,
+            (_, false) => &self.reads,
+        };
         let turn = timeout(PATIENCE, turns.acquire()).await;
         let _turn = turn.map_err(|_| answer::busy())?;
         let cluster = match is_post {
@@ -152,10 +164,25 @@ impl Worker {
         let context = Context::connected(caller.global.clone(), cluster);
         let (exit, text) = output::capture(Box::pin(super::super::run(command, context))).await;
         if is_post {
-            caller.feeds.borrow().values().for_each(Feed::refresh);
+            self.feeds.borrow().values().for_each(Feed::refresh);
         }
         let exit = [("tenure-exit", u16::from(exit?.code()))];
         Ok((exit, answer::json(text)).into_response())
+    }
+
+    async fn feed(&self, caller: &Caller, content: Content) -> Result<Feed, Failure> {
+        let cluster = caller.cluster().await?;
+        let key = (
+            caller.visitor.as_ref().and_then(|it| it.key.clone()),
+            content,
+        );
+        let mut feeds = self.feeds.borrow_mut();
+        feeds.retain(|_, feed| feed.runs());
+        if feeds.len() >= FEEDS_MAX && !feeds.contains_key(&key) {
+            return Err(answer::busy());
+        }
+        let start = || Feed::start(cluster.clone(), content);
+        Ok(feeds.entry(key).or_insert_with(start).clone())
     }
 
     fn caller(&self, visitor: Option<&Visitor>) -> Result<Rc<Caller>, Failure> {
@@ -167,7 +194,7 @@ impl Worker {
             return Ok(known.clone());
         }
         if callers.len() >= CALLERS_KEPT {
-            callers.retain(|_, it| it.feeds.borrow().values().any(Feed::runs));
+            callers.retain(|_, it| Rc::strong_count(it) > 1);
         }
         let mut global = self.global.clone();
         if let Some(visitor) = visitor {
@@ -181,7 +208,6 @@ impl Worker {
             global,
             visitor: visitor.cloned(),
             cluster: OnceCell::new(),
-            feeds: RefCell::default(),
         });
         callers.insert(name, caller.clone());
         Ok(caller)
@@ -199,14 +225,6 @@ impl Caller {
     async fn cluster(&self) -> Result<&Cluster, Failure> {
         let connect = || self.connect(Some(PATIENCE));
         self.cluster.get_or_try_init(connect).await
-    }
-
-    async fn feed(&self, content: Content) -> Result<Feed, Failure> {
-        let cluster = self.cluster().await?;
-        let mut feeds = self.feeds.borrow_mut();
-        feeds.retain(|_, feed| feed.runs());
-        let start = || Feed::start(cluster.clone(), content);
-        Ok(feeds.entry(content).or_insert_with(start).clone())
     }
 
     /// Tells the page which buttons to show. The servers check each action anyway.
