@@ -181,6 +181,14 @@ impl Joining<'_> {
             .or(config.as_ref().map(tenure_agent::Config::login_file));
         let path = path.unwrap_or_else(|| state.join("login.pem"));
         if path.exists() && !self.args.again {
+            // An interrupted run may have left the identity alone.
+            if is_agent && config.is_none() {
+                return Err(Failure::local(format!(
+                    "this node has joined, but {} is missing: restore it, or run `tenure join --again` with a new \
+                     invite for this node",
+                    file.display()
+                )));
+            }
             return self.unchanged(&path);
         }
         let place = match config
