@@ -25,6 +25,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 const HELD_UP_AFTER: Duration = Duration::from_millis(100);
 /// Timeout of each statement that helps to end connections.
 const ENDED_WITHIN: Duration = Duration::from_millis(500);
+/// A pool may come back to a former primary with a cached address. Java keeps one for 30 s.
+pub(super) const CACHES_LAST: Duration = Duration::from_secs(35);
 
 /// Which connections to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -272,17 +274,25 @@ impl Mysql {
         Ok(())
     }
 
-    /// Ends the clients' connections at a former primary, once for each successor. A pool would otherwise keep its
+    /// Ends the clients' connections at a former primary, twice for each successor. A pool would otherwise keep its
     /// idle connections, and get error 1290 for ever. The next look retries a failure.
     pub(super) async fn end_old_clients(&mut self) -> Result<(), DriverError> {
-        let Some((epoch, false)) = self.successor else {
+        let now = Instant::now();
+        if self
+            .successor
+            .iter()
+            .flat_map(|it| &it.1)
+            .all(|due| now < *due)
+        {
             return Ok(());
-        };
+        }
         let text = listing(Whose::Applications, &self.settings.login.username);
         for id in ids(&self.send("listing old connections", &text).await?) {
             self.end_connection(id).await?;
         }
-        self.successor = Some((epoch, true));
+        if let Some((_, times)) = &mut self.successor {
+            times.retain(|due| now < *due);
+        }
         tracing::info!(service = %self.service, "ended the connections of the former primary's clients");
         Ok(())
     }

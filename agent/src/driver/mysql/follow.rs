@@ -75,8 +75,11 @@ impl Mysql {
     ) -> Result<ActionResult, DriverError> {
         self.supervisor.probe().turn(None);
         self.permits = None;
-        if self.was_primary() && self.successor.is_none_or(|(known, _)| known != epoch) {
-            self.successor = Some((epoch, false));
+        if self.was_primary() && self.successor.as_ref().is_none_or(|it| it.0 != epoch) {
+            self.successor = Some((
+                epoch,
+                vec![Instant::now(), Instant::now() + super::fence::CACHES_LAST],
+            ));
         }
         self.copy_goes_on(COPY_PATIENCE).await?;
         let (dialect, own) = self.is_as_seen().await?;

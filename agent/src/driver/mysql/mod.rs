@@ -126,8 +126,8 @@ pub(super) struct Mysql {
     source: Option<Source>,
     /// The accounts of replicas that may be attached. None until the leader has named them.
     permits: Option<BTreeSet<String>>,
-    /// At a former primary: the successor's epoch, and whether the agent has ended the clients' connections.
-    successor: Option<(Epoch, bool)>,
+    /// At a former primary: the successor's epoch, and when the agent must still end the clients' connections.
+    successor: Option<(Epoch, Vec<Instant>)>,
     pause: Option<Pause>,
     /// Set while the agent takes over a primary that already takes writes.
     adoption: Option<Adoption>,
