@@ -80,6 +80,8 @@ pub enum HistoryEvent {
     #[n(19)] KeyRenewed(#[n(0)] Subject),
     /// An admin retired the old authorities.
     #[n(20)] RotationFinished,
+    /// An operator acknowledged a change of primary.
+    #[n(21)] Acknowledged { #[n(0)] service: ServiceName, #[n(1)] epoch: Epoch },
 }
 
 impl From<Unknown> for HistoryEvent {

@@ -309,6 +309,10 @@ fn a_return_and_an_acknowledgement_are_noted() {
     assert!(after.acknowledged);
     world.must(acknowledge(2));
     assert_eq!(receipt(&world), after, "repeating it changes nothing");
+    let history = world.state.history().values();
+    let noted =
+        history.filter(|it| matches!(it.what, tenure_core::HistoryEvent::Acknowledged { .. }));
+    assert_eq!(noted.count(), 1);
 }
 
 #[test]

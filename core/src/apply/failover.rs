@@ -60,9 +60,7 @@ pub(super) fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) 
                 receipt.returned = Some(returned.clone());
             })
         }
-        Command::Acknowledge { service, epoch } => on_receipt(change, service, *epoch, |receipt| {
-            receipt.acknowledged = true;
-        }),
+        Command::Acknowledge { service, epoch } => acknowledge(change, service, *epoch),
         other => unreachable!("{other:?} is no command on receipts"),
     }
 }
@@ -268,6 +266,22 @@ fn set_members(
         change.put(Record::Assignment(Arc::new(next)));
     }
     Ok(None)
+}
+
+/// The history records only visible changes, and a receipt is hidden. So the assignment gets a new revision.
+fn acknowledge(change: &mut Change<'_>, name: &ServiceName, epoch: Epoch) -> Verdict {
+    let is_new = change
+        .state
+        .receipt(name, epoch)
+        .is_some_and(|it| !it.acknowledged);
+    if let Some(now) = change.state.assignment(name).filter(|_| is_new) {
+        let next = Assignment {
+            modified: change.revision,
+            ..(**now).clone()
+        };
+        change.put(Record::Assignment(Arc::new(next)));
+    }
+    on_receipt(change, name, epoch, |receipt| receipt.acknowledged = true)
 }
 
 fn on_receipt(

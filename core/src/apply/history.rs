@@ -72,6 +72,7 @@ fn event(state: &State, command: &Command) -> Option<Event> {
             let store = instance(service, &NodeRef::Id(*node));
             Event::Emptied { store, accept_loss: *accept_loss }
         }
+        Command::Acknowledge { service, epoch } => Event::Acknowledged { service: service.clone(), epoch: *epoch },
         Command::Access(what) => return access_event(state, what),
         Command::Batch(_)
         | Command::Copies { .. }
@@ -83,8 +84,7 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         | Command::SetMembers { .. }
         | Command::CompleteReceipt { .. }
         | Command::NoteDelivered { .. }
-        | Command::NoteReturn { .. }
-        | Command::Acknowledge { .. } => return None,
+        | Command::NoteReturn { .. } => return None,
     })
 }
 

@@ -63,6 +63,9 @@ impl fmt::Display for HistoryEvent {
                 write!(f, "{of} has the role {role} and the services [{services}]")
             }
             Self::KeyRenewed(subject) => write!(f, "{subject} replaced its key"),
+            Self::Acknowledged { service, epoch } => {
+                write!(f, "epoch {epoch} of {service} was acknowledged")
+            }
             Self::RotationFinished => write!(f, "the old authorities were retired"),
             Self::Emptied { store, accept_loss } => {
                 write!(f, "copies of {store} were given up")?;

@@ -12,7 +12,7 @@ use tenure_core::{HookName, ServiceName};
 #[rustfmt::skip]
 const KINDS: &[&str] = &[
     "failover", "switchover", "promoted", "added", "changed", "removed", "level_raised", "admitted", "retired",
-    "joined", "lifecycle", "pinned", "unpinned", "paused", "resumed", "emptied",
+    "joined", "lifecycle", "pinned", "unpinned", "paused", "resumed", "emptied", "acknowledged",
     "invited", "enrolled", "revoked", "rights_set", "key_renewed", "rotation_finished",
 ];
 /// The name of the hook that exports traces.

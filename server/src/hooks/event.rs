@@ -47,7 +47,9 @@ impl<'a> Event<'a> {
     }
 
     fn service(&self) -> Option<&ServiceName> {
-        use HistoryEvent::{Added, Changed, Emptied, Paused, Promoted, Removed, Resumed};
+        use HistoryEvent::{
+            Acknowledged, Added, Changed, Emptied, Paused, Promoted, Removed, Resumed,
+        };
         let what = &self.entry.what;
         if let Added(of)
         | Changed(of)
@@ -61,7 +63,7 @@ impl<'a> Event<'a> {
         {
             return Some(service);
         }
-        let Promoted { service, .. } = what else {
+        let (Promoted { service, .. } | Acknowledged { service, .. }) = what else {
             return None;
         };
         Some(service)

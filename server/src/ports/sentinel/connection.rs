@@ -25,12 +25,13 @@ pub(super) async fn serve(
     stream: TcpStream,
     place: Place,
 ) -> io::Result<()> {
+    let from = stream.peer_addr()?.ip();
     let mut wire: Box<dyn Wire> = match &credentials.tls {
         // Without the box, each plain connection would carry the memory of a handshake.
         Some(tls) => Box::new(Box::pin(tls.accept(stream)).await?),
         None => Box::new(stream),
     };
-    let mut session = Session::new(port.clone(), credentials, id, place);
+    let mut session = Session::new(port.clone(), credentials, id, place, from);
     let (mut input, mut chunk) = (Vec::new(), [0; 512]);
     let mut began = Instant::now();
     while !session.is_over {

@@ -1,5 +1,6 @@
 //! `SENTINEL FAILOVER`: a switchover. The protocol has no redirect, so this server asks the leader itself.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use tenure_core::ServiceName;
@@ -16,7 +17,11 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(1);
 const MOVE_WITHIN: Duration = Duration::from_secs(30);
 
 /// Returns once the primary has moved. The error is the reply. A retry may move the primary again.
-pub(super) async fn switch_over(port: &Port, service: &ServiceName) -> Result<(), String> {
+pub(super) async fn switch_over(
+    port: &Port,
+    service: &ServiceName,
+    from: IpAddr,
+) -> Result<(), String> {
     if !port.config.allow_failover {
         return Err(
             "NOPERM use `tenure switchover`, or set sentinel.allow_failover on the servers".into(),
@@ -34,7 +39,7 @@ pub(super) async fn switch_over(port: &Port, service: &ServiceName) -> Result<()
     let mut admin = AdminClient::new(channel);
     let request = SwitchoverRequest {
         service: service.to_string(),
-        reason: "a client sent SENTINEL FAILOVER".to_owned(),
+        reason: format!("a client at {from} sent SENTINEL FAILOVER"),
         ..SwitchoverRequest::default()
     };
     let moved = timeout(MOVE_WITHIN, admin.switchover(request)).await;

@@ -111,7 +111,12 @@ pub(super) async fn primaries(port: &Port) -> Reply {
     )
 }
 
-pub(super) async fn about(port: &Port, question: Question, name: &str) -> Result<Reply, String> {
+pub(super) async fn about(
+    port: &Port,
+    question: Question,
+    name: &str,
+    from: std::net::IpAddr,
+) -> Result<Reply, String> {
     let within = if question == Question::Primary {
         RECORD_WITHIN
     } else {
@@ -132,7 +137,7 @@ pub(super) async fn about(port: &Port, question: Question, name: &str) -> Result
             ))
         }
         Question::Quorum => quorum(port).await,
-        Question::Failover => failover::switch_over(port, &service)
+        Question::Failover => failover::switch_over(port, &service, from)
             .await
             .map(|()| Reply::ok()),
     }

@@ -1,7 +1,10 @@
 //! Answers the requests of one client.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use tenure_core::{Subject, access::Denied};
 
 use super::credentials::Credentials;
 use super::resp::{Reply, Word, text};
@@ -25,6 +28,7 @@ pub(super) struct Session {
     port: Arc<Port>,
     credentials: Arc<Credentials>,
     place: Place,
+    from: IpAddr,
     id: usize,
     name: Option<Word>,
     is_authenticated: bool,
@@ -40,12 +44,14 @@ impl Session {
         credentials: Arc<Credentials>,
         id: usize,
         place: Place,
+        from: IpAddr,
     ) -> Self {
         Self {
             is_authenticated: !credentials.has_password(),
             port,
             credentials,
             place,
+            from,
             id,
             name: None,
             resp3: false,
@@ -114,7 +120,7 @@ impl Session {
             Verb::Config => queries::config(arguments)?,
             Verb::Primaries => queries::primaries(port).await,
             Verb::Address => queries::address(port, &service).await,
-            Verb::About(question) => queries::about(port, question, &service).await?,
+            Verb::About(question) => queries::about(port, question, &service, self.from).await?,
         })
     }
 
@@ -126,6 +132,12 @@ impl Session {
             _ => return Err("ERR syntax error".into()),
         };
         if !admitted {
+            if let Some(access) = self.port.directory.consensus.access() {
+                let what = "the Sentinel port, with a wrong password";
+                access
+                    .audit
+                    .refused(self.from, &Subject::Caller, what, &Denied::Stranger);
+            }
             tokio::time::sleep(WRONG_PASSWORD_PAUSE).await;
             return Err(WRONG_PASSWORD.into());
         }
