@@ -8,11 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tenure_core::controller::{Controller, Hold, Input, Moved, Output};
 use tenure_core::{Command, Moment, Outcome, State, Timestamp};
 use tenure_proto::v1;
-use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::{sync::mpsc, task::unconstrained};
 
 use super::{Answer, ControlError, Request};
 use crate::clock::{self, Clock};
@@ -25,15 +26,15 @@ const TICK: Duration = Duration::from_millis(20);
 const TICK_MIN: Duration = Duration::from_millis(1);
 /// Shortest interval between two `Applied` inputs: commands can change the state all the time.
 const APPLIED_MIN: Duration = Duration::from_millis(2);
-/// Results of spawned tasks that may wait for the driver.
-const RESULTS_MAX: usize = 1_024;
 /// How long the state may take to catch up before the quorum is asked again.
 const FOLLOW_WITHIN: Duration = Duration::from_secs(1);
 
-/// Results of the tasks that the driver spawns.
+/// Results of the work that the driver waits for.
 enum TaskResult {
     /// The state has everything that earlier leaders committed.
     Settled { term: u64 },
+    /// The term ended before that.
+    Deposed,
     /// The outcome of a proposal.
     Outcome {
         term: u64,
@@ -66,8 +67,8 @@ pub(super) struct Driver {
     ticked: Instant,
     applied: Applied,
     out: Vec<Output>,
-    results: mpsc::Sender<TaskResult>,
-    returned: mpsc::Receiver<TaskResult>,
+    /// Spawned tasks would bring outcomes one by one. In a mass failover, each would then cost its own grants.
+    pending: FuturesUnordered<BoxFuture<'static, TaskResult>>,
 }
 
 impl Driver {
@@ -76,7 +77,6 @@ impl Driver {
         hub: Arc<HeartbeatHub>,
         controller: Controller,
     ) -> Driver {
-        let (results, returned) = mpsc::channel(RESULTS_MAX);
         Driver {
             consensus,
             hub,
@@ -94,8 +94,7 @@ impl Driver {
                 told: Instant::now(),
             },
             out: Vec::new(),
-            results,
-            returned,
+            pending: FuturesUnordered::new(),
         }
     }
 
@@ -113,7 +112,7 @@ impl Driver {
                 () = &mut closed => break,
                 Ok(()) = leadership.changed() => {}
                 Ok(()) = transfers.changed() => {}
-                one = self.returned.recv() => returned = one,
+                Some(one) = self.pending.next() => returned = Some(one),
                 Some(one) = requests.recv() => asked = Some(one),
                 true = hub.heard.ready(), if leads => {}
                 Ok(()) = progress.changed(), if leads && !self.applied.pending => {
@@ -124,7 +123,7 @@ impl Driver {
             let mut outcomes = Vec::new();
             while let Some(one) = returned {
                 outcomes.extend(self.take_result(one));
-                returned = self.returned.try_recv().ok();
+                returned = unconstrained(self.pending.next()).now_or_never().flatten();
             }
             self.feed_all(outcomes);
             // Copy the value first. Holding the watch borrow across `check_leadership` deadlocks with a
@@ -175,8 +174,8 @@ impl Driver {
             self.begin_leading(lead);
         } else if self.settling != lead.term {
             self.settling = lead.term;
-            let settle = settle(self.consensus.clone(), lead.term, self.results.clone());
-            tokio::spawn(settle);
+            let settle = settle(self.consensus.clone(), lead.term);
+            self.pending.push(settle.boxed());
         }
     }
 
@@ -243,6 +242,7 @@ impl Driver {
     fn take_result(&mut self, returned: TaskResult) -> Option<Input> {
         match returned {
             TaskResult::Settled { term } => self.settled = self.settled.max(term),
+            TaskResult::Deposed => {}
             TaskResult::Outcome {
                 term,
                 proposal,
@@ -354,8 +354,8 @@ impl Driver {
         let term = lead.term;
         self.count_change(&command);
         let submitted = self.consensus.submit_own("controller", command);
-        let (server, results) = (self.consensus.id(), self.results.clone());
-        tokio::spawn(async move {
+        let server = self.consensus.id();
+        self.pending.push(Box::pin(async move {
             let outcome = match submitted {
                 Ok(outcome) => outcome.await.map_err(|error| error.to_string()),
                 Err(why) => Err(why),
@@ -364,20 +364,18 @@ impl Driver {
                 tracing::info!(%server, why, "a proposal of the controller failed");
             }
             let outcome = outcome.ok();
-            let returned = TaskResult::Outcome {
+            TaskResult::Outcome {
                 term,
                 proposal,
                 outcome,
-            };
-            // The driver may have ended.
-            let _ended = results.send(returned).await;
-        });
+            }
+        }));
     }
 }
 
 /// Waits until the state has everything that was committed before this server was elected. Gives up when this
 /// server no longer leads in `term`.
-async fn settle(consensus: Consensus, term: u64, results: mpsc::Sender<TaskResult>) {
+async fn settle(consensus: Consensus, term: u64) -> TaskResult {
     while consensus
         .leader_status()
         .is_some_and(|lead| lead.term == term)
@@ -386,11 +384,10 @@ async fn settle(consensus: Consensus, term: u64, results: mpsc::Sender<TaskResul
         if let Ok(index) = consensus.read_index().await {
             let followed = consensus.reader().wait_applied(index);
             if timeout(FOLLOW_WITHIN, followed).await.is_ok() {
-                // The driver may have ended.
-                let _ended = results.send(TaskResult::Settled { term }).await;
-                return;
+                return TaskResult::Settled { term };
             }
         }
         sleep(TICK).await;
     }
+    TaskResult::Deposed
 }
