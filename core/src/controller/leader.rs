@@ -120,16 +120,21 @@ impl LeaderState {
 
     /// Steps the services that cannot wait for a sweep: the busy ones, and those with a silent primary.
     fn step_urgent(&mut self, ctx: Context<'_>) {
-        self.cluster.on_tick(ctx);
+        if self.cluster.suspects(ctx).any(|known| !known.lost) {
+            self.cluster.on_tick(ctx);
+        }
         self.on_applied(ctx);
-        let silent = self
-            .cluster
-            .members
-            .iter()
-            .filter(|it| it.is_fast && it.is_suspect(ctx));
-        let statuses = silent.flat_map(|known| &known.beat.statuses);
-        let primaries = statuses.filter(|status| status.primary_state.holds().is_some());
-        let services: Vec<_> = primaries.map(|status| status.service.clone()).collect();
+        let mut services = Vec::new();
+        for known in self.cluster.suspects(ctx) {
+            let claimed = known
+                .beat
+                .statuses
+                .iter()
+                .filter(|it| it.primary_state.holds().is_some());
+            let assignments = claimed.filter_map(|it| ctx.state.assignment(&it.service));
+            let unmoved = assignments.filter(|it| it.primary == Some(known.member));
+            services.extend(unmoved.map(|it| it.service.clone()));
+        }
         for service in services {
             self.step(ctx, &service, |_, _, _| {});
         }

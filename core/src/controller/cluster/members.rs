@@ -226,10 +226,6 @@ impl Members {
         self.get(member.node).filter(|known| known.member == member)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &MemberState> {
-        self.0.values()
-    }
-
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut MemberState> {
         self.0.values_mut()
     }

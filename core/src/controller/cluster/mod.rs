@@ -21,6 +21,8 @@ pub(super) struct Cluster {
     pub term: u64,
     pub lease: LeaderLease,
     pub members: Members,
+    /// The nodes that can hold a primary. A tick looks at them, and not at thousands of peers.
+    fast: BTreeSet<NodeId>,
     /// The members that were lost within the storm window.
     losses: Vec<Lost>,
 }
@@ -38,6 +40,7 @@ impl Cluster {
             term,
             lease: LeaderLease::new(now),
             members: Members::default(),
+            fast: BTreeSet::new(),
             losses: Vec::new(),
         }
     }
@@ -73,9 +76,11 @@ impl Cluster {
         {
             known.is_fast = is_fast;
             if is_fast {
+                self.fast.insert(member.node);
                 known.renewals.heard(ctx, known.beat.heard, deaf);
                 known.fitted = known.renewals.fit(ctx, member.node);
             } else {
+                self.fast.remove(&member.node);
                 known.renewals = fit::Renewals::new(ctx.now);
             }
         }
@@ -100,6 +105,12 @@ impl Cluster {
                 self.losses.push(Lost { at, node, zone });
             }
         }
+    }
+
+    /// The members that can hold a primary and have missed three heartbeats.
+    pub fn suspects(&self, ctx: Context<'_>) -> impl Iterator<Item = &MemberState> {
+        let fast = self.fast.iter().filter_map(|node| self.members.get(*node));
+        fast.filter(move |known| known.is_suspect(ctx))
     }
 
     /// A node's member, if the leader heard it within a primary's lease.
