@@ -38,7 +38,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[derive(Debug, Parser)]
 #[command(name = "size")]
 struct Options {
-    /// Agents of peers. Each has its own connection to every server, and one to watch the servers.
+    /// Agents of peers. Each has its own connection to every server.
     #[arg(long, default_value_t = 10_000)]
     agents: usize,
     /// Watchers of one service each, each on its own connection.

@@ -3,8 +3,9 @@
 
 use crate::Options;
 use std::{
+    collections::BTreeMap,
     sync::{
-        Arc, RwLock,
+        Arc, Mutex, RwLock,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
@@ -29,6 +30,9 @@ const KEEPALIVE_ANSWER: Duration = Duration::from_secs(2);
 /// How long the client avoids a server after a failed connection, and after a timeout.
 const AVOID_REFUSING: Duration = Duration::from_millis(100);
 const AVOID_SILENT: Duration = Duration::from_secs(1);
+
+/// Open connections, by the address of their server.
+pub(crate) type Connections = Arc<Mutex<BTreeMap<Endpoint, Channel>>>;
 
 /// One server as the client sees it.
 pub(crate) struct Server {

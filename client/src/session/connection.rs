@@ -4,7 +4,7 @@ use super::{route::Route, states::SessionStates};
 use crate::{
     classify::sentence,
     lock,
-    servers::{ANSWER_BYTES_MAX, Server},
+    servers::{ANSWER_BYTES_MAX, Connections, Server},
     shared::Shared,
 };
 use futures::{Stream, StreamExt, stream};
@@ -43,6 +43,7 @@ pub(super) struct SessionTask {
     pub(super) session: u64,
     pub(super) cluster: String,
     pub(super) beats: watch::Receiver<Option<Outgoing>>,
+    pub(super) connections: Connections,
     pub(super) route: Arc<Mutex<Route>>,
     pub(super) grants: mpsc::Sender<Grant>,
     pub(super) session_states: SessionStates,
@@ -68,6 +69,7 @@ impl SessionTask {
         loop {
             let began = Instant::now();
             let why = self.hold(&server, &api).await;
+            lock(&self.connections).remove(&api);
             if began.elapsed() >= LASTED {
                 pause = PAUSE_FIRST;
             }
@@ -129,6 +131,7 @@ impl SessionTask {
             Ok(channel) => channel,
             Err(why) => return Err(sentence(&tonic::Status::from_error(why.into()))),
         };
+        lock(&self.connections).insert(server.endpoint().clone(), channel.clone());
         let mut client = SessionClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         let id = Arc::new(OnceLock::new());
         let messages = self.messages(id.clone(), ended);

@@ -5,7 +5,7 @@ use super::{
     route::Route,
     states::{SessionState, SessionStates},
 };
-use crate::{Client, Watch, WatchEvent, lock, servers::Server, shared::Shared};
+use crate::{Client, Options, Watch, WatchEvent, lock, servers::Server, shared::Shared};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
@@ -55,6 +55,7 @@ impl Sessions {
         let route = Arc::<Mutex<Route>>::default();
         let attending = SessionTask {
             route: route.clone(),
+            connections: Arc::default(),
             shared: client.shared().clone(),
             member,
             session,
@@ -126,8 +127,18 @@ impl Group {
             kinds: [RecordKind::Server].into(),
             services: BTreeSet::new(),
         };
+        // A further connection for each of 10,000 peers would cost each server 100 MB. So a peer waits for its
+        // sessions, and watches over one of their connections.
+        let is_peer = self.shared().options.keepalive >= Options::KEEPALIVE_SLOW;
+        let over = is_peer.then(|| self.attending.connections.clone());
+        if is_peer {
+            let _no_leader =
+                tokio::time::timeout(WATCH_AGAIN, self.attending.session_states.accepted()).await;
+        }
         loop {
-            let mut watch = Watch::new(self.shared().clone(), &filter).unhurried();
+            let mut watch = Watch::new(self.shared().clone(), &filter)
+                .unhurried()
+                .over(over.clone());
             let error = loop {
                 match watch.next().await {
                     Ok(event) => self.take(event),
@@ -189,6 +200,7 @@ impl Group {
         let mut attended = session_states.lock();
         let is_wanted = |api: &Endpoint| servers.iter().any(|server| server.endpoint() == api);
         attended.retain(|api, _| is_wanted(api));
+        lock(&self.attending.connections).retain(|api, _| is_wanted(api));
         self.held.retain(|api, session| {
             let wanted = is_wanted(api);
             if !wanted {

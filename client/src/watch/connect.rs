@@ -4,11 +4,12 @@ use super::slot::PairSlot;
 use crate::{
     Error,
     classify::{Classified, classify},
-    servers::Server,
+    lock,
+    servers::{Connections, Server},
     shared::Shared,
 };
 use std::{sync::Arc, time::Duration};
-use tenure_proto::v1;
+use tenure_proto::v1::{self, discovery_client::DiscoveryClient};
 use tonic::Streaming;
 
 /// An open watch, and its server.
@@ -40,6 +41,7 @@ pub(super) struct Choice {
     /// The previous server.
     pub(super) last: Option<Arc<Server>>,
     pub(super) slot: Option<PairSlot>,
+    pub(super) over: Option<Connections>,
 }
 
 impl Choice {
@@ -52,7 +54,7 @@ impl Choice {
     }
 }
 
-/// Opens a watch at the next server, after a pause. Each watch has its own connection.
+/// Opens a watch at the next server, after a pause.
 pub(super) async fn open(
     shared: Arc<Shared>,
     request: v1::WatchRequest,
@@ -63,7 +65,10 @@ pub(super) async fn open(
         tokio::time::sleep(pause).await;
     }
     let server = choice.server(&shared);
-    let mut client = server.own_discovery();
+    let open = choice
+        .over
+        .and_then(|it| lock(&it).get(server.endpoint()).cloned());
+    let mut client = open.map_or_else(|| server.own_discovery(), DiscoveryClient::new);
     let answer = tokio::time::timeout(shared.options.attempt, client.watch(request)).await;
     let lost = match answer {
         Ok(Ok(answer)) => {

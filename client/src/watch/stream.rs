@@ -5,7 +5,11 @@ use super::{
     event::{Cursor, StreamError, WatchEvent},
     slot::PairSlot,
 };
-use crate::{Error, servers::Server, shared::Shared};
+use crate::{
+    Error,
+    servers::{Connections, Server},
+    shared::Shared,
+};
 use futures::future::BoxFuture;
 use std::{
     pin::Pin,
@@ -34,6 +38,8 @@ pub struct Watch {
     last: Option<Arc<Server>>,
     /// Its place in a pair of watches.
     slot: Option<PairSlot>,
+    /// Open connections that the watch uses instead of a new one.
+    over: Option<Connections>,
     heard: Instant,
     silence_max: Duration,
     silence: Pin<Box<Sleep>>,
@@ -67,10 +73,19 @@ impl Watch {
             stage: Stage::Closed,
             last: None,
             slot,
+            over: None,
             heard: now,
             silence: Box::pin(tokio::time::sleep_until(now)),
             attempts: 0,
             interrupted: false,
+        }
+    }
+
+    /// Uses one of these connections, if there is one to the chosen server. This suits only a watch with few events.
+    pub(crate) fn over(self, connections: Option<Connections>) -> Self {
+        Self {
+            over: connections,
+            ..self
         }
     }
 
@@ -156,6 +171,7 @@ impl Watch {
         let choice = Choice {
             last: self.last.clone(),
             slot: self.slot.clone(),
+            over: self.over.clone(),
         };
         open(self.shared.clone(), request, choice, pause)
     }
