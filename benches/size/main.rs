@@ -56,6 +56,9 @@ struct Options {
     /// The heartbeat interval of peers; at most a third of their lease of 10 s.
     #[arg(long, value_name = "MS", default_value_t = 1_000)]
     slow_heartbeat_ms: u64,
+    /// The watchers' `watch_silence`. Each watcher gets three signs of progress in this time.
+    #[arg(long, value_name = "SECONDS", default_value_t = 3)]
+    watch_silence_s: u64,
     /// Failovers of single services. Each further node with primaries dies once.
     #[arg(long, default_value_t = 10)]
     rounds: usize,

@@ -48,13 +48,12 @@ pub fn add_instance(service: &ServiceName, node: NodeId) -> Command {
 }
 
 /// A patient client: thousands of callers share the cores with it.
-pub fn client(apis: &[SocketAddr], keepalive: Duration) -> Result<Client, Error> {
+pub fn client(apis: &[SocketAddr], base: Options) -> Result<Client, Error> {
     let options = Options {
         deadline: Duration::from_secs(60),
         attempt: Duration::from_secs(10),
         connect: Duration::from_secs(10),
-        keepalive,
-        ..Options::default()
+        ..base
     };
     Client::new(apis.iter().map(ToString::to_string), options)
         .map_err(Error::failed("making a client"))
@@ -67,7 +66,7 @@ impl Site {
         slow_heartbeat_ms: u64,
     ) -> Result<Self, Error> {
         let (servers, apis) = launcher.servers(tenure, &[Host::LOOPBACK; 3])?;
-        let client = client(&apis, Options::default().keepalive)?;
+        let client = client(&apis, Options::default())?;
         let automation = Automation {
             slow_heartbeat: Millis(slow_heartbeat_ms),
             ..Automation::default()
