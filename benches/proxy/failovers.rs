@@ -39,6 +39,7 @@ pub async fn measure(
             spans.push((before, Moment::now()));
             site.store(old).start()?;
             site.store(old).thaw()?;
+            site.nodes[old].agent.thaw()?;
         }
         let (_, trace) = writers.stop().await.remove(0);
         let gaps = Vec::from_iter(
@@ -73,7 +74,10 @@ pub async fn measure(
 async fn inflict(site: &mut Site<Redis>, primary: usize, fault: &str) -> Result<(), Error> {
     match fault {
         "killed" => Ok(site.store(primary).kill()?),
-        "stopped" => Ok(site.store(primary).freeze()?),
+        "stopped" => {
+            site.nodes[primary].agent.freeze()?;
+            Ok(site.store(primary).freeze()?)
+        }
         _ => {
             let admin = site.client.admin();
             let moved = admin
