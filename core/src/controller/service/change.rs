@@ -1,8 +1,8 @@
 //! What a failover and a switchover share: the timeline, the proposal, and the confirmation after it.
 
 use super::{RETRY_AFTER, View};
-use crate::controller::Moved;
 use crate::controller::effects::{Effects, Proposal};
+use crate::controller::{Moved, TICK};
 use crate::{
     Account, Cause, Command, Completeness, Considered, Epoch, FenceProof, Member, Millis, Moment,
     NodeId, Note, Phase, Receipt, Timeline, decision::Evidence,
@@ -26,6 +26,11 @@ pub(super) struct Change {
     proposed_at: Option<Moment>,
     /// The new primary and its epoch, once they are proposed.
     target: Option<Moved>,
+    command: Option<Box<Command>>,
+    /// Whether the latest proposal has ended without an outcome.
+    pub has_failed: bool,
+    /// Whether the command was proposed more than once.
+    pub is_repeated: bool,
 }
 
 /// An operator's request that waits for an answer.
@@ -56,6 +61,9 @@ impl Change {
             timeline: Timeline::new(),
             proposed_at: None,
             target: None,
+            command: None,
+            has_failed: false,
+            is_repeated: false,
         }
     }
 
@@ -87,7 +95,29 @@ impl Change {
             to: promotion.to.node,
             epoch: view.assignment.epoch.next(),
         });
+        self.command = Some(Box::new(command.clone()));
         effects.propose(Proposal::Promotion(view.name.clone()), command);
+    }
+
+    /// Proposes the same command again after a failure. Consensus refuses proposals while its quorum is late, and the
+    /// service would stay without a primary for [`DECIDED_WITHIN`]. The epoch lets only one of the two take effect.
+    pub fn repeat(&mut self, view: &View<'_>, effects: &mut Effects) {
+        let is_open = self
+            .target
+            .is_some_and(|it| it.epoch > view.assignment.epoch);
+        let has_rested = self
+            .proposed_at
+            .is_some_and(|at| view.now.since(at) >= TICK);
+        if self.has_failed
+            && is_open
+            && has_rested
+            && view.may_grant()
+            && let Some(command) = self.command.clone()
+        {
+            (self.has_failed, self.is_repeated) = (false, true);
+            self.proposed_at = Some(view.now);
+            effects.propose(Proposal::Promotion(view.name.clone()), *command);
+        }
     }
 
     pub fn is_proposed(&self) -> bool {
@@ -97,7 +127,8 @@ impl Change {
     /// Whether the leader has waited long enough for the proposal's outcome. Then it decides again from the
     /// replicated state.
     pub fn is_outcome_lost(&self, view: &View<'_>) -> bool {
-        let moved = view.assignment.primary != Some(self.primary);
+        let moved =
+            view.assignment.primary != Some(self.primary) || self.seen_in_state(view).is_some();
         let patience = if moved { RETRY_AFTER } else { DECIDED_WITHIN };
         self.proposed_at
             .is_some_and(|at| view.now.since(at) >= patience)

@@ -29,7 +29,8 @@ pub(super) use view::View;
 use super::{Context, Moved, OperatorRequest, effects::Effects};
 use crate::decision::{Hold, Notice};
 use crate::{
-    Created, Directive, Done, Member, Millis, Moment, NodeId, Outcome, ServiceName, Wanted,
+    Created, Directive, Done, Member, Millis, Moment, NodeId, Outcome, RejectCode, ServiceName,
+    Wanted,
 };
 use change::{Change, Unconfirmed};
 use failover::Failover;
@@ -92,10 +93,13 @@ impl ServiceState {
     }
 
     fn advance(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<(), Hold> {
-        match self.change() {
+        match self.change_mut() {
             None => self.stage = self.watch_primary(view, effects)?,
             Some(change) if change.is_outcome_lost(view) => self.end_by_state(view, effects),
-            Some(change) if change.is_proposed() => return Ok(()),
+            Some(change) if change.is_proposed() => {
+                change.repeat(view, effects);
+                return Ok(());
+            }
             Some(_) => {}
         }
         match &mut self.stage {
@@ -175,7 +179,7 @@ impl ServiceState {
         Ok(())
     }
 
-    /// If the outcome is unknown, the service goes on waiting, and the replicated state decides.
+    /// If the outcome is unknown, the service proposes again, until an outcome or the replicated state decides.
     pub fn on_promotion_outcome(
         &mut self,
         ctx: Context<'_>,
@@ -183,6 +187,9 @@ impl ServiceState {
         outcome: Option<Outcome>,
         effects: &mut Effects,
     ) {
+        if let Some(change) = self.change_mut().filter(|it| it.is_proposed()) {
+            change.has_failed = outcome.is_none();
+        }
         let Some((change, outcome)) = self.change().zip(outcome) else {
             return;
         };
@@ -203,6 +210,9 @@ impl ServiceState {
                 self.membership.on_new_primary();
             }
             Outcome::Done(_) | Outcome::Answered { .. } => {}
+            // An earlier attempt may have been committed. The replicated state shows that.
+            Outcome::Rejected(reject)
+                if change.is_repeated && reject.code == RejectCode::WrongEpoch => {}
             Outcome::Rejected(reject) => {
                 let reject = Box::new(reject);
                 self.hold(ctx.now, Hold::NotCommitted { reject }, effects);
@@ -243,6 +253,14 @@ impl ServiceState {
             Stage::Steady => None,
             Stage::Failover(failover) => Some(&failover.change),
             Stage::Switchover(switchover) => Some(&switchover.change),
+        }
+    }
+
+    fn change_mut(&mut self) -> Option<&mut Change> {
+        match &mut self.stage {
+            Stage::Steady => None,
+            Stage::Failover(failover) => Some(&mut failover.change),
+            Stage::Switchover(switchover) => Some(&mut switchover.change),
         }
     }
 

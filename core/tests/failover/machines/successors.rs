@@ -139,6 +139,32 @@ fn the_receipt_is_completed_after_a_lost_proposal_and_by_the_next_leader() {
     }
 }
 
+#[test]
+fn a_promotion_without_an_outcome_is_proposed_again_and_takes_effect_once() {
+    for is_committed_late in [false, true] {
+        let mut scene = Scene::steady(&strict());
+        scene.says(1, exited());
+        scene.settle();
+        scene.answer(0);
+        let (proposal, first) = scene.bench.proposed.pop().unwrap();
+        let outcome = None;
+        scene.bench.tell(Input::Outcome { proposal, outcome });
+        assert!(scene.bench.promotions().is_empty());
+        scene.run(100);
+        assert_eq!(scene.bench.promotions(), [2]);
+        if is_committed_late {
+            scene.bench.commit(first);
+        }
+        scene.settle();
+        scene.says(2, serving(2));
+        scene.run(600);
+        scene.settle();
+        let receipt = scene.bench.state.receipt();
+        assert_eq!(receipt.epoch.0, 2);
+        assert!(receipt.account.timeline.contains_key(&Phase::Confirmed));
+    }
+}
+
 /// It may serve already. A directive to stand by would fence it.
 #[test]
 fn the_first_primary_may_serve_before_the_leader_has_the_outcome() {
