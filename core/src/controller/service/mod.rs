@@ -27,7 +27,7 @@ mod view;
 pub(super) use view::View;
 
 use super::{Context, Moved, OperatorRequest, effects::Effects};
-use crate::decision::{Hold, Notice};
+use crate::decision::{Hold, HoldCode, Notice};
 use crate::{
     Created, Directive, Done, Member, Millis, Moment, NodeId, Outcome, RejectCode, ServiceName,
     Wanted,
@@ -53,6 +53,8 @@ pub(super) struct ServiceState {
     membership: Membership,
     /// The latest decision not to act, and when the leader made it.
     held: Option<(Hold, Moment)>,
+    /// When the leader last cancelled a switchover. A later hold must not make it forget that.
+    aborted_at: Option<Moment>,
     /// Earliest moment for another attempt after a hold.
     retry_at: Moment,
     /// A committed change of primary whose receipt has no confirmation yet.
@@ -130,8 +132,15 @@ impl ServiceState {
         let may_retry = view.now >= self.retry_at;
         match verdict::judge(view, &self.observed) {
             Verdict::Failed(failed) if may_retry => {
-                let held = self.held.as_ref();
-                return start::on_failure(view, &self.observed, failed, held, effects);
+                let (is_held, aborted_at) = (self.held.is_some(), self.aborted_at);
+                return start::on_failure(
+                    view,
+                    &self.observed,
+                    failed,
+                    is_held,
+                    aborted_at,
+                    effects,
+                );
             }
             Verdict::Failed(_) | Verdict::Watching(_) => {}
             Verdict::AgentGrace(hold) => self.held = Some((hold, view.now)),
@@ -156,6 +165,9 @@ impl ServiceState {
         }
         self.stage = Stage::Steady;
         self.retry_at = now.after(RETRY_AFTER);
+        if hold.kind() == HoldCode::Aborted {
+            self.aborted_at = Some(now);
+        }
         self.held = Some((hold, now));
     }
 

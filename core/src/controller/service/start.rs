@@ -10,7 +10,7 @@ use super::{
     verdict::Failed,
 };
 use crate::controller::{OperatorRequest, effects::Effects};
-use crate::decision::{Evidence, Hold, HoldCode, Notice};
+use crate::decision::{Evidence, Hold, Notice};
 use crate::{
     Cause, Completeness, FenceProof, Lifecycle, Millis, Moment, NodeId, NodeRef,
     planner::failover::choose,
@@ -19,12 +19,13 @@ use crate::{
 /// For this long after a cancelled switchover, the leader replaces a stuck primary by a failover.
 const SWITCHOVER_TRIED: Millis = Millis(5_000);
 
-/// Replaces a primary that has failed. `held` is the service's latest hold.
+/// Replaces a primary that has failed. `aborted_at` is the time of the latest cancelled switchover.
 pub(super) fn on_failure(
     view: &View<'_>,
     observed: &Observed,
     failed: Failed,
-    held: Option<&(Hold, Moment)>,
+    is_held: bool,
+    aborted_at: Option<Moment>,
     effects: &mut Effects,
 ) -> Result<Stage, Hold> {
     let Some(primary) = view.assignment.primary else {
@@ -36,22 +37,18 @@ pub(super) fn on_failure(
     // stuck primary that still holds its role, and cut its clients off. So the leader first does a dry
     // run on the latest reports.
     let still_holds = cause == Cause::Stuck && failed.fence.is_none();
-    if held.is_some() || still_holds {
+    if is_held || still_holds {
         choose_automatically(view, candidates::input(view, observed, None, true))?;
     }
     // A stuck primary may still cooperate, and then a switchover loses no write.
-    let tried = held.is_some_and(|(hold, at)| {
-        hold.kind() == HoldCode::Aborted && view.now.since(*at) < SWITCHOVER_TRIED
-    });
+    let tried = is_held && aborted_at.is_some_and(|at| view.now.since(at) < SWITCHOVER_TRIED);
     if still_holds
         && !tried
         && let Ok(switchover) = Switchover::begin(view, None, cause, None, effects)
     {
         return Ok(Stage::Switchover(switchover));
     }
-    if held.is_none()
-        && let Some(evidence) = failed.evidence.first().cloned()
-    {
+    if !is_held && let Some(evidence) = failed.evidence.first().cloned() {
         let service = view.name.clone();
         effects.log(Notice::Failed {
             service,

@@ -121,6 +121,18 @@ fn a_stuck_primary_gets_one_switchover_and_then_a_failover() {
 }
 
 #[test]
+fn another_hold_gives_a_stuck_primary_no_second_switchover() {
+    let mut scene = stalled();
+    scene.run(3_200);
+    let end = scene.pause();
+    scene.run(600);
+    assert!(matches!(scene.after(0), Err(Hold::Paused { .. })));
+    scene.bench.wall = end;
+    scene.run(500);
+    assert!(matches!(scene.after(0), Ok(Activity::Fencing { .. })));
+}
+
+#[test]
 fn a_pause_does_not_use_up_the_switchover_of_a_stuck_primary() {
     let mut scene = stalled();
     let end = scene.pause();
