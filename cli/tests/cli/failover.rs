@@ -76,7 +76,8 @@ fn committed(primary: SocketAddr) -> Option<u64> {
 fn all_of(dev: &mut Dev, wanted: &[&str]) -> BTreeMap<String, Value> {
     let mut found = BTreeMap::new();
     while found.len() < wanted.len() {
-        let event = dev.wait_for("the rest of a failover", |event| {
+        let what = format!("the rest of a failover after {:?}", found.keys());
+        let event = dev.wait_for(&what, |event| {
             let kind = event["event"].as_str().unwrap_or_default();
             wanted.contains(&kind) && !found.contains_key(kind)
         });
