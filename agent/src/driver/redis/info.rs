@@ -189,7 +189,10 @@ impl Replication {
     /// position.
     pub(super) fn position(&self, was_primary: bool) -> Option<Position> {
         let without = self.upstream.as_ref().is_some_and(|it| !it.linked);
-        if without && self.track.offset <= 1 && !was_primary {
+        // A replica of a new primary may be in sync at offset 0. Without a position it could never take over. Only a
+        // finished sync gives a replica a backlog.
+        let is_synced = self.track.offset == 0 && self.backlog_from.is_some();
+        if without && self.track.offset <= 1 && !was_primary && !is_synced {
             return None;
         }
         Some(Position {
@@ -226,4 +229,21 @@ pub(super) fn keys(keyspace: &str) -> u64 {
     databases
         .filter_map(|line| line.split_once("keys=")?.1.split(',').next()?.parse().ok())
         .fold(0, u64::saturating_add)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_detached_replica_at_offset_0_has_a_position_only_after_a_sync() {
+        for (offset, backlog, position) in [(1, 0, None), (0, 0, None), (0, 1, Some(0))] {
+            let text = format!(
+                "role:slave\nmaster_host:127.0.0.1\nmaster_port:1\nmaster_link_status:down\nmaster_replid:a\n\
+                 slave_repl_offset:{offset}\nrepl_backlog_active:{backlog}\nrepl_backlog_first_byte_offset:{backlog}"
+            );
+            let found = Replication::read(&text).unwrap().position(false);
+            assert_eq!(found.map(|it| it.offset), position);
+        }
+    }
 }
