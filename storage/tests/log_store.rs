@@ -329,14 +329,9 @@ fn appends_queued_behind_a_slow_disk_share_a_few_batches() {
         for index in 1..=300 {
             told.push(start_append(&mut log, vec![entry(1, index, 20)]).await);
         }
-        assert_eq!(
-            log.reader()
-                .try_get_log_entries(..)
-                .await
-                .expect("read")
-                .len(),
-            301
-        );
+        // The writer may have evicted entry 0 by now. Reading it from the held disk would deadlock.
+        let queued = log.reader().try_get_log_entries(1..).await;
+        assert_eq!(queued.expect("read").len(), 300);
         drop(slow);
         for durable in told {
             durable.await.expect("told").expect("durable");
