@@ -1,9 +1,8 @@
 //! The messages between members and servers: members send heartbeats, and the leader answers with grants.
 //!
 //! A member sends the same heartbeat to every server; only peers of a large site spare the followers.
-//! Each message
-//! has the complete state. So a lost one costs a little time but no information. No message is written
-//! to the log.
+//! Each message has the complete state. So a lost one costs a little time but no information. No message is
+//! written to the log.
 
 use crate::{
     ControlLoss, CopyOrder, Endpoint, Epoch, HolderStatus, Incarnation, Member, Millis, NodeId,
