@@ -209,11 +209,11 @@ impl Survey {
 
     /// Whether a healthy instance has not answered yet, and may still do so.
     fn expects_late_answer(self, view: &View<'_>) -> bool {
-        let is_late = |node| {
+        let is_late = |other| {
             let healthy = view
-                .status(node)
+                .status(other)
                 .is_some_and(|it| it.report.health.serves());
-            healthy && view.is_running(node) && view.answer(node, self.id).is_none()
+            healthy && view.is_running(other) && view.answer(other, self.id).is_none()
         };
         view.now.since(self.since) < NEEDED_ANSWER_WITHIN && view.others().any(is_late)
     }
