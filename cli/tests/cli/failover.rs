@@ -94,8 +94,11 @@ fn fails_over(mut dev: Dev, service: &str) {
         (&serves["node"], &serves["epoch"]),
         (&"db-1".into(), &1.into())
     );
+    // Refused writes use up numbers too. So a high number alone does not show that a write was acknowledged.
+    let first = std::cell::OnceCell::new();
     poll("the writer writes", || {
-        written(&dev, service).is_some_and(|number| number >= ENOUGH)
+        written(&dev, service)
+            .is_some_and(|number| number >= *first.get_or_init(|| number) + ENOUGH)
     });
     let killed = serves["pid"]
         .as_i64()
