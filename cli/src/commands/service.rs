@@ -224,6 +224,10 @@ async fn update(args: UpdateArgs, context: &Context) -> Result<Exit, Failure> {
     // The update is committed, so a leader that cannot answer must not make it look failed.
     let lasting = lasting_facts(&cluster, &args.service);
     let Ok(Some(mut facts)) = timeout(context.global.deadline(), lasting).await else {
+        crate::output::remark(&format!(
+            "the leader has not said yet whether the objective is met: run `tenure explain {}`",
+            args.service
+        ));
         return Ok(exit);
     };
     facts.retain(|fact| matches!(fact, Fact::Objective { .. } | Fact::Lease { .. }));
