@@ -13,9 +13,9 @@ use std::fmt;
 #[cbor(index_only)]
 #[rustfmt::skip]
 pub enum ControlLoss {
-    /// It goes on while every member that could be promoted in its place pledges to refuse promotion.
+    /// The primary keeps serving while every member that could be promoted in its place pledges to refuse promotion.
     #[n(0)] Pledge,
-    /// It stops when its lease ends.
+    /// The primary stops when its lease expires.
     #[n(1)] Fence,
 }
 

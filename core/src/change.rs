@@ -4,7 +4,7 @@ use crate::copies::{Accepted, Refusal};
 use crate::{Event, Key, LogIndex, Record, Revision, State};
 use std::collections::BTreeMap;
 
-/// All writes of one log entry. Either becomes events or leaves no trace.
+/// All writes of one log entry. They either become events or are rolled back.
 pub(crate) struct Change<'a> {
     pub(crate) state: &'a mut State,
     pub(crate) revision: Revision,

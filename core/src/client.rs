@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 pub struct RequestId {
     /// The registration.
     #[n(0)] pub client: ClientId,
-    /// Which request, counted by the client from 1.
+    /// The number of the request. The client counts from 1.
     #[n(1)] pub sequence: u64,
     /// Every request below this one has been answered: its answer need not be kept.
     #[n(2)] pub first_incomplete: u64,
@@ -26,7 +26,7 @@ pub struct RequestId {
 pub struct Client {
     /// Its id: the index of the entry that registered it.
     #[n(0)] pub id: ClientId,
-    /// Last entry by which it was active; the least recently active one is dropped when there are too many.
+    /// The last entry in which the client was active. Over the limit, the least recently active client is dropped.
     #[n(1)] pub last_active: LogIndex,
     /// Requests below this one are settled and not answered again.
     #[n(2)] pub first_incomplete: u64,

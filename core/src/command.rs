@@ -50,7 +50,7 @@ pub enum Command {
         /// Where clients reach it.
         #[n(2)] api: Endpoint,
     },
-    /// Binds a server to the data folder it came with.
+    /// Binds a server to its data folder.
     #[n(5)] BindServer {
         /// The server.
         #[n(0)] id: ServerId,
@@ -100,7 +100,7 @@ pub enum Command {
         #[n(0)] node: NodeRef,
         /// Revision of the node it was decided on.
         #[n(1)] expected: Revision,
-        /// Where to.
+        /// The new stage of the lifecycle.
         #[n(2)] to: Lifecycle,
         /// Why.
         #[n(3)] reason: Note,
@@ -178,7 +178,7 @@ pub enum Command {
         #[n(0)] service: ServiceName,
         /// The node, in the incarnation that sends the report.
         #[n(1)] member: Member,
-        /// Revision of the instance that the report follows; None takes the latest report as it comes.
+        /// Revision of the instance that the report follows. With None, the report replaces any earlier one.
         #[n(2)] expected: Option<Revision>,
         /// The report.
         #[n(3)] report: Report,
@@ -335,7 +335,7 @@ impl Command {
     #[must_use]
     pub fn feature_level(&self) -> u32 {
         match self {
-            // No level may keep the cluster from raising it.
+            // A cluster at any level must be able to raise its level.
             Self::RaiseFeatureLevel { .. } => 0,
             Self::Copies { .. }
             | Self::SetAutomation { .. }

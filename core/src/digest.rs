@@ -2,20 +2,20 @@
 
 use std::fmt;
 
-/// FNV-1a with 64 bits (Fowler, Noll, Vo; RFC 9923). Tells accidents apart, not attacks.
+/// FNV-1a with 64 bits (Fowler, Noll, Vo; RFC 9923). It detects accidents, not attacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Digest(u64);
 
 impl Digest {
     const PRIME: u64 = 0x0000_0100_0000_01b3;
 
-    /// The digest of nothing.
+    /// The digest of no bytes.
     #[must_use]
     pub fn new() -> Self {
         Self(0xcbf2_9ce4_8422_2325)
     }
 
-    /// Takes in more bytes.
+    /// Adds bytes to the digest.
     pub fn update(&mut self, bytes: &[u8]) {
         for byte in bytes {
             self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(Self::PRIME);

@@ -16,7 +16,7 @@ pub struct HistoryEntry {
     /// The proposer's wall clock, for people.
     #[serde(rename = "stamp_ms")]
     #[n(1)] pub stamp: Timestamp,
-    /// Who asked for it, and from where. In an open cluster this is the caller's own word.
+    /// The caller's name and address. In an open cluster, nothing verifies the name.
     #[n(2)] pub actor: Note,
     /// What was done. Of a batch, this is the first change.
     #[serde(serialize_with = "crate::wording::worded")]
@@ -66,7 +66,7 @@ pub enum HistoryEvent {
         #[n(2)] succeeds: Epoch,
         #[n(3)] cause: Option<Cause>,
     },
-    /// An operator gave up all copies of an instance.
+    /// An operator discarded all copies of an instance.
     #[n(14)] Emptied { #[n(0)] store: Subject, #[n(1)] accept_loss: bool },
     /// An admin made an invite.
     #[n(15)] Invited { #[n(0)] role: Role, #[n(1)] name: Option<LoginName>, #[n(2)] uses: u32 },

@@ -1,4 +1,4 @@
-//! Numbers that identify or order things. Each has a type of its own so that none is mistaken for another.
+//! Numbers that identify or order things. Each has its own type, so the compiler catches a mix-up.
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -19,10 +19,10 @@ macro_rules! number {
             /// The number after this one.
             ///
             /// # Panics
-            /// After 2^64 steps, which no cluster lives to see; wrapping would break every order built on it.
+            /// After 2^64 steps, which no cluster reaches. Wrapping around would break the order.
             #[must_use]
             pub fn next(self) -> Self {
-                Self(self.0.checked_add(1).expect("2^64 steps are never taken"))
+                Self(self.0.checked_add(1).expect("a counter never reaches 2^64"))
             }
         }
 

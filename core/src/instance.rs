@@ -37,10 +37,10 @@ impl fmt::Display for Role {
 #[cbor(index_only)]
 #[rustfmt::skip]
 pub enum Health {
-    /// Nothing was reported yet. Never taken for healthy.
+    /// Nothing was reported yet. This never counts as healthy.
     #[default]
     #[n(0)] Unknown,
-    /// On its way up.
+    /// The instance is starting.
     #[n(1)] Starting,
     /// Serves.
     #[n(2)] Healthy,

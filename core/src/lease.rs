@@ -10,7 +10,7 @@
 
 use crate::{Millis, Moment};
 
-/// Moments are truncated to milliseconds on the way. This allows 1 ms for each end.
+/// Moments are truncated to milliseconds. This allows 1 ms for each side.
 const ROUNDING: Millis = Millis(2);
 
 /// When the holder must stop. `sent` is when it sent the message that the grant answers.

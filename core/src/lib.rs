@@ -1,4 +1,4 @@
-//! The domain of Tenure, pure: what is stored, which commands change it, and what must always hold.
+//! The pure domain of Tenure: the stored state, the commands that change it, and its invariants.
 //!
 //! Nothing here reads a clock, does IO, spawns, draws randomness or iterates in an unordered way. So
 //! every server that applies the same entries ends in the same state, and a test can simulate years in a

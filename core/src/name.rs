@@ -1,4 +1,4 @@
-//! Names of nodes, services and zones: DNS labels, so that each can stand in a host name.
+//! Names of nodes, services and zones. They are DNS labels, so each can be part of a host name.
 
 use crate::limits::NAME_BYTES_MAX;
 use crate::stored::validated;
@@ -33,7 +33,7 @@ impl fmt::Display for NameError {
             ),
             Self::BadCharacter { found, at } => write!(
                 f,
-                "{found:?} at byte {at} has no place in a name: use a-z, 0-9 and '-'"
+                "{found:?} at byte {at} is not allowed in a name: use a-z, 0-9 and '-'"
             ),
             Self::HyphenAtEdge => write!(f, "a name must not begin or end with '-'"),
         }

@@ -1,9 +1,9 @@
 //! The orders for holders of copies, and the reports on them. Grants contain the orders, and heartbeats
 //! the reports.
 //!
-//! An order is identified by its kind, item and version. So a new leader continues with the orders of the
-//! old one. A grant has all orders of a node. The node gives up an order that is missing in the next
-//! grant. Until then its heartbeats report on the order.
+//! An order is identified by its kind, item and version. So a new leader continues with the orders of the old one.
+//! A grant has all orders of a node. The node cancels an order that is missing in the next grant. Until then its
+//! heartbeats report on the order.
 
 use crate::copies::{Checksum, ItemName};
 use crate::{Endpoint, NodeId};
@@ -51,9 +51,9 @@ pub struct Source {
 pub struct OrderReport {
     /// The kind, the item and the version identify the order.
     pub kind: OrderKind,
-    /// See above.
+    /// The item of the order.
     pub item: ItemName,
-    /// See above.
+    /// The version of the order.
     pub version: u64,
     /// The progress of the order.
     pub progress: OrderProgress,
@@ -102,8 +102,8 @@ pub struct HolderStatus {
 }
 
 impl HolderStatus {
-    /// The part of a report that is worth a heartbeat at once. It lacks the progress of transfers, the
-    /// free space and the load.
+    /// The part of a report whose change triggers a heartbeat at once. It omits the progress of transfers, the free
+    /// space and the load.
     pub(crate) fn essence(&self) -> Self {
         let report = |report: &OrderReport| {
             let progress = match &report.progress {

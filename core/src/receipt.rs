@@ -19,11 +19,11 @@ pub enum Cause {
     #[n(1)] Exited,
     /// The primary's node fell silent, at the leader and at a majority of servers.
     #[n(2)] NodeLost,
-    /// The primary's agent fell silent while its instance went on, for longer than its grace.
+    /// The primary's agent was silent for longer than its grace, while its instance kept running.
     #[n(3)] AgentLost,
     /// The primary answered, but took no writes.
     #[n(4)] Stuck,
-    /// The primary's agent could be heard, but heard nothing itself and had fenced its instance.
+    /// The primary's agent sent heartbeats but received no grants, and had fenced its instance.
     #[n(5)] Deaf,
     /// An operator asked for a switchover.
     #[n(6)] Switchover,
@@ -230,7 +230,7 @@ pub struct Receipt {
     #[n(4)] pub account: Account,
     /// The proposer's wall clock, for people and for the anti-flap window.
     #[n(5)] pub stamp: Timestamp,
-    /// Whether an operator has taken note: automatic failovers of the service are allowed again.
+    /// Whether an operator has acknowledged the change. Then the service may fail over automatically again.
     #[n(6)] pub acknowledged: bool,
     /// What became of the old primary when it returned. None until then.
     #[n(7)] pub returned: Option<Returned>,

@@ -69,7 +69,7 @@ codes! {
     BadInSyncSet = 20;
     /// The server's id belonged to a removed server.
     ServerIdUsed = 21;
-    /// The server's data folder is not the one it came with before.
+    /// The server's data folder is not the one that it was bound to.
     StoreMismatch = 22;
     /// The client is not registered, or its registration was dropped. So it is unknown whether an earlier
     /// try was applied.
@@ -84,7 +84,7 @@ codes! {
     NotInBatch = 27;
     /// The policy forbids losing acknowledged writes.
     LossForbidden = 28;
-    /// The change rests on no fence proof that fits.
+    /// The change has no valid fence proof.
     NotFenced = 29;
     /// The survey does not prove that the candidate holds every acknowledged write.
     NotProven = 30;

@@ -78,7 +78,7 @@ impl State {
         self.identity(who, now)
     }
 
-    /// The invite of this id, if it has not ended and its author may still invite. It may be used up.
+    /// The invite of this id, if it has not expired and its author may still invite. It may be used up.
     ///
     /// # Errors
     /// The invite is unknown or expired, or its author may no longer invite.

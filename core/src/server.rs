@@ -14,8 +14,8 @@ use std::fmt;
 pub enum ServerStatus {
     /// May be a learner or voter.
     #[n(0)] Admitted,
-    /// Was removed. Its id is never used again. Otherwise an old configuration that is replayed could
-    /// count the votes of a server that has forgotten its earlier ones.
+    /// Was removed. Its id is never used again. Otherwise a replayed old configuration could count the votes of a
+    /// server that has forgotten its earlier votes.
     #[n(1)] Retired,
 }
 

@@ -1,8 +1,8 @@
 //! The messages between members and servers: members send heartbeats, and the leader answers with grants.
 //!
-//! A member sends the same heartbeat to every server; only peers of a large site spare the followers.
-//! Each message has the complete state. So a lost one costs a little time but no information. No message is
-//! written to the log.
+//! A member sends the same heartbeat to every server. Only the peers of a large site skip the followers. Each
+//! message has the complete state. So a lost one costs a little time but no information. No message is written to
+//! the log.
 
 use crate::{
     ControlLoss, CopyOrder, Endpoint, Epoch, HolderStatus, Incarnation, Member, Millis, NodeId,
@@ -64,7 +64,7 @@ pub struct InstanceStatus {
     pub sees_primary: Option<bool>,
     /// The answer to the latest survey.
     pub surveyed: Option<Surveyed>,
-    /// The result of following another primary after having been one.
+    /// How a former primary rejoined as a replica.
     pub returned: Option<Returned>,
     /// As holder of copies: the report on itself.
     pub store: Option<HolderStatus>,
@@ -118,7 +118,7 @@ pub struct Surveyed {
     pub pledged: Millis,
 }
 
-/// The result of following another primary after having been one.
+/// How a former primary rejoined as a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Returned {
@@ -195,8 +195,8 @@ pub struct Directive {
     pub survey: Option<u64>,
     /// As replica: check whether the primary answers.
     pub probe: bool,
-    /// As holder of copies: the complete list of orders. The holder gives up every order that is no
-    /// longer in the list.
+    /// As holder of copies: the complete list of orders. The holder cancels every order that is no longer in the
+    /// list.
     pub orders: Vec<CopyOrder>,
 }
 
@@ -222,7 +222,7 @@ pub enum Wanted {
         /// Where its instance is reached.
         endpoint: Endpoint,
     },
-    /// Take no writes and follow nobody, for now.
+    /// Take no writes and follow no primary, for now.
     Standby,
     /// Serve as one of equals.
     Peer,

@@ -16,9 +16,9 @@ use std::fmt;
 pub enum Severity {
     /// Nothing is wrong.
     Ok,
-    /// Somebody should look at it.
+    /// An operator should look at it.
     Warning,
-    /// Somebody must act.
+    /// An operator must act.
     Critical,
 }
 

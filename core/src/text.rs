@@ -35,7 +35,7 @@ impl fmt::Display for TextError {
             Self::TooLong { bytes, max } => {
                 write!(f, "the text has {bytes} bytes, at most {max} are allowed")
             }
-            Self::Control(at) => write!(f, "a control character stands at byte {at}"),
+            Self::Control(at) => write!(f, "there is a control character at byte {at}"),
             Self::TooMany(count) => write!(
                 f,
                 "there are {count} attributes, at most {ATTRIBUTES_MAX} are allowed"

@@ -19,7 +19,7 @@ impl fmt::Display for Millis {
 }
 
 /// Wall-clock milliseconds since 1970-01-01 UTC, as the leader that proposed an entry saw them.
-/// For people to read. `apply` compares them only for the ends of invites and logins.
+/// For people to read. `apply` compares them only for the expiry of invites and logins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[derive(Serialize, Deserialize, Encode, Decode)]
 #[serde(transparent)]
@@ -41,8 +41,8 @@ impl Millis {
     }
 }
 
-/// A moment on one process's own clock, in microseconds: a clock that never goes back and goes on while
-/// the machine sleeps. Moments of two processes are never compared.
+/// A moment on one process's own clock, in microseconds. That clock never goes back, and keeps running while the
+/// machine sleeps. Moments of two processes are never compared.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]

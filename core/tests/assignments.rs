@@ -1,4 +1,4 @@
-//! Commands on assignments: who is primary, and who holds every acknowledged write.
+//! Commands on assignments: which instance is primary, and which instances hold every acknowledged write.
 
 use crate::fixture::*;
 use tenure_core::{
@@ -20,7 +20,10 @@ fn losing(name: &str, node: u64, succeeds: u64) -> Command {
 
 fn now(world: &World, name: &str) -> Assignment {
     let assignment = world.state.assignment(&service(name));
-    assignment.expect("the service has one").as_ref().clone()
+    assignment
+        .expect("the service has an assignment")
+        .as_ref()
+        .clone()
 }
 
 fn in_sync(nodes: &[u64]) -> std::collections::BTreeSet<NodeId> {
@@ -29,7 +32,7 @@ fn in_sync(nodes: &[u64]) -> std::collections::BTreeSet<NodeId> {
 
 /// Makes the primary of `sql` report that it serves.
 fn serving(mut world: World) -> World {
-    let member = now(&world, "sql").primary.expect("it has one");
+    let member = now(&world, "sql").primary.expect("sql has a primary");
     let said = Report {
         role: Some((Role::Primary, Epoch(1))),
         ..Report::default()
@@ -52,7 +55,7 @@ fn commands_without_a_proof_are_rejected_once_agents_report_roles() {
         let mut world = serving(World::small());
         for command in commands(&world) {
             let Outcome::Rejected(reject) = world.apply(command).outcome else {
-                panic!("agents keep it");
+                panic!("agents manage the service");
             };
             assert_eq!(reject.code, RejectCode::KeptByAgents);
         }
@@ -97,7 +100,7 @@ fn choosing_a_primary() {
             Rejects(RejectCode::WrongEpoch, of_service("sql"), Some((0, 1))),
         ),
         (
-            "decided on an epoch to come",
+            "decided on a future epoch",
             set_primary("sql", 2, 2),
             Rejects(RejectCode::WrongEpoch, of_service("sql"), Some((2, 1))),
         ),
@@ -161,7 +164,7 @@ fn a_complete_successor_keeps_the_in_sync_set_and_loses_nothing() {
 }
 
 #[test]
-fn an_incomplete_successor_counts_a_loss_and_stands_alone() {
+fn an_incomplete_successor_counts_a_loss_and_is_alone_in_sync() {
     let mut world = World::small();
     world.must(losing("sql", 3, 1));
     let sql = now(&world, "sql");
@@ -192,7 +195,7 @@ fn a_new_incarnation_of_the_same_node_needs_a_new_epoch() {
 }
 
 #[test]
-fn a_node_that_takes_no_roles_becomes_no_primary() {
+fn a_node_that_takes_no_roles_does_not_become_primary() {
     for lifecycle in [Lifecycle::Draining, Lifecycle::Maintenance] {
         let mut world = World::small();
         world.must(set_lifecycle(2, world.at_node(2), lifecycle));
@@ -213,7 +216,7 @@ fn a_node_that_takes_no_roles_becomes_no_primary() {
 }
 
 #[test]
-fn stating_who_is_in_sync() {
+fn setting_the_in_sync_set() {
     let at = World::small().at_assignment("sql");
     table([
         (

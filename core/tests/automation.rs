@@ -69,7 +69,7 @@ fn setting_the_automation() {
                 set(0, |it| it.storm_budget = 3),
                 Changes("automation"),
             ),
-            ("the defaults, which are so", set(0, |_| ()), Nothing),
+            ("the defaults, unchanged", set(0, |_| ()), Nothing),
             (
                 "stale",
                 set(1, |it| it.storm_budget = 3),
@@ -101,7 +101,7 @@ fn setting_the_automation() {
                 invalid(),
             ),
             (
-                "replicas given up within a lease",
+                "a replica grace below the lease",
                 set(0, |it| it.replica_grace = Millis(999)),
                 invalid(),
             ),

@@ -163,6 +163,6 @@ fn the_history_has_one_entry_for_a_batch() {
     assert_eq!(
         world.state.history().len(),
         before + 1,
-        "reports drown nothing"
+        "reports stay out of the history"
     );
 }

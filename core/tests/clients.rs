@@ -64,14 +64,14 @@ fn over_the_bound_the_least_recently_active_is_dropped() {
 
     let applied = world.apply_as(request(clients[3], 2), add_node("z"));
     let Outcome::Rejected(reject) = applied.outcome else {
-        panic!("a client that was dropped cannot be judged");
+        panic!("a dropped client's request must be rejected");
     };
     assert_eq!(reject.code, RejectCode::UnknownClient);
     assert_eq!(world.state.find_node(&named("z")), None);
 }
 
 #[test]
-fn a_client_may_end_itself_by_a_request() {
+fn a_client_can_close_its_registration_by_a_request() {
     let mut world = World::small();
     let client = world.client();
     let applied = world.apply_as(request(client, 1), Command::CloseClient { client });

@@ -125,7 +125,7 @@ fn takes_over(mut world: World, of: &[u64]) -> bool {
 /// Promise 3, under `never`. Each case: `write_acks`, in sync, syncing, heard from, and the
 /// verdict.
 #[test]
-fn apply_counts_who_was_heard_from() {
+fn apply_counts_the_instances_that_answered() {
     type Case = (u32, &'static [u64], &'static [u64], &'static [u64], bool);
     let cases: [Case; 17] = [
         (0, &[1, 2, 3], &[], &[2, 3], false),

@@ -247,7 +247,7 @@ fn explore(
             if !known.has_joined() {
                 known.incarnation = primary.incarnation;
             }
-            assert_eq!(*known, primary, "two primaries by epoch {epoch}: {after:?}");
+            assert_eq!(*known, primary, "two primaries in epoch {epoch}: {after:?}");
         }
         sequences += explore(letters, &after, left - 1, &holders);
     }
@@ -301,7 +301,7 @@ fn reach(letters: &[Letter], beginnings: Vec<State>, depth: usize) -> (usize, us
 #[test]
 fn every_state_within_reach_keeps_the_invariants() {
     let (states, entries, rejected) = reach(LETTERS, beginnings().into(), DEPTH);
-    assert!(states > 1_000, "so few states show little: {states}");
+    assert!(states > 1_000, "too few states were reached: {states}");
     assert!(rejected > 0 && rejected < entries);
 }
 
@@ -309,6 +309,6 @@ fn every_state_within_reach_keeps_the_invariants() {
 fn every_state_that_decisions_reach_keeps_the_invariants() {
     let [_, served] = beginnings();
     let (states, entries, rejected) = reach(DECISIONS, vec![served], DECISIONS_DEPTH);
-    assert!(states > 1_000, "so few states show little: {states}");
+    assert!(states > 1_000, "too few states were reached: {states}");
     assert!(rejected > 0 && rejected < entries);
 }

@@ -235,7 +235,7 @@ pub fn envelope(request: Option<RequestId>, command: Command) -> Envelope {
 }
 
 pub fn service(name: &str) -> ServiceName {
-    ServiceName::new(name).expect("the tests' names are names")
+    ServiceName::new(name).expect("a valid name")
 }
 
 pub fn of_service(name: &str) -> Subject {
@@ -247,11 +247,11 @@ pub fn of_instance(name: &str, node: NodeRef) -> Subject {
 }
 
 pub fn node_name(name: &str) -> NodeName {
-    NodeName::new(name).expect("the tests' names are names")
+    NodeName::new(name).expect("a valid name")
 }
 
 pub fn zone(name: &str) -> Option<Zone> {
-    Some(Zone::new(name).expect("the tests' names are names"))
+    Some(Zone::new(name).expect("a valid name"))
 }
 
 pub fn id(node: u64) -> NodeRef {
@@ -263,17 +263,17 @@ pub fn named(node: &str) -> NodeRef {
 }
 
 pub fn endpoint(port: u64) -> Endpoint {
-    Endpoint::new(&format!("10.0.0.1:{port}")).expect("the tests' ports are ports")
+    Endpoint::new(&format!("10.0.0.1:{port}")).expect("a valid endpoint")
 }
 
 pub fn labels(pairs: &[(&str, &str)]) -> Attributes {
     let own = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
     let pairs: BTreeMap<String, String> = pairs.iter().map(own).collect();
-    Attributes::new(pairs).expect("the tests' labels are few and short")
+    Attributes::new(pairs).expect("the labels are valid")
 }
 
 pub fn note(text: &str) -> Note {
-    Note::new(text).expect("the tests' notes are short")
+    Note::new(text).expect("a short note")
 }
 
 pub fn bounded() -> Policy {

@@ -188,7 +188,7 @@ fn reporting() {
             ),
         ),
         (
-            "from an earlier life",
+            "from an earlier incarnation",
             report("sql", member(1, 0), None, healthy()),
             Rejects(
                 RejectCode::WrongIncarnation,
@@ -197,7 +197,7 @@ fn reporting() {
             ),
         ),
         (
-            "from a life to come",
+            "from a future incarnation",
             report("sql", member(1, 2), None, healthy()),
             Rejects(
                 RejectCode::WrongIncarnation,
@@ -233,7 +233,11 @@ fn a_repeated_report_changes_nothing_until_the_next_incarnation() {
     assert_eq!(world.at_instance("sql", 1), at);
     world.must(join(1, 1));
     let applied = world.apply(report("sql", member(1, 2), None, healthy()));
-    assert_eq!(applied.events.len(), 1, "the same words in another life");
+    assert_eq!(
+        applied.events.len(),
+        1,
+        "the same report in a new incarnation"
+    );
     let instance = world.state.instance(&service("sql"), NodeId(1)).unwrap();
     assert_eq!(instance.reported_in, Incarnation(2));
 }

@@ -131,16 +131,16 @@ fn a_false_report_of_an_entry_is_found() {
     assert_eq!(lie(|it| it.events.clear()), [10], "an event is missing");
     assert_eq!(lie(|it| it.hidden.clear()), [10], "a client is not named");
     let doubled = lie(|it| it.events.push(it.events[0].clone()));
-    assert_eq!(doubled, [10], "an event is told twice");
+    assert_eq!(doubled, [10], "an event is reported twice");
     let refused = lie(|it| {
         let reject = Reject::new(RejectCode::NotFound, Subject::Nodes);
         it.outcome = Outcome::Rejected(reject);
     });
-    assert_eq!(refused, [13], "rejected, and changed all the same");
+    assert_eq!(refused, [13], "rejected, but the state changed");
 }
 
 #[test]
-fn positions_that_do_not_move_as_they_should_are_found() {
+fn a_wrong_index_or_revision_is_found() {
     let before = before();
     let (applied, revision) = (before.applied(), before.revision());
     let (_, quiet) = entry(&before, |_| ());
@@ -152,7 +152,11 @@ fn positions_that_do_not_move_as_they_should_are_found() {
     let next = applied.next();
     assert_eq!(moved(next, revision), [] as [u32; 0]);
     assert_eq!(moved(applied, revision), [9], "the entry was not counted");
-    assert_eq!(moved(next, Revision(next.0)), [10], "a revision of nothing");
+    assert_eq!(
+        moved(next, Revision(next.0)),
+        [10],
+        "a revision without a change"
+    );
     let ahead = moved(next, Revision(next.0 + 1));
     assert_eq!(ahead, [9, 10], "a revision after the log");
     assert_eq!(moved(next, Revision(1)), [9, 10], "a revision that falls");

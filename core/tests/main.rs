@@ -1,8 +1,7 @@
-//! Tests of the core: a table per area, the invariants shown to fail, every short sequence of
-//! commands in a small world, and a long random walk.
+//! Tests of the core: a table for each area, planted violations, all short command sequences, and a random walk.
 //!
-//! `TENURE_WALK_STEPS` and `TENURE_WALK_SEED` set the length of the walk and repeat one of them; for random
-//! faults see `failover/faults/mod.rs`.
+//! `TENURE_WALK_STEPS` sets the length of the walk, and `TENURE_WALK_SEED` repeats one walk. For random faults, see
+//! `failover/faults/mod.rs`.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_macros,

@@ -1,4 +1,4 @@
-//! Commands on who may acknowledge, and on receipts.
+//! Commands on the members that may acknowledge writes, and on receipts.
 
 use crate::{
     fixture::*,
@@ -24,7 +24,7 @@ fn set(name: &str, epoch: u64, at: Revision, in_sync: &[u64], syncing: &[u64]) -
 
 fn now(world: &World) -> Assignment {
     let assignment = world.state.assignment(&service("sql"));
-    assignment.expect("it has one").as_ref().clone()
+    assignment.expect("the assignment exists").as_ref().clone()
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn invalid_members_are_rejected() {
                 ),
             ),
             (
-                "as many as may be, and most of them strangers",
+                "the maximum number, mostly unknown nodes",
                 set("sql", 1, at, &[1], &many[1..]),
                 bad(of_service("sql")),
             ),
@@ -227,14 +227,17 @@ fn only_the_primary_stays_in_sync_after_a_removal_or_higher_write_acks() {
 fn manual_commands_are_rejected_once_agents_have_moved_the_primary() {
     let mut world = promoted();
     let moved = now(&world);
-    let (to, at) = (moved.primary.expect("there is one").node, moved.modified);
+    let (to, at) = (
+        moved.primary.expect("there is a primary").node,
+        moved.modified,
+    );
     let other = if to == NodeId(1) { 2 } else { 1 };
     for command in [
         set_primary("sql", other, moved.epoch.0),
         set_in_sync("sql", moved.epoch.0, at, &[to.0]),
     ] {
         let Outcome::Rejected(reject) = world.apply(command).outcome else {
-            panic!("agents keep it");
+            panic!("agents manage the service");
         };
         assert_eq!(reject.code, RejectCode::KeptByAgents);
     }
@@ -242,7 +245,7 @@ fn manual_commands_are_rejected_once_agents_have_moved_the_primary() {
 
 fn receipt(world: &World) -> Receipt {
     let receipt = world.state.receipt(&service("sql"), Epoch(2));
-    receipt.expect("it was promoted").as_ref().clone()
+    receipt.expect("the receipt exists").as_ref().clone()
 }
 
 fn complete(epoch: u64, phases: &[(Phase, u64)]) -> Command {
@@ -292,11 +295,7 @@ fn the_later_steps_are_added_once() {
     ];
     let wanted = wanted.map(|(phase, at)| (phase, Millis(at)));
     assert_eq!(timeline, wanted.into());
-    assert_eq!(
-        world.state.revision(),
-        revision,
-        "watchers are told nothing of it"
-    );
+    assert_eq!(world.state.revision(), revision, "watchers get no event");
 }
 
 #[test]
@@ -374,7 +373,7 @@ fn receipts_are_bounded_and_the_oldest_go_first() {
 }
 
 #[test]
-fn a_service_that_is_removed_takes_its_receipts_along() {
+fn removing_a_service_removes_its_receipts() {
     let mut world = promoted();
     for node in [1, 3, 4] {
         world.must(Command::RemoveInstance {

@@ -83,7 +83,7 @@ fn a_new_incarnation_is_another_member() {
         ("again", join(1, 1), Changes("node 1")),
         ("first", join(4, 0), Changes("node 4")),
         (
-            "a life that is over",
+            "an earlier incarnation",
             join(1, 0),
             Rejects(
                 RejectCode::WrongIncarnation,
@@ -178,7 +178,7 @@ fn moving_along_the_lifecycle() {
 }
 
 #[test]
-fn maintenance_names_the_services_in_its_way() {
+fn a_rejected_maintenance_names_the_blocking_services() {
     let mut world = World::small();
     let at = world.at_node(1);
     let reject = world.must_reject(set_lifecycle(1, at, Lifecycle::Maintenance));
@@ -273,7 +273,7 @@ fn a_joining_node_is_removed_only_after_its_copies() {
         node: id(4),
         expected: world.at_instance(name, 4),
     };
-    let item = ItemName::new("network/1").expect("it is well-formed");
+    let item = ItemName::new("network/1").expect("a valid value");
     let placing = Placing {
         item: item.clone(),
         wanted: 1,
@@ -292,7 +292,10 @@ fn a_joining_node_is_removed_only_after_its_copies() {
     }));
     world.must(instance(&world, "git"));
     world.must(remove_node(4, world.at_node(4)));
-    let ledger = world.state.ledger(&service("git")).expect("it is there");
+    let ledger = world
+        .state
+        .ledger(&service("git"))
+        .expect("the ledger exists");
     let stored = ledger.stored(&item).expect("it was placed");
     assert_eq!(stored.copies, []);
 }

@@ -73,15 +73,15 @@ pub const ASSIGNMENTS: &[Plant] = &[
     (&[1], "the epoch falls", |state| {
         sql(state, |it| it.epoch = Epoch(0));
     }),
-    (&[1], "another primary by the same epoch", |state| {
+    (&[1], "another primary in the same epoch", |state| {
         sql(state, |it| it.primary = Some(member(2, 1)));
     }),
-    (&[1], "another life by the same epoch", |state| {
+    (&[1], "another incarnation in the same epoch", |state| {
         sql(state, |it| it.primary = Some(member(1, 2)));
     }),
     (
         &[1],
-        "the assignment of a service that was is forgotten",
+        "the assignment of a removed service is forgotten",
         |state| {
             state.delete(&Key::Assignment(service("left")));
         },
@@ -137,7 +137,7 @@ pub const THINGS: &[Plant] = &[
         };
         state.put(Record::Node(Arc::new(twin)));
     }),
-    (&[6], "an instance of nothing", |state| {
+    (&[6], "an instance of no service", |state| {
         state.put(instance_of("none", 1));
     }),
     (&[6], "an instance on no node", |state| {
@@ -158,7 +158,7 @@ pub const THINGS: &[Plant] = &[
     (&[8], "a removed node is forgotten", |state| {
         state.delete(&Key::Node(NodeId(5)));
     }),
-    (&[8], "an id from before is given out", |state| {
+    (&[8], "an old id is used again", |state| {
         let Some(Record::Node(old)) = state.get(&Key::Node(NodeId(5))) else {
             panic!("node 5 is there");
         };
@@ -187,7 +187,7 @@ pub const THINGS: &[Plant] = &[
     (&[12], "a removed node comes back", |state| {
         node(state, 5, |it| it.lifecycle = Lifecycle::Active);
     }),
-    (&[12], "an earlier life", |state| {
+    (&[12], "an earlier incarnation", |state| {
         node(state, 1, |it| it.incarnation = Incarnation(0));
     }),
 ];
@@ -206,7 +206,7 @@ pub const BOUNDS: &[Plant] = &[
     (&[11], "an answer that was settled", |state| {
         client(state, 1, 1, 3, 3)
     }),
-    (&[11], "answers that say too much", |state| {
+    (&[11], "answers with too much text", |state| {
         client(state, 1, 1, 1, 0);
         let reject = Reject::new(RejectCode::NodePinnedDown, Subject::Nodes)
             .detail(Detail::PinReason(note(&"x".repeat(512))));
@@ -233,7 +233,7 @@ pub const BOUNDS: &[Plant] = &[
             });
         });
     }),
-    (&[16], "two of one name, of which one goes", |state| {
+    (&[16], "two of one name, and one is removed", |state| {
         let Some(Record::Node(old)) = state.get(&Key::Node(NodeId(4))) else {
             panic!("node 4 is there");
         };
@@ -281,23 +281,15 @@ pub const DECISIONS: &[Plant] = &[
             ..Automation::default()
         })));
     }),
-    (&[18], "a receipt of an epoch to come", |state| {
+    (&[18], "a receipt of a future epoch", |state| {
         state.put(receipt(2, Some(2), FenceProof::Exited, heard(&[1])));
     }),
-    (
-        &[18],
-        "nobody to be fenced, and there was a primary",
-        |state| {
-            state.put(receipt(1, Some(2), FenceProof::Nobody, heard(&[1])));
-        },
-    ),
-    (
-        &[18],
-        "somebody was fenced, and there was no primary",
-        |state| {
-            state.put(receipt(1, None, FenceProof::Exited, heard(&[1])));
-        },
-    ),
+    (&[18], "no fence, but there was a primary", |state| {
+        state.put(receipt(1, Some(2), FenceProof::Nobody, heard(&[1])));
+    }),
+    (&[18], "a fence, but there was no primary", |state| {
+        state.put(receipt(1, None, FenceProof::Exited, heard(&[1])));
+    }),
     (&[18], "a loss that was not counted", |state| {
         state.put(receipt(
             1,
@@ -312,15 +304,11 @@ pub const DECISIONS: &[Plant] = &[
             state.put(receipt(epoch, Some(2), FenceProof::Confirmed, heard(&[1])));
         }
     }),
-    (
-        &[18, 19],
-        "too many pauses, of what was never there",
-        |state| {
-            for node in 0..=PAUSES_MAX as u64 {
-                pause(state, Scope::Node(NodeId(1_000 + node)));
-            }
-        },
-    ),
+    (&[18, 19], "too many pauses, of unknown scopes", |state| {
+        for node in 0..=PAUSES_MAX as u64 {
+            pause(state, Scope::Node(NodeId(1_000 + node)));
+        }
+    }),
     (&[19], "a pause of no service", |state| {
         pause(state, Scope::Service(service("none")));
     }),
@@ -339,7 +327,7 @@ pub const HONEST: &[Plant] = &[
     (&[], "some are syncing", |state| {
         sql(state, |it| it.syncing = [NodeId(3), NodeId(4)].into());
     }),
-    (&[], "pauses of what is there", |state| {
+    (&[], "pauses of existing scopes", |state| {
         for scope in [
             Scope::Cluster,
             Scope::Service(service("web")),

@@ -86,7 +86,10 @@ pub fn resting_on(fence: FenceProof, completeness: Completeness) -> Command {
 
 pub fn now(world: &World, name: &str) -> Assignment {
     let assignment = world.state.assignment(&service(name));
-    assignment.expect("the service has one").as_ref().clone()
+    assignment
+        .expect("the service has an assignment")
+        .as_ref()
+        .clone()
 }
 
 #[test]
@@ -105,12 +108,12 @@ fn a_promotion_must_match_the_current_state() {
                 Rejects(RejectCode::WrongEpoch, of_service("sql"), Some((0, 1))),
             ),
             (
-                "decided on an epoch to come",
+                "decided on a future epoch",
                 with(|it| it.succeeds = 2),
                 Rejects(RejectCode::WrongEpoch, of_service("sql"), Some((2, 1))),
             ),
             (
-                "in a life that is over, or has not begun",
+                "in a past or future incarnation",
                 with(|it| it.to = member(2, 2)),
                 Rejects(
                     RejectCode::WrongIncarnation,
@@ -264,7 +267,11 @@ fn a_lossless_promotion_counts_no_loss_and_leaves_a_receipt() {
     assert_eq!(receipt.stamp.0, 1_000);
     assert!(!receipt.acknowledged && receipt.returned.is_none());
     let late = world.must_reject(said().command());
-    assert_eq!(late.code, RejectCode::WrongEpoch, "of two one happens");
+    assert_eq!(
+        late.code,
+        RejectCode::WrongEpoch,
+        "only one of two takes effect"
+    );
 }
 
 #[test]

@@ -13,7 +13,7 @@ use Expect::{Changes, Rejects};
 
 /// Promise 2: a promotion needs a valid fence proof.
 #[test]
-fn a_promotion_rests_on_a_fence_proof_that_fits() {
+fn a_promotion_needs_a_valid_fence_proof() {
     let silent = Millis(1_100);
     let proven = || heard(&[2]);
     let unfenced = || {
@@ -37,12 +37,12 @@ fn a_promotion_rests_on_a_fence_proof_that_fits() {
                 Changes("assignment of sql"),
             ),
             (
-                "there was nobody, it says, and there is",
+                "claims no primary, but there is one",
                 resting_on(FenceProof::Nobody, proven()),
                 unfenced(),
             ),
             (
-                "an operator vouches, who asked for it",
+                "an operator vouches, and asked for it",
                 with(|it| {
                     it.account.cause = Cause::Operator;
                     it.account.fence = FenceProof::Operator;
@@ -50,7 +50,7 @@ fn a_promotion_rests_on_a_fence_proof_that_fits() {
                 Changes("assignment of sql"),
             ),
             (
-                "an operator vouches, who did not ask",
+                "an operator vouches, but did not ask",
                 resting_on(FenceProof::Operator, proven()),
                 unfenced(),
             ),
@@ -85,23 +85,23 @@ fn a_first_promotion_needs_no_fence_proof() {
                 Changes("assignment of idle"),
             ),
             (
-                "confirmed by nobody",
+                "confirmed, but there was no primary",
                 idle(FenceProof::Confirmed),
                 unfenced(),
             ),
             ("nobody exited", idle(FenceProof::Exited), unfenced()),
             (
-                "nobody had a lease",
+                "a lease expired, but there was no primary",
                 idle(FenceProof::LeaseOver { silent }),
                 unfenced(),
             ),
             (
-                "nobody to vouch for",
+                "vouched, but there was no primary",
                 idle(FenceProof::Operator),
                 unfenced(),
             ),
             (
-                "nobody to vouch for, though an operator asked",
+                "an operator asked and vouched, but there was no primary",
                 with(|it| {
                     (it.service, it.succeeds) = ("idle", 0);
                     it.syncing = Vec::new();
@@ -135,9 +135,9 @@ fn a_promotion_must_be_as_complete_as_the_policy_requires() {
                 exited(heard(&[2, 3])),
                 Changes("assignment of sql"),
             ),
-            ("heard from nobody", exited(heard(&[])), unproven()),
+            ("no instance answered", exited(heard(&[])), unproven()),
             (
-                "not heard from the one itself",
+                "the candidate did not answer",
                 exited(heard(&[3])),
                 unproven(),
             ),
@@ -155,12 +155,12 @@ fn a_promotion_must_be_as_complete_as_the_policy_requires() {
                 unproven(),
             ),
             (
-                "nothing was written, it says",
+                "claims that nothing was written",
                 exited(Completeness::First),
                 unproven(),
             ),
             (
-                "equal to one that was not fenced in order",
+                "equal to one without an orderly fence",
                 exited(Completeness::Equal),
                 unproven(),
             ),
@@ -235,7 +235,7 @@ fn a_promotion_loses_no_more_than_the_policy_allows() {
                 forbidden(of_instance("safe", id(2))),
             ),
             (
-                "nobody else was in sync, under never",
+                "no replica was in sync, under never",
                 safe(heard(&[2])),
                 Rejects(RejectCode::NotProven, of_instance("safe", id(2)), None),
             ),
@@ -244,7 +244,7 @@ fn a_promotion_loses_no_more_than_the_policy_allows() {
 }
 
 #[test]
-fn under_available_anything_goes_and_is_counted() {
+fn under_available_every_loss_is_allowed_and_counted() {
     for completeness in [
         Completeness::Unknown,
         Completeness::Bounded { lacks: 1 << 40 },

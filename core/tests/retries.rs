@@ -118,7 +118,7 @@ fn a_request_that_settles_itself_is_refused_without_effect() {
 }
 
 #[test]
-fn an_unknown_client_is_told_so() {
+fn a_request_of_an_unknown_client_is_rejected() {
     let mut world = World::small();
     let reject = rejected(
         world

@@ -153,7 +153,7 @@ fn removing() {
 }
 
 #[test]
-fn a_service_that_comes_back_goes_on_counting_epochs() {
+fn a_service_that_is_added_again_continues_its_epochs() {
     let mut world = World::small();
     world.must(Command::RemoveInstance {
         service: service("safe"),

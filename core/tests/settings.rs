@@ -62,7 +62,7 @@ fn setting() {
             Rejects(RejectCode::Invalid, Subject::FeatureLevel, Some((1, 0))),
         ),
         (
-            "higher than anyone understands",
+            "higher than this build supports",
             raise(1, most + 1),
             Rejects(
                 RejectCode::Invalid,

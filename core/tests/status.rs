@@ -103,7 +103,7 @@ fn a_report_of_an_earlier_incarnation_does_not_count() {
     assert_eq!(shown(&world.state), []);
 }
 
-/// A store that comes up taking writes without its agent looks healthy until it does.
+/// Without the warning, a store that would take writes after a restart without its agent looks healthy.
 #[test]
 fn the_warning_of_an_instance_is_shown() {
     let mut world = one(Policy::default_for(Kind::Peers));

@@ -67,7 +67,7 @@ fn plan(world: &World, wanted: &Topology, remove: bool) -> Plan {
     topology::plan(&world.state, wanted, remove)
 }
 
-/// Plans, carries it out one by one and in one batch, and plans again: nothing is left but the holds.
+/// Plans, applies the steps singly and as one batch, and plans again. Only the holds may remain.
 fn converge(world: &mut World, wanted: &Topology, remove: bool) -> Plan {
     let first = plan(world, wanted, remove);
     let mut batched = world.clone();
@@ -157,7 +157,7 @@ fn smaller() -> Topology {
     let web = smaller
         .services
         .get_mut(&service("web"))
-        .expect("wanted names it");
+        .expect("the topology has the service");
     web.instances.remove(&node_name("b"));
     web.instances.remove(&node_name("c"));
     smaller
@@ -168,7 +168,7 @@ fn nothing_is_removed_unless_asked() {
     let mut world = set_up();
     let plan = converge(&mut world, &smaller(), false);
     assert_eq!(steps(&plan), [] as [&str; 0]);
-    let kept = "not in the topology; kept, as removal was not asked for";
+    let kept = "not in the topology; kept, because removal was not requested";
     assert_eq!(
         holds(&plan),
         [
@@ -216,7 +216,7 @@ fn all_can_be_removed_with_the_primaries() {
 }
 
 #[test]
-fn an_active_node_is_drained_before_it_goes() {
+fn an_active_node_must_be_drained_before_its_removal() {
     let mut world = set_up();
     world.must(join(3, 0));
     let plan = converge(&mut world, &smaller(), true);
@@ -227,7 +227,7 @@ fn an_active_node_is_drained_before_it_goes() {
 }
 
 #[test]
-fn a_primary_is_not_removed_from_under_its_service() {
+fn a_primary_is_not_removed_while_its_service_stays() {
     let mut world = set_up();
     let mut without = wanted();
     without.nodes.remove(&node_name("a"));
@@ -267,7 +267,7 @@ fn a_service_does_not_change_its_kind() {
         holds(&plan),
         [
             "service web: it is of kind peers and the kind is fixed; remove it first to make it primary",
-            "web: a is to be its first primary, but a service of kind peers has none",
+            "web: a should be its first primary, but a service of kind peers has none",
         ]
     );
 }
@@ -329,7 +329,7 @@ fn an_invalid_first_primary_is_held() {
             set_up(),
             only("a", 0, Kind::Primary),
             "a",
-            "its preference there is 0: never",
+            "its preference there is 0, which means never",
         ),
         (
             set_up(),
@@ -352,7 +352,7 @@ fn an_invalid_first_primary_is_held() {
     ];
     for (mut world, topology, first, why) in table {
         let plan = converge(&mut world, &topology, false);
-        let sentence = format!("db: {first} is to be its first primary, but {why}");
+        let sentence = format!("db: {first} should be its first primary, but {why}");
         assert!(holds(&plan).contains(&sentence), "{:?}", plan.holds);
     }
 }

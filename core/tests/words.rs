@@ -18,7 +18,7 @@ fn words<T: Display>(things: &[T]) -> Vec<String> {
 }
 
 #[test]
-fn each_has_a_word_of_its_own() {
+fn each_has_a_distinct_word() {
     assert_eq!(
         words(&[Role::Primary, Role::Replica, Role::Peer]),
         ["primary", "replica", "peer"]
@@ -51,7 +51,7 @@ fn each_has_a_word_of_its_own() {
 fn a_text_that_is_refused_says_why() {
     let note = |text: &str| Note::new(text).unwrap_err().to_string();
     assert!(note(&"x".repeat(5_000)).contains("5000 bytes"));
-    assert_eq!(note("a\nb"), "a control character stands at byte 1");
+    assert_eq!(note("a\nb"), "there is a control character at byte 1");
     let endpoint = Endpoint::new("nowhere").unwrap_err().to_string();
     assert!(
         endpoint.contains("\"nowhere\" is not HOST:PORT"),

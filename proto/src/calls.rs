@@ -1,4 +1,4 @@
-//! The calling end of `Calls.Exchange`. An HTTP/2 stream for each call costs more than most calls do.
+//! The client side of `Calls.Exchange`. Opening an HTTP/2 stream for each call costs more than most calls do.
 //!
 //! A call uses the stream only if the stream is open already. Every other call is a plain one. So a failed
 //! connect still proves that nothing was sent, and a server without the service still answers.
@@ -85,7 +85,7 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A status without a refusal: the call may have had its effect.
+/// A status without a refusal: the call may have taken effect.
 fn unknown(why: &str) -> Status {
     Status::unavailable(format!("the stream of calls broke: {why}"))
 }
@@ -113,7 +113,7 @@ impl CallStream {
         method: &str,
         request: &impl Message,
     ) -> Option<Answer<T>> {
-        // The other half leaves ample room for the id and the method.
+        // The other half of the limit leaves room for the id and the method.
         if request.encoded_len() > CALL_BYTES_MAX / 2 {
             return None;
         }
@@ -143,7 +143,9 @@ impl CallStream {
         let state = self.state.clone();
         Some(Box::pin(async move {
             let _keeps_the_stream = state;
-            let body = answered.await.map_err(|_| unknown("it was dropped"))??;
+            let body = answered
+                .await
+                .map_err(|_| unknown("the answer was dropped"))??;
             T::decode(body).map_err(|error| Status::internal(error.to_string()))
         }))
     }
@@ -156,7 +158,7 @@ async fn run(channel: Channel, state: Weak<Mutex<State>>) {
             let why = "this server is shutting down; nothing happened";
             status(Code::Unavailable, because(Reason::ShuttingDown, why))
         }
-        // A refusal of the stream says nothing about its calls. Callers would take it for "nothing happened".
+        // A refusal of the stream says nothing about its calls. Callers would mistake it for "nothing happened".
         Err(broken) => unknown(broken.message()),
     };
     let Some(state) = state.upgrade() else { return };
@@ -169,12 +171,12 @@ async fn run(channel: Channel, state: Weak<Mutex<State>>) {
     }
 }
 
-/// Delivers answers. Succeeds if the server says that it has begun none of the unanswered calls.
+/// Delivers answers. Succeeds if the server says that it has started none of the unanswered calls.
 async fn exchange(channel: Channel, state: &Weak<Mutex<State>>) -> Result<(), Status> {
     let used = || {
         state
             .upgrade()
-            .ok_or_else(|| Status::cancelled("it is not used any more"))
+            .ok_or_else(|| Status::cancelled("no client uses the stream any more"))
     };
     let (calls, queued) = mpsc::channel(CALLS_MAX);
     let mut client = CallsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
@@ -204,5 +206,5 @@ async fn exchange(channel: Channel, state: &Weak<Mutex<State>>) -> Result<(), St
             });
         }
     }
-    Err(Status::unavailable("the server ended it"))
+    Err(Status::unavailable("the server closed the stream"))
 }

@@ -11,13 +11,13 @@ use tenure_core::{
     },
 };
 
-/// A checksum as it is sent; empty is none.
+/// Converts a checksum for the wire. Empty bytes mean none.
 #[must_use]
 pub fn checksum_to_wire(checksum: Option<&Checksum>) -> Bytes {
     checksum.map_or_else(Bytes::new, |sum| Bytes::copy_from_slice(sum.as_bytes()))
 }
 
-/// A checksum that was sent; empty is none.
+/// Parses a checksum. Empty bytes mean none.
 ///
 /// # Errors
 /// [`Refusal::ChecksumLength`] when it is too long.
@@ -117,7 +117,7 @@ fn state(state: CopyState) -> v1::CopyState {
     }
 }
 
-/// An item with all of its copies; `is_lost` says which nodes are not heard from.
+/// An item with all of its copies. `is_lost` says which nodes are lost.
 #[must_use]
 pub fn item_to_wire(item: &Item, is_lost: impl Fn(NodeId) -> bool) -> v1::Item {
     let copy = |(node, state_of): &(NodeId, CopyState)| v1::item::Copy {

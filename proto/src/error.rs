@@ -8,12 +8,12 @@ use std::fmt;
 pub struct ParseError {
     /// Path of the field, such as `add_node.labels` or `batch.commands[2].name`.
     pub field: String,
-    /// What is wrong with it, to be read after the field.
+    /// What is wrong with the field. The text follows the field's name.
     pub why: String,
 }
 
 impl ParseError {
-    /// Says what is wrong with a field, as a text that is read after the field's name.
+    /// Says what is wrong with a field. The text follows the field's name.
     #[must_use]
     pub fn new(field: impl Into<String>, why: impl fmt::Display) -> Self {
         Self {
@@ -36,5 +36,5 @@ impl ParseError {
 
 /// A value of the core that has no message in the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("{0} stays among the servers: the API has no message for it")]
+#[error("{0} is internal to the servers: the API has no message for it")]
 pub struct NotOnWire(pub &'static str);

@@ -1,4 +1,4 @@
-//! Which records a list or a watch is about: the request's fields and the core's [`Filter`].
+//! Converts between the fields of a list or watch request and the core's [`Filter`].
 
 use crate::{ParseError, v1};
 use tenure_core::{Filter, RecordKind, ServiceName, limits::SERVICES_MAX};
@@ -6,11 +6,11 @@ use tenure_core::{Filter, RecordKind, ServiceName, limits::SERVICES_MAX};
 /// Parses the fields `kinds` and `services` of a request; an empty one restricts nothing.
 ///
 /// # Errors
-/// [`ParseError`] names the element that is no kind or no name.
+/// [`ParseError`] names the element that is not a valid kind or name.
 pub fn parse_filter(kinds: &[i32], services: &[String]) -> Result<Filter, ParseError> {
     if services.len() > SERVICES_MAX {
         let why = format!(
-            "has {} names, at most {SERVICES_MAX} make sense",
+            "has {} names, at most {SERVICES_MAX} are allowed",
             services.len()
         );
         return Err(ParseError::new("services", why));
@@ -19,7 +19,10 @@ pub fn parse_filter(kinds: &[i32], services: &[String]) -> Result<Filter, ParseE
         let known = v1::RecordKind::try_from(*number).ok().and_then(kind);
         let field = || format!("kinds[{at}]");
         known.ok_or_else(|| {
-            ParseError::new(field(), format!("is {number}, which is no kind of record"))
+            ParseError::new(
+                field(),
+                format!("is {number}, which is not a kind of record"),
+            )
         })
     };
     let name = |(at, text): (usize, &String)| {

@@ -1,8 +1,8 @@
-//! The wire protocol of Tenure: generated messages and services, and their conversion to and from the
-//! core's types. Conversion parses: what it lets through is valid, what it refuses is named.
+//! The wire protocol of Tenure: generated messages and services, and their conversion to and from the core's types.
+//! Conversion validates, so every converted value is valid.
 //!
 //! From the wire, `TryFrom` consumes a message and refuses with a [`ParseError`] that names the field.
-//! To the wire, `From` takes a reference; what has no place on the wire is a [`NotOnWire`].
+//! To the wire, `From` takes a reference. A value without a message gives [`NotOnWire`].
 //!
 //! The comments in `proto/proto` are the reference of the API. After a change there, `cargo run -p tenure-generate`
 //! writes `src/generated` again.

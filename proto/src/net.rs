@@ -1,5 +1,5 @@
-//! How connections are accepted and opened: over TCP, or over the network that a simulation of the whole system put in
-//! its place. What comes after the connection is the same code for both.
+//! Accepts and opens connections, over TCP or over the network of a whole-system simulation. The code above the
+//! connection is the same for both.
 //!
 //! All TLS is here too: [`Security`] for the end that opens a connection, [`Door`] for the end that accepts it.
 
@@ -33,7 +33,8 @@ pub use visitors::{Remote, Visitors};
 
 /// The wait before the next address of a name is tried.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(20);
-/// After a cut, TCP resends at growing intervals. So the kernel ends a connection whose data wait this long.
+/// After a network cut, TCP resends at growing intervals. So the kernel closes a connection whose data stay
+/// unacknowledged this long.
 const UNACKNOWLEDGED_MAX_MS: u32 = 5_000;
 
 /// A connection of a simulated network.
@@ -43,12 +44,12 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 
 type Later<T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send>>;
 
-/// The connections that came in at an address.
+/// The incoming connections of one address.
 pub type Accepted = Pin<Box<dyn Stream<Item = io::Result<Box<dyn Wire>>> + Send>>;
 
 /// A network that takes the place of TCP in this process.
 pub trait Network: Send + Sync {
-    /// Listens at an address; port 0 takes a free one. Gives where it listens.
+    /// Listens at an address; port 0 takes a free one. Returns the bound address.
     fn listen(&self, at: SocketAddr) -> Later<(SocketAddr, Accepted)>;
     /// Opens a connection to `HOST:PORT`.
     fn open(&self, to: &str) -> Later<Box<dyn Wire>>;
@@ -56,14 +57,14 @@ pub trait Network: Send + Sync {
 
 static SIMULATED: OnceLock<Box<dyn Network>> = OnceLock::new();
 
-/// Replaces TCP by another network, for all of this process and for good: for simulations, which must do so before
-/// anything is listened at or connected to. Gives false when that was done before, and changes nothing then.
+/// Replaces TCP with a simulated network for the rest of this process. Call it before the first listen or connect.
+/// Returns false, and changes nothing, if a network was set before.
 pub fn simulate(network: Box<dyn Network>) -> bool {
     SIMULATED.set(network).is_ok()
 }
 
-/// Whether this process is a simulation. All that it runs must stay on the runtime that it was started on then: only
-/// there the simulated time goes on, and nothing else may be waited for.
+/// Whether this process is a simulation. If so, every task must stay on the runtime that started it. Simulated time
+/// advances only there, so a task must not wait for anything outside that runtime.
 #[must_use]
 pub fn is_simulated() -> bool {
     SIMULATED.get().is_some()
@@ -72,7 +73,7 @@ pub fn is_simulated() -> bool {
 /// Opens a connection without TLS.
 ///
 /// # Errors
-/// What [`Endpoint::connect`] says; a retry is safe.
+/// The errors of [`Endpoint::connect`]. A retry is safe.
 pub async fn connect(to: &Endpoint) -> Result<Channel, Error> {
     Security::Plain.connect(to).await
 }
@@ -87,7 +88,7 @@ impl Security {
     /// Opens a connection for gRPC.
     ///
     /// # Errors
-    /// What [`Endpoint::connect`] says; a retry is safe.
+    /// The errors of [`Endpoint::connect`]. A retry is safe.
     pub fn connect(
         &self,
         to: &Endpoint,
@@ -96,8 +97,8 @@ impl Security {
         Box::pin(async move { to.connect_with_connector(open).await })
     }
 
-    /// Gives a channel that connects when it is first used, and again whenever the connection broke. Must be called
-    /// within a runtime.
+    /// Returns a channel that connects on first use, and reconnects after a failure. Must be called within a
+    /// runtime.
     #[must_use]
     pub fn connect_lazy(&self, to: &Endpoint) -> Channel {
         to.connect_with_connector_lazy(Open(self.clone()))
@@ -184,7 +185,7 @@ impl Listener {
     /// Listens at an address; port 0 takes a free one. Must be called within a runtime.
     ///
     /// # Errors
-    /// What the system says when the address cannot be listened at; a retry helps when another process holds it and goes.
+    /// The system's error. If another process holds the address, a retry succeeds after that process exits.
     pub async fn bind(at: SocketAddr) -> io::Result<Self> {
         match SIMULATED.get() {
             None => Ok(Self(Kind::Tcp(listen_tcp(at)?))),
@@ -195,10 +196,10 @@ impl Listener {
         }
     }
 
-    /// Where it listens.
+    /// The bound address.
     ///
     /// # Errors
-    /// What the system says; it is never seen to.
+    /// The system's error. None has been seen in practice.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match &self.0 {
             Kind::Tcp(listener) => listener.local_addr(),
@@ -206,10 +207,10 @@ impl Listener {
         }
     }
 
-    /// Moves it to the runtime that this is called on.
+    /// Moves the listener to the current runtime.
     ///
     /// # Errors
-    /// What the system says when it does not let go of it.
+    /// The system's error, if the socket cannot move.
     pub fn adopt(self) -> io::Result<Self> {
         match self.0 {
             Kind::Tcp(listener) => {
@@ -220,7 +221,7 @@ impl Listener {
         }
     }
 
-    /// The connections that come in.
+    /// The stream of incoming connections.
     #[must_use]
     pub fn incoming(self) -> Incoming {
         Incoming(match self.0 {
@@ -230,7 +231,7 @@ impl Listener {
     }
 }
 
-/// Connections as they come in.
+/// A stream of incoming connections.
 pub struct Incoming(Source);
 
 enum Source {

@@ -1,4 +1,4 @@
-//! Refusals in the details of a gRPC status, in the form that generic tools print: the bytes of a
+//! Puts refusals into the details of a gRPC status, in a form that generic tools can print. That form is an encoded
 //! `google.rpc.Status` whose details hold the [`Refusal`](v1::Refusal).
 
 use crate::v1::{self, refusal::Reason};
@@ -63,11 +63,11 @@ pub fn because(reason: Reason, detail: impl Into<String>) -> v1::Refusal {
     }
 }
 
-/// The refusal of a server that does not lead, with the one that does, where it is known.
+/// The refusal of a server that does not lead. It names the leader, if known.
 #[must_use]
 pub fn not_leader(leader: Option<(ServerId, &Endpoint)>) -> v1::Refusal {
     let Some((id, api)) = leader else {
-        let detail = "nobody leads at the moment; nothing happened, try again";
+        let detail = "there is no leader at the moment; nothing happened, try again";
         return because(Reason::NoLeader, detail);
     };
     let detail = format!("this server does not lead; ask server {id} at {api}");
@@ -98,7 +98,7 @@ pub fn held(hold: &Hold) -> v1::Refusal {
     }
 }
 
-/// The number of a hold's code, and its reason as a sentence. None when the refusal is no hold. The
+/// The number of a hold's code, and its reason as a sentence. None when the refusal is not a hold. The
 /// number may be one that only a newer server knows: show the sentence then.
 #[must_use]
 pub fn hold(refusal: &v1::Refusal) -> Option<(u32, &str)> {
@@ -136,7 +136,7 @@ mod tests {
     fn a_hold_carries_its_number_and_sentence() {
         let why = "the primary was changed meanwhile";
         let sent = held(&Hold::SwitchoverOvertaken);
-        assert_eq!(sent.detail, "taken back: the primary was changed meanwhile");
+        assert_eq!(sent.detail, "cancelled: the primary was changed meanwhile");
         let status = status(Code::FailedPrecondition, sent.clone());
         let told = refusal(&status);
         assert_eq!(told.as_ref(), Some(&sent));

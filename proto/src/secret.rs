@@ -46,7 +46,7 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
             .mode(0o700)
             .create(folder)?;
         let new = beside(path, "new");
-        // A file or link that somebody has put there must not get the secret.
+        // A planted file or link at this path must not receive the secret.
         let _missing = fs::remove_file(&new);
         let mut file = OpenOptions::new()
             .write(true)

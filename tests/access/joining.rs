@@ -38,7 +38,7 @@ async fn a_line_lets_one_key_in() {
             "x",
         )
         .await,
-        "unknown, withdrawn or over",
+        "unknown, withdrawn or expired",
     );
     let elsewhere = Invitation::parse(
         &InviteLine {
@@ -101,7 +101,7 @@ async fn an_expired_line_lets_nobody_in() {
     findings(&world.root).await.expect("a status");
     refused(
         world.join(&late, Place::Invited, "late").await,
-        "it ended at",
+        "it expired at",
     );
 }
 

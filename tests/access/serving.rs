@@ -85,7 +85,7 @@ async fn rotate(world: &World) {
     access.rotate_authority().await.expect("rotated");
     says(
         findings(&world.root).await.expect("a status"),
-        "the old one is still trusted",
+        "the old authority is still trusted",
     );
     let finish = async || {
         access

@@ -88,7 +88,7 @@ async fn a_node_returns_after_a_year_and_three_rotations() {
     server.start("server");
     server.until("status", "its key is 365 days old").await;
     refused(revoked.try_run("status"), "an admin has revoked it");
-    refused(guest.try_run("status"), "it ended at");
+    refused(guest.try_run("status"), "it expired at");
     away.start("agent");
     ann.until("history", "node db-1 joined").await;
     ann.until("history", "node db-1 replaced its key").await;

@@ -8,7 +8,7 @@ use super::looks::node;
 use super::site::{Site, service};
 
 impl Site {
-    /// Why a switchover to a node was refused, or taken back.
+    /// Why a switchover to a node was refused, or cancelled.
     async fn switchover_refused(&self, to: u64) -> (HoldCode, String) {
         let admin = self.client.admin();
         let service = service();
@@ -35,7 +35,10 @@ async fn a_switchover_is_aborted_if_the_candidate_stalls_and_refused_if_it_lags(
     println!("{why}");
     assert_eq!(code, HoldCode::Aborted, "{why}");
     assert!(why.contains(&format!("{name} did not catch up")), "{why}");
-    assert!(why.contains(&format!("db-{primary} goes on")), "{why}");
+    assert!(
+        why.contains(&format!("db-{primary} stays primary")),
+        "{why}"
+    );
     writer.acknowledged(200).await;
     println!("longest gap {:?}", writer.longest_gap());
     assert_eq!(site.primary().await, (primary, epoch));

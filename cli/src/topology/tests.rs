@@ -76,7 +76,7 @@ fn errors_about_nodes_name_file_key_value_and_what_would_be_right() {
         ("nodes = 1", "t.toml: nodes = 1: must be a table"),
         (
             "[nodes.Db]",
-            "t.toml: nodes.Db: 'D' at byte 0 has no place in a name: use a-z, 0-9 and '-'",
+            "t.toml: nodes.Db: 'D' at byte 0 is not allowed in a name: use a-z, 0-9 and '-'",
         ),
         (
             "[nodes.a]\nzone = 3",
@@ -84,7 +84,7 @@ fn errors_about_nodes_name_file_key_value_and_what_would_be_right() {
         ),
         (
             "[nodes.a]\nzone = \"a b\"",
-            "t.toml: nodes.a.zone = \"a b\": ' ' at byte 1 has no place in a name: use a-z, 0-9 and '-'",
+            "t.toml: nodes.a.zone = \"a b\": ' ' at byte 1 is not allowed in a name: use a-z, 0-9 and '-'",
         ),
         (
             "[nodes.a]\nweight = -1",
@@ -100,7 +100,7 @@ fn errors_about_nodes_name_file_key_value_and_what_would_be_right() {
         ),
         (
             "[nodes.a]\nlabels = { x = \"\\u001b[2J\" }",
-            "t.toml: nodes.a.labels.x = \"\\u{1b}[2J\": a control character stands at byte 0",
+            "t.toml: nodes.a.labels.x = \"\\u{1b}[2J\": there is a control character at byte 0",
         ),
     ]);
 }
@@ -174,7 +174,7 @@ fn errors_about_instances_name_what_would_be_right() {
         ),
         (
             "[services.\"a\\u001bb\"]\nkind = \"peers\"",
-            "t.toml: services.\"a\\u{1b}b\": '\\u{1b}' at byte 1 has no place in a name: use a-z, 0-9 and '-'",
+            "t.toml: services.\"a\\u{1b}b\": '\\u{1b}' at byte 1 is not allowed in a name: use a-z, 0-9 and '-'",
         ),
     ]);
 }

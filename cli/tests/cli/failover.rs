@@ -135,7 +135,7 @@ fn fails_over(mut dev: Dev, service: &str) {
     poll("all are in sync again", || {
         dev.ask(&["status"]).status.code() == Some(0)
     });
-    // A replica is in sync once it has received the writes. A switchover is taken back if applying them takes too long.
+    // A replica is in sync once it has received the writes. A switchover is cancelled if applying them takes too long.
     poll(
         "what db-1 has received is applied, and it takes over",
         || {
@@ -144,7 +144,7 @@ fn fails_over(mut dev: Dev, service: &str) {
                 return json(&asked).1["primary"] == "db-1";
             }
             let why = String::from_utf8_lossy(&asked.stderr).into_owned();
-            assert!(why.contains("taken back"), "{why}");
+            assert!(why.contains("cancelled"), "{why}");
             false
         },
     );

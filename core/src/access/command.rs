@@ -11,7 +11,7 @@ use minicbor::{Decode, Encode};
 pub enum AccessCommand {
     /// Adds the authority that signs from now on. `succeeds` is the newest one so far.
     #[n(0)] AddAuthority { #[n(0)] succeeds: Option<Fingerprint>, #[n(1)] authority: Authority },
-    /// Ends the trust in all authorities but the newest, `keep`. Without `force`, every node must have renewed.
+    /// Retires all authorities but the newest, `keep`. Without `force`, every node must have renewed.
     #[n(1)] RetireAuthorities { #[n(0)] keep: Fingerprint, #[n(1)] force: bool },
     /// Records the key of a server that started from the authority's file.
     #[n(2)] BindServer { #[n(0)] id: ServerId, #[n(1)] key: KeyEntry },
@@ -30,7 +30,7 @@ pub enum AccessCommand {
     #[n(6)] Renew { #[n(0)] of: Principal, #[n(1)] expected: Revision, #[n(2)] key: KeyEntry },
     /// Removes the old key, because the owner has used the next one.
     #[n(7)] Confirm { #[n(0)] of: Principal, #[n(1)] key: Fingerprint },
-    /// Ends an identity. Without `now`, a node must not be a primary.
+    /// Revokes an identity. Without `now`, a node must not be a primary.
     #[n(8)] Revoke { #[n(0)] of: Principal, #[n(1)] now: bool },
     /// Changes the rights of an identity that is still at the revision `expected`.
     #[n(9)] SetRights { #[n(0)] of: Principal, #[n(1)] expected: Revision, #[n(2)] rights: Rights },

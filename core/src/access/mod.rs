@@ -24,7 +24,7 @@ pub const DAY: Millis = Millis(86_400_000);
 pub const INVITE_LASTS_MAX: Millis = Millis(7 * DAY.0);
 /// Most authorities that the state keeps. A longer chain of endorsements cannot be verified.
 pub const AUTHORITIES_MAX: usize = 6;
-/// Most invites that have not ended.
+/// Most invites that have not expired.
 pub const INVITES_MAX: usize = 10_000;
 /// Most identities, revoked ones included.
 pub const IDENTITIES_MAX: usize = 200_000;

@@ -23,7 +23,7 @@ pub enum Denied {
     #[n(4)] Revoked,
     /// The node or server was removed.
     #[n(5)] Removed,
-    /// The login or invite has ended by the server's clock.
+    /// The login or invite has expired by the server's clock.
     #[n(6)] Ended { #[n(0)] until: Timestamp, #[n(1)] now: Timestamp },
     /// The caller's role is not enough.
     #[n(7)] NeedsRole { #[n(0)] has: Role, #[n(1)] needs: Role },
@@ -33,7 +33,7 @@ pub enum Denied {
     #[n(9)] OtherService(#[n(0)] ServiceName),
     /// Only the leader itself proposes this command.
     #[n(10)] LeaderOnly,
-    /// The invite never existed, was withdrawn, or has ended.
+    /// The invite never existed, was withdrawn, or has expired.
     #[n(11)] UnknownInvite,
     /// Other keys have used the invite up.
     #[n(12)] InviteUsed,
@@ -48,9 +48,9 @@ pub enum Denied {
 #[serde(tag = "code", content = "values", rename_all = "snake_case")]
 #[allow(missing_docs, reason = "the comment of a variant explains its values")]
 pub enum Concern {
-    /// The server lets everybody in, and does not only listen on loopback.
+    /// The server accepts every caller, and listens on more than loopback.
     Open,
-    /// The login ends after this time.
+    /// The login expires after this time.
     LoginEnds(Millis),
     /// The key should have been replaced long ago.
     OldKey { days: u64 },

@@ -111,7 +111,7 @@ pub struct Identity {
     #[n(2)] pub key: KeyEntry,
     /// The key that will replace `key`. Both are valid until the owner has confirmed this one.
     #[n(3)] pub next: Option<KeyEntry>,
-    /// When a login ends. None means never.
+    /// When a login expires. None means never.
     #[n(4)] pub until: Option<Timestamp>,
     /// The record of a revoked identity stays, so that its owner learns why it is refused.
     #[n(5)] pub revoked: bool,
@@ -143,7 +143,7 @@ pub struct Invite {
     #[n(3)] pub lasts: Option<Millis>,
     /// How many more keys may join.
     #[n(4)] pub uses: u32,
-    /// When the invite ends.
+    /// When the invite expires.
     #[n(5)] pub until: Timestamp,
     /// Its author. The invite is void once the author may not invite any more.
     #[n(6)] pub by: Principal,

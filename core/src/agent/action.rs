@@ -36,11 +36,10 @@ pub enum Action {
         /// last bytes. Clients whose writes are held back stay connected, and learn that their writes
         /// were not done.
         ///
-        /// False otherwise. A replica that attaches later could then acknowledge an earlier write, and a
-        /// waiting client would take it as done. So the driver drops all replicas and keeps them away. It
-        /// also disconnects the clients that wait for an acknowledgement. In Redis, refusing writes is
-        /// not enough for that: the driver also makes the instance a replica of an address where nothing
-        /// answers.
+        /// False otherwise. A replica that attaches later could then acknowledge an earlier write, and a waiting
+        /// client would count the write as done. So the driver disconnects all replicas and refuses new ones. It
+        /// also disconnects the clients that wait for an acknowledgement. In Redis, refusing writes is not enough
+        /// for that. The driver also makes the instance a replica of an address where nothing answers.
         orderly: bool,
     },
     /// As replica: stop following, and keep the data.
@@ -124,7 +123,7 @@ pub struct Observation {
 }
 
 impl Observation {
-    /// The observation before the driver has looked at the instance.
+    /// The observation before the driver's first check of the instance.
     #[must_use]
     pub fn nothing() -> Self {
         Self {
@@ -163,7 +162,7 @@ impl Observation {
         }
     }
 
-    /// Whether the agent cannot look at an instance that runs. An instance that does not answer is failing
+    /// Whether the instance runs but the agent cannot observe it. An instance that does not answer is failing
     /// instead.
     #[must_use]
     pub fn is_unseen(&self) -> bool {

@@ -138,7 +138,7 @@ impl Agent {
     }
 }
 
-/// The part of a report that is worth a heartbeat at once. It lacks the values that change with every
+/// The part of a report whose change triggers a heartbeat at once. It omits the values that change with every
 /// observation.
 fn essence(status: &InstanceStatus) -> InstanceStatus {
     let mut essence = status.clone();

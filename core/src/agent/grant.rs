@@ -69,9 +69,9 @@ impl Agent {
 
     /// Forgets the directives of instances that the leader no longer knows.
     ///
-    /// Otherwise the agent would go on with them. A replica that lost its link would follow the old primary
-    /// again, and could lose data that an operator has put there since. A holder would keep its orders, and
-    /// would take the same orders later for done.
+    /// Otherwise the agent would keep obeying them. A replica that lost its link would follow the old primary
+    /// again. It could then lose data that an operator has put there since. A holder would keep its orders, and
+    /// would later mistake equal orders for done.
     fn forget_left_out(&mut self, directives: &[Directive], done: &mut Vec<Output>) {
         let named: BTreeSet<_> = directives.iter().map(|it| &it.service).collect();
         let instances = self.instances.iter_mut();
@@ -125,9 +125,9 @@ impl Instance {
 
     /// The members that could be promoted in its place, and where their agents are asked for pledges.
     ///
-    /// A new leader does not know the agents that it has not heard yet. If all servers died at that moment,
-    /// the primary could ask nobody, and would stop. So it goes on with the address that it had. A node that
-    /// joined anew may run elsewhere, and its earlier address is void.
+    /// A new leader cannot name the agents that it has not heard yet. If all servers died at that moment, the
+    /// primary could get no pledges, and would stop. So the primary keeps the last known address of each agent. A
+    /// new incarnation of a node may run elsewhere, so its earlier address is dropped.
     fn whom_to_ask(
         &mut self,
         members: &BTreeMap<NodeId, Pledger>,

@@ -68,7 +68,7 @@ pub(super) struct Instance {
     pub(super) surveyed: Option<Surveyed>,
     pub(super) sees_primary: Option<bool>,
     pub(super) returned: Option<Returned>,
-    /// Whether the driver was to attach the instance to a primary, and the agent has not looked at it since.
+    /// Whether the agent told the driver to attach the instance to a primary, and has had no observation since.
     pub(super) unseen: bool,
     /// Until when the instance holds writes back.
     pub(super) quiesced_until: Moment,
@@ -162,7 +162,7 @@ impl Instance {
         (now < self.authority_until() && self.is_wanted_primary()).then_some(epoch)
     }
 
-    /// Whether the leader wants a primary here. After a restart of the agent, a primary goes on until the
+    /// Whether the leader wants a primary here. After a restart of the agent, a primary keeps its role until the
     /// first directive arrives.
     pub(super) fn is_wanted_primary(&self) -> bool {
         self.directive
@@ -242,8 +242,8 @@ impl Instance {
             return None;
         };
         let (write_acks, strict) = (*write_acks, *strict);
-        // Promise 3: after a change of the policy, the primary would go on with the old terms. So the
-        // agent promotes the instance again with the new ones.
+        // Promise 3: after a change of the policy, the primary would keep the old terms. So the agent promotes the
+        // instance again with the new ones.
         let steady =
             directive.quiesce.is_none() && matches!(self.primary_state, PrimaryState::Primary(_));
         let other = self.terms != Some((write_acks, strict));
@@ -336,8 +336,8 @@ impl Instance {
             Some(survey_id) => {
                 let answered = self.surveyed.as_ref();
                 let answered = answered.is_some_and(|surveyed| surveyed.survey_id == survey_id);
-                // The driver may have discarded data to attach the instance. Only a look shows that. Without
-                // it, the answer would count writes that the instance has lost.
+                // The driver may have discarded data to attach the instance. Only a new observation shows that.
+                // Without one, the survey answer would count writes that the instance has lost.
                 (!answered && !self.unseen).then_some(Action::Detach)
             }
             None => matches!(self.seen.role, Observed::Following { .. })

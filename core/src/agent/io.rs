@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 pub enum Input {
     /// A server sent a grant.
     Granted(Grant),
-    /// A driver observed its instance. Never pass an observation from before the end of an action whose
-    /// result was already passed.
+    /// A driver observed its instance. After you pass an action's result, never pass an observation from before
+    /// that action ended.
     Observed {
         /// The service.
         service: ServiceName,

@@ -37,7 +37,7 @@ pub struct Agent {
     /// When the latest heartbeats were sent.
     sent: VecDeque<(u64, Moment)>,
     next_beat: Moment,
-    /// The reports of the latest heartbeat, as far as a change of them needs another heartbeat at once.
+    /// The reports of the latest heartbeat, reduced to the parts whose change triggers a heartbeat at once.
     told: BTreeMap<ServiceName, InstanceStatus>,
     /// Whether a report changed, so that a heartbeat is due at once.
     has_news: bool,

@@ -56,7 +56,7 @@ impl Pledges {
         });
     }
 
-    /// Handles an answer. A refusal does not take back an earlier pledge of the same node.
+    /// Handles an answer. A refusal does not cancel an earlier pledge of the same node.
     pub(super) fn answered(&mut self, request: u64, from: NodeId, pledged: bool) {
         let mut rounds = self.rounds.iter_mut();
         let Some(round) = rounds.find(|round| round.request == request) else {
@@ -136,7 +136,7 @@ mod tests {
         assert_eq!(
             pledges.until,
             Moment(1_100_000),
-            "it has pledged for longer"
+            "the node has pledged for longer"
         );
         pledges.answered(2, NodeId(1), false);
         pledges.answered(3, NodeId(1), true);
@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(pledges.until, Moment(1_000_000));
         pledges.ask(2, Moment(100_000), LASTING, both());
         pledges.answered(2, NodeId(1), true);
-        assert_eq!(pledges.until, Moment(1_000_000), "not by the one alone");
+        assert_eq!(pledges.until, Moment(1_000_000), "one pledge is not enough");
         pledges.ask(3, Moment(200_000), LASTING, [NodeId(2)].into());
         pledges.answered(2, NodeId(1), true);
         assert_eq!(pledges.until, Moment(1_000_000));
@@ -169,6 +169,10 @@ mod tests {
         pledges.ask(2_000, Moment(5_000_000), LASTING, both());
         assert_eq!(pledges.rounds.len(), 1);
         pledges.ask(2_001, Moment(5_000_001), LASTING, BTreeSet::new());
-        assert_eq!(pledges.until, Moment(6_000_001), "nobody could be promoted");
+        assert_eq!(
+            pledges.until,
+            Moment(6_000_001),
+            "no other node could be promoted"
+        );
     }
 }

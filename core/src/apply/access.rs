@@ -40,7 +40,7 @@ pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessComma
                 .next
                 .is_none_or(|next| (next.key, next.authority) != (key.key, key.authority))
             {
-                // A late renewal would replace the key that the owner has in its file by now.
+                // A late renewal would replace the key that the owner has already saved in its file.
                 unchanged(&subject, *expected, identity.modified)?;
                 identity.next = Some(*key);
             }

@@ -1,4 +1,4 @@
-//! Commands on assignments: who is primary, and who holds every acknowledged write.
+//! Commands on assignments: which instance is primary, and which instances hold every acknowledged write.
 
 use super::{Verdict, at_most, instance::instance, known_service, present_node, unchanged};
 use crate::{
@@ -27,7 +27,7 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
             expected,
             in_sync,
         } => set_in_sync(change, service, *epoch, *expected, in_sync),
-        other => unreachable!("{other:?} is no command on assignments"),
+        other => unreachable!("{other:?} is not a command on assignments"),
     }
 }
 

@@ -24,7 +24,7 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
             reason,
         } => pause(change, scope, *expected, *until, reason),
         Command::RemovePause { scope, expected } => resume(change, scope, *expected),
-        other => unreachable!("{other:?} is no command on automation"),
+        other => unreachable!("{other:?} is not a command on automation"),
     }
 }
 

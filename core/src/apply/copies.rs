@@ -179,8 +179,8 @@ fn touch(change: &mut Change<'_>, name: &ServiceName, items: Vec<ItemName>) {
     change.touched.extend(items.into_iter().map(key));
 }
 
-/// Forgets all copies on a node. Lost copies are lost for good, but a change of items alone would not
-/// reach watchers and the history. So the instance is marked as changed too.
+/// Forgets all copies on a node. This loss is permanent, but a change of items alone would not reach watchers and
+/// the history. So the instance is marked as changed too.
 fn empty(change: &mut Change<'_>, name: &ServiceName, node: NodeId, accept: bool) -> Verdict {
     let node = present_node(change.state, &NodeRef::Id(node))?;
     let now = instance(change, name, &node)?;

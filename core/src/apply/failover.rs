@@ -61,7 +61,7 @@ pub(super) fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) 
             })
         }
         Command::Acknowledge { service, epoch } => acknowledge(change, service, *epoch),
-        other => unreachable!("{other:?} is no command on receipts"),
+        other => unreachable!("{other:?} is not a command on receipts"),
     }
 }
 

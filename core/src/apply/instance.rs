@@ -38,7 +38,7 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
             expected,
             report,
         } => take_report(change, service, *member, *expected, report),
-        other => unreachable!("{other:?} is no command on instances"),
+        other => unreachable!("{other:?} is not a command on instances"),
     }
 }
 

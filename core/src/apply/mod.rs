@@ -32,7 +32,7 @@ impl State {
     ///
     /// # Panics
     /// If `index` is not higher than every index applied before. Then the log was read out of order, and
-    /// going on would fork the state.
+    /// continuing would fork the state.
     pub fn apply(&mut self, index: LogIndex, envelope: &Envelope) -> Applied {
         assert!(
             index > self.applied,
@@ -240,7 +240,7 @@ fn unchanged(subject: &Subject, expected: Revision, actual: Revision) -> Result<
     }
 }
 
-/// Checks the size of something that a command brings.
+/// Checks the size of a value in a command.
 fn at_most(subject: Subject, count: usize, max: usize) -> Result<(), Reject> {
     if count <= max {
         return Ok(());
@@ -248,7 +248,7 @@ fn at_most(subject: Subject, count: usize, max: usize) -> Result<(), Reject> {
     Err(Reject::new(RejectCode::LimitReached, subject).values(max as u64, count as u64))
 }
 
-/// Checks that the state has room for one more.
+/// Checks that the state has room for one more record.
 fn within_limit(subject: Subject, count: usize, max: usize) -> Result<(), Reject> {
     if count < max {
         Ok(())

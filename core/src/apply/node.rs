@@ -48,7 +48,7 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
             expected,
             reason,
         } => remove(change, node, *expected, reason),
-        other => unreachable!("{other:?} is no command on nodes"),
+        other => unreachable!("{other:?} is not a command on nodes"),
     }
 }
 
@@ -128,7 +128,7 @@ fn join(change: &mut Change<'_>, wanted: &NodeRef, last: Incarnation) -> Verdict
     Ok(None)
 }
 
-/// Gives a node's first agent the primaries that were assigned before it joined. Otherwise the leader would take
+/// Gives a node's first agent the primaries that were assigned before it joined. Otherwise the leader would mistake
 /// the join for a reboot. The epoch stays, because no member has held a lease in it.
 fn hand_primaries_to(change: &mut Change<'_>, first: Member) {
     let state = &*change.state;

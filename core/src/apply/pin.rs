@@ -61,7 +61,7 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
             unchanged(&subject, *expected, now.modified)?;
             change.delete(&Key::Pin(node.id));
         }
-        other => unreachable!("{other:?} is no command on pins"),
+        other => unreachable!("{other:?} is not a command on pins"),
     }
     Ok(None)
 }

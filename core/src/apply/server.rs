@@ -16,7 +16,7 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
         Command::AdmitServer { id, raft, api } => admit(change, *id, raft, api),
         Command::BindServer { id, store } => bind(change, *id, *store),
         Command::RetireServer { id } => retire(change, *id),
-        other => unreachable!("{other:?} is no command on servers"),
+        other => unreachable!("{other:?} is not a command on servers"),
     }
 }
 

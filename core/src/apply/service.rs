@@ -20,7 +20,7 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
             policy,
         } => update(change, name, *expected, *policy),
         Command::RemoveService { name, expected } => remove(change, name, *expected),
-        other => unreachable!("{other:?} is no command on services"),
+        other => unreachable!("{other:?} is not a command on services"),
     }
 }
 

@@ -44,7 +44,7 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
                 ..*now
             }
         }
-        other => unreachable!("{other:?} is no command on settings"),
+        other => unreachable!("{other:?} is not a command on settings"),
     };
     next.validate().map_err(|why| {
         Reject::new(RejectCode::Invalid, Subject::Settings).detail(Detail::Setting(why))

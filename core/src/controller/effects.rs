@@ -47,7 +47,7 @@ pub(super) struct Effects {
     outputs: Vec<Output>,
     proposals: BTreeMap<u64, Proposal>,
     /// Last number given to a grant, a proposal or a survey. Numbers are unique across terms, so a reply to
-    /// an earlier leader is never taken for one to this leader.
+    /// an earlier leader is never mistaken for one to this leader.
     counter: u64,
 }
 

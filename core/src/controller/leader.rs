@@ -14,8 +14,8 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A sweep over all nodes and services at each tick would keep a large site's leader busy. So each this many
-/// of them add one tick to the interval between sweeps.
+/// A sweep over all nodes and services at each tick would keep a large site's leader busy. So the interval between
+/// sweeps grows by one tick for every this many nodes and services.
 const SWEPT_PER_TICK: usize = 200;
 /// The most ticks between two sweeps.
 const TICKS_UNSWEPT_MAX: usize = 10;
@@ -140,7 +140,7 @@ impl LeaderState {
         }
     }
 
-    /// Steps the services that wait for the log. Otherwise they would go on only at the next tick.
+    /// Steps the services that wait for the log. Otherwise they would continue only at the next tick.
     fn on_applied(&mut self, ctx: Context<'_>) {
         let busy = self.services.iter().filter(|(_, state)| state.is_busy());
         let busy: Vec<ServiceName> = busy.map(|(name, _)| name.clone()).collect();
@@ -155,7 +155,7 @@ impl LeaderState {
             Taken::News => {}
             Taken::Late => return,
             Taken::Double => return self.cluster.members.double(ctx.now, member),
-            // A heartbeat that confirms this grant was sent after it. That proves that its process lives.
+            // A heartbeat that confirms this grant was sent after the grant. That proves that the sender is alive.
             Taken::Unproven => {
                 let grant = self.empty_grant(ctx, member, session, sequence);
                 let id = (grant.term, grant.number);

@@ -2,9 +2,9 @@
 //! alive, which of them may be taking writes, and which one should be primary. The driver feeds it with
 //! inputs, and carries out its outputs in order.
 //!
-//! A controller that does not lead keeps no state, and a new leader begins with an empty memory. It assumes
-//! that every lease of an earlier leader still runs, until the longest of them must have expired. For as
-//! long it declares no silent member dead.
+//! A controller that does not lead keeps no state, and a new leader starts with an empty memory. It assumes that
+//! every lease of an earlier leader still runs, until the longest of them must have expired. Until then the leader
+//! declares no silent member dead.
 //!
 //! | part | owns | reads |
 //! |---|---|---|

@@ -71,8 +71,8 @@ impl Reports {
 
     /// Marks the instances of silent members as unknown.
     ///
-    /// All members that were lost together go into one log entry. Their last heartbeats may be one
-    /// heartbeat apart. So the leader waits for as long before it proposes the first.
+    /// All members that were lost together go into one log entry. Their last heartbeats may be one heartbeat
+    /// interval apart. So the leader waits one interval before it proposes the first report.
     pub fn on_tick(&mut self, ctx: Context<'_>, cluster: &Cluster, effects: &mut Effects) {
         // `intervals` walks all services of a node. One call for each instance would stall a leader of 2,000 services.
         let is_quiet = |node: &&NodeId| {

@@ -15,7 +15,7 @@ pub(super) struct Attempt {
 }
 
 /// The running and failed transfers that the leader remembers. A new leader starts with none and sends
-/// the orders again. A node that is already fetching goes on.
+/// the orders again. A node that is already fetching continues.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Attempts(pub(super) BTreeMap<(ItemId, NodeId), Attempt>);
 

@@ -94,7 +94,7 @@ fn counts(ledger: &Ledger, found: &mut Found) {
         numbers(a) == numbers(b) && classes(a) == classes(b) && a.spare.iter().eq(b.spare.iter())
     };
     found.check(4, same(&counts, &ledger.counts), || {
-        format!("counted {:?}, a full look gives {counts:?}", ledger.counts)
+        format!("counted {:?}, a full scan gives {counts:?}", ledger.counts)
     });
     for (number, store) in ledger.stores.iter() {
         let (items, fresh, bytes) = held.remove(&number).unwrap_or_default();
@@ -103,7 +103,7 @@ fn counts(ledger: &Ledger, found: &mut Found) {
             && (store.fresh, store.fresh_bytes) == (fresh, bytes);
         found.check(4, agrees, || {
             format!(
-                "node {}: {:?}, a full look gives {items:?}, {fresh}, {bytes}",
+                "node {}: {:?}, a full scan gives {items:?}, {fresh}, {bytes}",
                 store.node,
                 store.fresh()
             )

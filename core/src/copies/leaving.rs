@@ -16,7 +16,7 @@ pub enum TooFew {
         /// How many items to name at most.
         name: usize,
     },
-    /// Go on: the caller accepted the loss explicitly.
+    /// Continue: the caller accepted the loss explicitly.
     AcceptLoss,
 }
 

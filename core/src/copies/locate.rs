@@ -22,7 +22,7 @@ pub struct Located {
     pub version: u64,
     /// The checksum of that version, if known.
     pub checksum: Option<Checksum>,
-    /// Its bytes, if told.
+    /// Its size in bytes, if the service reports sizes.
     pub size: u64,
     /// Nodes to read the item from, the best first. Nodes in the reader's zone come first, then nodes
     /// that do not drain, then less busy ones. Among equal nodes the order differs from item to item,

@@ -21,10 +21,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Steps of the table between two powers of two.
 const STEPS: usize = 256;
-/// Bits behind the point of a logarithm.
+/// Fractional bits of a logarithm.
 const POINT: u32 = 40;
 
-/// `log2(1 + i / 256)` with 40 bits behind the point, by repeated squaring.
+/// `log2(1 + i / 256)` with 40 fractional bits, by repeated squaring.
 const LOG2: [u64; STEPS + 1] = {
     let mut table = [0_u64; STEPS + 1];
     let mut i = 0;
@@ -46,7 +46,7 @@ const LOG2: [u64; STEPS + 1] = {
     table
 };
 
-/// `-log2(u)` for `u = x / 2^64`, with 40 bits behind the point. Between the steps of the table it is
+/// `-log2(u)` for `u = x / 2^64`, with 40 fractional bits. Between the steps of the table it is
 /// linear.
 ///
 /// The result never grows with `x`. So nodes of equal weight get equal shares, whatever the error is. The

@@ -79,7 +79,7 @@ pub struct Transfer {
     pub version: u64,
     /// The checksum of that version, if known.
     pub checksum: Option<Checksum>,
-    /// Its bytes, if told.
+    /// Its size in bytes, if the service reports sizes.
     pub bytes: u64,
 }
 

@@ -1,5 +1,5 @@
-//! The stored records of a service's copies: one for each item, and one for each node about which the
-//! state knows more than the node's own record says.
+//! The stored records of a service's copies. Each item has one. A holder has one if the state knows more about it
+//! than its node's record says.
 
 use super::Item;
 use crate::{NodeId, Revision, ServiceName};

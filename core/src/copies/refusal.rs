@@ -48,7 +48,7 @@ pub enum Refusal {
     Changed {
         /// The item.
         item: ItemName,
-        /// The version that the caller built on.
+        /// The version that the caller expected.
         expected: u64,
         /// The version that it is at.
         actual: u64,
@@ -105,7 +105,7 @@ pub enum Refusal {
         /// Where the copy is.
         node: NodeId,
     },
-    /// The node cannot drain or go: these items would be left with too few fresh copies.
+    /// The node cannot drain or be removed: these items would be left with too few fresh copies.
     WouldLeaveTooFew {
         /// The node.
         node: NodeId,

@@ -265,8 +265,8 @@ impl<'a> Planner<'a> {
         lacking
     }
 
-    /// Orders a node to fetch its copy, unless it is fetching already. A node that failed too often is
-    /// given up, unless `insist` is set because no other node is left.
+    /// Orders a node to fetch its copy, unless it is fetching already. The plan skips a node that failed too often,
+    /// unless `insist` is set because no other node is left.
     pub(super) fn bring_up(&mut self, item: ItemId, row: &Row, to: NodeId, insist: bool) -> Step {
         let attempt = self.attempts.0.get(&(item, to));
         match attempt {

@@ -45,7 +45,7 @@ pub struct Pledge {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SwitchoverStep {
-    /// The leader waits until the candidate is close behind the primary. Writes go on meanwhile.
+    /// The leader waits until the candidate is close behind the primary. Writes continue meanwhile.
     Approach,
     /// The leader tells the primary to hold its writes back.
     Quiesce,

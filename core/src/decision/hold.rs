@@ -26,7 +26,7 @@ pub enum Hold {
     NoPrimaryToMove { service: ServiceName },
     /// An operator asked for the first primary, but named no node.
     FirstNotNamed { service: ServiceName },
-    /// The primary has not taken up its role yet.
+    /// The primary has not started to serve yet.
     RoleNotTaken,
     /// The agent's heartbeats leave this service out.
     NotReported { service: ServiceName, node: NodeName },
@@ -202,7 +202,7 @@ pub enum HoldCode {
     SelfDoubt = 13,
     /// Another change is under way.
     Busy = 14,
-    /// The leader took the switchover back. The candidate did not catch up in time, or another step failed.
+    /// The leader cancelled the switchover. The candidate did not catch up in time, or another step failed.
     Aborted = 15,
     /// This server does not lead.
     NotLeading = 16,

@@ -1,9 +1,9 @@
-//! Why the plan for a topology leaves a difference.
+//! Why a plan cannot make the cluster match the topology.
 
 use crate::{Kind, Lifecycle, NodeName, Note, ServiceName, Subject, wording::Unknown};
 use serde::{Deserialize, Serialize};
 
-/// A difference between cluster and topology that the plan leaves.
+/// A difference between cluster and topology that remains after the plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "code", content = "values", rename_all = "snake_case")]
 #[rustfmt::skip]

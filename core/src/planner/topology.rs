@@ -1,4 +1,4 @@
-//! Topology: a wanted set of nodes, services and instances, and the commands that lead there.
+//! Topology: a wanted set of nodes, services and instances, and the commands that create it.
 //!
 //! The plan only adds and changes, unless the caller asks for removal. It may name the first primary of a
 //! service, but never moves a primary. Moving one is a decision about data, not about layout.

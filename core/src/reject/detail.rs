@@ -1,4 +1,4 @@
-//! Details of rejects: the facts that code and subject do not tell.
+//! Details of rejects: the facts beyond code and subject.
 
 use crate::{
     FenceProof, Kind, Lifecycle, LossPolicy, Millis, NodeId, Note, PinKind, PolicyError, Revision,

@@ -5,12 +5,12 @@ use std::fmt;
 
 impl fmt::Display for Denied {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const JOIN: &str = "get a line from an admin (`tenure invite`), and run `tenure join`";
+        const JOIN: &str = "get an invite from an admin (`tenure invite`), and run `tenure join`";
         match self {
             Self::Stranger => write!(f, "it has no login; {JOIN}"),
             Self::Foreign => write!(
                 f,
-                "its certificate is not of this cluster's authority; {JOIN}"
+                "its certificate is not signed by this cluster's authority; {JOIN}"
             ),
             Self::UnknownIdentity => write!(f, "the cluster does not know it; {JOIN}"),
             Self::UnknownKey => write!(
@@ -21,21 +21,24 @@ impl fmt::Display for Denied {
             Self::Removed => write!(f, "it was removed from the cluster"),
             Self::Ended { until, now } => write!(
                 f,
-                "it ended at Unix time {}, and the server's clock says {}; {JOIN}",
+                "it expired at Unix time {}, and the server's clock says {}; {JOIN}",
                 until.0 / 1_000,
                 now.0 / 1_000
             ),
             Self::NeedsRole { has, needs } => {
-                write!(f, "this needs the role {needs}, and it has the role {has}")
+                write!(f, "this needs the role {needs}, but it has the role {has}")
             }
             Self::NotOwn => write!(f, "it may only speak for itself"),
             Self::OtherService(name) => write!(
                 f,
                 "{name} is not one of its services; an admin adds it with `tenure access set`"
             ),
-            Self::LeaderOnly => write!(f, "only the leader itself does this"),
+            Self::LeaderOnly => write!(f, "only the leader may do this"),
             Self::UnknownInvite => {
-                write!(f, "it is unknown, withdrawn or over; ask for a new line")
+                write!(
+                    f,
+                    "it is unknown, withdrawn or expired; ask for a new invite"
+                )
             }
             Self::InviteUsed => write!(
                 f,
@@ -43,11 +46,11 @@ impl fmt::Display for Denied {
             ),
             Self::NotInvited => write!(
                 f,
-                "the invite does not cover it; ask for a line with its name"
+                "the invite does not cover it; ask for an invite with its name"
             ),
             Self::NotRenewed { count, first } => write!(
                 f,
-                "{count} node(s) still trust the old one; start their agents, or use --force: {}",
+                "{count} node(s) still trust the old authority; start their agents, or use --force: {}",
                 super::join(first, ", ")
             ),
         }
@@ -57,10 +60,10 @@ impl fmt::Display for Denied {
 impl fmt::Display for Concern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Open => write!(f, "is open: everybody who reaches a port may do everything"),
+            Self::Open => write!(f, "is open: anyone who can reach a port has all rights"),
             Self::LoginEnds(left) => write!(
                 f,
-                "ends within {} h; invite it again",
+                "expires within {} h; invite it again",
                 left.0.div_ceil(3_600_000)
             ),
             Self::OldKey { days } => write!(
@@ -69,11 +72,11 @@ impl fmt::Display for Concern {
             ),
             Self::InviteForMany { id, uses } => write!(
                 f,
-                "invite {id} lets {uses} more join; end it with `tenure access revoke invite {id}`"
+                "invite {id} lets {uses} more join; revoke it with `tenure access revoke invite {id}`"
             ),
             Self::RotationUnfinished => write!(
                 f,
-                "the old one is still trusted; run `tenure authority rotate --finish`"
+                "the old authority is still trusted; run `tenure authority rotate --finish`"
             ),
             Self::Refusals { count, from } => {
                 write!(f, "has refused {count} calls lately, most from {from}")
@@ -89,7 +92,7 @@ impl fmt::Display for Concern {
             ),
             Self::ClockApart(by) => write!(
                 f,
-                "its clock differs by {} s; invites and logins may end at a wrong time",
+                "its clock differs by {} s; invites and logins may expire at the wrong time",
                 by.0 / 1_000
             ),
         }

@@ -14,7 +14,7 @@ impl fmt::Display for Refusal {
                 "item {item:?} does not exist: place it first",
                 item = item.as_str()
             ),
-            Self::NoSuchNode(node) => write!(f, "node {node} stores nothing for this service"),
+            Self::NoSuchNode(node) => write!(f, "node {node} holds no copies for this service"),
             Self::NodeKnown(node) => write!(f, "node {node} is known already"),
             Self::NodeTakesNone(node) => {
                 write!(f, "node {node} is lost or drains and takes no new copies")
@@ -57,7 +57,9 @@ impl fmt::Display for Refusal {
             Self::TooMany { what, given, max } => {
                 write!(f, "{given} {what}, at most {max} are allowed")
             }
-            Self::BadWanted(wanted) => write!(f, "{wanted} copies are impossible: ask for 1 to 16"),
+            Self::BadWanted(wanted) => {
+                write!(f, "{wanted} copies are out of range: ask for 1 to 16")
+            }
             Self::CopyNeeded { item, node } => write!(
                 f,
                 "{item} would have too few fresh copies without the one on node {node}"
@@ -87,7 +89,7 @@ impl fmt::Display for NameFault {
                 f,
                 "it has {bytes} bytes, at most {ITEM_NAME_BYTES_MAX} are allowed"
             ),
-            Self::Control(at) => write!(f, "a control character stands at byte {at}"),
+            Self::Control(at) => write!(f, "there is a control character at byte {at}"),
         }
     }
 }

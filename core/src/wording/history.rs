@@ -36,7 +36,7 @@ impl fmt::Display for HistoryEvent {
             Self::Joined(node) => write!(f, "node {node} joined"),
             Self::Lifecycle { node, to } => write!(f, "node {node} is {to}"),
             Self::Pinned { node, kind } => write!(f, "node {node} was pinned {kind}"),
-            Self::Unpinned(node) => write!(f, "pin of node {node} was taken away"),
+            Self::Unpinned(node) => write!(f, "pin of node {node} was removed"),
             Self::Paused(subject) => write!(f, "automation was paused for {subject}"),
             Self::Resumed(subject) => write!(f, "automation was resumed for {subject}"),
             Self::Promoted {
@@ -68,9 +68,9 @@ impl fmt::Display for HistoryEvent {
             }
             Self::RotationFinished => write!(f, "the old authorities were retired"),
             Self::Emptied { store, accept_loss } => {
-                write!(f, "copies of {store} were given up")?;
+                write!(f, "copies of {store} were discarded")?;
                 if *accept_loss {
-                    write!(f, ", and the loss of what is nowhere else was accepted")?;
+                    write!(f, ", and the loss of items with no other copy was accepted")?;
                 }
                 Ok(())
             }

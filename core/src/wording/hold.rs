@@ -44,7 +44,7 @@ impl Display for Why<'_> {
                 "name the first primary: `tenure failover {service} --to NODE`"
             ),
             Hold::RoleNotTaken => {
-                write!(f, "the primary is heard, but has not taken up its role yet")
+                write!(f, "the primary is heard, but has not started to serve yet")
             }
             Hold::NotReported { service, node } => {
                 write!(f, "the agent of {node} does not report {service}")
@@ -64,8 +64,8 @@ impl Display for Why<'_> {
             ),
             Hold::StillLinked { node, replicas } => write!(
                 f,
-                "a new agent process of {node} says that the instance is gone, but still linked \
-                 to it: {}",
+                "a new agent process of {node} says that the instance is gone, but these replicas \
+                 are still linked to it: {}",
                 join(replicas, ", ")
             ),
             Hold::AgentSilent {
@@ -76,12 +76,12 @@ impl Display for Why<'_> {
             } => write!(
                 f,
                 "the agent of {node} has been silent for {silent}, but its instance answers {}; \
-                 it is given {grace}",
+                 the agent's grace is {grace}",
                 join(replicas, ", ")
             ),
             Hold::MayLiveOnPledges { service, node } => write!(
                 f,
-                "the lease of {node} has expired, but {node} may live on pledges: no other \
+                "the lease of {node} has expired, but {node} may still serve on pledges: no other \
                  in-sync member has answered that it pledges nothing; if {node} is off, use \
                  `tenure failover {service} --fenced`"
             ),
@@ -142,10 +142,10 @@ impl Display for Why<'_> {
                 waited,
             } => write!(
                 f,
-                "{} within {waited}; {from} goes on",
+                "{} within {waited}; {from} stays primary",
                 missed(*step, from, to)
             ),
-            Hold::WentAway { node } => write!(f, "{node} went away meanwhile"),
+            Hold::WentAway { node } => write!(f, "{node} was lost during the switchover"),
             Hold::NotLeading => write!(f, "another server leads now, or none does; ask again"),
             Hold::NotCommitted { reject } => reject.fmt(f),
         }
@@ -166,7 +166,7 @@ fn advice(service: &ServiceName, gap: &Gap, loss: LossPolicy) -> String {
     if matches!(gap, Gap::HistoriesDiffer { .. }) {
         "compare them, and choose with a policy that allows loss".to_owned()
     } else if loss == LossPolicy::Never {
-        format!("{first} allow loss by `tenure service update {service} --loss available`")
+        format!("{first} allow loss with `tenure service update {service} --loss available`")
     } else {
         format!("{first} use `tenure failover {service} --accept-loss`")
     }
@@ -190,7 +190,7 @@ impl Display for Gap {
                 primary_known,
             } => write!(
                 f,
-                "{histories} different histories among those heard from, and {}",
+                "{histories} different histories among the instances that answered, and {}",
                 if *primary_known {
                     "none is the old primary's"
                 } else {
@@ -208,14 +208,14 @@ impl Display for Gap {
                 missing,
             } => write!(
                 f,
-                "{heard} of {members} replicas that may hold an acknowledged write were heard from, more \
+                "{heard} of {members} replicas that may hold an acknowledged write answered, but more \
                  than {more_than} are needed; missing: {}",
                 join(missing, ", ")
             ),
             Self::OnlyPrimaryInSync => write!(f, "only the old primary was in sync"),
             Self::NoneInSyncHeard { missing } => write!(
                 f,
-                "no other in-sync instance was heard from; missing: {}",
+                "no other in-sync instance answered; missing: {}",
                 join(missing, ", ")
             ),
             Self::AheadButUnfit { node, best, why } => {
@@ -223,7 +223,7 @@ impl Display for Gap {
             }
             Self::HistoryLost { best } => write!(
                 f,
-                "no instance heard from has the old primary's history; {best} would come first"
+                "no instance that answered has the old primary's history; {best} would come first"
             ),
             Self::Restarted { best } => {
                 write!(f, "{best} was restarted, and has not caught up since")
@@ -258,13 +258,13 @@ impl Display for HoldCode {
             Self::NotProven => "completeness not proven",
             Self::NoCandidate => "no candidate",
             Self::NotThatOne => "that instance cannot take over",
-            Self::AntiFlap => "a failover happened a short while ago",
+            Self::AntiFlap => "a failover happened recently",
             Self::Paused => "automation is paused",
             Self::Pinned => "pinned",
-            Self::Storm => "too much was lost at once",
+            Self::Storm => "too many nodes were lost at once",
             Self::SelfDoubt => "the leader has no quorum",
             Self::Busy => "another change is under way",
-            Self::Aborted => "taken back",
+            Self::Aborted => "cancelled",
             Self::NotLeading => "this server does not lead",
             Self::AgentGrace => "the agent may come back",
             Self::NotCommitted => "not committed",

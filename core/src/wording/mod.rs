@@ -3,7 +3,7 @@
 //! A reason is an enum with values, such as [`Problem`](crate::Problem). Code that decides builds reasons and
 //! never sentences. So programs and tests compare values, and a new wording changes no replicated state.
 //!
-//! A kind of reason needs three things, and then travels as the gRPC message `Reason`:
+//! A kind of reason needs three things to be sent as the gRPC message `Reason`:
 //!
 //! 1. `#[serde(tag = "code", content = "values", rename_all = "snake_case")]`. The names of its variants and
 //!    fields are thereby part of the protocol.

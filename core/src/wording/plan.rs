@@ -9,7 +9,10 @@ impl fmt::Display for PlanHold {
             Self::Unknown(unknown) => write!(f, "{unknown}"),
             Self::Unchanged { subject, why } => write!(f, "{subject}: {why}"),
             Self::FirstPrimary { service, node, why } => {
-                write!(f, "{service}: {node} is to be its first primary, but {why}")
+                write!(
+                    f,
+                    "{service}: {node} should be its first primary, but {why}"
+                )
             }
         }
     }
@@ -26,10 +29,13 @@ impl fmt::Display for Obstacle {
             ),
             Self::KindWithoutPrimary { kind } => write!(f, "a service of kind {kind} has none"),
             Self::NoInstance => write!(f, "has no instance of it"),
-            Self::NeverPrimary => write!(f, "its preference there is 0: never"),
+            Self::NeverPrimary => write!(f, "its preference there is 0, which means never"),
             Self::PinnedDown { reason } => write!(f, "the node is pinned down ({reason})"),
             Self::RemovalNotAsked => {
-                write!(f, "not in the topology; kept, as removal was not asked for")
+                write!(
+                    f,
+                    "not in the topology; kept, because removal was not requested"
+                )
             }
             Self::IsPrimary => write!(f, "it is the primary; make another one primary first"),
             Self::HasCopies { copies } => {

@@ -83,9 +83,9 @@ impl Display for PassedOver {
             Self::Unknown(unknown) => unknown.fmt(f),
             Self::NodeNotActive { lifecycle } => write!(f, "its node is {lifecycle}"),
             Self::PinnedDown { reason } => write!(f, "its node is pinned down: {reason}"),
-            Self::PreferenceZero => write!(f, "its preference is 0: never"),
+            Self::PreferenceZero => write!(f, "its preference is 0, which means never"),
             Self::Paused { reason } => write!(f, "automation is paused for its node: {reason}"),
-            Self::Silent => write!(f, "it is not heard from"),
+            Self::Silent => write!(f, "its agent is silent"),
             Self::Pledged => write!(f, "it has pledged to refuse promotion"),
             Self::Exited => write!(f, "its process is gone"),
             Self::Unobservable => write!(f, "its agent cannot reach it"),
@@ -94,13 +94,13 @@ impl Display for PassedOver {
             Self::NotLinked => write!(f, "it does not follow the primary now"),
             Self::NoAnswer => write!(f, "did not report its position"),
             Self::Restarted => write!(f, "was restarted, and has not caught up since"),
-            Self::NotNamed => write!(f, "the operator named another one"),
+            Self::NotNamed => write!(f, "the operator named another node"),
             Self::Behind { by } => write!(f, "{by} behind"),
             Self::AheadButNotNamed { by } => {
-                write!(f, "{by} ahead, but the operator named another one")
+                write!(f, "{by} ahead, but the operator named another node")
             }
             Self::LessPreferred => write!(f, "equally complete, less preferred"),
-            Self::OtherHistory => write!(f, "has nothing of this history"),
+            Self::OtherHistory => write!(f, "has no position in this history"),
         }
     }
 }
@@ -144,7 +144,7 @@ impl Display for Completeness {
                 heard.len()
             ),
             Self::Bounded { lacks } => write!(f, "at most {lacks} of position lost"),
-            Self::Unknown => write!(f, "what was lost is not known"),
+            Self::Unknown => write!(f, "the loss is unknown"),
         }
     }
 }

@@ -49,7 +49,7 @@ fn predicate(code: RejectCode) -> &'static str {
         RejectCode::NeverPrimary => "must never be primary (preference 0)",
         RejectCode::BadInSyncSet => "cannot have this in-sync set",
         RejectCode::ServerIdUsed => "was removed, and its id is never used again",
-        RejectCode::StoreMismatch => "came with another data folder",
+        RejectCode::StoreMismatch => "now has another data folder",
         RejectCode::UnknownClient => "is not registered (any more)",
         RejectCode::RequestSettled => "has settled this request already",
         RejectCode::RequestWindowFull => "has too many requests under way",
@@ -81,11 +81,11 @@ fn advice(reject: &Reject) -> &'static str {
             "remove it, and add it again with an id that was never used"
         }
         (RejectCode::StoreHoldsCopies, _) => {
-            "drain the node and wait, or first empty it (which shows what is lost)"
+            "drain the node and wait, or empty it first (that shows the items at risk)"
         }
         (RejectCode::ServiceHasItems, _) => "remove its items first",
         (RejectCode::Invalid, Subject::Invite) => {
-            "a login needs a name, an invite with a name is for one, and only logins end"
+            "a login needs a name, a named invite has one use, and only logins can expire"
         }
         (RejectCode::AlreadyExists, Subject::Server(_)) => {
             "to replace it, run `tenure raft remove` first"
@@ -139,7 +139,7 @@ impl fmt::Display for Detail {
             Self::ManualPrimary => write!(f, "move its primary with `switchover` or `failover`"),
             Self::ManualMembers => write!(f, "its members follow what the agents report"),
             Self::LevelLowered => write!(f, "it is never lowered"),
-            Self::LevelUnsupported => write!(f, "no server understands it"),
+            Self::LevelUnsupported => write!(f, "this build does not support it"),
             Self::RequestIdOnItems => write!(f, "send a command on items without a request id"),
             Self::RequestTooOld => {
                 write!(f, "a request cannot be older than the first incomplete one")
@@ -152,7 +152,7 @@ impl fmt::Display for Detail {
             ),
             Self::LeaderIsNew(ago) => write!(
                 f,
-                "the leader was elected {ago} ago, and does not know yet whether its agent lives; \
+                "the leader was elected {ago} ago, and does not know yet whether its agent is alive; \
                  try again"
             ),
         }

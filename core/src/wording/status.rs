@@ -14,7 +14,7 @@ impl fmt::Display for Problem {
             }
             Self::PrimaryRestarted { assigned, now } => write!(
                 f,
-                "its primary, node {}, was assigned in incarnation {} and is in {now}",
+                "its primary, node {}, was assigned in incarnation {}, but is now in {now}",
                 assigned.node, assigned.incarnation
             ),
             Self::TooFewReplicas { have, need } => {

@@ -135,7 +135,7 @@ impl Secure {
 }
 
 #[test]
-fn a_registration_is_its_owners_and_a_retry_keeps_its_answer() {
+fn a_registration_belongs_to_its_owner_and_a_retry_keeps_its_answer() {
     let mut world = Secure::new();
     world.enrol(invite(1, Role::Operator, "ann", &[]));
     world.enrol(invite(2, Role::Node, "b", &[]));
@@ -209,7 +209,7 @@ fn a_node_that_names_itself_takes_over_nothing() {
 }
 
 #[test]
-fn invites_end_with_their_author_and_fit_their_kind() {
+fn invites_are_void_without_their_author_and_must_fit_their_role() {
     let mut world = Secure::new();
     world.enrol(invite(1, Role::Admin, "ann", &[]));
     world

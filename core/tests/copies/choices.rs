@@ -8,7 +8,7 @@ use tenure_core::copies::repair::{Limits, plan};
 use tenure_core::copies::{Attempts, rebalance};
 
 #[test]
-fn a_replacement_stands_in_a_zone_that_has_no_copy_yet() {
+fn a_replacement_goes_to_a_zone_without_a_copy() {
     let mut ledger = ledger(12, 4);
     fill(&mut ledger, 300);
     ledger.lose(NodeId(1)).unwrap();
@@ -31,7 +31,7 @@ fn a_replacement_stands_in_a_zone_that_has_no_copy_yet() {
 }
 
 #[test]
-fn a_stale_copy_nobody_needs_is_dropped_where_it_does_not_belong_and_refreshed_where_it_does() {
+fn a_surplus_stale_copy_is_dropped_if_misplaced_and_refreshed_otherwise() {
     let mut ledger = ledger(6, 6);
     let best = ledger.propose(&name("a"), 3, &BTreeSet::new());
     let other = (1..=6)
@@ -91,7 +91,7 @@ fn an_item_that_lacks_copies_is_repaired_before_it_is_moved() {
 }
 
 #[test]
-fn a_plan_stops_looking_when_nobody_can_receive_more() {
+fn a_plan_stops_when_no_node_can_receive_more() {
     let mut ledger = ledger(5, 5);
     fill(&mut ledger, 300);
     ledger.lose(NodeId(1)).unwrap();

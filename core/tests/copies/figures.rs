@@ -16,7 +16,11 @@ fn resident() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("this is Linux");
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let number = line.and_then(|line| line.split_whitespace().next());
-    number.expect("it has a figure").parse::<u64>().unwrap() * 1_024
+    number
+        .expect("the line has a number")
+        .parse::<u64>()
+        .unwrap()
+        * 1_024
 }
 
 /// Names of 24 bytes in no order.
@@ -146,7 +150,7 @@ fn losses(ledger: &mut Ledger, items: u64, nodes: u64) {
     let start = Instant::now();
     ledger.lose(lost).unwrap();
     println!(
-        "one node lost: {} items counted anew in {:?}",
+        "one node lost: {} items recounted in {:?}",
         ledger.store(lost).unwrap().items(),
         start.elapsed()
     );
@@ -181,7 +185,7 @@ fn losses(ledger: &mut Ledger, items: u64, nodes: u64) {
     let start = Instant::now();
     let obstacles = ledger.removal_obstacles(lost, 10).unwrap();
     println!(
-        "what its removal would leave with too few: {} in {:?}",
+        "items that its removal would leave with too few copies: {} in {:?}",
         obstacles.count,
         start.elapsed()
     );

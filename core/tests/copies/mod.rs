@@ -35,7 +35,7 @@ fn number(variable: &str, otherwise: u64) -> u64 {
     let text = std::env::var(variable).ok();
     let number = text.map(|text| {
         text.parse()
-            .unwrap_or_else(|_| panic!("{variable}={text} is no number"))
+            .unwrap_or_else(|_| panic!("{variable}={text} is not a number"))
     });
     number.unwrap_or(otherwise)
 }

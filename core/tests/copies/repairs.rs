@@ -122,7 +122,7 @@ fn the_most_endangered_come_first() {
 }
 
 #[test]
-fn a_lost_node_is_waited_for_and_resumes_with_what_it_has() {
+fn repair_waits_for_a_lost_node_which_keeps_its_copies() {
     let mut ledger = ledger(5, 5);
     fill(&mut ledger, 50);
     let whole = ledger.list(None, 100);
@@ -165,7 +165,7 @@ fn an_item_with_one_copy_left_does_not_wait() {
 }
 
 #[test]
-fn many_copy_from_many_within_the_limits() {
+fn many_transfers_run_at_once_within_the_limits() {
     let mut ledger = ledger(10, 5);
     fill(&mut ledger, 400);
     ledger.lose(NodeId(1)).unwrap();
@@ -254,7 +254,7 @@ fn a_failed_transfer_waits_longer_each_time_then_another_node_is_chosen() {
 }
 
 #[test]
-fn full_nodes_are_given_nothing_and_what_cannot_be_done_is_counted() {
+fn full_nodes_get_no_copies_and_blocked_items_are_counted() {
     let mut ledger = ledger(4, 4);
     put(&mut ledger, "a", &nodes([1, 2, 3]));
     ledger.lose(NodeId(1)).unwrap();
@@ -381,7 +381,7 @@ fn copies_of_a_lost_zone_move_to_other_zones_and_back_when_it_returns() {
 }
 
 #[test]
-fn a_removal_may_accept_the_loss_and_repair_goes_on_from_what_is_left() {
+fn repair_continues_after_a_removal_that_accepts_the_loss() {
     let mut ledger = ledger(4, 4);
     fill(&mut ledger, 20);
     ledger.remove_node(NodeId(1), TooFew::AcceptLoss).unwrap();

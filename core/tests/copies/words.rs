@@ -69,7 +69,7 @@ fn without_values() -> Vec<Told> {
             Refusal::NoSuchItem(item()),
             &["network/42", "place it first"],
         ),
-        (Refusal::NoSuchNode(node), &["node 7", "stores nothing"]),
+        (Refusal::NoSuchNode(node), &["node 7", "holds no copies"]),
         (Refusal::NodeKnown(node), &["node 7", "known already"]),
         (Refusal::NodeTakesNone(node), &["node 7", "no new copies"]),
         (never, &["never given", "network/42"]),
@@ -94,7 +94,7 @@ fn every_refusal_names_what_it_is_about() {
 }
 
 #[test]
-fn every_state_of_a_copy_has_a_word_of_its_own() {
+fn every_state_of_a_copy_has_a_distinct_word() {
     let states = [
         CopyState::InSync,
         CopyState::Syncing,

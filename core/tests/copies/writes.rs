@@ -310,7 +310,7 @@ fn verification_marks_what_differs() {
 }
 
 #[test]
-fn the_last_copy_that_might_be_saved_is_kept_although_it_is_stale() {
+fn the_last_copy_is_kept_even_if_stale() {
     let mut ledger = ledger(3, 3);
     put(&mut ledger, "a", &nodes([1, 2, 3]));
     assert!(report(&mut ledger, wrote("a", 1, &nodes([1, 2]))).is_ok());

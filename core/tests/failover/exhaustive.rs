@@ -34,16 +34,16 @@ fn leader(world: &World) -> u64 {
 }
 
 const LETTERS: &[Letter] = &[
-    ("the primary's process ends", |world| {
+    ("the primary's process exits", |world| {
         world.kill_store(primary(world));
     }),
-    ("the primary's process is started anew", |world| {
+    ("the primary's process restarts", |world| {
         world.restart_store(primary(world));
     }),
     ("the primary's process freezes", |world| {
         world.freeze_store(primary(world));
     }),
-    ("another's process is started anew", |world| {
+    ("another node's process restarts", |world| {
         world.restart_store(other(world));
     }),
     ("the primary's node is cut off from all", |world| {
@@ -60,11 +60,11 @@ const LETTERS: &[Letter] = &[
         let (one, other) = (primary(world), other(world));
         world.net.cut_both(Place::Node(one), Place::Node(other));
     }),
-    ("the network is mended", World::mend),
-    ("the primary's node stands still", |world| {
+    ("the network heals", World::mend),
+    ("the primary's node stalls", |world| {
         world.stall_node(primary(world), Millis(1_700));
     }),
-    ("the primary's agent is started anew", |world| {
+    ("the primary's agent restarts", |world| {
         let node = primary(world);
         world.kill_agent(node);
         if world.node(node).kept.is_some() {
@@ -79,15 +79,15 @@ const LETTERS: &[Letter] = &[
     ("the leader is cut off from the servers", |world| {
         world.cut_server(leader(world));
     }),
-    ("the leader is started anew", |world| {
+    ("the leader restarts", |world| {
         let server = leader(world);
         world.kill_server(server);
         world.start_server(server);
     }),
-    ("the leader stands still", |world| {
+    ("the leader stalls", |world| {
         world.stall_server(leader(world), Millis(1_200));
     }),
-    ("a switchover is asked for", |world| {
+    ("a switchover is requested", |world| {
         world.switchover(None);
     }),
 ];
@@ -114,7 +114,7 @@ fn scope() -> Scope {
     match number("TENURE_EXHAUSTIVE") {
         None => IN_THE_GATE,
         Some(length) => Scope {
-            length: usize::try_from(length).expect("it is small"),
+            length: usize::try_from(length).expect("in range"),
             spans: &[70, 900, 2_600],
             worlds: 3,
         },
@@ -201,7 +201,7 @@ fn ends_well(mut world: World) -> Result<(), String> {
     if !whole {
         let held = world.held().map(|held| held.to_string());
         if world.gap().is_none() {
-            return Err(format!("not whole within {HEALS_WITHIN}: {held:?}"));
+            return Err(format!("not recovered within {HEALS_WITHIN}: {held:?}"));
         }
         return Ok(());
     }
@@ -268,8 +268,8 @@ fn worlds() -> Vec<World> {
 fn piece(number: u64, scope: &Scope) -> Result<Reached, Broken> {
     let letters = LETTERS.len() as u64;
     let worlds = worlds();
-    let mut world = worlds[usize::try_from(number / letters).expect("it is small")].clone();
-    let letter = usize::try_from(number % letters).expect("it is small");
+    let mut world = worlds[usize::try_from(number / letters).expect("in range")].clone();
+    let letter = usize::try_from(number % letters).expect("in range");
     let (mut reached, mut path) = (Reached::default(), Vec::new());
     (LETTERS[letter].1)(&mut world);
     let mut passed = 0;
@@ -293,7 +293,7 @@ impl at_once::Sum for Reached {
 }
 
 #[test]
-fn whatever_happens_in_a_small_world_it_ends_well() {
+fn a_small_world_recovers_from_every_fault_sequence() {
     let scope = scope();
     let pieces = (scope.worlds * LETTERS.len()) as u64;
     let one = |number| {
@@ -310,7 +310,7 @@ fn whatever_happens_in_a_small_world_it_ends_well() {
         scope.length
     );
     let all =
-        (LETTERS.len() * scope.spans.len()).pow(u32::try_from(scope.length).expect("it is small"));
+        (LETTERS.len() * scope.spans.len()).pow(u32::try_from(scope.length).expect("in range"));
     assert_eq!(sequences, (scope.worlds * all) as u64);
-    assert!(states > 300, "so few states show little: {states}");
+    assert!(states > 300, "too few states were reached: {states}");
 }

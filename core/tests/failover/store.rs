@@ -87,7 +87,7 @@ impl Store {
 
     pub fn position(&self) -> Position {
         Position {
-            history: Note::new(&format!("h{}", self.history)).expect("it is well-formed"),
+            history: Note::new(&format!("h{}", self.history)).expect("a valid value"),
             offset: self.log.len() as u64,
         }
     }
@@ -239,7 +239,7 @@ impl Store {
             }
             Action::Measure => ActionResult::At(at),
             Action::Follow { .. } | Action::Probe { .. } => {
-                unreachable!("the world sees to what concerns two stores")
+                unreachable!("the world handles actions on two stores")
             }
         }))
     }

@@ -55,7 +55,7 @@ pub fn check(before: &State, after: &State, envelope: &Envelope, applied: &Appli
             .is_none_or(|s| s.kind() == now.kind());
         let batch = matches!(envelope.command, Command::Batch(_));
         assert!(same_kind || batch, "{label}: {name} changed its kind");
-        assert!(was.epoch >= Epoch(1), "{label}: a primary by no epoch");
+        assert!(was.epoch >= Epoch(1), "{label}: a primary without an epoch");
     }
     if let Outcome::Done(done) = &applied.outcome {
         assert_eq!(done.revision, after.revision(), "{label}");
@@ -70,16 +70,16 @@ fn change_of_primary(
     (succeeds, accept_loss): (Epoch, bool),
     label: &str,
 ) {
-    let was = before.assignment(name).expect("it was changed");
-    let now = after.assignment(name).expect("it was changed");
+    let was = before.assignment(name).expect("the assignment exists");
+    let now = after.assignment(name).expect("the assignment exists");
     assert_eq!(was.epoch, succeeds, "{label}");
     assert_eq!(now.epoch, succeeds.next(), "{label}");
-    let to = now.primary.expect("it was set").node;
+    let to = now.primary.expect("the primary was set").node;
     if was.primary.is_none() || was.in_sync.contains(&to) {
         assert_eq!(now.loss, was.loss, "{label}");
         return;
     }
-    assert!(accept_loss, "{label}: a loss that nobody accepted");
+    assert!(accept_loss, "{label}: a loss that was not accepted");
     assert_eq!(now.loss, was.loss.next(), "{label}");
     let Policy::Primary(policy) = before.services()[name].policy else {
         panic!("{label}: a primary of another kind");
@@ -96,8 +96,8 @@ fn promotion(
     account: &Account,
     label: &str,
 ) {
-    let was = before.assignment(name).expect("it was changed");
-    let now = after.assignment(name).expect("it was changed");
+    let was = before.assignment(name).expect("the assignment exists");
+    let now = after.assignment(name).expect("the assignment exists");
     assert_eq!(
         (was.epoch, now.epoch),
         (succeeds, succeeds.next()),
@@ -127,10 +127,10 @@ fn promotion(
         );
         let others: Vec<NodeId> = was.acknowledgers().collect();
         let unheard = others.iter().filter(|node| !heard.contains(node)).count();
-        let acks = usize::try_from(policy.write_acks).expect("it is small");
+        let acks = usize::try_from(policy.write_acks).expect("in range");
         assert!(
             unheard < acks,
-            "{label}: a write may be on who was not heard from"
+            "{label}: a write may be only on unheard instances"
         );
     }
     let receipt = after.receipt(name, now.epoch).expect("promise 4");

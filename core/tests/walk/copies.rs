@@ -48,7 +48,7 @@ impl Generator<'_> {
                     RebalanceStep::Resume,
                     RebalanceStep::Stop,
                 ];
-                CopiesCommand::Rebalance(self.dice.pick(steps).expect("there are some"))
+                CopiesCommand::Rebalance(self.dice.pick(steps).expect("not empty"))
             }
         }
     }

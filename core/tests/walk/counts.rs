@@ -15,12 +15,12 @@ const MUST_HAPPEN: [&str; 20] = [
     "a loss",
     "a lossless promotion",
     "a lossy promotion",
-    "a pause gone with what it was of",
+    "a pause removed with its scope",
     "a pause set",
     "a name taken over",
     "a node removed",
     "a plan carried out",
-    "a primary in another life",
+    "a primary in a new incarnation",
     "a retry answered",
     "an entry of history dropped",
     "an in-sync set shrunk by a removal",
@@ -100,7 +100,7 @@ impl Counts {
             Scope::Node(node) => !after.nodes()[node].is_present(),
         };
         let gone = before.pauses().keys().any(of_nothing);
-        self.add_if(gone, "a pause gone with what it was of");
+        self.add_if(gone, "a pause removed with its scope");
     }
 
     fn see_change(&mut self, key: &Key, before: &State, after: &State) {
@@ -116,7 +116,7 @@ impl Counts {
         self.add_if(now.loss > was.loss, "a loss");
         let node = |primary: Option<tenure_core::Member>| primary.map(|p| p.node);
         let reborn = moved && node(was.primary) == node(now.primary);
-        self.add_if(reborn, "a primary in another life");
+        self.add_if(reborn, "a primary in a new incarnation");
         let removed = |id: &NodeId| after.instance(name, *id).is_none();
         let shrunk = now.primary.is_some() && was.in_sync.iter().any(removed);
         self.add_if(shrunk, "an in-sync set shrunk by a removal");

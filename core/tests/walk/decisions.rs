@@ -74,14 +74,14 @@ impl Generator<'_> {
                 FenceProof::LeaseOver { silent },
                 FenceProof::Operator,
             ];
-            let fence = self.dice.pick(fences).expect("there are some");
+            let fence = self.dice.pick(fences).expect("not empty");
             let causes = [
                 Cause::Exited,
                 Cause::NodeLost,
                 Cause::Operator,
                 Cause::Switchover,
             ];
-            let cause = self.dice.pick(causes).expect("there are some");
+            let cause = self.dice.pick(causes).expect("not empty");
             (cause, fence, self.completeness(service, node))
         };
         let sentences = if self.dice.percent(3) { 17 } else { 1 };
@@ -108,7 +108,7 @@ impl Generator<'_> {
             },
             Completeness::Unknown,
         ];
-        self.dice.pick(each).expect("there are some")
+        self.dice.pick(each).expect("not empty")
     }
 
     fn members(&mut self) -> Command {
@@ -175,7 +175,7 @@ impl Generator<'_> {
 
     fn automation(&mut self) -> Command {
         let expected = self.state.automation().modified;
-        let budget = u32::try_from(self.dice.below(4)).expect("it is small");
+        let budget = u32::try_from(self.dice.below(4)).expect("in range");
         Command::SetAutomation {
             expected: if self.dice.percent(80) {
                 expected

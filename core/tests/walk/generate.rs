@@ -57,11 +57,11 @@ impl Generator<'_> {
     }
 
     fn node_name(&mut self) -> &'static str {
-        self.dice.pick(NODES).expect("there are some")
+        self.dice.pick(NODES).expect("not empty")
     }
 
     pub(super) fn service_name(&mut self) -> ServiceName {
-        service(self.dice.pick(SERVICES).expect("there are some"))
+        service(self.dice.pick(SERVICES).expect("not empty"))
     }
 
     /// Mostly a node that is there.
@@ -124,7 +124,7 @@ impl Generator<'_> {
 
     fn settings(&mut self) -> Command {
         if self.dice.percent(40) {
-            let below = |dice: &mut Dice, n| u32::try_from(dice.below(n)).expect("it is small");
+            let below = |dice: &mut Dice, n| u32::try_from(dice.below(n)).expect("in range");
             let now = self.state.settings().feature_level;
             let from = if self.dice.percent(50) {
                 now
@@ -135,7 +135,7 @@ impl Generator<'_> {
             return Command::RaiseFeatureLevel { from, to };
         }
         let expected = self.expected(&Key::Settings);
-        let small = |dice: &mut Dice, n| u32::try_from(dice.below(n)).expect("it is small");
+        let small = |dice: &mut Dice, n| u32::try_from(dice.below(n)).expect("in range");
         Command::SetSettings {
             expected,
             history_max: small(self.dice, 40),
@@ -157,7 +157,7 @@ impl Generator<'_> {
 
     fn weight(&mut self) -> u32 {
         let weights = [0, 100, limits::WEIGHT_MAX, limits::WEIGHT_MAX + 1];
-        self.dice.pick(weights).expect("there are some")
+        self.dice.pick(weights).expect("not empty")
     }
 
     fn node(&mut self) -> Command {
@@ -187,7 +187,7 @@ impl Generator<'_> {
             }
             12..21 => {
                 let active = self.dice.percent(60).then_some(Lifecycle::Active);
-                let any = self.dice.pick(Lifecycle::ALL).expect("there are some");
+                let any = self.dice.pick(Lifecycle::ALL).expect("not empty");
                 let to = active.unwrap_or(any);
                 let reason = note("walk");
                 Command::SetLifecycle {
@@ -203,7 +203,7 @@ impl Generator<'_> {
     }
 
     fn policy(&mut self, kind: Kind) -> Policy {
-        let n = u32::try_from(self.dice.below(3)).expect("it is small");
+        let n = u32::try_from(self.dice.below(3)).expect("in range");
         match kind {
             Kind::Primary => {
                 let losses = [
@@ -212,7 +212,7 @@ impl Generator<'_> {
                     LossPolicy::Available,
                 ];
                 Policy::Primary(PrimaryPolicy {
-                    loss: self.dice.pick(losses).expect("there are some"),
+                    loss: self.dice.pick(losses).expect("not empty"),
                     write_acks: n,
                     replicas: 1,
                     ..PrimaryPolicy::default()
@@ -236,7 +236,7 @@ impl Generator<'_> {
             Kind::Peers,
             Kind::Copies,
         ];
-        let any = self.dice.pick(kinds).expect("there are some");
+        let any = self.dice.pick(kinds).expect("not empty");
         let now = self.state.services().get(&name).map(|s| s.kind());
         let kind = now.filter(|_| self.dice.percent(90)).unwrap_or(any);
         let policy = self.policy(kind);
@@ -253,9 +253,7 @@ impl Generator<'_> {
     }
 
     fn preference(&mut self) -> u32 {
-        self.dice
-            .pick([0, 50, 100, 100, 100])
-            .expect("there are some")
+        self.dice.pick([0, 50, 100, 100, 100]).expect("not empty")
     }
 
     fn port(&mut self) -> Endpoint {
@@ -295,7 +293,7 @@ impl Generator<'_> {
         let incarnation = now.map_or(0, |n| n.incarnation.0) + u64::from(self.dice.percent(10));
         let healths = [Health::Starting, Health::Healthy, Health::Failing];
         let report = Report {
-            health: self.dice.pick(healths).expect("there are some"),
+            health: self.dice.pick(healths).expect("not empty"),
             role: self.dice.percent(50).then_some((Role::Replica, Epoch(1))),
             ..Report::default()
         };

@@ -101,8 +101,11 @@ impl Walk {
         let mut rebuilt = State::default();
         self.rows.values().for_each(|row| rebuilt.put(row.clone()));
         rebuilt.resume_at(self.state.applied(), self.state.revision());
-        assert_eq!(rebuilt, self.state, "{label}: not what the rows say");
-        // Go on with the rebuilt one: a server that was restarted must not differ later either.
+        assert_eq!(
+            rebuilt, self.state,
+            "{label}: the state differs from the rows"
+        );
+        // Continue with the rebuilt state: a restarted server must not differ later either.
         self.mirror = rebuilt;
     }
 

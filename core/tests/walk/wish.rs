@@ -33,7 +33,7 @@ fn node(dice: &mut Dice) -> TopologyNode {
 
 fn service_of(dice: &mut Dice, name: &str) -> (ServiceName, TopologyService) {
     let kinds = [Kind::Primary, Kind::Primary, Kind::Peers, Kind::Copies];
-    let kind = dice.pick(kinds).expect("there are some");
+    let kind = dice.pick(kinds).expect("not empty");
     let mut wanted = TopologyService {
         policy: Policy::default_for(kind),
         instances: [].into(),
@@ -42,7 +42,7 @@ fn service_of(dice: &mut Dice, name: &str) -> (ServiceName, TopologyService) {
     for _ in 0..dice.below(4) {
         let instance = TopologyInstance {
             endpoint: endpoint(1 + dice.below(2)),
-            preference: dice.pick([0, 50, 100]).expect("there are some"),
+            preference: dice.pick([0, 50, 100]).expect("not empty"),
         };
         wanted.instances.insert(any_node(dice), instance);
     }
@@ -51,5 +51,5 @@ fn service_of(dice: &mut Dice, name: &str) -> (ServiceName, TopologyService) {
 
 fn any_node(dice: &mut Dice) -> NodeName {
     let name = dice.pick(["a", "b", "c", "d", "e", "x", "z"]);
-    node_name(name.expect("there are some"))
+    node_name(name.expect("not empty"))
 }

@@ -64,7 +64,7 @@ mod tests {
             let kept = fs::read(of_proto("src/generated").join(&name)).unwrap_or_default();
             assert!(
                 new == kept,
-                "{} is old: run `cargo run -p tenure-generate`",
+                "{} is out of date: run `cargo run -p tenure-generate`",
                 name.display()
             );
         }

@@ -66,7 +66,7 @@ impl From<PinKind> for v1::PinKind {
     }
 }
 
-/// The end of a pin or pause; 0 is none.
+/// The end of a pin or pause. 0 means no end.
 pub(super) fn until(ms: u64) -> Option<Timestamp> {
     (ms != 0).then_some(Timestamp(ms))
 }

@@ -25,7 +25,10 @@ impl From<ServerStatus> for v1::ServerStatus {
 
 pub(super) fn server_id(field: &str, id: u64) -> Result<ServerId, ParseError> {
     if id == 0 {
-        return Err(ParseError::new(field, "is 0, which is no server's id"));
+        return Err(ParseError::new(
+            field,
+            "is 0, which is not a valid server id",
+        ));
     }
     Ok(ServerId(id))
 }

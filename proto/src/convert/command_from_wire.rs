@@ -61,7 +61,10 @@ fn single(kind: Option<Kind>) -> Parsed {
         Kind::Acknowledge(wire) => ("acknowledge", acknowledge(&wire)),
         Kind::Batch(_) => (
             "batch",
-            Err(ParseError::new("", "stands in a batch: they do not nest")),
+            Err(ParseError::new(
+                "",
+                "is inside a batch: batches do not nest",
+            )),
         ),
     };
     parsed.map_err(|error| error.within(name))
@@ -69,7 +72,10 @@ fn single(kind: Option<Kind>) -> Parsed {
 
 fn close_client(wire: &v1::CloseClient) -> Parsed {
     if wire.client == 0 {
-        return Err(ParseError::new("client", "is 0, which is no registration"));
+        return Err(ParseError::new(
+            "client",
+            "is 0, which is not a valid client id",
+        ));
     }
     Ok(Command::CloseClient {
         client: ClientId(wire.client),

@@ -29,7 +29,7 @@ impl TryFrom<&Command> for v1::Command {
     }
 }
 
-/// Matches commands whose messages have the same names and fields, and then the arms that are left.
+/// Builds a match from the commands whose messages have the same names and fields, plus the remaining arms.
 macro_rules! same_fields {
     (
         $asked:expr,
@@ -86,15 +86,15 @@ fn kind(asked: &Command) -> Result<Kind, NotOnWire> {
             reason: reason.to_wire(),
         })),
         Command::Promote { .. } => Err(NotOnWire("the command that promotes on evidence")),
-        Command::SetMembers { .. } => Err(NotOnWire("the command that states who may acknowledge")),
+        Command::SetMembers { .. } => Err(NotOnWire("the command that sets the members")),
         Command::CompleteReceipt { .. } => Err(NotOnWire("the command that completes a receipt")),
         Command::NoteDelivered { .. } => Err(NotOnWire("the command that notes a delivery")),
         Command::NoteReturn { .. } => Err(NotOnWire("the command that notes a return")),
         Command::AdmitServer { .. } => Err(NotOnWire("the command that admits a server")),
         Command::BindServer { .. } => Err(NotOnWire("the command that binds a server to its folder")),
         Command::RetireServer { .. } => Err(NotOnWire("the command that retires a server")),
-        Command::Copies { .. } => Err(NotOnWire("a command on copies, which has calls of its own")),
-        Command::Access(_) => Err(NotOnWire("a command on access, which has calls of its own")),
+        Command::Copies { .. } => Err(NotOnWire("a command on copies, which has its own calls")),
+        Command::Access(_) => Err(NotOnWire("a command on access, which has its own calls")),
         Command::Batch(_) => Err(NotOnWire("a batch in a batch")),
     )
 }

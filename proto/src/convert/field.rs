@@ -92,7 +92,7 @@ pub(super) fn distinct<'a, N: Ord + fmt::Display + 'a>(
 
 /// The error for a duplicate element.
 pub(super) fn named_before(place: &str, name: impl fmt::Display) -> ParseError {
-    ParseError::new(place, format!("names {name}, which was named before"))
+    ParseError::new(place, format!("names {name} twice"))
 }
 
 /// The error for an empty `oneof`.
@@ -133,7 +133,7 @@ pub(super) fn endpoint(field: &str, value: &str) -> Result<Endpoint, ParseError>
     text(field, Endpoint::new(value))
 }
 
-/// An endpoint; empty is none.
+/// Parses an endpoint. An empty text means none.
 pub(super) fn optional_endpoint(field: &str, value: &str) -> Result<Option<Endpoint>, ParseError> {
     if value.is_empty() {
         return Ok(None);
@@ -155,7 +155,7 @@ pub(super) fn node_name(field: &str, value: &str) -> Result<NodeName, ParseError
     text(field, NodeName::new(value))
 }
 
-/// A zone; empty is none.
+/// Parses a zone. An empty text means none.
 pub(super) fn zone(field: &str, value: &str) -> Result<Option<Zone>, ParseError> {
     if value.is_empty() {
         return Ok(None);

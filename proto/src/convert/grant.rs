@@ -110,7 +110,7 @@ fn primary(wire: v1::directive::Primary) -> Result<Wanted, ParseError> {
     let members = members(wire.members)?;
     let detached = nodes("detached", wire.detached)?;
     if let Some(stranger) = detached.iter().find(|node| !members.contains_key(node)) {
-        let why = format!("names node {stranger}, which is no member");
+        let why = format!("names node {stranger}, which is not a member");
         return Err(ParseError::new("detached", why));
     }
     Ok(Wanted::Primary {
@@ -121,7 +121,7 @@ fn primary(wire: v1::directive::Primary) -> Result<Wanted, ParseError> {
     })
 }
 
-/// Refuses a node that comes twice.
+/// Refuses a duplicate node.
 fn members(wire: Vec<v1::directive::Pledger>) -> Result<BTreeMap<NodeId, Pledger>, ParseError> {
     let parsed = field::list("members", wire, IN_SYNC_MAX, |place, wire| {
         pledger(&wire).map_err(|error| error.within(place))

@@ -30,7 +30,7 @@ fn role(number: i32, epoch: u64) -> Result<Option<(Role, Epoch)>, ParseError> {
     let role = match field::known("role", number)? {
         v1::Role::Unspecified if epoch == 0 => return Ok(None),
         v1::Role::Unspecified => {
-            let why = format!("is {epoch}, and no role is held by it");
+            let why = format!("is {epoch}, but the report has no role");
             return Err(ParseError::new("epoch", why));
         }
         v1::Role::Primary => Role::Primary,

@@ -1,4 +1,4 @@
-//! Wire ⇄ core, one file per area.
+//! Converts between wire messages and the core's types, one file per area.
 
 mod assignment;
 mod automation;

@@ -1,4 +1,4 @@
-//! Nodes, their lifecycle, and how they are named in requests.
+//! Converts nodes, their lifecycle, and references to nodes.
 
 use super::field;
 use crate::{ParseError, v1};
@@ -57,7 +57,7 @@ impl From<Member> for v1::Member {
 
 pub(super) fn node_id(field: &str, id: u64) -> Result<NodeId, ParseError> {
     if id == 0 {
-        return Err(ParseError::new(field, "is 0, which is no node's id"));
+        return Err(ParseError::new(field, "is 0, which is not a valid node id"));
     }
     Ok(NodeId(id))
 }

@@ -83,10 +83,13 @@ fn decision<T>(
         (Some(decided), None) => Ok(Ok(decided)),
         (None, Some(hold)) => Ok(Err(hold)),
         (Some(_), Some(hold)) => {
-            let why = format!("says {hold}, and {field} says what is done");
+            let why = format!("is set ({hold}), and so is {field}: only one is allowed");
             Err(ParseError::new("hold", why))
         }
-        (None, None) => Err(ParseError::new("hold", "is missing, and nothing is done")),
+        (None, None) => Err(ParseError::new(
+            "hold",
+            "is missing, and so is the decision",
+        )),
     }
 }
 
@@ -125,7 +128,7 @@ fn outage(least: Option<u64>, most: Option<u64>) -> Result<Option<(u64, u64)>, P
         (None, None) => Ok(None),
         (Some(least), Some(most)) if least <= most => Ok(Some((least, most))),
         (Some(least), Some(most)) => {
-            let why = format!("is {most}, and outage_least_ms is {least}");
+            let why = format!("is {most}, which is below outage_least_ms ({least})");
             Err(ParseError::new("outage_most_ms", why))
         }
         (Some(_), None) => Err(ParseError::new("outage_most_ms", "is missing")),

@@ -13,7 +13,7 @@ pub(super) fn item(field: &str, value: &str) -> Result<ItemName, ParseError> {
     ItemName::new(value).map_err(|why| ParseError::new(field, format!("is refused: {why}")))
 }
 
-/// A checksum; empty is none.
+/// Parses a checksum. Empty bytes mean none.
 pub(super) fn checksum(field: &str, value: &[u8]) -> Result<Option<Checksum>, ParseError> {
     if value.is_empty() {
         return Ok(None);

@@ -10,7 +10,10 @@ impl TryFrom<v1::RequestId> for RequestId {
 
     fn try_from(wire: v1::RequestId) -> Result<Self, ParseError> {
         if wire.client == 0 {
-            return Err(ParseError::new("client", "is 0, which is no registration"));
+            return Err(ParseError::new(
+                "client",
+                "is 0, which is not a valid client id",
+            ));
         }
         if wire.sequence == 0 {
             return Err(ParseError::new(
@@ -20,7 +23,7 @@ impl TryFrom<v1::RequestId> for RequestId {
         }
         if wire.first_incomplete > wire.sequence {
             let why = format!(
-                "is {}, after this request itself ({})",
+                "is {}, which is above this request's sequence ({})",
                 wire.first_incomplete, wire.sequence
             );
             return Err(ParseError::new("first_incomplete", why));

@@ -1,4 +1,4 @@
-//! Reasons of every kind. Their serde derives make code and values, so no kind is described here again.
+//! Converts reasons of every kind. Their serde derives produce code and values, so no kind is listed here.
 
 use crate::v1;
 use serde::{Serialize, de::DeserializeOwned};

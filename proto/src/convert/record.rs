@@ -1,4 +1,4 @@
-//! Records and keys of any kind, and the events that are made of them.
+//! Converts records, keys and events.
 
 use super::{cluster::server_id, field, node::node_id};
 use crate::{NotOnWire, ParseError, v1};
@@ -6,14 +6,14 @@ use std::sync::Arc;
 use tenure_core::{Event, Key, Record, Revision, Scope, Settings};
 
 const REGISTRATION: NotOnWire = NotOnWire("a client's registration");
-/// Receipts are asked for by themselves, and are no records to those who watch.
+/// Watchers get no receipts. Clients read receipts through a separate call.
 const RECEIPT: NotOnWire = NotOnWire("a receipt among records");
-/// Watchers are told of services, nodes and instances; items are asked for.
+/// Watchers get no items. Clients read items through a separate call.
 const COPIES: NotOnWire = NotOnWire("an item among records");
 /// Only operators see identities, through a separate call.
 const ACCESS: NotOnWire = NotOnWire("an identity among records");
 /// Only servers read a hook's cursor.
-const DELIVERY: NotOnWire = NotOnWire("the place of a hook");
+const DELIVERY: NotOnWire = NotOnWire("the cursor of a hook");
 
 impl TryFrom<v1::Record> for Record {
     type Error = ParseError;
@@ -135,7 +135,7 @@ impl TryFrom<v1::watch_response::Event> for Event {
         if let Some(record) = &after
             && record.key() != key
         {
-            let why = format!("is {}, and the key says {key}", record.key());
+            let why = format!("is {}, but the key is {key}", record.key());
             return Err(ParseError::new("after", why));
         }
         Ok(Self { key, after })

@@ -1,4 +1,4 @@
-//! Services and their policies.
+//! Converts services and their policies.
 
 use super::field;
 use crate::{ParseError, v1, v1::policy::Kind};
@@ -46,7 +46,7 @@ impl TryFrom<v1::PrimaryPolicy> for PrimaryPolicy {
             v1::LossPolicy::Available => LossPolicy::Available,
         };
         if wire.loss_bound != 0 && !matches!(loss, LossPolicy::Bounded(_)) {
-            let why = format!("is {}, and loss is not bounded", wire.loss_bound);
+            let why = format!("is {}, but the loss policy is not bounded", wire.loss_bound);
             return Err(ParseError::new("loss_bound", why));
         }
         Ok(Self {

@@ -1,4 +1,4 @@
-//! Findings.
+//! Converts findings.
 
 use super::field;
 use crate::{ParseError, v1};

@@ -19,21 +19,21 @@ mod operate;
 mod sample;
 mod session;
 
-/// Through the message's bytes and back.
+/// Encodes a value and decodes it again.
 fn there_and_back<W, T>(value: &T) -> Result<T, ParseError>
 where
     W: Message + Default + for<'a> TryFrom<&'a T, Error: Debug>,
     T: TryFrom<W, Error = ParseError>,
 {
-    let wire = W::try_from(value).expect("it has a place on the wire");
+    let wire = W::try_from(value).expect("the value has a message");
     let bytes = wire.encode_to_vec();
-    T::try_from(W::decode(bytes.as_slice()).expect("what was encoded is decoded"))
+    T::try_from(W::decode(bytes.as_slice()).expect("the encoded bytes decode"))
 }
 
-/// What makes a message wrong, and the field that the refusal names.
+/// A change that makes a message invalid, and the field that the refusal names.
 type Wrong<W> = (fn(&mut W), &'static str);
 
-/// Changes a message that is right, and names the field that is refused then.
+/// Makes a valid message invalid, and checks which field the refusal names.
 fn refused<W, T>(value: &T, table: Vec<Wrong<W>>)
 where
     W: for<'a> From<&'a T> + Debug,
@@ -48,7 +48,7 @@ where
     }
 }
 
-/// The elements, so many times over.
+/// Repeats the elements.
 fn times<T: Clone>(elements: &[T], times: usize) -> Vec<T> {
     let all = elements.iter().cycle().take(elements.len() * times);
     all.cloned().collect()

@@ -1,4 +1,4 @@
-//! Topologies and the plans that lead to them.
+//! Converts topologies and their plans.
 
 use super::{field, service::wanted_policy};
 use crate::{NotOnWire, ParseError, v1};
@@ -18,7 +18,7 @@ impl TryFrom<v1::Topology> for Topology {
     }
 }
 
-/// Parses elements that carry their names, and refuses a name that comes twice.
+/// Parses named elements, and refuses a duplicate name.
 fn named<W, N: Ord + std::fmt::Display, T>(
     field: &str,
     wire: Vec<W>,

@@ -116,7 +116,7 @@ impl LoginFile {
     /// Replaces a file.
     ///
     /// # Errors
-    /// The parts do not fit together, or the disk fails. The old file stays then.
+    /// The parts do not match, or the disk fails. Then the old file stays.
     pub fn write(&self, path: &Path) -> io::Result<()> {
         self.own()?;
         secret::write(path, self.text().as_bytes())

@@ -9,7 +9,7 @@ use tenure_core::access::{Fingerprint, Role};
 use super::{fingerprint, invalid};
 
 const START: &str = "tenure1-";
-/// The bytes of the checksum, which tells a miscopied line from a refused one.
+/// The length of the checksum in bytes. The checksum detects a miscopied line before a server refuses it.
 const SUM: usize = 3;
 
 /// An invite as its owner has it. It is a secret, so it has no `Debug`.
@@ -64,15 +64,16 @@ impl InviteLine {
     /// Reads a line.
     ///
     /// # Errors
-    /// The text is no line, or was miscopied. The error does not quote it.
+    /// The text is not an invite, or was miscopied. The error does not quote the text.
     pub fn parse(text: &str) -> io::Result<Self> {
         let Some(rest) = text.trim().strip_prefix(START) else {
             return Err(invalid(format!(
                 "an invite begins with {START}: `tenure invite` prints one"
             )));
         };
-        Self::decode(rest)
-            .ok_or_else(|| invalid("the invite was cut or miscopied: copy the whole line again"))
+        Self::decode(rest).ok_or_else(|| {
+            invalid("the invite was truncated or miscopied: copy the whole line again")
+        })
     }
 
     fn decode(text: &str) -> Option<Self> {

@@ -1,4 +1,4 @@
-//! One connection that came in.
+//! An accepted connection.
 
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, Ipv4Addr};
@@ -20,7 +20,7 @@ const STRANGER_LASTS: Duration = Duration::from_secs(10);
 /// The most bytes that a port reads from a stranger. A join needs a few hundred.
 const STRANGER_BYTES: usize = 32 << 10;
 
-/// A connection that came in.
+/// An accepted connection.
 pub struct Connection {
     wire: Box<dyn Wire>,
     address: Option<IpAddr>,
@@ -40,7 +40,7 @@ struct Guard {
 
 impl Connection {
     pub(super) fn from_tcp(stream: TcpStream) -> Self {
-        // Without it small messages wait for more; a connection that is gone does not care.
+        // Without this, small messages wait for more data. An error only means that the connection is closed.
         let _gone = stream.set_nodelay(true);
         let address = stream.peer_addr().ok().map(|it| it.ip().to_canonical());
         Self::new(Box::new(stream), address, None)

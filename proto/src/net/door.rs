@@ -1,4 +1,4 @@
-//! The entrance of a secure port. It makes the handshakes, and bounds what strangers can cost.
+//! The entrance of a secure port. It runs the TLS handshakes, and limits the resources that strangers can use.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,7 +19,7 @@ const HANDSHAKE_WITHIN: Duration = Duration::from_secs(2);
 const TURNS: usize = 32;
 /// A stranger's handshake keeps its turn for this long. So one address gets only [`TURNS`] handshakes in this time.
 const PENALTY: Duration = Duration::from_secs(1);
-/// Pause when the system has no more files for connections.
+/// Pause when the system has run out of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The first byte of a TLS connection. No HTTP request begins with it.
 const TLS: u8 = 0x16;

@@ -126,7 +126,7 @@ fn is_server(other: &Presented) -> Result<(), String> {
     } = other;
     match (other.vouched, principal) {
         (true, Principal::Server(_)) => Ok(()),
-        (true, _) => Err(format!("{principal} answers there, and not a server")),
+        (true, _) => Err(format!("{principal} answers there, but is not a server")),
         (false, _) => Err(format!(
             "it claims to be {principal} of cluster {cluster}, but has another authority: check the address, and \
              which login or invite you use"
@@ -169,8 +169,8 @@ impl Security {
                 )
             }
         };
-        let verdict =
-            verdict.unwrap_or_else(|| Err("its certificate is not one of Tenure".to_owned()));
+        let verdict = verdict
+            .unwrap_or_else(|| Err("its certificate is not a Tenure certificate".to_owned()));
         verdict.map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, why))?;
         Ok(Box::new(stream))
     }

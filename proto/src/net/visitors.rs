@@ -1,4 +1,4 @@
-//! The open connections of a secure port, and who is at their other end.
+//! The open connections of a secure port, and the caller of each.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};

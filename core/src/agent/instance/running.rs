@@ -27,7 +27,7 @@ impl Instance {
     }
 
     /// Whether the next action must wait. A probe of a frozen primary lasts until its timeout, and would
-    /// delay the failover. So a probe gives way to a survey.
+    /// delay the failover. So a survey does not wait for a probe.
     pub(super) fn is_occupied(&self) -> bool {
         let surveys = self
             .directive
@@ -47,7 +47,7 @@ impl Instance {
                 self.held = Some(epoch);
                 // Until the driver confirms, either the old or the new terms may apply.
                 self.terms = None;
-                // The data of a new primary are the reference from now on. So the instance lacks nothing.
+                // From now on, the new primary's data are the reference. So the instance lacks nothing.
                 self.data_intact = true;
                 self.fenced_softly = false;
                 self.follows = None;

@@ -70,7 +70,7 @@ impl Renewals {
         self.confirmed = None;
     }
 
-    /// Takes in the latest grant that the member has heard.
+    /// Records the latest grant that the member has confirmed.
     pub fn heard(&mut self, ctx: Context<'_>, grant: (u64, u64), deaf: u64) {
         if self.awaited.take_if(|awaited| grant >= *awaited).is_none() {
             return;

@@ -89,8 +89,8 @@ impl Cluster {
 
     fn check_free(&mut self, ctx: Context<'_>, node: &Node) -> Result<(), Reject> {
         let known = self.members.member(node.member());
-        // After the join, the leader takes every process of the old incarnation for stopped. So the old
-        // lease must have expired.
+        // After the join, the leader treats every process of the old incarnation as stopped. So the old lease must
+        // have expired.
         let is_over = self.lease.is_overdue(ctx, node.id, known);
         let why = match known {
             _ if is_over => return Ok(()),

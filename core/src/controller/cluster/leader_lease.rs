@@ -10,7 +10,7 @@ const STALLED: Millis = Millis(200);
 /// After a stall of this length, members have lost their connections to this server. They need time to
 /// reconnect.
 const CUT_AFTER: Millis = Millis(1_000);
-/// How long after its last sign another server's relay of heartbeats counts as up.
+/// How long another server's relay of heartbeats counts as up after its last message.
 const RELAY_FRESH: Millis = Millis(250);
 
 /// What a leader knows about its own quorum and its own stalls.
@@ -49,9 +49,8 @@ impl LeaderLease {
         self.relays.insert(server, now);
     }
 
-    /// Promise 7: a leader that was stalled or had no quorum must not take that time for its members'
-    /// silence. So the leader counts such time and subtracts it. After a long stall it also gives members
-    /// time to reconnect.
+    /// Promise 7: a leader that was stalled or had no quorum must not mistake that time for its members' silence.
+    /// So the leader counts such time and subtracts it. After a long stall it also gives members time to reconnect.
     pub fn count_stalls(&mut self, ctx: Context<'_>) {
         let before = std::mem::replace(&mut self.last_step, ctx.now);
         let stalled = ctx.now.since(before) >= STALLED;

@@ -36,8 +36,8 @@ pub(in crate::controller) struct MemberState {
     pub doubled_at: Option<Moment>,
     /// The session that this one replaced.
     before: Option<u64>,
-    /// The latest other session that spoke while this one was heard. True once this one was heard again after
-    /// that: then the other process did not replace this one.
+    /// The latest other session that sent a heartbeat while this one was heard. The flag is true once this session
+    /// was heard again afterwards. Then the other process did not replace this one.
     other: Option<(u64, bool)>,
     /// A session with a smaller number, and the grant that it must confirm before the leader accepts it.
     asked: Option<(u64, (u64, u64))>,
@@ -95,7 +95,7 @@ fn works(status: &InstanceStatus) -> bool {
 /// What the leader does with a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::controller) enum Taken {
-    /// It is new: the leader takes it in.
+    /// It is new: the leader accepts it.
     News,
     /// It is a copy, is older than the latest one, or comes from an earlier incarnation.
     Late,
@@ -110,7 +110,7 @@ pub(in crate::controller) enum Taken {
 pub(in crate::controller) struct Members(BTreeMap<NodeId, MemberState>);
 
 impl Members {
-    /// Takes in a heartbeat, if it is new.
+    /// Records a heartbeat, if it is new.
     ///
     /// Two processes may speak for one member: a copied state folder, or a forger. If the later one took
     /// over, a healthy primary would lose its role. So another session counts only after the known one has
@@ -245,8 +245,8 @@ impl MemberState {
             let late = beat.sequence <= self.beat.sequence;
             return if late { Taken::Late } else { Taken::News };
         }
-        // A second agent could replace a healthy one whose connection with this server broke. So one that
-        // spoke beside it must wait.
+        // A second agent could replace a healthy one whose connection with this server broke. So a session that ran
+        // at the same time as the known one must wait.
         let is_beside = self.other == Some((beat.session, true));
         let may_replace = is_silent || (self.ended && !is_beside);
         if !may_replace {
@@ -268,7 +268,7 @@ impl MemberState {
         }
     }
 
-    /// Another process spoke while this one was heard.
+    /// Records that another process sent a heartbeat while this one was heard.
     fn note_other(&mut self, session: u64) {
         let known = self.other.filter(|(other, _)| *other == session);
         self.other = known.or(Some((session, false)));

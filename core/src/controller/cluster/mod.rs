@@ -45,7 +45,7 @@ impl Cluster {
         }
     }
 
-    /// Takes in a heartbeat. Another agent process may replace one that has missed three heartbeats.
+    /// Handles a heartbeat. Another agent process may replace one that has missed three heartbeats.
     pub fn on_heartbeat(
         &mut self,
         ctx: Context<'_>,

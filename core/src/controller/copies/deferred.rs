@@ -1,7 +1,7 @@
 //! Lets a failover go first: work on copies waits while a primary is being replaced.
 //!
-//! Some services cannot fail over, and the leader tries them again and again. If copies waited for all of
-//! that, lost copies would never be repaired. So copies wait for 1 s in every 5 s at most.
+//! Some services cannot fail over, and the leader retries them forever. If copies waited for every retry, lost
+//! copies would never be repaired. So copies wait for 1 s in every 5 s at most.
 
 use crate::{Millis, Moment};
 

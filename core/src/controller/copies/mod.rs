@@ -2,7 +2,7 @@
 //! out. It also records the results, and finds out which holders are lost.
 //!
 //! Each step is bounded, so that a million items do not delay a failover. A plan looks at a limited number
-//! of items and decides on few. The next plan goes on where the last one stopped. While a primary is being
+//! of items and decides on few. The next plan continues where the last one stopped. While a primary is being
 //! replaced, planning pauses for a moment.
 //!
 //! Each grant repeats all orders of its node. Nodes report the results, and the leader proposes many
@@ -61,7 +61,7 @@ pub(super) struct Copies {
 }
 
 /// The leader's in-memory state for the copies of one service. A new leader begins with an empty one and
-/// sends the orders again. Nodes that already work on an order go on.
+/// sends the orders again. Nodes that already work on an order continue.
 #[derive(Debug, Clone, Default)]
 pub(super) struct CopiesState {
     attempts: Attempts,
@@ -106,7 +106,7 @@ impl Copies {
         true
     }
 
-    /// Takes in a member's reports on its orders.
+    /// Handles a member's reports on its orders.
     pub fn on_heartbeat(&mut self, ctx: Context<'_>, known: &MemberState, effects: &mut Effects) {
         for status in &known.beat.statuses {
             if let Some(store) = &status.store

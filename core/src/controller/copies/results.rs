@@ -28,7 +28,7 @@ pub(super) struct Results {
 }
 
 impl Results {
-    /// Takes out all results, as commands to propose.
+    /// Removes all results, and returns them as commands to propose.
     pub(super) fn flush(&mut self) -> Vec<(CopiesProposal, CopiesCommand)> {
         let mut all = Vec::new();
         let take =
@@ -56,7 +56,7 @@ impl Results {
 }
 
 impl CopiesState {
-    /// Takes in a node's reports on its orders.
+    /// Handles a node's reports on its orders.
     pub(super) fn hear(
         &mut self,
         ctx: Context<'_>,
@@ -224,7 +224,7 @@ impl CopiesState {
         }
     }
 
-    /// Removes the order of a failed transfer. A later plan tries the transfer again.
+    /// Removes the order of a failed transfer. A later plan retries the transfer.
     pub(super) fn fetch_failed(&mut self, ctx: Context<'_>, node: NodeId, key: &OrderKey) {
         if let Some(ordered) = self.orders.remove(node, key) {
             let limits = crate::copies::repair::Limits::default();

@@ -163,7 +163,7 @@ pub(super) struct Unconfirmed {
 }
 
 impl Unconfirmed {
-    /// Takes over a receipt that an earlier leader left open. The wall clock bridges the time since then.
+    /// Takes over a receipt that an earlier leader left open. The wall clock gives the time since then.
     pub fn inherit(view: &View<'_>) -> Option<Self> {
         let receipt = open_receipt(view)?;
         let timeline = receipt.account.timeline.clone();

@@ -8,7 +8,7 @@ use crate::{
 use std::collections::BTreeMap;
 
 /// Extra time for which the primary holds its writes back, beyond the switchover's budget. Without it the
-/// primary could resume writes before the leader takes the switchover back.
+/// primary could resume writes before the leader cancels the switchover.
 const QUIESCE_SPARE: Millis = Millis(500);
 
 impl ServiceState {
@@ -41,7 +41,7 @@ impl ServiceState {
             },
         };
         // A leader without a quorum must not stop a working primary. Its grants carry no lease, so the
-        // primary goes on only until its lease ends.
+        // primary serves only until its lease ends.
         let contested = view.may_grant() && self.observed.leases.others(member, view.now);
         if contested || verdict::must_not_resume(view, &self.observed) {
             return standby;
@@ -100,7 +100,7 @@ fn as_primary(view: &View<'_>, detached: Option<NodeId>) -> Wanted {
 }
 
 /// A replica may follow once the primary has confirmed its role and permits this replica to acknowledge
-/// writes. A replica that already follows goes on while the primary is silent.
+/// writes. A replica that already follows keeps following while the primary is silent.
 fn as_replica(view: &View<'_>, node: NodeId) -> Option<Wanted> {
     let epoch = view.assignment.epoch;
     let primary = view.instance(view.primary_node()?)?;

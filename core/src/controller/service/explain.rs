@@ -80,7 +80,7 @@ impl ServiceState {
     }
 
     pub fn outlook(&self, view: &View<'_>) -> Outlook {
-        // A held service tries again twice a second. Its hold lasts through these attempts.
+        // A held service retries twice a second. Its hold lasts through these retries.
         let held = if self.is_changing() {
             self.held.as_ref().map(|(hold, _)| hold.clone())
         } else {

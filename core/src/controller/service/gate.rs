@@ -1,4 +1,4 @@
-//! What holds back an automatic failover although the evidence is complete.
+//! The conditions that block an automatic failover although the evidence is complete.
 
 use super::View;
 use crate::{Millis, Phase, PinKind, Scope, decision::Hold};

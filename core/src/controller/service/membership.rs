@@ -233,8 +233,8 @@ impl Membership {
         let needed = usize::try_from(view.policy.write_acks)
             .unwrap_or(usize::MAX)
             .max(1);
-        // A member that is lost as well acknowledges nothing. Without this check the primary would detach one
-        // of two lost replicas and turn it away when it returns first, and no write could be acknowledged.
+        // With two lost replicas, the primary could detach the one that returns first. Then no write could be
+        // acknowledged. So only members that are not lost count as remaining.
         let fit = stay
             .iter()
             .filter(|node| **node != primary && !overdue(node));

@@ -40,7 +40,7 @@ use std::collections::BTreeMap;
 use switchover::Switchover;
 use verdict::Verdict;
 
-/// Delay before the leader tries again after a hold.
+/// Delay before the leader retries after a hold.
 const RETRY_AFTER: Millis = Millis(500);
 
 /// The leader's state for one service.
@@ -286,7 +286,7 @@ impl ServiceState {
         self.change().is_some()
     }
 
-    /// Whether a commit may let this service go on.
+    /// Whether a commit may let this service continue.
     pub fn is_busy(&self) -> bool {
         self.is_changing() || self.membership.proposed || self.unconfirmed.is_some()
     }

@@ -97,8 +97,8 @@ impl Observed {
 
 /// Whether the primary is the service's first one, and has not confirmed its role yet.
 ///
-/// It may have taken writes before Tenure managed it, and may go on until it is promoted. So until it
-/// confirms, its reports that it is not primary do not release its lease.
+/// It may have taken writes before Tenure managed it, and may keep doing so until its promotion. So its "not
+/// primary" reports do not release its lease before it has confirmed.
 fn is_adopting(view: &View<'_>) -> bool {
     let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch);
     view.is_only_named()

@@ -1,9 +1,9 @@
 //! Switchover: moves a primary that works.
 //!
-//! The leader waits until the candidate is close behind the primary. Then the primary holds its writes back
-//! while the candidate catches up. The leader fences the primary, and checks that the candidate has every
-//! write from before the fence. Last, it commits the change. If the budget runs out first, the leader takes
-//! the switchover back and the old primary goes on.
+//! The leader waits until the candidate is close behind the primary. Then the primary holds its writes back while
+//! the candidate catches up. The leader fences the primary, and checks that the candidate has every write from
+//! before the fence. Last, it commits the change. If the budget runs out first, the leader cancels the switchover
+//! and the old primary keeps its role.
 
 use super::{
     View, candidates,
@@ -16,9 +16,9 @@ use crate::{
     Presence, PrimaryState,
 };
 
-/// How long a candidate may take to come close behind the primary. Writes go on during that time.
+/// How long a candidate may take to come close behind the primary. Writes continue during that time.
 const APPROACH: Millis = Millis(10_000);
-/// Pause between two surveys of a candidate that is still behind, while writes go on.
+/// Pause between two surveys of a candidate that is still behind, while writes continue.
 const ASK_AGAIN_AFTER: Millis = Millis(50);
 
 #[derive(Debug, Clone)]
@@ -28,7 +28,7 @@ pub(super) struct Switchover {
     step: Step,
     /// When the leader began to wait for the candidate, or last gave the primary a new order.
     since: Moment,
-    /// The leader takes the switchover back at this moment.
+    /// The leader cancels the switchover at this moment.
     until: Moment,
 }
 
@@ -103,7 +103,7 @@ impl Switchover {
         })
     }
 
-    /// Takes every step that is possible now. A hold takes the switchover back.
+    /// Takes every step that is possible now. A hold cancels the switchover.
     pub fn advance(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<(), Hold> {
         self.check(view)?;
         let (now, to) = (view.now, self.to.node);
@@ -135,7 +135,7 @@ impl Switchover {
         Ok(())
     }
 
-    /// Whether the switchover can go on.
+    /// Whether the switchover can continue.
     fn check(&self, view: &View<'_>) -> Result<(), Hold> {
         if view.assignment.primary != Some(self.change.primary) {
             return Err(Hold::SwitchoverOvertaken);

@@ -129,8 +129,8 @@ fn stuck(view: &View<'_>, primary: Member, status: &InstanceStatus) -> Option<Ve
     }))
 }
 
-/// The primary is heard but takes no writes. It may be about to take up its role, it may be stuck, or no
-/// grant reaches it.
+/// The primary is heard but takes no writes. It may be about to start serving, it may be stuck, or no grant reaches
+/// it.
 fn idle(view: &View<'_>, since: Moment, known: &MemberState, status: &InstanceStatus) -> Verdict {
     let node = view.ctx.name_of(known.member.node);
     let (idle, lease) = (view.now.since(since), view.ctx.primary_lease());
@@ -174,7 +174,7 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Verdict {
     }
     let grace = view.ctx.automation().agent_grace;
     let within_grace = silent < grace;
-    // The leader decides by the silence without its own stalls, but reports the whole silence.
+    // The decision uses the silence minus the leader's own stalls. The report shows the whole silence.
     let base = view.primary().map_or(leader.since, |known| known.heard_at);
     let silent = view.now.since(base);
     let (replicas, unanswered) = (view.witnesses(true), view.witnesses(false));
@@ -206,8 +206,8 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Verdict {
     })
 }
 
-/// Whether a restarted primary may lack acknowledged writes. If it was chosen because it held all of them,
-/// the restart may have lost some. Where the policy allows loss, a candidate with more is also a sign.
+/// Whether a restarted primary may lack acknowledged writes. If it was chosen because it held all of them, the
+/// restart may have lost some. Where the policy allows loss, a candidate with more data also shows this.
 fn lost_acked_data(view: &View<'_>, observed: &Observed, status: &InstanceStatus) -> bool {
     let allows_loss = view.policy.loss != LossPolicy::Never;
     !status.data_intact

@@ -106,7 +106,7 @@ pub fn pause(world: &mut World, node: u64) {
         Scope::Service(world.services[0].clone()),
         Scope::Node(NodeId(node)),
     ];
-    let scope = world.dice.pick(scopes).expect("there are some");
+    let scope = world.dice.pick(scopes).expect("not empty");
     if has_leader(world) {
         let expected = world.state.pauses().get(&scope).map(|it| it.modified);
         let _ = world.commit(Command::SetPause {
@@ -144,7 +144,7 @@ pub fn change_lease(world: &mut World) {
     if !has_leader(world) {
         return;
     }
-    let lease = world.dice.pick([300, 1_000, 2_500]).expect("some");
+    let lease = world.dice.pick([300, 1_000, 2_500]).expect("not empty");
     let known = **world.state.automation();
     let least = |grace: Millis| grace.max(Millis(lease));
     world.longest_lease = world.longest_lease.max(Millis(lease));
@@ -162,7 +162,7 @@ pub fn change_lease(world: &mut World) {
 
 pub fn change_objective(world: &mut World) {
     if has_leader(world) {
-        let objective = world.dice.pick([0, 100, 400, 700]).expect("some");
+        let objective = world.dice.pick([0, 100, 400, 700]).expect("not empty");
         world.set_objective(Millis(objective));
     }
 }

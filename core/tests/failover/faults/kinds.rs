@@ -51,7 +51,7 @@ pub const FAULTS: &[FaultKind] = &[
     }),
     (8, "servers back", |world, _, _| servers_back(world)),
     (5, "server stalled", |world, _, server| {
-        let most = world.dice.pick([300, 800, 4_000]).expect("some");
+        let most = world.dice.pick([300, 800, 4_000]).expect("not empty");
         let span = Millis(world.dice.below(most));
         world.stall_server(server, span);
     }),
@@ -67,7 +67,7 @@ pub const FAULTS: &[FaultKind] = &[
         let to = world.dice.percent(50).then_some(node);
         world.switchover(to);
     }),
-    (3, "failover asked for", |world, node, _| {
+    (3, "failover requested", |world, node, _| {
         let to = world.dice.percent(50).then_some(node);
         world.failover(to, false, false);
     }),
@@ -84,7 +84,7 @@ pub const FAULTS: &[FaultKind] = &[
         let kind = world
             .dice
             .pick([PinKind::Up, PinKind::Down])
-            .expect("there are some");
+            .expect("not empty");
         pin(world, node, Some(kind));
     }),
     (2, "unpin", |world, node, _| pin(world, node, None)),
@@ -120,13 +120,9 @@ pub const FAULTS: &[FaultKind] = &[
     (3, "lost as another is left out", |world, node, _| {
         timed::lost_as_another_is_left_out(world, node);
     }),
-    (
-        3,
-        "cut off from answers that are on their way",
-        |world, node, _| {
-            timed::answers_on_their_way(world, node);
-        },
-    ),
+    (3, "cut off from answers in flight", |world, node, _| {
+        timed::answers_on_their_way(world, node);
+    }),
     (4, "leadership handed over", |world, _, server| {
         big::hand_over(world, server);
     }),
@@ -157,7 +153,7 @@ pub const FAULTS: &[FaultKind] = &[
             RebalanceStep::Resume,
             RebalanceStep::Stop,
         ];
-        let step = world.dice.pick(steps).expect("some");
+        let step = world.dice.pick(steps).expect("not empty");
         world.rebalance(step);
     }),
     (2, "store emptied", |world, node, _| world.empty_store(node)),
@@ -169,10 +165,10 @@ pub const FAULTS: &[FaultKind] = &[
         world.ask_for_pledges(node);
     }),
     (3, "account lost", |world, node, _| world.bar(node)),
-    (5, "accounts put right", |world, _, _| {
+    (5, "accounts restored", |world, _, _| {
         world.admit_replicas();
     }),
-    (3, "data set back", |world, node, _| world.set_back(node)),
+    (3, "data rolled back", |world, node, _| world.set_back(node)),
     (2, "fence vouched for", |world, _, _| {
         // The operator is right to vouch: the node is off.
         let node = world.primary();

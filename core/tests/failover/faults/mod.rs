@@ -149,7 +149,7 @@ fn seeds() -> Box<dyn Iterator<Item = u64> + Send> {
 
 fn fresh() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.expect("it is after 1970").as_millis() as u64
+    since.expect("the clock is after 1970").as_millis() as u64
 }
 
 /// Runs one seed.
@@ -179,7 +179,7 @@ fn all() -> Result<Tally, String> {
 }
 
 #[test]
-fn whatever_happens_nobody_serves_beside_another_and_nothing_is_lost() {
+fn random_faults_cause_no_second_primary_and_no_lost_write() {
     let began = Instant::now();
     let tally = match all() {
         Ok(tally) => tally,
@@ -193,7 +193,7 @@ fn whatever_happens_nobody_serves_beside_another_and_nothing_is_lost() {
         let missing = tally.missing();
         assert!(
             missing.is_empty(),
-            "never happened, so not tried: {missing:?}"
+            "never happened, so not tested: {missing:?}"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! One run: a plan carried out in the world of its seed, with everything checked after each step.
+//! One run: carries out a plan in the world of its seed, and checks everything after each step.
 
 use super::{
     kinds::{befall, heal},
@@ -14,7 +14,7 @@ use std::{
 };
 use tenure_core::{LossPolicy, Millis};
 
-/// What a run found broken.
+/// A failed check of a run.
 #[derive(Debug, Clone)]
 pub struct Finding {
     /// The step after which a check failed. 0 is the start; one past the last step is the recovery.
@@ -52,7 +52,7 @@ pub fn run(plan: &Plan, trace: &Trace, noting: bool, tally: &mut Tally) -> Resul
     })
 }
 
-/// The first line of what a panic says.
+/// The first line of a panic message.
 pub fn words(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
@@ -67,7 +67,7 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
         timed::named_as_it_begins(world);
     }
     let began = world.comes(heals_within(world), World::is_whole);
-    assert!(began, "it never began to serve");
+    assert!(began, "the primary never started to serve");
     // Few leaders last until they have measured the nodes. So some runs begin with fitted leases.
     if plan.seed.is_multiple_of(5) {
         world.set_objective(Millis(400));
@@ -113,18 +113,24 @@ fn comes_to_rest(world: &mut World) {
     let strict = world.is_strict();
     if !whole {
         let any = world.loss() == LossPolicy::Available;
-        assert!(!any, "any loss is allowed, and not whole within {within}");
+        assert!(
+            !any,
+            "not recovered within {within}, although any loss is allowed"
+        );
         let says = world.comes(Millis(5_000), |world| world.gap().is_some());
-        assert!(says, "not whole within {within}: {:?}", world.held());
+        assert!(says, "not recovered within {within}: {:?}", world.held());
         world.count("held at the end");
         world.set_loss(LossPolicy::Available);
         let whole = world.comes(within, World::is_whole);
-        assert!(whole, "not whole within {within} though loss was accepted");
+        assert!(
+            whole,
+            "not recovered within {within} though loss was accepted"
+        );
     }
     world.items.at_rest = true;
     let within = items_heal_within(world);
     let whole_items = world.comes(within, World::items_are_whole);
-    assert!(whole_items, "items are not whole within {within}");
+    assert!(whole_items, "items are not repaired within {within}");
     world.run(Millis(300));
     if whole && strict && !world.checks.clocks_broken && !world.checks.forgiven {
         let lost = world.lost();

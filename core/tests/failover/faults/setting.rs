@@ -32,8 +32,8 @@ pub fn stays_cut(seed: u64) -> bool {
 
 pub fn setting(seed: u64) -> Setup {
     let mut dice = Dice::new(seed ^ 0x005e_7715_e771);
-    let nodes = dice.pick([2, 3, 3, 3, 3, 4, 5, 6]).expect("there are some");
-    let replicas = u32::try_from(nodes - 1).expect("it is small");
+    let nodes = dice.pick([2, 3, 3, 3, 3, 4, 5, 6]).expect("not empty");
+    let replicas = u32::try_from(nodes - 1).expect("in range");
     let loss = match dice.below(20) {
         0..13 => LossPolicy::Never,
         13..16 => LossPolicy::Bounded(dice.below(200)),
@@ -60,10 +60,10 @@ pub fn setting(seed: u64) -> Setup {
         setup.automation.control_loss = ControlLoss::Fence;
     }
     for zone in &mut setup.zones {
-        *zone = dice.pick(["a", "a", "b", "c"]).expect("there are some");
+        *zone = dice.pick(["a", "a", "b", "c"]).expect("not empty");
     }
     for (_, preference) in &mut setup.services[0].2 {
-        *preference = u32::try_from(50 + dice.below(100)).expect("it is small");
+        *preference = u32::try_from(50 + dice.below(100)).expect("in range");
     }
     if nodes > 2 && dice.percent(25) {
         let beside = PrimaryPolicy {
@@ -92,22 +92,22 @@ pub fn setting(seed: u64) -> Setup {
 
 /// A random policy for a service that stores copies.
 fn stored(dice: &mut Dice, nodes: u64) -> CopiesPolicy {
-    let copies = u32::try_from(1 + dice.below(nodes.min(3))).expect("it is small");
+    let copies = u32::try_from(1 + dice.below(nodes.min(3))).expect("in range");
     CopiesPolicy {
         copies,
-        write_min: u32::try_from(1 + dice.below(copies.into())).expect("it is small"),
+        write_min: u32::try_from(1 + dice.below(copies.into())).expect("in range"),
         spread_zones: dice.percent(70),
         repair_grace_ms: Millis(dice.below(4_000)),
-        transfers_per_node: u32::try_from(1 + dice.below(8)).expect("it is small"),
+        transfers_per_node: u32::try_from(1 + dice.below(8)).expect("in range"),
     }
 }
 
 /// Random valid settings, close to those of a real site.
 fn automation(dice: &mut Dice) -> Automation {
     let lease = dice.pick([300, 500, 1_000, 1_000, 1_000, 2_500]);
-    let lease = lease.expect("there are some");
-    let beat = lease / dice.pick([3, 5, 10]).expect("there are some");
-    let drift = dice.pick([0, 2, 10, 10, 50]).expect("there are some");
+    let lease = lease.expect("not empty");
+    let beat = lease / dice.pick([3, 5, 10]).expect("not empty");
+    let drift = dice.pick([0, 2, 10, 10, 50]).expect("not empty");
     let storm = dice.percent(40);
     Automation {
         fast_heartbeat: Millis(beat),
@@ -133,10 +133,10 @@ fn automation(dice: &mut Dice) -> Automation {
 pub fn drift(world: &mut World) {
     let most = i64::from(world.state.automation().drift_permille);
     for node in world.node_ids() {
-        world.node_mut(node).drift = world.dice.pick([0, most, most / 2]).expect("some");
+        world.node_mut(node).drift = world.dice.pick([0, most, most / 2]).expect("not empty");
     }
     for server in 1..=3 {
-        world.server_mut(server).drift = world.dice.pick([0, most, most / 2]).expect("some");
+        world.server_mut(server).drift = world.dice.pick([0, most, most / 2]).expect("not empty");
     }
 }
 

@@ -21,9 +21,9 @@ pub const SOMETIMES: &[&str] = &[
     "held: completeness not proven",
     "held: not fenced yet",
     "held: no candidate",
-    "held: taken back",
-    "held: too much was lost at once",
-    "held: a failover happened a short while ago",
+    "held: cancelled",
+    "held: too many nodes were lost at once",
+    "held: a failover happened recently",
     "held: automation is paused",
     "held: pinned",
     "rejected",
@@ -56,7 +56,7 @@ pub const SOMETIMES: &[&str] = &[
     "second agent may not join",
     "stranger asks for pledges",
     "account lost",
-    "data set back",
+    "data rolled back",
 ];
 
 #[derive(Default)]

@@ -97,7 +97,7 @@ pub fn outlives_a_cut_that_stays(world: &mut World) {
     let strict = world.loss() == LossPolicy::Never;
     assert!(
         !proven || !strict,
-        "the cut stays, and after {within} nobody else serves: {:?}",
+        "the cut stays, and after {within} no other node serves: {:?}",
         world.held()
     );
 }

@@ -41,7 +41,7 @@ fn adopting() -> Bench {
         ask: 1,
         request: request(1),
     });
-    let (proposal, command) = bench.proposed.pop().expect("it is proposed");
+    let (proposal, command) = bench.proposed.pop().expect("the promotion is proposed");
     let outcome = Some(bench.state.commit(command));
     bench.tell(Input::Outcome { proposal, outcome });
     let grant = bench.answer(1, beat(7, 2, (5, 1), untold()));
@@ -78,7 +78,10 @@ fn replaced_after(mut bench: Bench, status: &InstanceStatus) -> Millis {
 #[test]
 fn an_idle_report_before_the_promotion_proves_no_fence() {
     let after = replaced_after(adopting(), &untold());
-    assert!(after >= Millis(1_000), "its lease ran: {after}");
+    assert!(
+        after >= Millis(1_000),
+        "the leader must wait for n1's lease: {after}"
+    );
 }
 
 #[test]
@@ -97,7 +100,7 @@ fn an_idle_report_after_serving_proves_a_fence() {
     let mut status = idle();
     status.primary_state = PrimaryState::Idle(Epoch(1));
     let after = replaced_after(bench, &status);
-    assert!(after < Millis(1_000), "it has let go: {after}");
+    assert!(after < Millis(1_000), "n1 has released its lease: {after}");
 }
 
 #[test]
@@ -133,5 +136,8 @@ fn an_idle_report_of_a_primary_that_a_topology_has_named_proves_no_fence() {
         bench.beat(node, beat(7, 1, (5, 1), untold()));
     }
     let after = replaced_after(bench, &untold());
-    assert!(after >= Millis(1_000), "its lease ran: {after}");
+    assert!(
+        after >= Millis(1_000),
+        "the leader must wait for n1's lease: {after}"
+    );
 }

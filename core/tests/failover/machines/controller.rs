@@ -117,7 +117,7 @@ impl Bench {
 
     /// A heartbeat that is answered.
     pub fn answer(&mut self, node: u64, beat: Heartbeat) -> Grant {
-        self.beat(node, beat).expect("it is answered")
+        self.beat(node, beat).expect("the leader answers")
     }
 
     pub fn promotions(&self) -> Vec<u64> {
@@ -154,13 +154,13 @@ pub fn is_primary(grant: &Grant) -> bool {
     matches!(grant.directives[0].wanted, Wanted::Primary { .. })
 }
 
-/// A heartbeat with one sign. `heard` is the term and number of the latest grant received.
+/// A heartbeat with one status. `heard` is the term and number of the latest grant received.
 pub fn beat(session: u64, sequence: u64, heard: (u64, u64), status: InstanceStatus) -> Heartbeat {
     Heartbeat {
         session,
         sequence,
         heard,
-        agent: Some(Endpoint::new("a1:1").expect("it is well-formed")),
+        agent: Some(Endpoint::new("a1:1").expect("a valid value")),
         leaving: false,
         statuses: vec![status],
     }

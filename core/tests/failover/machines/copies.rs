@@ -80,10 +80,7 @@ fn a_lost_node_is_repaired_after_its_grace_and_only_exact_copies_count() {
     bench.pass(100, &[]);
     assert_eq!(bench.lacking(), lacking - 1);
     let left = bench.beat(node, Presence::Running, Vec::new());
-    assert!(
-        !left.contains(&order),
-        "what is done is not ordered any more"
-    );
+    assert!(!left.contains(&order), "finished orders are removed");
 }
 
 /// The orders of the remaining nodes.
@@ -121,7 +118,7 @@ fn after_a_loss_the_failover_comes_before_the_repair_of_copies() {
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
     let mut ticks = 0;
     while !bench.replaces(&names) {
-        assert!(ticks < 200, "nobody misses the primary");
+        assert!(ticks < 200, "the leader never notices the loss");
         bench.pass(20, &[2, 3, 4, 5]);
         ticks += 1;
     }
@@ -139,7 +136,7 @@ fn a_new_leader_gives_the_same_orders_and_a_pause_ends_them() {
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
     bench.beat(1, Presence::Exited, Vec::new());
     bench.pass(200, &[]);
-    assert_eq!(bench.lost(), [1], "what exited is lost at once");
+    assert_eq!(bench.lost(), [1], "an exited holder is lost at once");
     let given = ordered(&mut bench);
     assert!(!given.is_empty());
     bench.lead(6);
@@ -156,17 +153,17 @@ fn a_new_leader_gives_the_same_orders_and_a_pause_ends_them() {
     let progress = bench
         .controller
         .copies_progress(bench.now, &bench.state, &service());
-    assert!(progress.expect("it is there").repair.paused);
+    assert!(progress.expect("a leader").repair.paused);
 }
 
 #[test]
 fn a_delete_order_stays_until_the_node_confirms_it() {
     let mut bench = Bench::new(3, 0);
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
-    let located = bench.state.ledger(&service()).expect("it is there");
+    let located = bench.state.ledger(&service()).expect("the ledger exists");
     let known = located
-        .item(located.find(&item(0)).expect("it is there"))
-        .expect("it is there");
+        .item(located.find(&item(0)).expect("the item exists"))
+        .expect("the item exists");
     let removing = tenure_core::copies::Removing {
         item: item(0),
         version: 1,
@@ -177,8 +174,8 @@ fn a_delete_order_stays_until_the_node_confirms_it() {
         let orders = bench.beat(node.0, Presence::Running, Vec::new());
         assert_eq!(orders.len(), 1);
         assert_eq!((orders[0].kind, orders[0].version), (OrderKind::Drop, 1));
-        let state = bench.state.ledger(&service()).expect("it is there");
-        let stored = state.stored(&item(0)).expect("it is there");
+        let state = bench.state.ledger(&service()).expect("the ledger exists");
+        let stored = state.stored(&item(0)).expect("the item exists");
         assert!(stored.copies.contains(&(*node, CopyState::Dropping)));
         bench.beat(
             node.0,
@@ -187,8 +184,8 @@ fn a_delete_order_stays_until_the_node_confirms_it() {
         );
         bench.pass(100, &[]);
     }
-    let ledger = bench.state.ledger(&service()).expect("it is there");
-    assert_eq!(ledger.stored(&item(0)), None, "it is forgotten");
+    let ledger = bench.state.ledger(&service()).expect("the ledger exists");
+    assert_eq!(ledger.stored(&item(0)), None, "the ledger forgot the copy");
     assert_eq!(
         bench.beat(known.copies[0].0.0, Presence::Running, Vec::new()),
         []
@@ -200,8 +197,8 @@ fn a_delete_order_stays_until_the_node_confirms_it() {
 fn assigning_a_copy_again_cancels_its_delete_order() {
     let mut bench = Bench::new(3, 0);
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
-    let ledger = bench.state.ledger(&service()).expect("it is there");
-    let known = ledger.stored(&item(0)).expect("it is there");
+    let ledger = bench.state.ledger(&service()).expect("the ledger exists");
+    let known = ledger.stored(&item(0)).expect("the item exists");
     let nodes: Vec<_> = known.copies.iter().map(|(node, _)| *node).collect();
     let removing = tenure_core::copies::Removing {
         item: item(0),
@@ -236,7 +233,7 @@ fn the_copies_on_a_replaced_disk_no_longer_count() {
     let mut bench = Bench::new(20, 600_000);
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
     assert_eq!(bench.lacking(), 0);
-    let ledger = bench.state.ledger(&service()).expect("it is there");
+    let ledger = bench.state.ledger(&service()).expect("the ledger exists");
     let held = ledger.items_on(tenure_core::NodeId(1)).len() as u64;
     assert!(held > 0);
     bench.folder = 2;

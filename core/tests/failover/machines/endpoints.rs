@@ -7,7 +7,7 @@ use tenure_core::{
 };
 
 fn moved() -> Endpoint {
-    Endpoint::new("n2:2").expect("it is well-formed")
+    Endpoint::new("n2:2").expect("a valid value")
 }
 
 /// The primary's store knows replicas by their endpoint. Without a new permission a replica that came
@@ -20,7 +20,7 @@ fn a_primary_permits_a_replica_again_at_its_new_endpoint() {
     let answers = bench.beats();
     assert_eq!(acts(&bench.granted(answers, directive.clone())), []);
     if let Wanted::Primary { members, .. } = &mut directive.wanted {
-        let pledger = members.get_mut(&NodeId(2)).expect("it is a member");
+        let pledger = members.get_mut(&NodeId(2)).expect("n2 is a member");
         pledger.instance = moved();
     }
     let answers = bench.beats();

@@ -62,7 +62,7 @@ fn a_grant_to_another_incarnation_or_session_is_void() {
     }
 }
 
-/// A deposed leader's grants arrive late, or are made late: they are of an earlier term.
+/// A deposed leader's grants may arrive late, or be sent late. They have an earlier term.
 #[test]
 fn a_grant_of_an_earlier_term_or_number_is_void() {
     let mut bench = Bench::new();
@@ -255,7 +255,7 @@ fn a_primary_that_a_grant_leaves_out_does_not_hold_its_writes_back_again() {
 fn a_holder_that_a_grant_leaves_out_has_no_orders_any_more() {
     let order = CopyOrder {
         kind: OrderKind::Fetch,
-        item: ItemName::new("repo/1").expect("it is well-formed"),
+        item: ItemName::new("repo/1").expect("a valid value"),
         version: 1,
         checksum: None,
         size: 1,

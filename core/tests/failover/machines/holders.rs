@@ -16,16 +16,16 @@ use tenure_core::{
 const NODES: u64 = 5;
 
 pub fn service() -> ServiceName {
-    ServiceName::new("git").expect("it is there")
+    ServiceName::new("git").expect("a valid value")
 }
 
 /// The name of a service that has a primary.
 pub fn redis(which: u64) -> ServiceName {
-    ServiceName::new(&format!("redis-{which}")).expect("it is there")
+    ServiceName::new(&format!("redis-{which}")).expect("a valid value")
 }
 
 pub fn item(of: u64) -> ItemName {
-    ItemName::new(&format!("repo/{of}")).expect("it is there")
+    ItemName::new(&format!("repo/{of}")).expect("a valid value")
 }
 
 pub fn sum(version: u64) -> Option<tenure_core::copies::Checksum> {
@@ -77,7 +77,7 @@ impl Bench {
             bench.node(node);
         }
         let names: Vec<(ItemName, u8)> = (0..items).map(|of| (item(of), 0)).collect();
-        let ledger = bench.state.ledger(&service()).expect("it is there");
+        let ledger = bench.state.ledger(&service()).expect("the ledger exists");
         let places = ledger.propose_many(&names, &BTreeSet::new());
         let both = || {
             names
@@ -107,7 +107,7 @@ impl Bench {
     pub fn node(&mut self, node: u64) {
         let named = NodeRef::Id(NodeId(node));
         self.commit(Command::AddNode {
-            name: NodeName::new(&format!("n{node}")).expect("it is there"),
+            name: NodeName::new(&format!("n{node}")).expect("a valid value"),
             zone: None,
             labels: Attributes::default(),
             weight: 100,
@@ -119,7 +119,7 @@ impl Bench {
         self.commit(Command::AddInstance {
             service: service(),
             node: named,
-            endpoint: Endpoint::new(&format!("n{node}:1")).expect("it is there"),
+            endpoint: Endpoint::new(&format!("n{node}:1")).expect("a valid value"),
             preference: 100,
         });
     }
@@ -138,7 +138,7 @@ impl Bench {
             self.commit(Command::AddInstance {
                 service: name.clone(),
                 node: NodeRef::Id(NodeId(of)),
-                endpoint: Endpoint::new(&format!("n{of}:2")).expect("it is there"),
+                endpoint: Endpoint::new(&format!("n{of}:2")).expect("a valid value"),
                 preference: 100,
             });
         }
@@ -156,7 +156,7 @@ impl Bench {
         names.iter().any(|name| {
             let (now, state) = (self.now, &self.state);
             let account = self.controller.explain(now, Timestamp(0), state, name);
-            let decision = account.expect("it leads").decision;
+            let decision = account.expect("a leader").decision;
             decision.is_ok_and(|what| !matches!(what, Activity::Switchover { .. }))
         })
     }
@@ -236,7 +236,7 @@ impl Bench {
             instances.any(|it| it.node == NodeId(node))
         };
         let said = |name: ServiceName| {
-            let assigned = self.state.assignment(&name).expect("it is there");
+            let assigned = self.state.assignment(&name).expect("the assignment exists");
             as_instance(name, assigned.primary == Some(member(node)))
         };
         let names = (1..=2).map(redis).filter(has);
@@ -318,18 +318,22 @@ impl Bench {
     }
 
     pub fn lost(&self) -> Vec<u64> {
-        let stores = self.state.ledger(&service()).expect("it is there").stores();
+        let stores = self
+            .state
+            .ledger(&service())
+            .expect("the ledger exists")
+            .stores();
         let lost = stores.filter(|store| store.is_lost());
         lost.map(|store| store.node().0).collect()
     }
 
     pub fn lacking(&self) -> u64 {
-        let ledger = self.state.ledger(&service()).expect("it is there");
+        let ledger = self.state.ledger(&service()).expect("the ledger exists");
         ledger.summary().under_replicated
     }
 }
 
-/// The sign of a primary or of its replica.
+/// The status of a primary or of its replica.
 fn as_instance(service: ServiceName, primary: bool) -> InstanceStatus {
     let (role, primary_state) = if primary {
         (Role::Primary, PrimaryState::Primary(Epoch(1)))

@@ -19,7 +19,7 @@ fn hearing_after(bench: &Bench, span: u64) -> Vec<Hearing> {
     bench
         .controller
         .hearing(now, bench.wall, state)
-        .expect("it leads")
+        .expect("a leader")
 }
 
 /// An agent reports a role. A leader reports an unknown health for a silent agent. An operator does neither.

@@ -64,7 +64,7 @@ fn crowded(sequence: u64, status: InstanceStatus) -> Heartbeat {
 }
 
 #[test]
-fn news_among_many_instances_need_no_tick_and_the_loss_counts_from_the_last_position() {
+fn a_change_among_many_instances_needs_no_tick_and_loss_counts_from_the_last_position() {
     let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
     scene.says(3, exited());
     let mut advanced = serving(1);

@@ -9,10 +9,10 @@ use tenure_core::{
 };
 
 #[test]
-fn without_a_fresh_quorum_nothing_is_granted_and_nothing_taken_away() {
+fn a_leader_without_a_fresh_quorum_grants_and_revokes_nothing() {
     let mut bench = Bench::new();
     let grant = bench.answer(1, beat(7, 1, (0, 0), serving(1)));
-    assert_eq!(told(&grant).1, Millis(0), "it was never acknowledged");
+    assert_eq!(told(&grant).1, Millis(0), "no quorum has answered yet");
     assert!(is_primary(&grant));
     bench.quorum();
     let grant = bench.answer(1, beat(7, 2, (5, 1), serving(1)));
@@ -26,7 +26,7 @@ fn without_a_fresh_quorum_nothing_is_granted_and_nothing_taken_away() {
     assert_eq!(told(&grant).1, Millis(0));
     assert!(
         is_primary(&grant),
-        "a leader without a quorum takes nothing away"
+        "a leader without a quorum revokes nothing"
     );
 }
 
@@ -86,7 +86,7 @@ fn a_primary_that_serves_in_the_current_epoch_ends_the_wait() {
     bench.lead();
     bench.pass(20);
     let grant = bench.answer(2, beat(7, 1, (5, 9), serving(2)));
-    assert!(is_primary(&grant), "the leader before has looked to it");
+    assert!(is_primary(&grant), "an earlier leader granted it");
 }
 
 /// A leader that granted n1 a lease, and then sees n2 named in the log.
@@ -137,7 +137,7 @@ pub fn request(bench: &mut Bench) -> Vec<Output> {
     bench.tell(Input::Ask { ask: 1, request })
 }
 
-/// The ballot that a node is asked to answer.
+/// The survey that a node is asked to answer.
 pub fn survey_id(bench: &mut Bench, node: u64, sequence: u64) -> Option<u64> {
     let grant = bench.answer(node, beat(7, sequence, (5, 1), idle()));
     told(&grant).0.survey
@@ -158,7 +158,7 @@ fn heard_by(mut bench: Bench) -> Bench {
 }
 
 #[test]
-fn nobody_is_surveyed_before_the_old_primary_is_fenced() {
+fn no_survey_starts_before_the_old_primary_is_fenced() {
     let mut bench = heard();
     request(&mut bench);
     let grant = bench.answer(1, beat(7, 2, (5, 1), serving(1)));
@@ -166,10 +166,14 @@ fn nobody_is_surveyed_before_the_old_primary_is_fenced() {
     assert_eq!(survey_id(&mut bench, 2, 2), None);
     bench.pass(500);
     bench.beat(1, beat(7, 3, (5, 1), serving(1)));
-    assert_eq!(survey_id(&mut bench, 2, 3), None, "it says that it serves");
+    assert_eq!(
+        survey_id(&mut bench, 2, 3),
+        None,
+        "the old primary reports that it serves"
+    );
     bench.beat(1, beat(7, 4, (5, 2), idle()));
     let asked = survey_id(&mut bench, 2, 4).unwrap();
-    assert_eq!(bench.promotions(), [0_u64; 0], "and nobody has answered");
+    assert_eq!(bench.promotions(), [0_u64; 0], "no instance has answered");
     bench.beat(3, beat(7, 2, (5, 1), answering(asked, 0)));
     bench.beat(2, beat(7, 5, (5, 1), answering(asked, 0)));
     assert_eq!(bench.promotions(), [2]);
@@ -342,7 +346,7 @@ fn a_stalled_leader_declares_no_member_dead() {
             assert_eq!(
                 survey_id(&mut bench, 2, sequence),
                 None,
-                "it has not listened for a lease"
+                "the leader has not listened for a lease"
             );
             bench.pass(90);
         }
@@ -356,7 +360,7 @@ fn no_member_is_declared_lost_while_the_relays_are_down() {
     let mut bench = heard();
     for _ in 0..100 {
         bench.now = bench.now.after(Millis(20));
-        // A quorum answers, but no fellow server's relay is up.
+        // A quorum answers, but no other server's relay is up.
         bench.tell(Input::Quorum(bench.now));
         bench.tell(Input::Tick);
     }

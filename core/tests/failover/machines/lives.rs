@@ -7,7 +7,7 @@ use tenure_core::{
     controller::{Input, OperatorRequest},
 };
 
-/// A leader that hears all three nodes and has surveyed n2 and n3. Also returns the ballot.
+/// A leader that hears all three nodes and has surveyed n2 and n3. Also returns the survey id.
 fn surveyed() -> (Bench, u64) {
     let mut bench = Bench::new();
     bench.pass(20);
@@ -25,7 +25,7 @@ fn surveyed() -> (Bench, u64) {
     bench.tell(Input::Ask { ask: 1, request });
     bench.beat(1, beat(7, 2, (5, 2), idle()));
     let grant = bench.answer(2, beat(7, 2, (5, 2), idle()));
-    let survey_id = told(&grant).0.survey.expect("it is asked");
+    let survey_id = told(&grant).0.survey.expect("the node is surveyed");
     (bench, survey_id)
 }
 

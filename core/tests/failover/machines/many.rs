@@ -9,7 +9,7 @@ use tenure_core::{
 };
 
 fn service(at: usize) -> ServiceName {
-    ServiceName::new(&format!("s{at:04}")).expect("it is well-formed")
+    ServiceName::new(&format!("s{at:04}")).expect("a valid value")
 }
 
 fn agent(services: usize, now: Moment) -> Agent {
@@ -27,7 +27,7 @@ fn agent(services: usize, now: Moment) -> Agent {
 
 /// A grant that makes the node primary of the first half of the services, and replica of the rest.
 fn grant(services: usize, number: u64, answers: u64) -> Grant {
-    let endpoint = Endpoint::new("other:1").expect("it is well-formed");
+    let endpoint = Endpoint::new("other:1").expect("a valid value");
     let directive = |at: usize| {
         let wanted = if at < services / 2 {
             let pledger = Pledger {

@@ -27,7 +27,7 @@ pub fn other() -> Member {
 }
 
 fn endpoint(name: &str) -> Endpoint {
-    Endpoint::new(&format!("{name}:1")).expect("it is well-formed")
+    Endpoint::new(&format!("{name}:1")).expect("a valid value")
 }
 
 pub struct Bench {
@@ -53,7 +53,7 @@ impl Bench {
         bench
     }
 
-    /// An agent that has not looked at its instance yet.
+    /// An agent that has not observed its instance yet.
     pub fn blind(kept: Option<PersistentState>) -> Self {
         let start = Start {
             member: member(),
@@ -113,7 +113,10 @@ impl Bench {
                 None
             }
         });
-        beats.into_iter().next().expect("it has beaten")
+        beats
+            .into_iter()
+            .next()
+            .expect("the agent sent a heartbeat")
     }
 
     pub fn status(&self) -> &InstanceStatus {
@@ -191,7 +194,7 @@ impl Bench {
                 None
             }
         });
-        kept.expect("it has kept something")
+        kept.expect("the agent saved its state")
     }
 
     /// Whether the agent pledges to the primary that its directives name.
@@ -245,7 +248,7 @@ pub fn acts(out: &[Output]) -> Vec<(u64, Action)> {
 pub fn one(out: &[Output]) -> (u64, Action) {
     let all = acts(out);
     assert_eq!(all.len(), 1, "{out:?}");
-    all.into_iter().next().expect("there is one")
+    all.into_iter().next().expect("there is one action")
 }
 
 pub fn directive(epoch: u64, wanted: Wanted) -> Directive {

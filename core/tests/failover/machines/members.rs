@@ -92,7 +92,7 @@ fn a_replica_is_in_sync_once_it_reaches_an_earlier_position_of_the_primary() {
             return assert!(at > 100);
         }
     }
-    panic!("it was always a little behind, and never counted");
+    panic!("a lagging replica never got in sync");
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn a_lost_replica_is_removed_once_the_others_have_all_it_may_have_acknowledged()
     assert_eq!(
         of.stated(),
         Some((nodes(&[1, 2]), nodes(&[]))),
-        "n2 has what there was by then"
+        "n2 has reached that position"
     );
 }
 

@@ -46,7 +46,7 @@ fn a_primary_outlives_its_lease_while_all_members_pledge() {
     answers(&mut bench, request, 2, true);
     answers(&mut bench, request, 3, true);
     bench.pass(700);
-    assert_eq!(bench.believes(), Some(1), "its lease is over by now");
+    assert_eq!(bench.believes(), Some(1), "the lease has expired");
 }
 
 #[test]
@@ -92,9 +92,9 @@ fn answers_to_an_earlier_request_count_from_when_it_was_sent() {
     answers(&mut bench, second, 3, true);
     answers(&mut bench, first, 2, true);
     bench.pass(800);
-    assert_eq!(bench.believes(), Some(1), "its lease is over by now");
+    assert_eq!(bench.believes(), Some(1), "the lease has expired");
     bench.pass(100);
-    assert_eq!(bench.believes(), None, "a lease after the first question");
+    assert_eq!(bench.believes(), None, "one lease after the first request");
 }
 
 /// The primary asks again one heartbeat later, not in a tight loop.
@@ -138,22 +138,19 @@ fn a_surveyed_member_pledges_nothing_more() {
     let (action, what) = one(&out);
     assert_eq!(what, Action::Detach);
     bench.acted(action, Ok(ActionResult::At(None)));
-    assert!(!bench.pledges(1), "it has said how far it has got");
+    assert!(!bench.pledges(1), "it has reported its position");
     let said = bench.status().surveyed.clone().unwrap();
     assert_eq!(said.survey_id, 9);
-    assert!(
-        said.pledged > Millis(900),
-        "what it had pledged before still holds"
-    );
+    assert!(said.pledged > Millis(900), "its earlier pledge still holds");
     // The leader keeps the primary after all.
     let answers = bench.beats();
     bench.granted(answers, replica(1));
     assert!(bench.pledges(1));
 }
 
-/// To attach the instance, the driver may discard data. Only the next look shows that.
+/// To attach the instance, the driver may discard data. Only the next observation shows that.
 #[test]
-fn an_instance_answers_no_survey_before_it_is_looked_at_again() {
+fn an_instance_answers_no_survey_before_its_next_observation() {
     for attached in [Ok(ActionResult::Follows(None)), Err("not yet".to_owned())] {
         let mut bench = Bench::new();
         let answers = bench.beats();
@@ -173,7 +170,7 @@ fn an_instance_answers_no_survey_before_it_is_looked_at_again() {
 
 /// An answer to one survey does not count for another.
 #[test]
-fn each_survey_is_answered_afresh() {
+fn each_survey_needs_its_own_answer() {
     let mut bench = Bench::new();
     for survey_id in [9, 11] {
         let answers = bench.beats();
@@ -365,9 +362,9 @@ fn after_a_boot_the_agent_refuses_promotion_while_a_pledge_may_last() {
 }
 
 #[test]
-fn an_agent_that_knows_too_little_does_not_pledge() {
+fn an_agent_refuses_a_pledge_that_its_directive_does_not_allow() {
     let mut bench = Bench::new();
-    assert!(!bench.pledges(1), "it was never told of the service");
+    assert!(!bench.pledges(1), "no directive named the service");
     let answers = bench.beats();
     bench.granted(answers, standby(2));
     assert!(!bench.pledges(1), "it knows of a later epoch");

@@ -82,7 +82,7 @@ fn an_abandoned_promotion_is_followed_by_a_fence() {
     assert_eq!(acts(&out), []);
     assert!(
         !bench.status().data_intact,
-        "it was another process that was whole"
+        "the intact data belonged to the old process"
     );
     assert_eq!(bench.status().report.role, None);
 }
@@ -101,7 +101,7 @@ fn a_fence_does_not_wait_for_a_running_action() {
 }
 
 #[test]
-fn a_fence_that_fails_is_tried_again_until_it_is_done() {
+fn a_failed_fence_is_retried_until_it_succeeds() {
     let mut bench = Bench::new();
     bench.promoted(1);
     let mut tries = 0;
@@ -188,7 +188,7 @@ fn a_restarted_agent_gives_the_primary_changed_terms() {
     let mut bench = Bench::new();
     bench.promoted(1);
     let mut next = taken_over(&bench);
-    let (action, write_acks) = promotes(&mut next, by_other_terms()).expect("it is told");
+    let (action, write_acks) = promotes(&mut next, by_other_terms()).expect("the agent promotes");
     assert_eq!(write_acks, 2);
     assert_eq!(next.believes(), Some(1), "it serves meanwhile");
     next.acted(action, Ok(ActionResult::Done));
@@ -200,7 +200,7 @@ fn a_restarted_agent_gives_the_primary_changed_terms() {
 fn reverted_terms_are_applied_again_after_an_unconfirmed_change() {
     let mut bench = Bench::new();
     bench.promoted(1);
-    let (action, _) = promotes(&mut bench, by_other_terms()).expect("it is told");
+    let (action, _) = promotes(&mut bench, by_other_terms()).expect("the agent promotes");
     let again = promotes(&mut taken_over(&bench), primary(1));
     assert_eq!(again.map(|(_, write_acks)| write_acks), Some(1));
     let answers = bench.beat().sequence;
@@ -242,7 +242,7 @@ fn a_new_primary_does_not_report_its_old_position() {
 fn a_writable_instance_that_should_not_be_primary_is_fenced() {
     let mut bench = Bench::new();
     let out = bench.see(running(1, Observed::Writable));
-    assert_eq!(acts(&out), [], "no leader ever spoke of it");
+    assert_eq!(acts(&out), [], "no directive has named the instance");
     let answers = bench.beats();
     let out = bench.granted(answers, standby(1));
     assert!(matches!(one(&out).1, Action::Fence { orderly: false }));

@@ -41,7 +41,7 @@ pub fn strict() -> Setup {
 }
 
 impl Scene {
-    /// A leader that was just elected and has heard nobody. n1 is primary; n2 and n3 are in sync.
+    /// A leader that was just elected and has heard no node. n1 is primary; n2 and n3 are in sync.
     pub fn elected(setup: &Setup) -> Self {
         let mut scene = Self {
             bench: Bench::of(setup, Millis(140)),
@@ -132,7 +132,7 @@ impl Scene {
         } = &self.bench;
         let explained =
             controller.explain(now.after(Millis(span)), *wall, &state.state, &service());
-        explained.expect("it leads").decision
+        explained.expect("a leader").decision
     }
 
     /// Sends an operator's request. Returns the hold, if the leader refuses at once.

@@ -34,7 +34,7 @@ fn heard() -> Bench {
 /// The heartbeat by which a session shows that it has heard the leader's latest question.
 fn shown(bench: &mut Bench, beat: &Heartbeat) -> Heartbeat {
     let question = bench.answer(1, beat.clone());
-    assert_eq!(question.directives, [], "it is told nothing");
+    assert_eq!(question.directives, [], "the grant has no directives");
     assert_eq!(question.lease, Millis(0));
     Heartbeat {
         sequence: beat.sequence + 1,
@@ -46,10 +46,10 @@ fn shown(bench: &mut Bench, beat: &Heartbeat) -> Heartbeat {
 fn hearing(bench: &Bench, node: u64) -> Hearing {
     let state = &bench.state.state;
     let heard = bench.controller.hearing(bench.now, bench.wall, state);
-    let mut heard = heard.expect("it leads").into_iter();
+    let mut heard = heard.expect("a leader").into_iter();
     heard
         .find(|it| it.node == NodeId(node))
-        .expect("it was heard")
+        .expect("the node was heard")
 }
 
 /// Otherwise one message of a stranger would replace a healthy primary.
@@ -130,7 +130,10 @@ fn a_session_number_does_not_outlive_its_session() {
     bench.pass(300);
     let old_news = beat(7, 10, (5, 1), serving(1));
     let shown = shown(&mut bench, &old_news);
-    assert!(bench.beat(1, old_news).is_some(), "it is asked once more");
+    assert!(
+        bench.beat(1, old_news).is_some(),
+        "the leader asks once more"
+    );
     assert!(is_primary(&bench.answer(1, shown)));
 }
 
@@ -178,7 +181,7 @@ fn joins(bench: &mut Bench, node: u64) -> Result<(), tenure_core::Reject> {
     let (now, wall) = (bench.now, bench.wall);
     let state = &bench.state.state;
     let admitted = bench.controller.admit(now, wall, state, &join);
-    admitted.expect("it leads")
+    admitted.expect("a leader")
 }
 
 /// A second agent with its own folder would start a new incarnation, and so depose the node's
@@ -199,11 +202,11 @@ fn a_join_is_rejected_while_the_agent_of_that_node_is_heard() {
     let reject = joins(&mut bench, 1).unwrap_err();
     assert_eq!(reject.code, RejectCode::NodeIsHeard, "its lease still runs");
     bench.pass(200);
-    assert_eq!(joins(&mut bench, 1), Ok(()), "its lease is over");
+    assert_eq!(joins(&mut bench, 1), Ok(()), "its lease has expired");
 }
 
 #[test]
-fn a_silent_node_is_named_though_enough_others_are_left() {
+fn a_silent_node_is_reported_although_enough_others_remain() {
     let mut bench = heard();
     for sequence in 2..=30 {
         bench.pass(100);
@@ -232,7 +235,7 @@ fn short_stalls_of_the_leader_are_subtracted_from_a_silence() {
         bench.now = bench.now.after(Millis(300));
         bench.quorum();
         bench.tell(Input::Tick);
-        assert!(listened <= 1_800, "it never notices");
+        assert!(listened <= 1_800, "the leader never notices");
     }
     assert!(listened >= 1_000, "after {listened} ms");
 }

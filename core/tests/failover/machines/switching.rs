@@ -68,7 +68,7 @@ impl Move {
         (serves, directive.quiesce.is_some())
     }
 
-    /// Sends the candidate's heartbeat, with an answer to `survey_id`. Returns the next ballot.
+    /// Sends the candidate's heartbeat, with an answer to `survey_id`. Returns the next survey id.
     fn to(&mut self, offset: u64, survey_id: Option<u64>) -> Option<u64> {
         self.sequence += 1;
         let mut status = following(offset);
@@ -110,23 +110,23 @@ fn the_steps_of_a_switchover_wait_for_one_another() {
     assert_eq!(
         of.from(HOLDS, 95),
         (true, true),
-        "it is to hold writes back"
+        "the primary must pause writes"
     );
     assert_eq!(of.to(95, None), None);
     of.from(HELD_BACK, 100);
     let first = of.to(98, None).unwrap();
     let second = of.to(98, Some(first)).unwrap();
-    assert!(second > first, "it is asked again");
+    assert!(second > first, "the candidate is surveyed again");
     assert_eq!(
         of.from(HELD_BACK, 100),
         (true, true),
-        "it is not fenced yet"
+        "the primary is not fenced yet"
     );
     of.to(100, Some(second));
     assert_eq!(
         of.from(HELD_BACK, 100),
         (false, false),
-        "it is to be fenced"
+        "the primary must be fenced"
     );
     assert_eq!(of.bench.promotions(), [0_u64; 0]);
     // At the fence, the primary is further ahead than it had reported.
@@ -136,7 +136,7 @@ fn the_steps_of_a_switchover_wait_for_one_another() {
     assert_eq!(
         of.bench.promotions(),
         [0_u64; 0],
-        "it lacks what came before the fence"
+        "the candidate lacks writes from before the fence"
     );
     of.to(120, Some(fourth));
     assert_eq!(of.bench.promotions(), [2]);
@@ -149,24 +149,31 @@ fn the_steps_of_a_switchover_wait_for_one_another() {
 /// A replica that is in sync may still have seconds of work to apply. Holding writes back meanwhile would stop them for
 /// nothing.
 #[test]
-fn writes_go_on_until_the_candidate_is_close_behind() {
+fn writes_continue_until_the_candidate_is_close_behind() {
     let mut of = Move::asked_for();
     let first = of.to(10, None).unwrap();
-    assert_eq!(
-        of.to(20, Some(first)),
-        Some(first),
-        "it is not asked at once again"
-    );
+    assert_eq!(of.to(20, Some(first)), Some(first), "the next survey waits");
     of.bench.pass(600);
-    assert_eq!(of.from(HOLDS, 500), (true, false), "it is far behind");
+    assert_eq!(
+        of.from(HOLDS, 500),
+        (true, false),
+        "the candidate is far behind"
+    );
     let second = of.to(30, Some(first)).unwrap();
     assert!(second > first);
     // It took 600 ms to get where the primary was. That is more than half of the pause.
     let third = of.to(90, Some(second)).unwrap();
-    assert!(third > second, "it has to reach where the primary is now");
+    assert!(
+        third > second,
+        "the candidate must reach the current position"
+    );
     assert_eq!(of.from(HOLDS, 510), (true, false));
     of.to(500, Some(third));
-    assert_eq!(of.from(HOLDS, 520), (true, true), "it is close behind now");
+    assert_eq!(
+        of.from(HOLDS, 520),
+        (true, true),
+        "the candidate is close behind"
+    );
 }
 
 #[test]
@@ -178,7 +185,7 @@ fn a_candidate_that_stays_behind_never_stops_writes() {
         of.to(10, None);
         answers.extend(of.ticks(5));
     }
-    let hold = refusal(&answers).expect("whoever asked is told");
+    let hold = refusal(&answers).expect("the operator gets an answer");
     assert_eq!(hold.kind(), HoldCode::Aborted);
     assert!(timed_out(&hold, SwitchoverStep::Approach), "{hold}");
 }
@@ -202,10 +209,14 @@ fn a_switchover_that_times_out_is_rolled_back() {
     of.from(HELD_BACK, 100);
     of.to(90, None);
     let answers = of.ticks(10);
-    let hold = refusal(&answers).expect("whoever asked is told");
+    let hold = refusal(&answers).expect("the operator gets an answer");
     assert_eq!(hold.kind(), HoldCode::Aborted);
     assert!(timed_out(&hold, SwitchoverStep::CatchUp), "{hold}");
-    assert_eq!(of.from(HELD_BACK, 100), (true, false), "it goes on");
+    assert_eq!(
+        of.from(HELD_BACK, 100),
+        (true, false),
+        "the primary keeps serving"
+    );
 }
 
 fn timed_out(hold: &Hold, at: SwitchoverStep) -> bool {

@@ -1,4 +1,4 @@
-//! When the leader takes a primary for failed, to the millisecond.
+//! When the leader declares a primary failed, to the millisecond.
 
 use super::controller::{idle, member, position, serving};
 use super::scene::{Scene, exited, following, strict, with};

@@ -1,4 +1,4 @@
-//! The control plane's own trouble takes no healthy service down (promise 7).
+//! A failure of the control plane stops no healthy service (promise 7).
 
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Setup, World};

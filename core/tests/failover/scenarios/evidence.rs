@@ -30,7 +30,7 @@ fn a_primary_that_exits_is_replaced_at_once() {
 }
 
 #[test]
-fn a_node_that_falls_silent_is_replaced_when_its_lease_is_over() {
+fn a_silent_node_is_replaced_when_its_lease_expires() {
     let mut world = world(2);
     world.stall_node(1, Millis(5_000));
     let took = world.run_until(Millis(2_000), |world| world.moved_to(2));
@@ -81,7 +81,7 @@ fn a_primary_that_is_cut_off_with_one_replica_stops_in_time() {
 }
 
 #[test]
-fn an_agent_that_is_killed_has_its_grace() {
+fn a_killed_agent_gets_a_grace_period() {
     let mut world = world(9);
     world.kill_agent(1);
     world.run(Millis(5_000));
@@ -109,7 +109,7 @@ fn an_agent_that_is_killed_has_its_grace() {
 }
 
 #[test]
-fn an_agent_that_never_comes_back_is_given_up() {
+fn a_primary_whose_agent_never_returns_is_replaced() {
     let mut world = world(10);
     world.kill_agent(1);
     world.run_until(Millis(15_000), |world| world.moved_to(2));
@@ -193,7 +193,7 @@ fn a_replica_that_refuses_its_agents_login_is_passed_over() {
 }
 
 #[test]
-fn a_frozen_store_under_a_living_agent_is_replaced() {
+fn a_frozen_store_with_a_running_agent_is_replaced() {
     let mut world = world(13);
     world.freeze_store(1);
     world.run_until(Millis(8_000), |world| world.moved_to(2));

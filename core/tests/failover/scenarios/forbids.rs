@@ -76,7 +76,7 @@ fn an_expired_pin_has_no_effect() {
 }
 
 #[test]
-fn nothing_happens_by_itself_while_automation_is_paused() {
+fn no_automatic_change_happens_while_automation_is_paused() {
     for scope in [
         Scope::Cluster,
         Scope::Service(service()),

@@ -22,7 +22,7 @@ fn the_forecast_matches_the_real_failover() {
     assert_eq!(NodeId(world.primary()), foreseen);
     world.run_until(Millis(500), |world| world.checks.last_ack > before);
     let outage = world.checks.longest_gap.0;
-    println!("an outage of {outage} ms, foreseen {least} to {most}");
+    println!("an outage of {outage} ms, predicted {least} to {most}");
     assert!(
         (least..=most).contains(&outage),
         "{outage}: {least} to {most}"
@@ -144,7 +144,7 @@ fn said_until(world: &mut World, holds: impl Fn(&World) -> bool) -> Vec<Activity
         said.extend(explained.and_then(|it| it.decision.ok()));
         world.run(Millis(1));
     }
-    panic!("it never came to that: {}", world.describe());
+    panic!("the condition never became true: {}", world.describe());
 }
 
 /// During a failover or switchover, `explain` names the current step.

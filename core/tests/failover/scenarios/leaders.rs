@@ -37,7 +37,7 @@ fn a_new_leader_declares_no_member_dead_before_it_has_listened() {
 
 /// Naming a primary has no fence proof: n2 would serve while n1 holds its lease.
 #[test]
-fn a_primary_cannot_be_named_beside_the_agents() {
+fn a_primary_cannot_be_named_by_hand_while_agents_manage_it() {
     let mut world = begun(&fencing(41));
     let Outcome::Rejected(reject) = world.set_primary(2, true) else {
         panic!("n1 serves");
@@ -116,7 +116,7 @@ fn the_leader_finds_the_outcome_of_an_unanswered_proposal_in_the_state() {
     done(world);
 }
 
-/// Late, doubled, lost and overtaking messages, and clocks at the bound of their drift.
+/// Messages are late, duplicated, lost and reordered. Clocks drift as far as allowed.
 #[test]
 fn a_bad_network_moves_nothing() {
     let mut world = world(52);

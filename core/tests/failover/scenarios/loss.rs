@@ -132,7 +132,7 @@ fn a_primary_that_comes_back_empty_does_not_wipe_the_others() {
 
 /// If loss is allowed, the only remaining instance resumes with the data that it has.
 #[test]
-fn a_primary_that_comes_back_with_less_goes_on_when_nobody_has_more() {
+fn a_primary_that_restarts_with_less_resumes_if_no_replica_has_more() {
     let mut world = begun(&Setup::new(67, LossPolicy::Available));
     world.power_off(2);
     world.power_off(3);

@@ -80,7 +80,7 @@ fn a_node_that_leaves_hands_over_first() {
 }
 
 #[test]
-fn a_node_that_is_drained_or_maintained_hands_over_and_is_given_nothing() {
+fn a_node_in_drain_or_maintenance_hands_over_and_gets_no_role() {
     for lifecycle in [Lifecycle::Draining, Lifecycle::Maintenance] {
         let mut world = world(22);
         world.must(set_lifecycle(&world, Lifecycle::Draining));
@@ -131,7 +131,7 @@ fn two_failovers_in_quick_succession_lose_nothing() {
 
 /// The second primary dies before any replica follows it, so it cannot have acknowledged a write.
 #[test]
-fn a_primary_that_dies_before_anybody_follows_it_is_replaced() {
+fn a_primary_that_dies_before_a_replica_follows_it_is_replaced() {
     let mut world = world(30);
     world.kill_store(1);
     world.run_until(Millis(100), |world| world.epoch() == 2);

@@ -31,11 +31,7 @@ fn reports_of_peers_are_committed_only_when_they_change() {
     assert_eq!(instance.report.role.map(|(role, _)| role), Some(Role::Peer));
     let committed = world.committed();
     world.run(Millis(30_000));
-    assert_eq!(
-        world.committed(),
-        committed,
-        "heartbeats are not written down"
-    );
+    assert_eq!(world.committed(), committed, "heartbeats are not logged");
     world.store_mut(2).health = Health::Failing;
     world.run_until(Millis(1_500), |world| health(world, 2) == Health::Failing);
     world.store_mut(2).health = Health::Healthy;

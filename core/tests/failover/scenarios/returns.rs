@@ -14,13 +14,13 @@ use tenure_core::{
 
 /// The lease expired while no agent ran. So the new agent fences first.
 #[test]
-fn an_agent_that_is_started_after_its_lease_is_over_fences_first() {
+fn an_agent_that_starts_after_its_lease_expired_fences_first() {
     let mut world = world(90);
     world.kill_agent(1);
     world.run(Millis(3_000));
     assert!(
         world.store(1).takes_writes(world.now),
-        "nobody has fenced it"
+        "no agent has fenced it"
     );
     world.start_agent(1);
     world.run_until(Millis(5), |world| world.store(1).fenced);
@@ -142,7 +142,7 @@ fn a_replica_that_cannot_reach_the_primary_blocks_no_failover() {
     world.run(Millis(30_000));
     world.run_until(Millis(15_000), |world| !counts(world));
     world.run(Millis(2_000));
-    assert!(!counts(&world), "it was let in again at once");
+    assert!(!counts(&world), "the replica was added again at once");
     world.kill_store(1);
     world.run_until(Millis(1_000), |world| world.moved_to(2));
     assert_eq!(world.primary(), 2);
@@ -152,7 +152,7 @@ fn a_replica_that_cannot_reach_the_primary_blocks_no_failover() {
     done(world);
 }
 
-/// The old primary had writes that nobody acknowledged. The receipt says so.
+/// The old primary had unacknowledged writes. The receipt says so.
 #[test]
 fn a_return_is_noted_in_the_receipt() {
     let mut world = world(94);
@@ -273,7 +273,7 @@ fn a_replica_that_has_not_caught_up_again_does_not_count() {
     }
 }
 
-/// Late heartbeats of an agent's earlier process, which a new leader hears after those of the later one.
+/// A new leader hears late heartbeats of an agent's earlier process after those of the later process.
 #[test]
 fn an_earlier_session_is_not_mistaken_for_a_later_one() {
     let mut world = world(110);

@@ -42,7 +42,7 @@ fn a_higher_number_of_acknowledgements_proves_nothing_about_earlier_writes() {
 
 /// The new number counts in proofs once every replica has the writes from before the change.
 #[test]
-fn a_higher_number_of_acknowledgements_counts_when_everybody_has_caught_up() {
+fn a_higher_number_of_acknowledgements_counts_once_all_replicas_caught_up() {
     let mut world = world(61);
     require(&mut world, 2);
     assert_eq!(world.assignment().in_sync.len(), 1);
@@ -64,7 +64,7 @@ fn removing_a_replica_does_not_prove_the_others_complete() {
     let removed = world
         .state
         .instance(&service(), NodeId(2))
-        .expect("it is there");
+        .expect("the instance exists");
     let expected = removed.modified;
     world.must(Command::RemoveInstance {
         service: service(),

@@ -47,7 +47,7 @@ fn moves(world: &mut World, within: u64, epoch: u64) {
 
 fn heals(world: &mut World) {
     world.run_until(Millis(10_000), World::is_whole);
-    befalls(world, "everybody follows in sync");
+    befalls(world, "all replicas are in sync");
 }
 
 fn held(world: &mut World) {
@@ -58,33 +58,33 @@ fn held(world: &mut World) {
 pub const ALL: &[Case] = &[
     Case {
         name: "exited",
-        title: "The primary's process exits: its agent sees it go, and says so at once.",
+        title: "The primary's process exits: its agent reports the exit at once.",
         setup: strict,
         happens: |world| {
             befalls(world, "n1's process is killed");
             world.kill_store(1);
             moves(world, 100, 2);
-            befalls(world, "n1's process is started again");
+            befalls(world, "n1's process is restarted");
             world.restart_store(1);
             heals(world);
         },
     },
     Case {
         name: "node-lost",
-        title: "The primary's node is cut off: it stops by itself before its lease is over for the leader.",
+        title: "The primary's node is cut off: it fences itself before the leader counts its lease as expired.",
         setup: strict,
         happens: |world| {
-            befalls(world, "n1 is cut off from everybody");
+            befalls(world, "n1 is cut off from all hosts");
             world.isolate(1);
             moves(world, 2_000, 2);
-            befalls(world, "the cut is mended");
+            befalls(world, "the network heals");
             world.mend();
             heals(world);
         },
     },
     Case {
         name: "unheard-by-the-leader",
-        title: "The leader alone does not hear the primary: the other servers relay, and nothing happens.",
+        title: "Only the leader does not hear the primary: the others relay its heartbeats, and nothing happens.",
         setup: strict,
         happens: |world| {
             befalls(world, "n1 and s1 are cut from each other");
@@ -96,14 +96,14 @@ pub const ALL: &[Case] = &[
     },
     Case {
         name: "agent-lost-and-back",
-        title: "The primary's agent dies while its process serves: it has its grace.",
+        title: "The primary's agent dies while its instance serves: the leader waits for the agent's grace.",
         setup: strict,
         happens: |world| {
             befalls(world, "n1's agent is killed");
             world.kill_agent(1);
             world.run(Millis(5_000));
             held(world);
-            befalls(world, "n1's agent is started again");
+            befalls(world, "n1's agent is restarted");
             world.start_agent(1);
             heals(world);
         },
@@ -120,7 +120,7 @@ pub const ALL: &[Case] = &[
     },
     Case {
         name: "stuck",
-        title: "The primary answers and its writes make no progress: a switchover is tried first.",
+        title: "The primary answers, but its writes hang: the leader tries a switchover first.",
         setup: strict,
         happens: |world| {
             befalls(world, "n1's disk is full: writes hang");
@@ -130,20 +130,20 @@ pub const ALL: &[Case] = &[
     },
     Case {
         name: "frozen",
-        title: "The primary's process is frozen under a living agent: no fence is answered, so its lease has to run out.",
+        title: "The primary is frozen, but its agent runs: the fence gets no answer, so the lease must expire.",
         setup: strict,
         happens: |world| {
             befalls(world, "n1's process is stopped");
             world.freeze_store(1);
             moves(world, 8_000, 2);
-            befalls(world, "n1's process goes on");
+            befalls(world, "n1's process resumes");
             world.thaw_store(1);
             heals(world);
         },
     },
     Case {
         name: "deaf",
-        title: "The primary is heard and hears nothing: it fences itself, says so, and is replaced.",
+        title: "The primary sends heartbeats but gets no grants: it fences itself, reports that, and is replaced.",
         setup: strict,
         happens: |world| {
             befalls(world, "nothing reaches n1 any more");
@@ -158,21 +158,21 @@ pub const ALL: &[Case] = &[
     },
     Case {
         name: "replica-lost",
-        title: "A replica is lost: the in-sync set is committed smaller after it was detached, and larger when it is back.",
+        title: "A replica is lost: it leaves the in-sync set once it is detached, and rejoins when it is back.",
         setup: strict,
         happens: |world| {
             befalls(world, "n3's process is killed");
             world.kill_store(3);
             let without = |world: &World| !world.assignment().in_sync.contains(&NodeId(3));
             world.run_until(Millis(10_000), without);
-            befalls(world, "n3's process is started again");
+            befalls(world, "n3's process is restarted");
             world.restart_store(3);
             heals(world);
         },
     },
     Case {
         name: "storm",
-        title: "A zone is lost: more than its budget. What is not provably complete is held until an operator accepts.",
+        title: "A zone loses more nodes than its budget. An unproven failover waits until an operator accepts loss.",
         setup: storm,
         happens: |world| {
             befalls(world, "zone a loses its power: n1 and n2");
@@ -180,7 +180,7 @@ pub const ALL: &[Case] = &[
             world.power_off(2);
             world.run(Millis(4_000));
             held(world);
-            befalls(world, "an operator accepts that something may be lost");
+            befalls(world, "an operator accepts a possible loss");
             world.checks.forgiven = true;
             world.failover(None, true, false);
             moves(world, 2_000, 2);
@@ -188,10 +188,10 @@ pub const ALL: &[Case] = &[
     },
     Case {
         name: "leader-stalled",
-        title: "The leader itself stands still (self-doubt): it, and whoever follows it, judges nobody by what was missed.",
+        title: "The leader stalls: neither it nor its successor counts the missed heartbeats against a node.",
         setup: strict,
         happens: |world| {
-            befalls(world, "s1 stands still for half a second");
+            befalls(world, "s1 stalls for half a second");
             world.stall_server(1, Millis(500));
             world.run(Millis(3_000));
             assert_eq!(world.epoch(), 1);
@@ -211,7 +211,7 @@ pub const ALL: &[Case] = &[
     },
     Case {
         name: "all-servers-lost-pledge",
-        title: "All servers are lost under `pledge`: the primary goes on while everybody pledges.",
+        title: "All servers are lost under `pledge`: the primary keeps serving while all replicas pledge.",
         setup: strict,
         happens: |world| {
             befalls(world, "all servers are killed");
@@ -219,7 +219,7 @@ pub const ALL: &[Case] = &[
                 world.kill_server(server);
             }
             world.run(Millis(10_000));
-            befalls(world, "all servers are started again");
+            befalls(world, "all servers are restarted");
             for server in 1..=3 {
                 world.start_server(server);
             }
@@ -229,7 +229,7 @@ pub const ALL: &[Case] = &[
     },
     Case {
         name: "all-servers-lost-fence",
-        title: "All servers are lost under `fence`: the primary stops when its lease is over.",
+        title: "All servers are lost under `fence`: the primary stops when its lease expires.",
         setup: fencing,
         happens: |world| {
             befalls(world, "all servers are killed");
@@ -237,7 +237,7 @@ pub const ALL: &[Case] = &[
                 world.kill_server(server);
             }
             world.run(Millis(3_000));
-            befalls(world, "all servers are started again");
+            befalls(world, "all servers are restarted");
             for server in 1..=3 {
                 world.start_server(server);
             }
@@ -246,7 +246,7 @@ pub const ALL: &[Case] = &[
     },
     Case {
         name: "cut-off-with-a-replica",
-        title: "The primary is cut off with one of two replicas: it stops in time, and the other side holds.",
+        title: "The primary is cut off with one of two replicas: it stops in time, and the leader holds the failover.",
         setup: strict,
         happens: |world| {
             befalls(world, "n1 and n2 are cut from the servers and from n3");
@@ -256,7 +256,7 @@ pub const ALL: &[Case] = &[
             }
             world.run(Millis(4_000));
             held(world);
-            befalls(world, "the cut is mended");
+            befalls(world, "the network heals");
             world.mend();
             heals(world);
         },
@@ -274,12 +274,12 @@ pub const ALL: &[Case] = &[
     },
     Case {
         name: "switchover-taken-back",
-        title: "The candidate of a switchover stalls: it is taken back to the old primary, in the same epoch.",
+        title: "The candidate of a switchover stalls: the leader cancels it, and the old primary keeps its epoch.",
         setup: strict,
         happens: |world| {
             befalls(
                 world,
-                "an operator asks for a switchover to n2, which stands still",
+                "an operator asks for a switchover to n2, which is stalled",
             );
             let ask = world.switchover(Some(2));
             world.stall_node(2, Millis(1_900));
@@ -326,7 +326,7 @@ pub const ALL: &[Case] = &[
             world.checks.forgiven = true;
             befalls(
                 world,
-                "an operator vouches that n1 is off, and accepts that something may be lost",
+                "an operator vouches that n1 is off, and accepts a possible loss",
             );
             world.failover(None, true, true);
             moves(world, 3_000, 2);
@@ -334,14 +334,14 @@ pub const ALL: &[Case] = &[
     },
     Case {
         name: "return-diverged",
-        title: "The old primary returns with writes that nobody else has: the verdict is in the receipt.",
+        title: "The old primary returns with writes that no other instance has: the receipt records that.",
         setup: strict,
         happens: |world| {
-            befalls(world, "n1 is cut off from everybody");
+            befalls(world, "n1 is cut off from all hosts");
             world.isolate(1);
             moves(world, 2_000, 2);
             world.run(Millis(500));
-            befalls(world, "the cut is mended");
+            befalls(world, "the network heals");
             world.mend();
             heals(world);
             let returned = world.receipt().returned;

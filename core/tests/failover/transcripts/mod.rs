@@ -24,8 +24,8 @@ pub struct Case {
 
 const LEGEND: &str = "\
 Three servers, s1 leads; three nodes, n1 is primary in epoch 1, n2 and n3 follow it; clients wait for one replica.
-Milliseconds since the transcript began. !: what befalls them. sN: what a server says. log: what was committed.
-nN: what an agent has its instance do, and when it may take writes. =: the receipt.
+Milliseconds since the transcript began. !: an event of the scenario. sN: a server's log. log: a committed entry.
+nN: an agent's action on its instance, and when the instance may take writes. =: the receipt.
 ";
 
 fn folder() -> PathBuf {
@@ -46,7 +46,7 @@ fn transcript(case: &Case) -> String {
     assert_eq!(
         lost,
         Vec::<u64>::new(),
-        "{} lost what was acknowledged",
+        "{} lost acknowledged writes",
         case.name
     );
     let gap = world.checks.longest_gap;
@@ -55,7 +55,7 @@ fn transcript(case: &Case) -> String {
 }
 
 #[test]
-fn transcripts_are_as_they_were_written() {
+fn transcripts_match_the_stored_files() {
     let anew = std::env::var("TENURE_TRANSCRIPTS").is_ok_and(|it| it == "write");
     let mut changed = Vec::new();
     for case in cases::ALL {
@@ -66,7 +66,7 @@ fn transcripts_are_as_they_were_written() {
             continue;
         }
         if anew {
-            std::fs::write(&path, &text).expect("the folder can be written to");
+            std::fs::write(&path, &text).expect("the folder is writable");
         } else {
             let (at, (was, is)) = (1..)
                 .zip(known.lines().chain(std::iter::repeat("")).zip(text.lines()))
@@ -77,7 +77,7 @@ fn transcripts_are_as_they_were_written() {
     }
     assert!(
         changed.is_empty(),
-        "the protocol runs another way than was written down; read what changed, then have it written anew \
+        "the protocol differs from the transcripts; read the difference, then rewrite them \
          (TENURE_TRANSCRIPTS=write):\n{}",
         changed.join("\n")
     );
@@ -86,8 +86,8 @@ fn transcripts_are_as_they_were_written() {
 #[test]
 fn every_transcript_has_its_case() {
     let known = |name: &str| cases::ALL.iter().any(|case| case.name == name);
-    for entry in std::fs::read_dir(folder()).expect("it is there") {
-        let path = entry.expect("it can be listed").path();
+    for entry in std::fs::read_dir(folder()).expect("the folder exists") {
+        let path = entry.expect("a readable entry").path();
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
         let is_text = path.extension().is_some_and(|it| it == "txt");
         assert!(!is_text || known(&name), "{name}.txt has no case");

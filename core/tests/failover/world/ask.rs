@@ -11,7 +11,9 @@ use tenure_core::{
 
 impl World {
     pub fn assignment_of(&self, service: &ServiceName) -> &Assignment {
-        self.state.assignment(service).expect("it is there")
+        self.state
+            .assignment(service)
+            .expect("the assignment exists")
     }
 
     pub fn assignment(&self) -> &Assignment {
@@ -36,7 +38,7 @@ impl World {
 
     pub fn receipt_of(&self, epoch: u64) -> Receipt {
         let found = self.state.receipt(&self.services[0], Epoch(epoch));
-        found.expect("the epoch has one").as_ref().clone()
+        found.expect("the epoch has a receipt").as_ref().clone()
     }
 
     pub fn cause(&self) -> Cause {
@@ -60,7 +62,7 @@ impl World {
                 .is_some_and(|store| store.takes_writes(self.now))
     }
 
-    /// Whether the primary of the first service serves, and everybody else follows it in sync.
+    /// Whether the primary of the first service serves, and all replicas follow it in sync.
     pub fn is_whole(&self) -> bool {
         let now = self.assignment();
         let primary = self.primary();
@@ -107,11 +109,11 @@ impl World {
     }
 
     pub fn what_if_lost(&self, node: u64) -> Vec<Forecast> {
-        let leader = self.leader().expect("it is there");
+        let leader = self.leader().expect("there is a leader");
         let now = self.server_clock(leader);
         let controller = &self.server(leader).controller;
         let forecasts = controller.what_if_lost(now, self.wall(), &self.state, NodeId(node));
-        forecasts.expect("it is there")
+        forecasts.expect("there is a leader")
     }
 
     pub fn switchover(&mut self, to: Option<u64>) -> u64 {

@@ -6,7 +6,7 @@ use tenure_core::{Epoch, Millis, Moment};
 
 /// A write that was acknowledged to a client.
 #[derive(Debug, Clone, Copy)]
-#[expect(dead_code, reason = "all of it is shown when something is broken")]
+#[expect(dead_code, reason = "a failed check prints every field")]
 pub struct Ack {
     pub number: u64,
     /// Its place in the log, from 1 on.
@@ -64,7 +64,9 @@ impl World {
             }
             for other in self.node_ids().filter(|other| *other != node) {
                 if let Some(theirs) = self.believes(other, service) {
-                    let what = format!("n{node} by {epoch} and n{other} by {theirs} both believe");
+                    let what = format!(
+                        "n{node} in epoch {epoch} and n{other} in epoch {theirs} are both primary"
+                    );
                     self.broken(&what);
                 }
             }
@@ -72,7 +74,9 @@ impl World {
             if last != Some((node, epoch)) {
                 self.checks.terms_of_office += 1;
                 if let Some((before, then)) = last.filter(|(_, then)| *then >= epoch) {
-                    let what = format!("n{node} holds by {epoch} after n{before} by {then}");
+                    let what = format!(
+                        "n{node} is primary in epoch {epoch} after n{before} in epoch {then}"
+                    );
                     self.broken(&what);
                 }
             }

@@ -49,14 +49,14 @@ impl World {
         let Some(from) = self.upstream(node, service) else {
             let store = self.node_mut(node).stores[service]
                 .as_mut()
-                .expect("it is there");
+                .expect("the store exists");
             store.linked = false;
             return;
         };
         let nothing = self.chance(self.net.weather.lag);
         let (a, b) = (
-            usize::try_from(from).expect("it is small") - 1,
-            usize::try_from(node).expect("it is small") - 1,
+            usize::try_from(from).expect("in range") - 1,
+            usize::try_from(node).expect("in range") - 1,
         );
         let Ok([upper, lower]) = self.nodes.get_disjoint_mut([a, b]) else {
             return;
@@ -84,12 +84,12 @@ impl World {
         let Some(from) = self.upstream(node, service) else {
             return;
         };
-        let replica = self.store_of(node, service).expect("it is there");
+        let replica = self.store_of(node, service).expect("the store exists");
         if replica.linked {
             let has = replica.log.len();
             let primary = self.node_mut(from).stores[service]
                 .as_mut()
-                .expect("it is there");
+                .expect("the store exists");
             primary.acks.insert(node, has);
         }
     }

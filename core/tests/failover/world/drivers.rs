@@ -16,16 +16,18 @@ const NO_ANSWER: Millis = Millis(200);
 impl World {
     pub fn index(&self, service: &ServiceName) -> usize {
         let found = self.services.iter().position(|it| it == service);
-        found.expect("the service is there")
+        found.expect("the service exists")
     }
 
     /// The store of the first service.
     pub fn store(&self, node: u64) -> &Store {
-        self.store_of(node, 0).expect("it has one")
+        self.store_of(node, 0).expect("the node has a store")
     }
 
     pub fn store_mut(&mut self, node: u64) -> &mut Store {
-        self.node_mut(node).stores[0].as_mut().expect("it has one")
+        self.node_mut(node).stores[0]
+            .as_mut()
+            .expect("the node has a store")
     }
 
     pub fn store_of(&self, node: u64, service: usize) -> Option<&Store> {
@@ -72,7 +74,7 @@ impl World {
     pub fn restart_store_of(&mut self, node: u64, service: usize) {
         let lost = match self.dice.below(10) {
             0 => usize::MAX,
-            tens => usize::try_from(tens * 4).expect("it is small"),
+            tens => usize::try_from(tens * 4).expect("in range"),
         };
         let now = self.now;
         self.checks.restarted.insert((service, node), now);
@@ -257,7 +259,7 @@ impl World {
     fn store_at(&mut self, node: u64, service: usize) -> &mut Store {
         self.node_mut(node).stores[service]
             .as_mut()
-            .expect("it has one")
+            .expect("the node has a store")
     }
 
     fn sees(&self, node: u64, primary: &Endpoint, service: usize) -> bool {
@@ -316,6 +318,6 @@ pub fn node_of(endpoint: &Endpoint) -> NodeId {
         digits
             .trim_end_matches(":1")
             .parse()
-            .expect("it is well-formed"),
+            .expect("a valid value"),
     )
 }

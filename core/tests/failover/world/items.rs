@@ -74,7 +74,7 @@ impl Items {
     }
 
     fn shelf(&mut self, node: u64) -> &mut Shelf {
-        &mut self.shelves[usize::try_from(node).expect("it is small") - 1]
+        &mut self.shelves[usize::try_from(node).expect("in range") - 1]
     }
 }
 
@@ -118,7 +118,7 @@ impl Shelf {
 }
 
 fn name(number: u64) -> ItemName {
-    ItemName::new(&format!("item-{number}")).expect("it is well-formed")
+    ItemName::new(&format!("item-{number}")).expect("a valid value")
 }
 
 fn key(order: &CopyOrder) -> OrderKey {

@@ -54,10 +54,14 @@ impl World {
         let (server, term) = (open.server, open.term);
         let leads = term == self.term && self.server(server).leads == Some(term);
         if leads && self.has_quorum(server) {
-            let open = self.log.open.remove(&number).expect("it is there");
+            let open = self.log.open.remove(&number).expect("the proposal is open");
             return self.decided(open);
         }
-        let open = self.log.open.get_mut(&number).expect("it is there");
+        let open = self
+            .log
+            .open
+            .get_mut(&number)
+            .expect("the proposal is open");
         open.waited += 1;
         if open.waited == 20 && !open.told {
             open.told = true;

@@ -61,11 +61,11 @@ impl Node {
 
 impl World {
     pub fn node(&self, id: u64) -> &Node {
-        &self.nodes[usize::try_from(id).expect("it is small") - 1]
+        &self.nodes[usize::try_from(id).expect("in range") - 1]
     }
 
     pub fn node_mut(&mut self, id: u64) -> &mut Node {
-        &mut self.nodes[usize::try_from(id).expect("it is small") - 1]
+        &mut self.nodes[usize::try_from(id).expect("in range") - 1]
     }
 
     pub fn node_ids(&self) -> std::ops::RangeInclusive<u64> {
@@ -97,7 +97,7 @@ impl World {
         let start = Start {
             member: self.member(node),
             session,
-            agent: Some(Endpoint::new(&format!("a{node}:1")).expect("it is well-formed")),
+            agent: Some(Endpoint::new(&format!("a{node}:1")).expect("a valid value")),
             services: services.map(|(_, name)| name.clone()).collect(),
             kept: self.node(node).kept.clone(),
             heartbeat: Millis(100),

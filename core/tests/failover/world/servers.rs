@@ -62,7 +62,7 @@ impl World {
     }
 
     pub fn server_mut(&mut self, id: u64) -> &mut Server {
-        self.servers.get_mut(&id).expect("it is there")
+        self.servers.get_mut(&id).expect("the server exists")
     }
 
     pub fn is_awake(&self, server: u64) -> bool {
@@ -119,7 +119,7 @@ impl World {
     pub(super) fn tell_server(&mut self, id: u64, input: Input) {
         let (now, wall) = (self.server_clock(id), self.wall());
         let awake = self.is_awake(id);
-        let server = self.servers.get_mut(&id).expect("it is there");
+        let server = self.servers.get_mut(&id).expect("the server exists");
         if !server.up {
             return;
         }
@@ -216,7 +216,7 @@ impl World {
         it.seats.clear();
     }
 
-    /// A server is started again: it remembers nothing that is not in the log.
+    /// Restarts a server. The server remembers only what is in the log.
     pub fn start_server(&mut self, server: u64) {
         let now = self.now;
         let drift = self.server(server).drift;
@@ -231,5 +231,5 @@ impl World {
 pub fn drifted(real: Moment, permille: i64) -> Moment {
     let real = i128::from(real.0);
     let shown = real + real * i128::from(permille) / 1_000;
-    Moment(u64::try_from(shown).expect("time goes on"))
+    Moment(u64::try_from(shown).expect("the time fits a u64"))
 }

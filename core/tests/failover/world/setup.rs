@@ -9,7 +9,7 @@ use tenure_core::{
 
 /// The name of the default service.
 pub fn service() -> ServiceName {
-    ServiceName::new("redis-server").expect("it is well-formed")
+    ServiceName::new("redis-server").expect("a valid value")
 }
 
 pub fn policy(loss: LossPolicy) -> PrimaryPolicy {
@@ -47,14 +47,14 @@ impl Setup {
 
     /// `nodes` nodes, and one service on all of them.
     pub fn of(seed: u64, nodes: u64, policy: PrimaryPolicy) -> Self {
-        let zone = |node| ["a", "b", "c"][usize::try_from(node % 3).expect("it is small")];
+        let zone = |node| ["a", "b", "c"][usize::try_from(node % 3).expect("in range")];
         let on_all = (1..=nodes).map(|node| (node, 100)).collect();
         Self {
             seed,
             zones: (1..=nodes).map(zone).collect(),
             services: vec![(service(), Policy::Primary(policy), on_all)],
             automation: Automation::default(),
-            client_acks: usize::try_from(policy.write_acks).expect("it is small"),
+            client_acks: usize::try_from(policy.write_acks).expect("in range"),
             assigned: true,
         }
     }
@@ -69,7 +69,7 @@ impl Setup {
 
     /// Adds a service.
     pub fn with(mut self, name: &str, policy: Policy, nodes: &[u64]) -> Self {
-        let name = ServiceName::new(name).expect("it is well-formed");
+        let name = ServiceName::new(name).expect("a valid value");
         let nodes = nodes.iter().map(|node| (*node, 100)).collect();
         self.services.push((name, policy, nodes));
         self
@@ -84,8 +84,8 @@ impl World {
         });
         for (node, zone) in (1..).zip(&setup.zones) {
             self.must(Command::AddNode {
-                name: NodeName::new(&format!("n{node}")).expect("it is well-formed"),
-                zone: Some(Zone::new(zone).expect("it is well-formed")),
+                name: NodeName::new(&format!("n{node}")).expect("a valid value"),
+                zone: Some(Zone::new(zone).expect("a valid value")),
                 labels: Attributes::default(),
                 weight: 100,
             });
@@ -117,7 +117,7 @@ impl World {
             self.must(Command::AddInstance {
                 service: name.clone(),
                 node: NodeRef::Id(NodeId(*node)),
-                endpoint: Endpoint::new(&format!("n{node}:1")).expect("it is well-formed"),
+                endpoint: Endpoint::new(&format!("n{node}:1")).expect("a valid value"),
                 preference: *preference,
             });
             let store = if is_primary {

@@ -45,7 +45,7 @@ impl World {
         true
     }
 
-    /// An agent's process ends, and its connections with it.
+    /// An agent's process exits, which closes its connections.
     pub(super) fn end_sessions(&mut self, node: u64) {
         let (member, session) = (self.member(node), self.node(node).session);
         for server in 1..=3 {
@@ -76,7 +76,7 @@ impl World {
     }
 
     /// A second agent speaks for a node's member at every server. Sometimes it has an old state folder, and
-    /// speaks for an earlier life of the node.
+    /// speaks for an earlier incarnation of the node.
     ///
     /// A follower has just lost its connection with the node's own agent. So it lets the second one in, and
     /// relays it to the leader. The other servers still hear the first one.
@@ -86,7 +86,7 @@ impl World {
             return;
         }
         let session = self.dice.pick([u64::MAX / 2, own - 1, own + 1]);
-        let beat = Rc::new(self.forged(session.expect("some")));
+        let beat = Rc::new(self.forged(session.expect("not empty")));
         let mut member = self.member(node);
         if member.incarnation > Incarnation(1) && self.dice.percent(30) {
             member.incarnation = Incarnation(member.incarnation.0 - 1);
@@ -118,7 +118,7 @@ impl World {
             last: self.member(node).incarnation,
         };
         let (now, wall) = (self.server_clock(leader), self.wall());
-        let server = self.servers.get_mut(&leader).expect("it is there");
+        let server = self.servers.get_mut(&leader).expect("the server exists");
         match server.controller.admit(now, wall, &self.state, &join) {
             Some(Err(_)) => self.count("second agent may not join"),
             Some(Ok(())) => {
@@ -129,10 +129,11 @@ impl World {
         }
     }
 
-    /// Whether a leader's core is told of a heartbeat.
+    /// Whether a heartbeat reaches the leader's controller.
     ///
-    /// Where the node's own agent is silent, the core would believe a stranger. Only certificates can close
-    /// that. So a stranger's heartbeat arrives only while the leader hears the agent, or for an earlier life.
+    /// While the node's own agent is silent, the controller would believe a stranger. Only certificates prevent
+    /// that. So a stranger's heartbeat arrives only while the leader hears the agent, or for an earlier
+    /// incarnation.
     pub(super) fn is_told(&mut self, leader: u64, via: u64, member: Member, session: u64) -> bool {
         if !is_strange(session) {
             return true;
@@ -167,7 +168,7 @@ impl World {
     }
 
     /// How long ago a leader heard the agent that runs on a node. None when it never did, or when it still
-    /// takes an earlier process for the node's agent.
+    /// mistakes an earlier process for the node's agent.
     fn own_silence(&self, leader: u64, node: u64) -> Option<Millis> {
         let it = self.server(leader);
         let own = self.node(node).session;
@@ -240,8 +241,8 @@ impl World {
         } else {
             self.member(node)
         };
-        let ahead = self.dice.pick([0, 1, 1_000]).expect("some");
-        let lasting = self.dice.pick([300, 1_000, 60_000]).expect("some");
+        let ahead = self.dice.pick([0, 1, 1_000]).expect("not empty");
+        let lasting = self.dice.pick([300, 1_000, 60_000]).expect("not empty");
         for to in self.node_ids() {
             let request = PledgeRequest {
                 service: self.services[0].clone(),
@@ -255,8 +256,8 @@ impl World {
         }
     }
 
-    /// A replica's account at the primary is gone: its link breaks, and it cannot attach again before an operator puts
-    /// that right.
+    /// Deletes a replica's account at the primary. The link breaks, and the replica cannot attach until an operator
+    /// restores the account.
     pub fn bar(&mut self, node: u64) {
         let store = self.store_mut(node);
         (store.barred, store.linked) = (true, false);
@@ -278,7 +279,7 @@ impl World {
         let kept = usize::try_from(self.dice.below(self.store(node).log.len() as u64 + 1));
         self.restart_store(node);
         let store = self.store_mut(node);
-        let lost = store.log.len().saturating_sub(kept.expect("it is small"));
+        let lost = store.log.len().saturating_sub(kept.expect("in range"));
         store.restart(lost);
         self.start_agent(node);
     }

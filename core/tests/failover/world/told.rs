@@ -110,13 +110,13 @@ impl World {
         }
         for node in self.node_ids() {
             let now = self.believes(node, 0);
-            let index = usize::try_from(node).expect("it is small") - 1;
+            let index = usize::try_from(node).expect("in range") - 1;
             if std::mem::replace(&mut self.told.permitted[index], now) == now {
                 continue;
             }
             let what = match now {
-                Some(epoch) => format!("MAY TAKE WRITES by epoch {epoch}"),
-                None => "may take writes no more".to_owned(),
+                Some(epoch) => format!("MAY TAKE WRITES in epoch {epoch}"),
+                None => "may no longer take writes".to_owned(),
             };
             self.tell(&format!("n{node}"), &what);
         }
@@ -175,7 +175,7 @@ impl World {
 
 fn words(action: &Action) -> String {
     match action {
-        Action::Promote { epoch, .. } => format!("promote by epoch {epoch}"),
+        Action::Promote { epoch, .. } => format!("promote in epoch {epoch}"),
         Action::Follow { primary, .. } => format!("follow {primary}"),
         Action::Fence { orderly: true } => "fence, replicas stay attached".to_owned(),
         Action::Fence { orderly: false } => "fence".to_owned(),

@@ -80,7 +80,7 @@ impl World {
                 }
                 let seen = watcher.copy == visible(&self.state);
                 if !seen {
-                    self.broken(&format!("watcher {index} has seen another state"));
+                    self.broken(&format!("watcher {index} has a different state"));
                 }
             }
             Err(_) => {

@@ -1,4 +1,4 @@
-//! Automation and pauses: one of each, and commands on them that must not get through.
+//! Automation and pauses: samples, and invalid commands.
 
 use super::sample::{note, service};
 use crate::{v1, v1::command::Kind as Asked};
@@ -16,7 +16,7 @@ fn scopes() -> [Scope; 3] {
     ]
 }
 
-/// Every setting another than the default, and none like another.
+/// Every setting differs from its default, and from every other setting.
 fn automation(control_loss: ControlLoss) -> Automation {
     Automation {
         fast_heartbeat: Millis(101),
@@ -142,7 +142,7 @@ fn settings_from_a_server_are_accepted_unchanged() {
     let kind = Some(v1::record::Kind::Automation(told));
     let record = Record::try_from(v1::Record { kind }).unwrap();
     let Record::Automation(automation) = record else {
-        panic!("{record:?} is no automation");
+        panic!("{record:?} is not the automation settings");
     };
     assert_eq!(automation.fast_lease, Millis(1));
 }

@@ -1,4 +1,4 @@
-//! What must not get through, and the field that the refusal names.
+//! Invalid messages, and the field that each refusal names.
 
 use super::{
     sample::{assignments, instances, member, nodes, records, servers},
@@ -7,7 +7,7 @@ use super::{
 use crate::v1::command::Kind as Asked;
 
 fn wire<W: for<'a> TryFrom<&'a T, Error: Debug>, T>(value: &T) -> W {
-    W::try_from(value).expect("it has a place on the wire")
+    W::try_from(value).expect("the value has a message")
 }
 
 fn add_node(change: fn(&mut v1::AddNode)) -> Asked {
@@ -295,7 +295,7 @@ fn bad_records_are_refused_with_the_field() {
 }
 
 #[test]
-fn an_event_whose_key_is_another_records_is_refused() {
+fn an_event_whose_key_and_record_differ_is_refused() {
     let record = records().remove(0);
     let event = v1::watch_response::Event {
         key: Some(wire(&Key::Node(NodeId(1)))),

@@ -1,4 +1,4 @@
-//! Heartbeats, grants and pledge requests that must not get through, and the field that is named.
+//! Invalid heartbeats, grants and pledge requests, and the field that each refusal names.
 
 use super::{
     refused,
@@ -35,7 +35,7 @@ fn bad_heartbeats_are_refused_with_the_field() {
 }
 
 #[test]
-fn bad_signs_are_refused_with_the_field() {
+fn bad_statuses_are_refused_with_the_field() {
     refused::<v1::InstanceStatus, _>(
         &telling(),
         vec![
@@ -144,7 +144,7 @@ fn primary(change: fn(&mut v1::directive::Primary)) -> v1::directive::Wanted {
 }
 
 #[test]
-fn bad_wishes_are_refused_with_the_field() {
+fn bad_wanted_roles_are_refused_with_the_field() {
     let replica = |primary, endpoint: &str| {
         v1::directive::Wanted::Replica(v1::directive::Replica {
             primary,

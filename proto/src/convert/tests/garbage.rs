@@ -1,5 +1,5 @@
-//! Messages as a broken or ill-disposed sender may make them: refused with the field, or understood as something
-//! that says the same when it is sent on.
+//! Messages of a broken or malicious sender. The parser either refuses a message and names the field, or returns a
+//! value that survives a round trip.
 
 use super::{
     automation, operate,
@@ -17,8 +17,8 @@ use tenure_core::{
 };
 use tenure_garble::{frugally, garbled};
 
-/// Decodes and parses some bytes, both without taking memory that they are not worth. What is accepted comes back
-/// as it is; what is refused names its field.
+/// Decodes and parses some bytes, with memory in proportion to their length. An accepted value must survive a round
+/// trip. A refusal must name its field.
 fn parsed<W, T>(bytes: &[u8])
 where
     W: Message + Default + for<'a> TryFrom<&'a T, Error: Debug>,
@@ -41,7 +41,7 @@ where
     W: Message + for<'a> TryFrom<&'a T, Error: Debug>,
 {
     let encoded = values.iter().map(|value| {
-        let wire = W::try_from(value).expect("it has a place on the wire");
+        let wire = W::try_from(value).expect("the value has a message");
         wire.encode_to_vec()
     });
     let encoded: Vec<_> = encoded.collect();

@@ -1,4 +1,4 @@
-//! Receipts, wishes, holds, explanations and forecasts: round trips, and what must not get through.
+//! Receipts, operators' requests, holds, explanations and forecasts: round trips, and invalid messages.
 
 use super::{
     Wrong, refused,
@@ -279,7 +279,7 @@ fn a_decision_and_a_hold_exclude_one_another() {
 }
 
 #[test]
-fn wishes_are_parsed_and_refused_with_the_field() {
+fn operator_requests_are_parsed_and_refused_with_the_field() {
     let (to, reason) = (Some(NodeRef::Name(name())), note("why"));
     let switchover = |service: &str, to, reason: &str| {
         OperatorRequest::try_from(v1::SwitchoverRequest {

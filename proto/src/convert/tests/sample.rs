@@ -1,4 +1,4 @@
-//! One of everything, and more where the variants differ.
+//! Sample values: one of each type, and more where the variants differ.
 
 use super::automation;
 use std::{collections::BTreeMap, sync::Arc};

@@ -91,7 +91,7 @@ fn a_flood_pushes_out_only_its_own_connections() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stranger_is_read_only_a_little_until_it_may_stay() {
+async fn a_port_reads_few_bytes_of_a_stranger_until_it_is_welcomed() {
     let (visitors, second) = (Visitors::new(4, 2), std::time::Duration::from_secs(1));
     for stays in [true, false] {
         let (here, mut there) = duplex(1 << 10);
@@ -100,7 +100,7 @@ async fn a_stranger_is_read_only_a_little_until_it_may_stay() {
         let sent = tokio::spawn(async move { there.write_all(&vec![0; 1 << 16]).await });
         let mut connection = Connection::admitted(Box::new(here), visit);
         let read = tokio::spawn(async move { connection.read_to_end(&mut Vec::new()).await });
-        // The stopped clock goes on only when all tasks wait.
+        // The paused clock advances only when all tasks wait.
         tokio::time::sleep(second).await;
         assert!(!sent.is_finished());
         if stays {

@@ -48,7 +48,7 @@ fn a_policy_can_allow_an_unproven_failover() {
 }
 
 #[test]
-fn nobody_may_take_over() {
+fn a_failover_is_held_if_no_instance_may_take_over() {
     let excluded = Vec::new();
     held(Hold::NoCandidate { excluded }, |it| it.candidates.clear());
     let all = [
@@ -97,7 +97,7 @@ fn a_failover_is_held_if_the_answers_prove_nothing() {
 }
 
 #[test]
-fn the_best_is_not_good_enough() {
+fn a_failover_is_held_if_the_best_candidate_is_not_proven() {
     let ahead = |why| Gap::AheadButUnfit {
         node: name("n2"),
         best: name("n3"),
@@ -125,7 +125,7 @@ fn the_best_is_not_good_enough() {
 }
 
 #[test]
-fn the_best_has_restarted_or_lost_the_history() {
+fn a_failover_is_held_if_the_best_candidate_restarted_or_lacks_the_history() {
     lacks(Gap::Restarted { best: name("n3") }, |it| {
         (it.write_acks, it.only, it.of(3).data_intact) = (2, Some(3), false);
     });

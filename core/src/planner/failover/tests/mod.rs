@@ -6,7 +6,7 @@ use super::*;
 use crate::{Epoch, Health, Incarnation, Member, Revision, ServiceName, decision::HoldCode};
 
 fn word<T, E: std::fmt::Debug>(new: impl FnOnce(&str) -> Result<T, E>, text: &str) -> T {
-    new(text).expect("the tests' names are names")
+    new(text).expect("a valid name")
 }
 
 const FAILING: PassedOver = PassedOver::Unhealthy {
@@ -92,7 +92,7 @@ impl Told {
     fn of(&mut self, node: u64) -> &mut Candidate {
         let mut all = self.candidates.iter_mut();
         let found = all.find(|it| it.node == NodeId(node));
-        found.expect("it is one of them")
+        found.expect("the node is a candidate")
     }
 
     fn choose(&self) -> Result<FailoverDecision, Hold> {
@@ -163,7 +163,7 @@ fn the_order_is_data_then_fitness_zone_preference_load_and_name() {
             it.of(3).position = Some(at("h", 101));
         }),
         (
-            "of those that are equal, one that proves something",
+            "among equals, a candidate that counts for the proof",
             3,
             |it| {
                 it.assignment = assignment(&[3], &[]);
@@ -305,8 +305,8 @@ fn policies_that_allow_loss_say_how_much() {
     }
 }
 
-/// A restarted candidate proves nothing, even if it is ahead. If the others prove that they have
-/// everything, the writes that it has more were never acknowledged.
+/// A restarted candidate proves nothing, even if it is ahead. If the others prove that they have everything, its
+/// extra writes were never acknowledged.
 #[test]
 fn a_restarted_replica_proves_nothing_and_blocks_nothing() {
     let told = changed(|it| {

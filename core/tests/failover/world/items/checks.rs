@@ -14,7 +14,7 @@ impl World {
         let mut found = Vec::new();
         for item in ledger.all_stored() {
             for (node, state) in &item.copies {
-                let shelf = &self.items.shelves[usize::try_from(node.0).expect("it is small") - 1];
+                let shelf = &self.items.shelves[usize::try_from(node.0).expect("in range") - 1];
                 let same_disk = ledger
                     .store(*node)
                     .is_some_and(|it| it.folder() == shelf.folder);
@@ -36,7 +36,7 @@ impl World {
         }
         for item in self.written() {
             if !self.items.lost.contains(&item.name) && !self.exists(&item) {
-                found.push(format!("nobody has {item:?}"));
+                found.push(format!("no node has {item:?}"));
             }
         }
         for what in found {
@@ -53,14 +53,14 @@ impl World {
         let takers = ledger.stores().filter(|store| store.takes_copies()).count();
         ledger.all_stored().all(|item| {
             let wanted = if item.follows {
-                usize::try_from(ledger.policy().copies).expect("it is small")
+                usize::try_from(ledger.policy().copies).expect("in range")
             } else {
                 item.wanted.into()
             };
             let wanted = wanted.min(takers);
             // A copy on a replaced disk does not count, even if the ledger calls it fresh.
             let fresh = |(node, state): &&(NodeId, CopyState)| {
-                let index = usize::try_from(node.0).expect("it is small") - 1;
+                let index = usize::try_from(node.0).expect("in range") - 1;
                 let has = self.items.shelves[index].has(&item.name, item.version);
                 *state == CopyState::InSync && has == item.checksum
             };

@@ -66,7 +66,7 @@ impl World {
 
     fn place_item(&mut self, item: ItemName) {
         let Some(ledger) = self.ledger() else { return };
-        let wanted = u8::try_from(ledger.policy().copies).expect("it is small");
+        let wanted = u8::try_from(ledger.policy().copies).expect("in range");
         let nodes = ledger.propose(&item, wanted, &BTreeSet::new());
         let wanted = 0;
         let placing = Placing {
@@ -119,7 +119,7 @@ impl World {
         if accepted.missing > 0 {
             self.count("write missed a copy");
         }
-        let sum = sum.expect("it was told");
+        let sum = sum.expect("the write has a checksum");
         let latest = self.items.acked.get(&item).map_or(0, |(latest, _)| *latest);
         if version >= latest {
             self.items.acked.insert(item.clone(), (version, sum));
