@@ -63,7 +63,7 @@ fn classify_bare(status: &Status) -> Classified {
     }
 }
 
-/// The message of the status with its causes. For transport errors, the causes say most.
+/// The message of the status with its causes. For transport errors, the causes have the useful details.
 pub(crate) fn sentence(status: &Status) -> String {
     let mut words = if status.message().is_empty() {
         status.code().to_string()
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_have_been_sent_is_told_from_what_was_not() {
+    fn possibly_sent_requests_are_distinguished_from_unsent_ones() {
         let refused = ConnectError("connection refused".into());
         let connect = Status::from_error(Box::new(refused));
         assert!(matches!(

@@ -73,7 +73,7 @@ impl Client {
         Discovery::new(self.shared.clone())
     }
 
-    /// Makes changes, and answers the questions of operators.
+    /// Makes changes, and runs operators' queries.
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin::new(self.shared.clone())

@@ -39,7 +39,7 @@
 //! Three more parts are for agents. [`member`] joins a node and registers its instances. [`Sessions`] are the
 //! permanent connections of a member. [`pledge`] carries the requests between agents.
 //!
-//! In a secure cluster a client needs a [`Login`] in its [`Options`]. [`access`] makes and ends logins.
+//! In a secure cluster a client needs a [`Login`] in its [`Options`]. [`access`] creates and revokes logins.
 //!
 //! All records and terms come from [`core`], the crate `tenure-core`.
 
@@ -90,7 +90,7 @@ pub fn is_simulated() -> bool {
     tenure_proto::net::is_simulated()
 }
 
-/// Locks a mutex, also after a panic of a thread that held it. Release builds end at a panic.
+/// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex
         .lock()

@@ -20,7 +20,7 @@ pub(crate) const RELOAD_EVERY: Duration = Duration::from_millis(500);
 /// Reads a file that holds a secret. Its mode must be 0600 or stricter, or 0640 if root owns it.
 ///
 /// # Errors
-/// The system's error, or `PermissionDenied` with the `chmod` that helps. Each names the file.
+/// The system's error, or `PermissionDenied` with the `chmod` that helps. Both errors name the file.
 pub fn read_secret(path: &Path) -> io::Result<Vec<u8>> {
     tenure_proto::secret::read(path)
 }
@@ -135,7 +135,7 @@ impl Login {
                 let Some(login) = login.upgrade() else { return };
                 // Promise 7: if the file is missing or damaged, the client keeps using the key in memory.
                 if let Err(why) = Self(login).reload().await {
-                    tracing::debug!(%why, "the login was not read again");
+                    tracing::debug!(%why, "cannot reload the login file");
                 }
             }
         }));
@@ -156,7 +156,7 @@ impl Login {
         .await
     }
 
-    /// Writes the file, and uses it only then.
+    /// Writes the file. The client uses the new login only after the write has succeeded.
     pub(crate) async fn save(&self, file: LoginFile) -> Result<(), Error> {
         let path = self.0.path.clone();
         on_disk(move || file.write(&path)).await?;

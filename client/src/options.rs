@@ -23,7 +23,7 @@ pub struct Options {
     /// another server. Servers send three messages in this time, but at most one a second. Default: 3 s.
     pub watch_silence: Duration,
     /// Follow primaries and peers with two watches at two servers. A server that hangs or is cut off then
-    /// delays no news. Default: true.
+    /// delays no update. Default: true.
     pub watch_twice: bool,
     /// Spread linearizable reads over all servers. If false, reads go to the known leader, which answers
     /// fastest. Default: false.
@@ -56,7 +56,7 @@ impl Default for Options {
 
 impl Options {
     /// The `keepalive` for peers. With the default one, a peer's pings cost the servers more than its heartbeats.
-    /// The kernel still ends a connection that takes no heartbeat for 5 s.
+    /// The kernel still closes a connection that accepts no heartbeat for 5 s.
     pub const KEEPALIVE_SLOW: Duration = Duration::from_secs(120);
 
     pub(crate) fn check(&self) -> Result<(), Error> {

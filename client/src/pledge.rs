@@ -235,7 +235,7 @@ impl PledgeSender {
             let is_it = node_of(other) == Some(node);
             is_it
                 .then_some(())
-                .ok_or_else(|| format!("it is not node {node} that answers"))
+                .ok_or_else(|| format!("the agent that answers is not node {node}"))
         });
         let security = self
             .login

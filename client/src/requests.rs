@@ -69,7 +69,7 @@ impl Requests {
         }
     }
 
-    /// Takes the registration out. The next request registers again.
+    /// Removes and returns the registration. The next request registers again.
     pub(crate) fn take(&self) -> Option<ClientId> {
         lock(&self.present).take().map(|now| now.client)
     }

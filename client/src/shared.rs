@@ -91,7 +91,7 @@ impl Shared {
 
     pub(crate) fn leads(&self, server: &Arc<Server>) {
         if self.servers.set_leader(server) {
-            tracing::debug!(api = server.api(), "another server leads");
+            tracing::debug!(api = server.api(), "the leader has changed");
             self.servers_may_have_changed();
         }
     }

@@ -1,4 +1,4 @@
-//! Calls: finding the leader, trying again, giving up, and doing each change once.
+//! Calls: finding the leader, retries, deadlines, and applying each change once.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by it")]
 
@@ -111,7 +111,7 @@ async fn the_unreachable_error_names_the_endpoints() {
 }
 
 #[tokio::test]
-async fn servers_that_are_down_are_passed_over() {
+async fn servers_that_are_down_are_skipped() {
     let cluster = Cluster::start(2).await;
     let (_held, down) = refusing();
     let endpoints = [down, cluster.api(1), format!("http://{}/", cluster.api(0))];
@@ -137,7 +137,7 @@ async fn without_a_leader_the_deadline_passes_and_nothing_happened() {
 }
 
 #[tokio::test]
-async fn a_lost_answer_is_asked_for_again_under_the_same_id() {
+async fn a_request_whose_answer_is_lost_is_retried_with_the_same_id() {
     for (mishap, options) in [
         (Mishap::LoseAnswer, patient()),
         (Mishap::LoseRequest, patient()),
@@ -158,7 +158,7 @@ async fn a_lost_answer_is_asked_for_again_under_the_same_id() {
 }
 
 #[tokio::test]
-async fn a_frozen_leader_is_left_for_its_successor() {
+async fn the_client_moves_from_a_frozen_leader_to_its_successor() {
     let cluster = Cluster::start(3).await;
     let client = connect(&cluster, 0, impatient()).await;
     client.admin().add_node(name("a"), None).await.unwrap();

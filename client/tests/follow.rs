@@ -105,7 +105,7 @@ async fn a_primary_is_followed_across_servers_and_counts_when_it_confirms() {
     };
     let now = tokio::time::timeout(Duration::from_secs(30), told)
         .await
-        .expect("it is told");
+        .expect("the watcher reports the change");
     assert_eq!(now.endpoint.as_str(), "10.0.0.2:6379");
     assert_eq!(now.member.node, NodeId(2));
     assert_eq!(follow.serving().await, Ok(now.clone()));
@@ -153,10 +153,13 @@ async fn a_frozen_server_delays_no_update() {
     };
     tokio::time::timeout(Duration::from_secs(20), told)
         .await
-        .expect("it is told long before the silence is noticed");
+        .expect("the change arrives long before the silence timeout");
     let watched = cluster.lock().watched.clone();
     assert_eq!(watched.len(), 2);
-    assert_ne!(watched[0].0, watched[1].0, "each at a server of its own");
+    assert_ne!(
+        watched[0].0, watched[1].0,
+        "each watch uses a different server"
+    );
 }
 
 #[tokio::test]
@@ -191,7 +194,7 @@ async fn a_lagging_watch_delivers_no_stale_update() {
     };
     tokio::time::timeout(Duration::from_secs(20), told)
         .await
-        .expect("the later one is told");
+        .expect("the watcher reports the later change");
     assert!(epochs.is_sorted(), "{epochs:?}");
 }
 
@@ -247,13 +250,17 @@ async fn requests_are_spread_over_peers_that_serve() {
     };
     tokio::time::timeout(Duration::from_secs(30), failing_is_left)
         .await
-        .expect("it is told");
+        .expect("the balancer sees the change");
     let picked = balance.pick().unwrap();
     assert_eq!(picked.node(), NodeId(2));
     assert_eq!(picked.endpoint().as_str(), "10.0.0.2:6379");
     picked.report(false);
     let last_resort = balance.pick().unwrap();
-    assert_eq!(last_resort.node(), NodeId(2), "better than nobody");
+    assert_eq!(
+        last_resort.node(),
+        NodeId(2),
+        "an ejected peer is better than none"
+    );
     let wrong = BalanceOptions {
         failures: 0,
         ..BalanceOptions::default()

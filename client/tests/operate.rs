@@ -139,13 +139,13 @@ async fn a_hold_comes_with_its_code_and_its_sentence() {
     let unknown = move_it().await.unwrap_err();
     assert!(
         unknown.may_have_happened() && unknown.held().is_none(),
-        "a move is not asked for twice: {unknown:?}"
+        "a move is not retried: {unknown:?}"
     );
     assert_eq!(cluster.lock().asked_to_move.len(), 3);
 }
 
 #[tokio::test]
-async fn the_leader_explains_and_foresees() {
+async fn the_leader_answers_explain_and_what_if() {
     let cluster = Cluster::start(3).await;
     let header = Some(v1::Header {
         revision: 12,

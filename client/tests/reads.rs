@@ -143,7 +143,7 @@ async fn a_local_read_finds_a_server_that_is_fresh_enough() {
 }
 
 #[tokio::test]
-async fn a_list_comes_whole_and_in_order() {
+async fn a_list_is_complete_and_in_order() {
     let cluster = Cluster::start(3).await;
     let client = prepared(&cluster, options()).await;
     let all = client

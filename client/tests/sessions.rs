@@ -110,7 +110,7 @@ async fn every_server_hears_every_heartbeat_and_may_grant() {
     for sequence in 1..=3 {
         sessions.beat(beat(sequence));
         let everybody = |inner: &fake::Inner| heard(inner, sequence) == all;
-        until(&cluster, "everybody heard it", everybody).await;
+        until(&cluster, "every server got the heartbeat", everybody).await;
     }
     for (_, hello) in &cluster.lock().hellos {
         assert_eq!((hello.cluster.as_str(), hello.session), ("c", SESSION));
@@ -141,7 +141,7 @@ async fn a_slow_peer_spares_the_followers_until_the_leader_misses_a_heartbeat() 
         let mut beat = beat(sequence);
         beat.statuses[0].report.role = Some((tenure_core::Role::Peer, Epoch(0)));
         sessions.beat(beat);
-        until(&cluster, "it was heard", |it| {
+        until(&cluster, "the heartbeat arrived", |it| {
             heard(it, sequence).len() >= servers
         })
         .await;
@@ -162,11 +162,11 @@ async fn a_slow_peer_spares_the_followers_until_the_leader_misses_a_heartbeat() 
 }
 
 #[tokio::test]
-async fn a_session_that_ends_is_opened_again_and_begins_with_the_latest_heartbeat() {
+async fn a_closed_session_is_reopened_and_starts_with_the_latest_heartbeat() {
     let cluster = Cluster::start(2).await;
     let mut sessions = sessions(&cluster).await;
     sessions.beat(beat(1));
-    until(&cluster, "both heard it", |inner| {
+    until(&cluster, "both servers got the heartbeat", |inner| {
         heard(inner, 1).len() == 2
     })
     .await;
@@ -204,7 +204,7 @@ async fn a_refused_session_is_reported_and_retried() {
 }
 
 #[tokio::test]
-async fn a_slow_server_holds_nobody_up_and_gets_the_latest_heartbeat() {
+async fn a_slow_server_delays_no_other_and_gets_the_latest_heartbeat() {
     let cluster = Cluster::start(1).await;
     let sessions = sessions(&cluster).await;
     until(&cluster, "a session", |inner| !inner.sayings.is_empty()).await;
@@ -228,7 +228,10 @@ async fn a_slow_server_holds_nobody_up_and_gets_the_latest_heartbeat() {
         .collect();
     assert!(sequences.is_sorted());
     let count = u64::try_from(sequences.len()).unwrap();
-    assert!(count < last / 2, "{count} of {last} were kept for it");
+    assert!(
+        count < last / 2,
+        "{count} of {last} were queued for the slow server"
+    );
 }
 
 fn servers(revision: u64, named: &[(u64, &str, v1::ServerStatus)]) -> Watched {
@@ -280,7 +283,7 @@ async fn sessions_follow_changes_of_the_server_list() {
     let client = Client::new([cluster.api(0)], options()).unwrap();
     let sessions = Sessions::start(&client, member(), SESSION, "c");
     sessions.beat(beat(1));
-    until(&cluster, "the others are attended", |inner| {
+    until(&cluster, "the other servers have sessions", |inner| {
         heard(inner, 1).is_superset(&[1, 2].into())
     })
     .await;
@@ -291,15 +294,19 @@ async fn sessions_follow_changes_of_the_server_list() {
         .map(|one| one.api.to_string())
         .collect();
     assert_eq!(attended, [apis[1].clone(), apis[2].clone()].into());
-    until(&cluster, "the first one is left", |inner| {
-        let saying = inner.sayings.get(&0);
-        saying.is_none_or(|saying| saying.is_closed())
-    })
+    until(
+        &cluster,
+        "the session with the first server is closed",
+        |inner| {
+            let saying = inner.sayings.get(&0);
+            saying.is_none_or(|saying| saying.is_closed())
+        },
+    )
     .await;
 }
 
 #[tokio::test]
-async fn a_client_may_begin_without_any_server() {
+async fn a_client_starts_while_no_server_answers() {
     let (_held, api) = refusing();
     let client = Client::new([api], options()).unwrap();
     let sessions = Sessions::start(&client, member(), SESSION, "c");
@@ -314,7 +321,7 @@ async fn a_client_may_begin_without_any_server() {
     };
     tokio::time::timeout(BOUND, told)
         .await
-        .expect("the trouble is told");
+        .expect("the error is reported");
 }
 
 fn pledge_request(epoch: u64) -> PledgeRequest {
@@ -358,7 +365,7 @@ async fn agents_ask_one_another_for_pledges() {
 
 /// A slow answer still counts as a pledge. Meanwhile, later requests use another connection.
 #[tokio::test]
-async fn an_answer_that_takes_long_counts() {
+async fn a_slow_answer_counts_as_a_pledge() {
     let listen = "127.0.0.1:0".parse().unwrap();
     let mut questions = pledge::serve(listen).await.unwrap();
     let there = Endpoint::new(&questions.address().to_string()).unwrap();

@@ -103,7 +103,7 @@ async fn a_broken_watch_resumes_at_another_server_without_gap_or_repetition() {
     assert_eq!(
         revision(&next(&mut watch).await.unwrap()),
         11,
-        "a lagging server is not believed"
+        "a lagging server is ignored"
     );
     assert_eq!(revision(&next(&mut watch).await.unwrap()), 12);
     let watched = cluster.lock().watched.clone();
@@ -180,7 +180,7 @@ async fn the_watch_leaves_silent_and_outdated_servers() {
 }
 
 #[tokio::test]
-async fn a_dropped_wait_loses_nothing() {
+async fn a_cancelled_wait_loses_no_event() {
     let cluster = Cluster::start(1).await;
     let script = (2..40).map(|at| changes(at, vec![pin(at, at)]));
     let first = part(1, vec![], true, true);

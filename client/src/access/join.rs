@@ -1,4 +1,4 @@
-//! Turns the line of an invite into a login.
+//! Turns an invite line into a login.
 
 use std::io;
 use std::path::Path;
@@ -49,7 +49,7 @@ impl Invitation {
     /// Reads a line.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the text is no line, or was miscopied.
+    /// [`Error::Invalid`] if the text is not an invite line, or was miscopied.
     pub fn parse(line: &str) -> Result<Self, Error> {
         InviteLine::parse(line).map(Self).map_err(local)
     }

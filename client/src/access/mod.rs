@@ -36,7 +36,7 @@ pub struct Terms {
     pub name: String,
     /// The services that a node may run, or whose items a service may write.
     pub services: Vec<ServiceName>,
-    /// How many may join. Must be 1 with a name.
+    /// How many times the invite may be used. Must be 1 with a name.
     pub uses: u32,
     /// How long the invite is valid, at most a week.
     pub valid: Duration,
@@ -74,7 +74,7 @@ pub struct Entry {
     pub standing: String,
     /// When its key was accepted.
     pub key_since_ms: Option<Timestamp>,
-    /// When it ends.
+    /// When it expires.
     pub until_ms: Option<Timestamp>,
     /// The addresses from which it is connected to the answering server.
     pub connected_from: Vec<String>,
@@ -110,7 +110,7 @@ impl Access {
         Ok(self.ask(Repeat::Harmless, request).await?.line)
     }
 
-    /// Ends `node/NAME`, `login/NAME` or `invite/ID`. The servers close its connections.
+    /// Revokes `node/NAME`, `login/NAME` or `invite/ID`. The servers close its connections.
     ///
     /// # Errors
     /// [`Error::Rejected`] for a node that is a primary, unless `now` is set. A retry is safe.
@@ -121,7 +121,7 @@ impl Access {
             .map(done)
     }
 
-    /// Changes the role of `node/NAME` or `login/NAME`, adds the services `allow`, and takes `deny` away.
+    /// Changes the role of `node/NAME` or `login/NAME`, adds the services `allow`, and removes the services `deny`.
     ///
     /// # Errors
     /// [`Error::Rejected`] if the role does not fit. A retry is safe.

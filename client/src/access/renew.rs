@@ -25,7 +25,7 @@ use crate::{Error, Login};
 
 /// How often [`Access::keep_login`] asks the leader at most. A client learns of a rotation within this time.
 const ASK_EVERY: Duration = Duration::from_secs(3);
-/// The pause after trouble with the file. Each attempt may add an entry to the log.
+/// The pause after a file error. Each attempt may add an entry to the log.
 const AFTER_TROUBLE: Duration = Duration::from_secs(60);
 
 impl Access {
@@ -63,7 +63,7 @@ impl Access {
         Box::pin(async move { self.renew_and_pace(now, &mut Duration::default()).await })
     }
 
-    /// Renews, and sets `pause` to the time after which the leader wants the next question.
+    /// Renews, and sets `pause` to the time that the leader asks the client to wait before the next check.
     async fn renew_and_pace(&self, now: bool, pause: &mut Duration) -> Result<bool, Error> {
         let login = self.shared.options.login.as_ref();
         let login = login.filter(|it| !matches!(it.principal(), Principal::Server(_)));
@@ -142,11 +142,11 @@ fn lock_file(file: &Path) -> io::Result<File> {
     let trouble = |why: &str| io::Error::other(format!("{} {why}", file.display()));
     let found = fs::symlink_metadata(file)?;
     if found.permissions().readonly() || found.is_symlink() {
-        return Err(trouble("is read-only or a link, so it is left alone"));
+        return Err(trouble("is read-only or a link, so its key is not renewed"));
     }
     // The file is replaced during the renewal, so a lock on it would not last.
     let lock = tenure_proto::secret::beside(file, "lock");
-    // A lock that root has made must not shut the file's owner out.
+    // If root creates the lock file, the login's owner must still be able to open it.
     let create = |_| {
         File::create_new(&lock).and_then(|new| fchown(&new, Some(found.uid()), None).map(|()| new))
     };

@@ -1,4 +1,4 @@
-//! Changes, and the questions of operators.
+//! Changes, and operators' queries.
 
 mod commands;
 mod execute;
@@ -13,7 +13,7 @@ pub use types::{ClusterStatus, RaftRole, RaftStatus, ServerDigest, ServerState, 
 use crate::shared::Shared;
 use std::sync::Arc;
 
-/// Makes changes, and answers the questions of operators. [`Client::admin`](crate::Client::admin) returns it.
+/// Makes changes, and runs operators' queries. [`Client::admin`](crate::Client::admin) returns it.
 #[derive(Clone)]
 pub struct Admin {
     shared: Arc<Shared>,

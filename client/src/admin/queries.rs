@@ -1,4 +1,4 @@
-//! The questions of operators. They do not change the state.
+//! Operators' queries. They do not change the state.
 
 use super::{
     Admin, ClusterStatus, RaftStatus, ServerDigest, Target,

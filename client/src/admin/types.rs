@@ -1,10 +1,10 @@
-//! The answers to the questions of operators.
+//! The answers to operators' queries.
 
 use crate::{Error, Header, discovery::all_parsed};
 use tenure_core::{Finding, LogIndex, Revision, ServerId, Timestamp};
 use tenure_proto::v1;
 
-/// The server that a question is for.
+/// The server that a query is sent to.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Target {
     /// Any server that answers.

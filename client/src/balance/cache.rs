@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn only_those_that_serve_on_nodes_in_use_are_peers() {
+    fn only_serving_instances_on_active_nodes_are_peers() {
         let mut records = vec![
             node(1, |_| {}),
             instance(1, |_| {}),

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_under_way_even_out_by_weight() {
+    fn open_requests_are_balanced_by_weight() {
         let even: Vec<_> = (1..=4).map(|node| peer(node, "a", 0, 100)).collect();
         for count in chosen(&even, "a", 400, true).values() {
             assert!((95..=105).contains(count), "{count} of 400 on one of four");

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn only_its_own_word_by_the_same_epoch_in_the_same_life_confirms_a_primary() {
+    fn only_its_own_report_with_the_same_epoch_and_incarnation_confirms_a_primary() {
         let primary = |epoch| Some((Role::Primary, epoch));
         let table = [
             (vec![], ("nobody", 0)),
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_away_is_gone() {
+    fn removed_records_leave_the_cache() {
         let mut cache = Cache::default();
         cache.replace(vec![
             assigned(1, 1, 1),

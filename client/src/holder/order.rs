@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sentence_is_cut_between_letters() {
+    fn a_long_reason_is_truncated_at_a_character_boundary() {
         assert_eq!(sentence("no\nsuch file"), "nosuch file");
         assert_eq!(sentence(&"é".repeat(400)), "é".repeat(256));
     }

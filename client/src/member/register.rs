@@ -52,7 +52,7 @@ pub enum Problem {
     #[error("the instance of {0} is not registered: {1}")]
     Command(ServiceName, Error),
     /// The watch of the records has failed.
-    #[error("the node's records cannot be watched: {0}")]
+    #[error("cannot watch the node's records: {0}")]
     Watch(Error),
 }
 
@@ -144,14 +144,14 @@ impl Registrar {
             Some(watch.next().await)
         };
         let mut concerned = event.transpose()?.is_none_or(|it| self.take(cache, it));
-        // Each check goes through all services, and there may be thousands. So take in all waiting events first.
+        // Each check goes through all services, and there may be thousands. So process all waiting events first.
         while let Ok(event) = timeout(Duration::ZERO, watch.next()).await {
             concerned |= self.take(cache, event?);
         }
         Ok(concerned)
     }
 
-    /// Takes in an event of the watch. Returns whether the registration must be checked again.
+    /// Processes an event of the watch. Returns whether the registration must be checked again.
     fn take(&self, cache: &mut Cache, event: WatchEvent) -> bool {
         match event {
             WatchEvent::Snapshot { revision, records } => {
@@ -313,7 +313,7 @@ fn note_result(
             cache.done.insert(service, done.revision);
             None
         }
-        // An earlier attempt has worked after all. The next change shows it.
+        // An earlier attempt has succeeded. The next watch event shows the instance.
         Err(Error::Rejected(reject)) if reject.code == RejectCode::AlreadyExists => {
             let next = Revision(cache.revision.0.saturating_add(1));
             cache.done.insert(service, next);

@@ -1,4 +1,4 @@
-//! The session with one server. It is opened again whenever it ends.
+//! The session with one server. The client reopens it whenever it ends.
 
 use super::{route::Route, states::SessionStates};
 use crate::{
@@ -21,7 +21,7 @@ use tokio::{
 };
 use tonic::{Streaming, transport::Channel};
 
-/// The pauses before a session is opened again. They double each time, until a session has lasted.
+/// The pauses before a reconnect. They double each time, until a session has lasted for `LASTED`.
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
 const PAUSE_LONGEST: Duration = Duration::from_millis(500);
 

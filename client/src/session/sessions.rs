@@ -28,7 +28,7 @@ const WATCH_AGAIN: Duration = Duration::from_secs(1);
 
 /// The sessions of a member: one with each server of its cluster, each on its own connection.
 ///
-/// Heartbeats go to every server. A session that ends is opened again, after 10 ms to 500 ms. Sessions
+/// Heartbeats go to every server. A session that ends is reopened after 10 ms to 500 ms. Sessions
 /// follow the list of servers when it changes. Dropping this value ends all sessions.
 #[derive(Debug)]
 pub struct Sessions {

@@ -34,7 +34,7 @@ impl SessionStates {
         self.granted_at.send_replace(Some(Instant::now()));
     }
 
-    /// Returns when a leader has answered this process lately.
+    /// Waits until this process has a recent grant from a leader.
     ///
     /// Servers refuse a second process that speaks for the same member. Such a process must not write to the
     /// log in the member's name, so wait for this first.

@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn the_picture_never_goes_backwards() {
+    fn the_state_never_goes_backwards() {
         let mut cursor = Cursor::default();
         assert!(matches!(
             cursor.take(changes(5)),
@@ -266,7 +266,11 @@ mod tests {
         ));
         assert_eq!(cursor.take(progress(5)).unwrap(), None);
         assert_eq!(cursor.take(snapshot(7, true, false)).unwrap(), None);
-        assert_eq!(cursor.resume_after(), None, "half a snapshot is no picture");
+        assert_eq!(
+            cursor.resume_after(),
+            None,
+            "an incomplete snapshot is not delivered"
+        );
         let whole = cursor.take(snapshot(7, false, true)).unwrap();
         assert!(matches!(
             whole,
@@ -298,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn after_compaction_nothing_but_a_snapshot_counts() {
+    fn after_compaction_only_a_snapshot_is_accepted() {
         let mut cursor = Cursor::default();
         cursor.take(snapshot(7, true, true)).unwrap();
         let compacted = v1::watch_response::Compacted { oldest: 20 };
@@ -352,7 +356,11 @@ mod tests {
         let mut cursor = Cursor::default();
         cursor.take(snapshot(7, true, true)).unwrap();
         assert_eq!(cursor.take(portion(9, 1, true)).unwrap(), None);
-        assert_eq!(cursor.resume_after(), Some(7), "half a revision is none");
+        assert_eq!(
+            cursor.resume_after(),
+            Some(7),
+            "an incomplete revision is not delivered"
+        );
         cursor.reconnected();
         assert_eq!(cursor.take(portion(9, 1, true)).unwrap(), None);
         let gone = |id| Event {

@@ -15,7 +15,7 @@ impl Mirror {
         Self(Pair::new(shared, filter))
     }
 
-    /// Waits for news, and returns all records. It waits for as long as no server answers. The same state may
+    /// Waits for an update, and returns all records. It waits for as long as no server answers. The same state may
     /// come twice. You may drop the future and call again.
     ///
     /// # Errors

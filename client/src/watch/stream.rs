@@ -89,7 +89,7 @@ impl Watch {
         }
     }
 
-    /// Asks for signs of progress no more often than the client pings.
+    /// Asks for progress messages no more often than the client pings.
     pub(crate) fn unhurried(mut self) -> Self {
         self.silence_max = self
             .silence_max

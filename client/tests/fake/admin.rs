@@ -66,7 +66,7 @@ impl Server {
         inner.asked_to_move.push(asked);
         let answer = inner.moves.pop_front();
         answer
-            .expect("the test has written it down")
+            .expect("the test has scripted an answer")
             .map(Response::new)
     }
 

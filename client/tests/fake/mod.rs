@@ -96,7 +96,7 @@ pub struct Inner {
 pub struct Shared {
     inner: Arc<Mutex<Inner>>,
     pub apis: Arc<[Endpoint]>,
-    /// Whether servers take heartbeats off the connection.
+    /// Whether servers read heartbeats from the connection.
     pub hearing: Arc<watch::Sender<bool>>,
 }
 

@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status, Streaming};
 /// The reply channel of one session.
 pub type Saying = mpsc::UnboundedSender<Result<v1::ServerMessage, Status>>;
 
-/// A message that grants.
+/// A message with a grant.
 pub fn granting(grant: &Grant) -> v1::ServerMessage {
     v1::ServerMessage {
         kind: Some(server_message::Kind::Grant(grant.into())),
@@ -45,7 +45,7 @@ impl Session for Server {
             };
             let kind = Some(server_message::Kind::Welcome(welcome));
             let welcome = v1::ServerMessage { kind };
-            saying.send(Ok(welcome)).expect("the other end is here");
+            saying.send(Ok(welcome)).expect("the receiver is open");
             inner.sayings.insert(self.at, saying);
         }
         let server = self.clone();
