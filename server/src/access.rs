@@ -1,4 +1,4 @@
-//! The parts that only a secure server has: its keys, its visitors, and its record of refusals.
+//! The parts that only a secure server has: its keys, its connected callers, and its record of refusals.
 //!
 //! `api/gate.rs` judges requests with these parts, and `api/access/upkeep.rs` keeps them current.
 
@@ -41,7 +41,7 @@ pub(crate) struct Access {
     pub(crate) seen: Mutex<BTreeMap<ServerId, Fingerprint>>,
     /// The clock skew between this server and each other server.
     pub(crate) clocks: Mutex<BTreeMap<ServerId, Millis>>,
-    /// Whether a quorum has lately confirmed that this server's state is complete.
+    /// Whether a quorum has recently confirmed that this server's state is complete.
     pub(crate) is_current: AtomicBool,
     reader: StateReader,
 }
@@ -155,7 +155,7 @@ impl Access {
         let expect = move |who: &Presented| {
             let refused = |why| {
                 format!(
-                    "{} answers, and does not count as server {id}: {why}",
+                    "{} answered, but is not accepted as server {id}: {why}",
                     who.principal
                 )
             };

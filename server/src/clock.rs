@@ -1,4 +1,4 @@
-//! The clocks of a server. The controller's one counts microseconds of CLOCK_BOOTTIME, which goes on while
+//! The clocks of a server. The controller's clock counts microseconds of CLOCK_BOOTTIME, which keeps running while
 //! the machine sleeps.
 //!
 //! Consensus uses a clock that stops during sleep. This module converts its instants to moments. A moment may
@@ -27,7 +27,7 @@ fn micros(of: std::time::Duration) -> u64 {
     u64::try_from(of.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// The moment now.
+/// The current time on the controller's clock.
 pub(crate) fn now() -> Moment {
     let time = clock_gettime(ClockId::Boottime);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);

@@ -88,7 +88,7 @@ pub(crate) struct Keeping {
 /// listen = "10.0.0.1:7400"
 ///
 /// # The servers that form the cluster, the same list on each. A server that is added later has
-/// # `join = true` instead, and waits for the leader's call.
+/// # `join = true` instead, and waits for the leader to connect.
 /// [[servers]]
 /// id = 1
 /// raft = "10.0.0.1:7401"
@@ -137,7 +137,7 @@ impl Config {
         check::check(path, file)
     }
 
-    /// Tries a damaged image first in a separate process, which may crash without taking the server down.
+    /// Opens the image in a separate process first, so that a corrupt image cannot crash the server.
     /// `program` gets two arguments: `probe-image` and the folder.
     #[must_use]
     pub fn with_probe(mut self, program: PathBuf) -> Config {

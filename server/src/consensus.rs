@@ -113,7 +113,7 @@ impl Consensus {
         &self.0.cluster
     }
 
-    /// The server's keys and visitors. None in an open cluster.
+    /// The server's keys and connected callers. None in an open cluster.
     pub(crate) fn access(&self) -> Option<&Arc<Access>> {
         self.0.links.peers.access.as_ref()
     }
@@ -223,7 +223,7 @@ impl Consensus {
     /// Adds a server. The leader records it and sends it the log as a learner. Unless `learner` is set, the
     /// server becomes a voter once it has caught up. Returns whether it is a voter now.
     ///
-    /// The change goes on when the caller goes away.
+    /// The change continues if the caller disconnects.
     ///
     /// # Errors
     /// [`MembershipError`]. A retry is safe and continues where this call stopped.
@@ -234,7 +234,7 @@ impl Consensus {
 
     /// Records new addresses for a server of the group. The server must already run there.
     ///
-    /// The change goes on when the caller goes away.
+    /// The change continues if the caller disconnects.
     ///
     /// # Errors
     /// [`MembershipError`]. A retry is safe and continues where this call stopped.
@@ -246,7 +246,7 @@ impl Consensus {
     /// Removes a server for good: its id is never accepted again. A leader that is to be removed hands over
     /// first. It then answers [`ProposeError::NotLeader`] with its successor.
     ///
-    /// The change goes on when the caller goes away.
+    /// The change continues if the caller disconnects.
     ///
     /// # Errors
     /// [`MembershipError`]. A retry is safe and continues where this call stopped.
@@ -314,11 +314,11 @@ impl Consensus {
             Ok(Ok(Ok(()))) => Ok(()),
             Ok(Ok(Err(error))) => Err(error.to_string()),
             Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err("it took too long".into()),
+            Err(_) => Err("timed out".into()),
         }
     }
 
-    /// Runs a change of the group to its end, even if the caller goes away.
+    /// Runs a change of the group to completion, even if the caller disconnects.
     fn detached<T: Send + 'static>(
         &self,
         change: impl Future<Output = Result<T, MembershipError>> + Send + 'static,

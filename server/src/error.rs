@@ -57,7 +57,7 @@ pub enum ProposeError {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ReadError {
     /// No leader is known, or the leader cannot be reached.
-    #[error("no leader can be asked now; try again shortly")]
+    #[error("no leader is reachable now; try again shortly")]
     NoLeader,
     /// The leader could not confirm in time that it still leads.
     #[error("the leader found no quorum: {0}")]
@@ -85,10 +85,10 @@ pub enum MembershipError {
     /// The request contradicts itself or the present group. A retry cannot help.
     #[error("{0}")]
     Invalid(String),
-    /// Another change is under way; try again when it has ended.
-    #[error("another change of the group is under way; try again when it has ended")]
+    /// Another change is in progress; retry when it has finished.
+    #[error("another change of the group is in progress; retry when it has finished")]
     Busy,
-    /// A step did not end in time, but may still end. A retry continues where this call stopped.
+    /// A step timed out, but may still complete. A retry continues where this call stopped.
     #[error("{0}")]
     TimedOut(String),
 }

@@ -36,7 +36,7 @@ pub(crate) async fn form(
     if servers.is_empty() {
         tracing::info!(
             server = own,
-            "waits for the leader of a cluster to add this server"
+            "waiting for the leader of a cluster to add this server"
         );
         return Ok(());
     }
@@ -54,7 +54,7 @@ pub(crate) async fn form(
             waiting = true;
             tracing::info!(
                 server = own,
-                "the cluster is formed already; waits for its leader to connect"
+                "the cluster is formed already; waiting for its leader to connect"
             );
         } else if !formed && unformed * 2 > servers.len() {
             return initialize(servers, raft).await;

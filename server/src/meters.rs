@@ -22,7 +22,7 @@ pub(crate) use page::Page;
 
 /// The label of a method that does not exist. Callers could otherwise make up any number of series.
 pub(crate) const OTHER: &str = "other";
-/// Most methods that one surface has in the metrics.
+/// The maximum number of methods that one surface has in the metrics.
 const METHODS_MAX: usize = 128;
 
 /// The counts of one server since its start.

@@ -1,10 +1,10 @@
-//! Gives a connection a lasting place once its caller is known.
+//! Gives a connection a permanent slot once its caller is known.
 
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// One connection's claim to a lasting place. Each request carries the pass of its connection.
+/// One connection's claim to a permanent slot. Each request carries the pass of its connection.
 ///
 /// The limiter checks no identity, so it cannot tell agents and servers from strangers. The handler of a request
 /// knows the caller, and uses the pass.
@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(crate) struct Pass(Arc<Claim>);
 
 struct Claim {
-    /// The free places for known callers.
+    /// The free slots for known callers.
     places: Arc<Semaphore>,
     taken: OnceLock<OwnedSemaphorePermit>,
     calls: Arc<Semaphore>,
@@ -28,7 +28,7 @@ impl Pass {
         }))
     }
 
-    /// Lets the connection stay open as long as the caller wants. Returns false when all places for known
+    /// Lets the connection stay open as long as the caller wants. Returns false when all slots for known
     /// callers are taken.
     pub(crate) fn keep(&self) -> bool {
         if self.is_kept() {
@@ -37,17 +37,17 @@ impl Pass {
         let Ok(place) = self.0.places.clone().try_acquire_owned() else {
             return false;
         };
-        // Another request of this connection may have taken a place meanwhile. One is enough.
+        // Another request of this connection may have taken a slot meanwhile. One is enough.
         let _second = self.0.taken.set(place);
         true
     }
 
-    /// The free places for calls on the connection's streams of calls.
+    /// The free slots for calls on the connection's streams of calls.
     pub(crate) fn calls(&self) -> Arc<Semaphore> {
         self.0.calls.clone()
     }
 
-    /// Whether the connection has a lasting place.
+    /// Whether the connection has a permanent slot.
     pub(crate) fn is_kept(&self) -> bool {
         self.0.taken.get().is_some()
     }

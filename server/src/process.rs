@@ -1,4 +1,4 @@
-//! One server: start, serve, and stop in order.
+//! One server: start, serve, and shut down cleanly.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -261,7 +261,7 @@ fn advertised(config: &Config, bound: Addresses) -> Peer {
     }
 }
 
-/// A running server. Call [`Running::shutdown`] to stop it in order. Dropping it stops it at once, like a
+/// A running server. Call [`Running::shutdown`] to stop it cleanly. Dropping it stops it at once, like a
 /// crash.
 pub struct Running {
     addresses: Addresses,
@@ -295,7 +295,7 @@ impl Running {
         &self.consensus
     }
 
-    /// Waits until the server ends by itself.
+    /// Waits until the server stops by itself.
     ///
     /// # Errors
     /// A sentence that says why the server cannot go on, and what to do.
@@ -344,7 +344,7 @@ impl Running {
         peers.closing.cancel();
         peers.rollback.keep().await;
         if let Err(error) = consensus.stop_core().await {
-            tracing::warn!(server = %id, error, "consensus did not stop in order");
+            tracing::warn!(server = %id, error, "consensus did not stop cleanly");
         }
         match timeout(CHECKPOINT_TIMEOUT, checkpoints.make()).await {
             Ok(Ok(_)) => {}

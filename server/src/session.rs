@@ -68,7 +68,7 @@ impl Service {
         Ok(handle)
     }
 
-    /// Gives the connection of a member a place of its own. On a full port a crowd of clients could otherwise
+    /// Gives the connection of a member a reserved slot. On a full port a crowd of clients could otherwise
     /// keep agents out, and their primaries would stop.
     fn keep(&self, member: Member, pass: Option<Pass>) {
         let is_known = self.consensus.reader().read(|state| {
@@ -76,7 +76,7 @@ impl Service {
             node.is_some_and(|node| node.is_present() && node.member() == member)
         });
         if let Some(pass) = pass.filter(|_| is_known) {
-            // Without a free place for agents, the connection stays what it was.
+            // Without a free slot for agents, the connection keeps its current limits.
             pass.keep();
         }
     }
@@ -207,7 +207,7 @@ fn beat(message: v1::MemberMessage, session: u64) -> Result<Heartbeat, Status> {
 }
 
 fn leaving() -> Status {
-    let why = "this server is shutting down; the member's other sessions go on";
+    let why = "this server is shutting down; the member's other sessions stay open";
     status(Code::Unavailable, because(Reason::ShuttingDown, why))
 }
 

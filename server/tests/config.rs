@@ -51,7 +51,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "server = 1",
         "server = 0",
-        "server = 0: server ids begin with 1",
+        "server = 0: server ids start at 1",
     ),
     (
         "server = 1",

@@ -89,7 +89,7 @@ impl World {
     /// Waits until every item has its fresh copies, none on the nodes in `without`, and no extra
     /// copy remains.
     async fn whole(&self, copies: usize, without: &[u64]) {
-        eventually("every item is whole", || async {
+        eventually("every item has all its copies", || async {
             let status = self.status().await?;
             if status.under_replicated > 0 || status.spare > 0 {
                 return None;
@@ -172,7 +172,7 @@ async fn copies_of_a_lost_holder_are_replaced_and_cleaned_up_when_it_returns() {
     );
     world.whole(3, &[2]).await;
     world.set(2, WELL);
-    eventually("it is back", || async {
+    eventually("the holder is back", || async {
         let status = world.status().await?;
         let stores = status.stores.iter();
         let lost = stores.filter(|store| store.lost).count();
@@ -269,7 +269,7 @@ async fn verification_finds_a_corrupt_copy_and_it_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_false_report_of_a_holder_is_not_believed() {
+async fn a_false_report_of_a_holder_is_refused() {
     let world = World::new(4, 3, 20).await;
     world.whole(3, &[]).await;
     let spare = (1..=4).collect::<Vec<u64>>();
@@ -289,7 +289,7 @@ async fn a_false_report_of_a_holder_is_not_believed() {
     })
     .await;
     let lacking = world.status().await.expect("numbers").under_replicated;
-    assert!(lacking > 0, "nothing that was claimed counts");
+    assert!(lacking > 0, "no falsely reported copy counts");
     for node in &spare[1..] {
         world.set(*node, WELL);
     }
@@ -365,7 +365,7 @@ async fn a_rebalance_fills_a_new_node_and_survives_the_loss_of_the_leader() {
     })
     .await;
     world.cluster.stop(led).await;
-    eventually("it has ended", || async {
+    eventually("the rebalance has finished", || async {
         let status = world.status().await?;
         let store = status.stores.iter().find(|store| store.node == 5)?;
         (status.rebalance.is_none() && store.fresh == dry.moves).then_some(())

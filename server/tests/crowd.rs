@@ -41,7 +41,7 @@ async fn strangers(address: &str, count: usize) -> Vec<TcpStream> {
 async fn closed(stranger: &mut TcpStream) {
     let mut greeting = Vec::new();
     let end = timeout(BOUND, stranger.read_to_end(&mut greeting)).await;
-    // A reset is an end too.
+    // A reset counts as closed.
     let _reset = end.expect("closed in time");
 }
 
@@ -52,7 +52,7 @@ async fn an_agent_gets_in_and_stays_although_the_port_is_full() {
     limit_files(Some(FILES));
     let cluster = Cluster::formed(1).await;
     let mut member = Member::join(&cluster, "a", &[1]).await;
-    // The API has answered, so it has read the limit. The crowd's own ends need files too.
+    // The API has answered, so it has read the limit. The crowd's client sockets need files too.
     limit_files(usual);
     member.cut(1);
     let api = cluster.running[&1].api_addr().to_string();

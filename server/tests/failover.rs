@@ -78,7 +78,7 @@ struct Nodes {
 }
 
 impl Nodes {
-    /// Nodes with an instance each, that beat to every server.
+    /// Nodes with an instance each, that send heartbeats to every server.
     async fn of(cluster: &Cluster, names: &[&str]) -> Nodes {
         let name = ServiceName::new(SERVICE).expect("a name");
         let policy = Policy::Primary(PrimaryPolicy::default());
@@ -107,7 +107,8 @@ impl Nodes {
     async fn stop(self) {
         drop(self.fates);
         for task in self.tasks {
-            task.await.expect("ends when nobody decides its fate");
+            task.await
+                .expect("the task exits when its sender is dropped");
         }
     }
 }
@@ -217,7 +218,7 @@ async fn the_leader_explains_and_holds_and_names_who_asked() {
         admin.switchover(alone).await
     };
     let held = asked(&cluster, None, switchover).await;
-    let held = held.expect_err("nobody else is there");
+    let held = held.expect_err("there is no other instance");
     assert_eq!(reason(&held), Reason::Held, "{held}");
     let hold = refusal(&held).and_then(|told| told.hold).expect("the hold");
     assert!(
@@ -253,7 +254,7 @@ async fn the_leader_explains_and_holds_and_names_who_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_names_the_leader_in_place_of_moving_primaries() {
+async fn a_follower_names_the_leader_instead_of_moving_primaries() {
     let cluster = Cluster::formed(3).await;
     // Retry, because the leadership may move meanwhile.
     eventually("a follower names the leader", || async {

@@ -64,7 +64,7 @@ async fn a_fourth_and_a_fifth_server_join() {
         assert_eq!(
             add(&cluster, &new, false).await,
             Ok(true),
-            "again changes nothing"
+            "a repeated call changes nothing"
         );
         cluster.sees(id, "a").await;
     }
@@ -155,7 +155,7 @@ async fn a_lost_data_folder_is_refused_with_what_to_do() {
     std::fs::remove_dir_all(cluster.data_dir(3)).expect("lost");
     cluster.start(3).await;
     let ended = tokio::time::timeout(support::BOUND, cluster.running[&3].wait());
-    let why = ended.await.expect("ends by itself").expect_err("refused");
+    let why = ended.await.expect("stops by itself").expect_err("refused");
     assert!(
         why.contains("another data folder") && why.contains("raft remove 3"),
         "{why}"
@@ -178,14 +178,14 @@ async fn a_server_of_another_cluster_is_refused() {
     assert_eq!(
         (seen.last_log, seen.leader),
         (0, None),
-        "it was talked to: {seen:?}"
+        "the foreign server was contacted: {seen:?}"
     );
     stranger.shutdown().await;
     cluster.stop_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_server_at_an_address_is_not_taken_for_the_right_one() {
+async fn a_wrong_server_at_an_address_is_refused() {
     let mut cluster = Cluster::formed(3).await;
     // Try to add server 5 at the Raft address where server 4 listens.
     let real = cluster.start_joining(4).await;
@@ -194,7 +194,7 @@ async fn another_server_at_an_address_is_not_taken_for_the_right_one() {
     let adding = add(&cluster, &wrong, false);
     let refused = tokio::time::timeout(Duration::from_secs(25), adding)
         .await
-        .expect("given up in time");
+        .expect("the call fails in time");
     assert!(
         matches!(refused, Err(MembershipError::TimedOut(_))),
         "{refused:?}"
@@ -202,7 +202,7 @@ async fn another_server_at_an_address_is_not_taken_for_the_right_one() {
     assert_eq!(
         cluster.consensus(4).group().last_log,
         0,
-        "the wrong server was fed"
+        "the wrong server received log entries"
     );
     let leader = cluster.leader().await;
     assert!(
@@ -244,7 +244,11 @@ async fn a_server_that_moved_is_followed() {
     cluster.peers[1] = new.clone();
     cluster.start(2).await;
     assert_eq!(moved(&cluster, &new).await, Ok(()));
-    assert_eq!(moved(&cluster, &new).await, Ok(()), "again changes nothing");
+    assert_eq!(
+        moved(&cluster, &new).await,
+        Ok(()),
+        "a repeated call changes nothing"
+    );
     cluster.sees(2, "a").await;
     cluster.write("b").await;
     cluster.sees(2, "b").await;

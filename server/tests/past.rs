@@ -97,7 +97,7 @@ async fn a_server_whose_rollback_others_detect_stops_and_stays_down() {
     cluster.start(1).await;
     let old = start(&cluster, 3).await.expect("it looks right");
     let ended = tokio::time::timeout(BOUND, old.wait()).await;
-    let why = ended.expect("ends by itself").expect_err("refused");
+    let why = ended.expect("stops by itself").expect_err("refused");
     assert!(
         why.contains("is older than server 3 was") && why.contains("server 1"),
         "{why}"
@@ -122,7 +122,7 @@ async fn servers_that_all_lost_power_recover_without_an_operator() {
         // Dropped, as a crash would end them.
         cluster.running.clear();
         for id in 1..=3 {
-            let running = eventually("the folder is free again", || async {
+            let running = eventually("the folder is unlocked", || async {
                 start(&cluster, id).await.ok()
             })
             .await;
@@ -137,7 +137,7 @@ async fn servers_that_all_lost_power_recover_without_an_operator() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_servers_are_set_back_together_when_an_operator_says_so() {
+async fn all_servers_are_restored_from_copies_when_an_operator_accepts_them() {
     let mut cluster = Cluster::formed(3).await;
     cluster.write("kept").await;
     let kept = tempfile::tempdir().expect("temp");
@@ -187,10 +187,10 @@ async fn only_one_of_two_servers_with_the_same_id_survives() {
     Server::accept_copy(&config, false).expect("accepted");
     let second = Server::start(config).await.expect("starts");
     let ended = tokio::time::timeout(BOUND, second.wait()).await;
-    ended.expect("ends by itself").expect_err("refused");
+    ended.expect("stops by itself").expect_err("refused");
     second.shutdown().await;
     let first = tokio::time::timeout(Duration::from_secs(2), cluster.running[&3].wait());
-    first.await.expect_err("the first one goes on");
+    first.await.expect_err("the first server keeps running");
     cluster.write("c").await;
     cluster.sees(3, "c").await;
     cluster.stop_all().await;

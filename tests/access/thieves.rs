@@ -244,7 +244,7 @@ async fn nobody_can_pose_as_a_server_or_read_its_secrets() {
     says(
         WAIT.eventually("a refusal by a server that knows that it is current", call)
             .await,
-        "does not count as server 9",
+        "is not accepted as server 9",
     );
 
     world

@@ -38,7 +38,7 @@ const WRONG: [(&str, &str, &[&str]); 22] = [
     (
         "server = 1",
         "server = 0",
-        &["server = 0", "server ids begin with 1"],
+        &["server = 0", "server ids start at 1"],
     ),
     (
         "server = 1",
@@ -75,7 +75,7 @@ const WRONG: [(&str, &str, &[&str]); 22] = [
         "id = 1",
         &["servers[1].id = 1", "servers[0] has the same id"],
     ),
-    ("id = 2", "id = 0", &["servers[1].id = 0", "begin with 1"]),
+    ("id = 2", "id = 0", &["servers[1].id = 0", "start at 1"]),
     (
         "raft = \"127.0.0.1:7411\"",
         "raft = \"127.0.0.1\"",
@@ -94,7 +94,7 @@ const WRONG: [(&str, &str, &[&str]); 22] = [
     (
         "listen = \"127.0.0.1:7401\"",
         "listen = \"127.0.0.1:7400\"",
-        &["api.listen", "ports of their own"],
+        &["api.listen", "two different ports"],
     ),
     (
         "listen = \"127.0.0.1:7401\"",
@@ -119,7 +119,7 @@ const WRONG: [(&str, &str, &[&str]); 22] = [
     (
         "data_dir = \"DATA\"",
         "data_dir = \"\"",
-        &["data_dir = \"\"", "a folder for this server alone"],
+        &["data_dir = \"\"", "a folder that only this server uses"],
     ),
 ];
 

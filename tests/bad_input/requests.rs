@@ -134,7 +134,7 @@ fn wrong_sizes() -> Vec<Wrong> {
     let half = batch([Kind::AddNode(node("ok")), Kind::AddNode(node("not ok"))]);
     vec![
         (Some(Kind::SetInSync(in_sync)), "at most 1024"),
-        (Some(batch(heavy)), "go into one log entry"),
+        (Some(batch(heavy)), "the limit for one log entry"),
         (Some(nested), "do not nest"),
         (Some(half), "commands[1].add_node.name"),
         (Some(batch(many)), "at most 4096"),

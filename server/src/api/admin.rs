@@ -170,7 +170,7 @@ impl v1::admin_server::Admin for Service {
     ) -> Result<Response<v1::RaftStatusResponse>, Status> {
         let group = self.consensus.group();
         let written = self.consensus.reader().checkpointed_at();
-        // A seed would not repeat: the kernel dates the file by the real clock, not the simulated one.
+        // A simulation would not be reproducible: the kernel dates the file by the real clock, not the simulated one.
         let written = written.filter(|_| !tenure_proto::net::is_simulated());
         let written = written.and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
         let sync = self.consensus.meters().sync_p99();

@@ -1,4 +1,4 @@
-//! The answering end of `Calls.Exchange`.
+//! The server side of `Calls.Exchange`.
 //!
 //! Each call passes the gate and the counter, and goes to the handler of the plain call.
 

@@ -70,7 +70,7 @@ pub(super) async fn commit(
     if payload.len() > ENTRY_BYTES_MAX {
         let bytes = payload.len();
         return Err(refusal::invalid(format!(
-            "{field}: it takes {bytes} bytes in the log, at most {ENTRY_BYTES_MAX} go into one log entry; \
+            "{field}: needs {bytes} bytes, and the limit for one log entry is {ENTRY_BYTES_MAX}; \
              send it in parts"
         )));
     }

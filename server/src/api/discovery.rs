@@ -1,4 +1,4 @@
-//! Discovery: who holds which role.
+//! Discovery: reads of services, instances and their roles.
 
 use super::{parse, portion::fill, read::Reads, refusal, watch};
 use crate::consensus::Consensus;

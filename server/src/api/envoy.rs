@@ -169,7 +169,7 @@ impl Watcher {
             let entries = entries.unwrap_or_default();
             if let Some(named) = entries.iter().find(|it| it.ip().is_none()) {
                 self.warn(
-                    "Envoy takes no host name; give this instance an IP address",
+                    "Envoy does not accept host names; give this instance an IP address",
                     named.endpoint.as_str(),
                 );
             }

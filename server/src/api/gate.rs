@@ -49,7 +49,7 @@ impl Gate {
         routes.into_axum_router().layer(layer).into()
     }
 
-    /// Admits a caller to something that `strangers_may_see` can open. Act as the caller that this returns.
+    /// Admits a caller to a surface that `strangers_may_see` can open. Use the returned caller for the request.
     pub(super) async fn surface(
         &self,
         caller: &Caller,

@@ -11,7 +11,7 @@ pub(super) fn service(text: &str) -> Result<ServiceName, Status> {
     ServiceName::new(text).map_err(|why| refusal::invalid(format!("service: {why}")))
 }
 
-/// Who asks, as the history shows it.
+/// The caller's name, as the history shows it.
 pub(super) fn author<T>(request: &Request<T>, actor: &str) -> Result<Author, Status> {
     let remark = Note::new(actor).map_err(|why| refusal::invalid(format!("actor: {why}")))?;
     Ok(Caller::of(request).author(remark))

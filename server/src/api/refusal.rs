@@ -30,7 +30,7 @@ pub(crate) fn invalid(why: impl ToString) -> Status {
     )
 }
 
-/// What the call names does not exist.
+/// The record that the call names does not exist.
 pub(super) fn not_found(what: impl ToString) -> Status {
     status(Code::NotFound, because(Reason::NotFound, what.to_string()))
 }
@@ -196,7 +196,7 @@ pub(super) fn control(consensus: &Consensus, why: ControlError) -> Status {
         ),
         ControlError::Overloaded => overloaded("too many requests wait for the controller"),
         ControlError::TimedOut(within) => unknown(format!(
-            "the request took longer than {} ms and goes on: the receipts of the service will show its \
+            "the request took longer than {} ms and is still running: the receipts of the service will show its \
              result",
             within.as_millis()
         )),

@@ -19,7 +19,7 @@ use tenure_proto::v1::{self, watch_response::Kind};
 use tenure_storage::StateReader;
 use tonic::Status;
 
-/// After this long without a change the watcher gets a sign of progress. So silence means a broken
+/// After this long without a change the watcher gets a progress message. So silence means a broken
 /// connection.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 /// The longest interval that a watcher may ask for.
@@ -84,7 +84,7 @@ impl Watcher {
         }
     }
 
-    /// Sets the interval between signs of progress, within the limits.
+    /// Sets the interval between progress messages, within the limits.
     pub(super) fn with_progress_ms(mut self, every: u64) -> Self {
         self.progress_every =
             Duration::from_millis(every).clamp(PROGRESS_EVERY, PROGRESS_EVERY_MAX);
@@ -169,7 +169,7 @@ impl Watcher {
         Ok(())
     }
 
-    /// Waits for changes after `cursor`, or until a sign of progress is due.
+    /// Waits for changes after `cursor`, or until a progress message is due.
     ///
     /// A watcher that comes from another server may be ahead of this one. It then waits until this server has
     /// caught up: a watch never goes backwards.
@@ -238,7 +238,7 @@ impl Watcher {
     }
 }
 
-/// The whole batches that fit into one portion, at least one. Also returns whether these are all.
+/// The complete batches that fit into one portion, at least one. Also returns whether these are all.
 fn portion_of(batches: &[Batch]) -> (&[Batch], bool) {
     let mut events = 0;
     let mut taken = 0;

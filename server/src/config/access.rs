@@ -26,7 +26,7 @@ pub(crate) struct AccessConfig {
 }
 
 impl Config {
-    /// Whether the server has an identity, or makes one at its start. This looks at the data folder.
+    /// Whether the server has an identity, or makes one at its start. This reads the data folder.
     #[must_use]
     pub fn is_secure(&self) -> bool {
         self.access.authority_file.is_some()

@@ -45,7 +45,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
         .iter()
         .find(|it| it.contains([':', '/', '*']))
     {
-        let why = "a whole host name is needed, without a scheme or a port";
+        let why = "use a full host name, without a scheme, port or wildcard";
         return checker.wrong("page_hosts", format!("{host:?}"), why);
     }
     let own = file.servers.iter().find(|server| server.id == file.server);
@@ -55,7 +55,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
         return checker.wrong(
             "api.listen",
             format!("{:?}", file.api.listen),
-            "raft.listen is the same: the two need ports of their own",
+            "raft.listen is the same: use two different ports",
         );
     }
     let timing = checker.timing(&file.timing)?;
@@ -90,10 +90,14 @@ impl Checker<'_> {
             return self.wrong("cluster", format!("{:?}", file.cluster), error.to_string());
         }
         if file.server == 0 {
-            return self.wrong("server", 0, "server ids begin with 1");
+            return self.wrong("server", 0, "server ids start at 1");
         }
         if file.data_dir.as_os_str().is_empty() {
-            return self.wrong("data_dir", "\"\"", "name a folder for this server alone");
+            return self.wrong(
+                "data_dir",
+                "\"\"",
+                "name a folder that only this server uses",
+            );
         }
         Ok(())
     }
@@ -112,7 +116,7 @@ impl Checker<'_> {
         for (at, server) in file.servers.iter().enumerate() {
             let key = format!("servers[{at}]");
             if server.id == 0 {
-                return self.wrong(&format!("{key}.id"), 0, "server ids begin with 1");
+                return self.wrong(&format!("{key}.id"), 0, "server ids start at 1");
             }
             if let Some(before) = ids.insert(server.id, at) {
                 return self.wrong(
@@ -165,7 +169,7 @@ impl Checker<'_> {
                 return self.wrong(
                     &key,
                     format!("{advertise:?}"),
-                    format!("the list of [[servers]] says {listed:?}: others would look there"),
+                    format!("the list of [[servers]] says {listed:?}: use the same address in both places"),
                 );
             }
         }
@@ -178,7 +182,7 @@ impl Checker<'_> {
                 &key,
                 format!("{:?}", address.listen),
                 format!(
-                    "others cannot reach that address: set {what}.advertise to one that they can"
+                    "others cannot reach that address: set {what}.advertise to a reachable address"
                 ),
             );
         }
@@ -213,7 +217,7 @@ impl Checker<'_> {
                 election_min_ms,
                 format!(
                     "it must be at least three times timing.heartbeat_ms = {heartbeat_ms}, or one \
-                     late heartbeat would begin an election: at least {}",
+                     late heartbeat would start an election: at least {}",
                     3 * heartbeat_ms
                 ),
             );

@@ -48,7 +48,7 @@ pub(super) struct Server {
 
 /// The defaults suit servers at one site that share busy machines.
 ///
-/// A follower calls an election 230 to 260 ms after the leader's last sign of life. That is `election_max_ms`
+/// A follower calls an election 230 to 260 ms after the leader's last message. That is `election_max_ms`
 /// plus a random time between the two bounds. So a lost leader is replaced in well under 350 ms. An election
 /// without cause needs seven lost or late heartbeats in a row.
 #[derive(Debug, Deserialize)]

@@ -17,7 +17,7 @@ const KINDS: &[&str] = &[
 ];
 /// The name of the hook that exports traces.
 const TRACES: &str = "traces";
-/// Most hooks. The state keeps twice as many cursors, so that a rolling change of the configuration loses none.
+/// The limit of hooks. The state keeps twice as many cursors, so a rolling configuration change loses none.
 const HOOKS_MAX: usize = tenure_core::limits::DELIVERIES_MAX / 2;
 
 #[derive(Debug, Default, Deserialize)]

@@ -48,7 +48,7 @@ pub(super) async fn write(consensus: &Consensus) -> Result<LogIndex, String> {
         .await
         .unwrap_or_else(|_| {
             Err(format!(
-                "the checkpoint took longer than {} s; it goes on",
+                "the checkpoint took longer than {} s; it is still being written",
                 CHECKPOINT_TIMEOUT.as_secs()
             ))
         })

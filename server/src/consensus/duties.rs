@@ -35,7 +35,7 @@ pub(crate) async fn run(consensus: Consensus) {
         }
         if leads {
             if let Err(error) = lead(&consensus).await {
-                tracing::debug!(server = %consensus.id(), %error, "a duty failed; it is retried");
+                tracing::debug!(server = %consensus.id(), %error, "a background task of the leader failed; retrying");
             }
         } else if !told_retired && is_retired(&consensus) {
             told_retired = true;
@@ -85,7 +85,7 @@ async fn lead(consensus: &Consensus) -> Result<(), MembershipError> {
         // Each command names the fact that it was decided on. A reject means that the fact has changed.
         match own::commit(consensus, command).await {
             Err(MembershipError::Rejected(reject)) => {
-                tracing::debug!(%reject, "a duty was rejected: the state has changed meanwhile");
+                tracing::debug!(%reject, "a background command was rejected: the state has changed");
             }
             done => done?,
         }

@@ -150,7 +150,7 @@ async fn wait_caught_up(consensus: &Consensus, id: ServerId) -> Result<(), Membe
             Err(_) if Instant::now() < until => {}
             Err(_) => {
                 return Err(MembershipError::TimedOut(format!(
-                    "server {id} does not catch up: it has {} of {last} entries. It stays a learner. Check \
+                    "server {id} is not catching up: it has {} of {last} entries. It stays a learner. Check \
                      that it runs and that its raft address is right, then try again",
                     best.unwrap_or(0)
                 )));

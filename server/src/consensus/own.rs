@@ -30,7 +30,7 @@ pub(super) fn payload(
     if entry.len() > BYTES_MAX {
         let bytes = entry.len();
         return Err(format!(
-            "the command has {bytes} bytes, at most {BYTES_MAX} go into one log entry"
+            "the command has {bytes} bytes, and the limit for one log entry is {BYTES_MAX}"
         ));
     }
     Ok(Payload(entry))

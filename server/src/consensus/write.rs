@@ -13,7 +13,7 @@ use super::write_error;
 use crate::error::ProposeError;
 use crate::raft::{Raft, fatal};
 
-/// How long a caller waits before the answer is that the outcome is unknown.
+/// How long a caller waits for the commit. After that, the outcome is unknown.
 pub(super) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Proposals in one message to the Raft core, at most.
@@ -98,7 +98,7 @@ mod tests {
     use futures::stream;
 
     #[tokio::test]
-    async fn all_who_wait_are_answered_when_consensus_stops() {
+    async fn all_waiting_callers_get_an_error_when_consensus_stops() {
         let stopped = stream::unfold(Some(()), |left| async move {
             left.map(|()| (Err(openraft::errors::Fatal::Stopped), None))
         });

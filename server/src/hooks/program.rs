@@ -55,6 +55,6 @@ pub(super) async fn run(
     group.0.take();
     match status.success() {
         true => Ok(()),
-        false => Err(format!("{program} ended with {status}")),
+        false => Err(format!("{program} failed with {status}")),
     }
 }

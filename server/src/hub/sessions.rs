@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 use crate::lock;
 
 /// After this long without a heartbeat another process may speak for a member: three heartbeats at the usual
-/// slow interval. The connection of a process that ended ends with it, so there is no wait.
+/// slow interval. A process that exits closes its connection, so its successor need not wait.
 const SILENT: Duration = Duration::from_secs(3);
 
 /// Why a session was not opened.

@@ -65,7 +65,7 @@ async fn grants_use_the_newest_connection_of_a_follower() {
     hub.grant(OTHER, member(1), grant(1));
     let first = hub.open_grants(OTHER);
     let second = hub.open_grants(OTHER);
-    assert!(!first.ready().await, "the earlier relay goes on");
+    assert!(!first.ready().await, "the earlier relay is still open");
     hub.close_grants(OTHER, &first);
     hub.grant(OTHER, member(1), grant(2));
     hub.grant(OTHER, member(1), grant(3));

@@ -1,4 +1,4 @@
-//! Accepts TCP connections. Each begins as a guest, and ends soon unless its protocol lets it stay.
+//! Accepts TCP connections. Each starts as a guest, and is closed soon unless its protocol lets it stay.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,9 +13,9 @@ use tokio::time::{sleep, timeout};
 
 /// How long a guest's connection lasts.
 const GUEST_MAX: Duration = Duration::from_secs(10);
-/// The pause when the system has no file for a connection.
+/// The pause when the system has no free file descriptor for a connection.
 const PAUSE: Duration = Duration::from_millis(100);
-/// A client whose machine is lost would keep its place for ever. The kernel probes a connection after this silence.
+/// A client whose machine is lost would keep its slot for ever. The kernel probes a connection after this silence.
 const PROBE_AFTER: Duration = Duration::from_secs(60);
 /// By default the kernel keeps megabytes for each client that never reads.
 const BUFFER_BYTES: u32 = 32 << 10;

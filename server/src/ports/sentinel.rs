@@ -40,7 +40,7 @@ type Event = (&'static str, String);
 struct Port {
     config: Sentinel,
     directory: Directory,
-    /// The free places for authenticated clients.
+    /// The free slots for authenticated clients.
     places: Arc<Semaphore>,
     /// The events of each change of a service.
     events: broadcast::Sender<Arc<[Event]>>,

@@ -5,10 +5,10 @@
 //!
 //! - A connection that sends nothing for [`SILENT_MAX`] is closed.
 //! - Beyond the limit a new connection is a guest. It is closed after [`GUEST_MAX`], or earlier when newer
-//!   guests need its place. That is long enough for an operator's command.
-//! - Agents and other servers have places of their own. Otherwise a crowd of clients could keep them out. A
-//!   connection gets such a place through its [`Pass`], once its caller is known.
-//! - At the port for servers every connection begins as a guest. Otherwise strangers could take all places.
+//!   guests need its slot. That is long enough for an operator's command.
+//! - Agents and other servers have reserved slots. Otherwise a crowd of clients could keep them out. A
+//!   connection gets such a slot through its [`Pass`], once its caller is known.
+//! - At the port for servers every connection begins as a guest. Otherwise strangers could take all slots.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -127,9 +127,9 @@ pub(super) fn limited(
 
 struct ConnectionLimiter {
     limit: Limit,
-    /// The free places for anybody.
+    /// The free slots for anybody.
     open: Arc<Semaphore>,
-    /// The free places for known callers.
+    /// The free slots for known callers.
     known: Arc<Semaphore>,
     /// The guests, oldest first. Dropping one closes its connection, unless its caller is known by now.
     guests: VecDeque<oneshot::Sender<()>>,
@@ -197,9 +197,9 @@ pub(super) struct LimitedConnection<C> {
     pass: Pass,
     /// When the connection is closed. None once it may stay.
     until: Option<Pin<Box<Sleep>>>,
-    /// The place of a connection that is not a guest.
+    /// The slot of a connection that is not a guest.
     place: Option<OwnedSemaphorePermit>,
-    /// Signals that a newer guest takes the place. None for a connection that is not a guest.
+    /// Signals that a newer guest takes the slot. None for a connection that is not a guest.
     replaced: Option<oneshot::Receiver<()>>,
 }
 
@@ -222,7 +222,7 @@ impl<C> LimitedConnection<C> {
 
     fn is_over(&mut self, cx: &mut Context<'_>) -> bool {
         if self.pass.is_kept() {
-            // The pass has a place of its own. So another connection may have this one.
+            // The pass has its own slot. So another connection may have this one.
             drop(self.place.take());
             (self.until, self.replaced) = (None, None);
             return false;

@@ -21,9 +21,9 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// Time limit for the answer to the ping.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Bytes that may be on their way on one stream.
+/// Bytes that may be in flight on one stream.
 const STREAM_WINDOW: u32 = 8 << 20;
-/// Bytes that may be on their way on all streams of a connection.
+/// Bytes that may be in flight on all streams of a connection.
 const CONNECTION_WINDOW: u32 = 32 << 20;
 
 /// Opens a connection.
@@ -121,7 +121,7 @@ pub(super) async fn api(peers: &Peers, target: u64, address: &str) -> Result<(),
         .map_err(|refusal| LinkError::Refused(format!("at {address}: {refusal}")))
 }
 
-/// Tells a refusal from a temporary failure.
+/// Distinguishes a refusal from a temporary failure.
 pub(super) fn refused(address: &str, status: &tonic::Status) -> LinkError {
     let why = format!("{address}: {}", status.message());
     if status.code() == tonic::Code::PermissionDenied {

@@ -3,7 +3,7 @@
 //! Without this, a leader that was frozen could confirm a read or grant leases after another server was
 //! elected:
 //!
-//! - openraft takes an answer for an answer to *every* append that ends at the same entry. It concludes that
+//! - openraft treats one answer as the answer to *every* append that ends at the same entry. It concludes that
 //!   this server still led when the latest of them was made.
 //! - An append without entries only says what is committed. It ends where the append before it ended.
 //! - So an old answer also confirms the newer append, which no follower has received. A leader that wakes up
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_to_appends_with_entries_are_handed_on_as_they_come() {
+    fn answers_to_appends_with_entries_are_passed_on_at_once() {
         let mut ends = of(&[append(None, 0), append(Some(0), 4), append(Some(4), 5)]);
         assert_eq!(
             [ends.answered(), ends.answered(), ends.answered()],
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_vouches_for_no_later_append_without_entries() {
+    fn an_answer_does_not_confirm_a_later_empty_append() {
         let mut ends = of(&[append(Some(4), 5), append(Some(5), 5), append(Some(5), 5)]);
         assert_eq!(
             [ends.answered(), ends.answered(), ends.answered()],
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_vouches_for_no_later_append_that_was_withdrawn() {
+    fn an_answer_does_not_confirm_a_later_withdrawn_append() {
         let mut ends = of(&[append(Some(4), 5), append(Some(5), 5)]);
         ends.withdrawn();
         ends.taken(&append(Some(5), 6));

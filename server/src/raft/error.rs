@@ -23,7 +23,7 @@ pub(crate) enum LinkError {
 }
 
 impl LinkError {
-    /// The answer does not fit the request.
+    /// The answer does not match the request.
     pub(super) fn unexpected(answer: &Answer) -> LinkError {
         match answer {
             Answer::Failed(why) => LinkError::Failed(why.clone()),
@@ -31,7 +31,9 @@ impl LinkError {
             | Answer::Vote(_)
             | Answer::ReadIndex(_)
             | Answer::Transfer(_)
-            | Answer::Reached(_) => LinkError::Failed("the answer does not fit the request".into()),
+            | Answer::Reached(_) => {
+                LinkError::Failed("the answer does not match the request".into())
+            }
         }
     }
 

@@ -1,4 +1,4 @@
-//! Tries messages between servers as another version or a broken network may garble them. The parser refuses
+//! Tests messages between servers that another version or a broken network has garbled. The parser refuses
 //! a message and names what is missing. Otherwise the message keeps its meaning when it is sent on.
 
 use bytes::Bytes;

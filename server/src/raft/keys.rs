@@ -9,8 +9,8 @@ use super::peers::Peers;
 use crate::caller::Caller;
 use crate::clock;
 
-/// Answers only a server whose key stands in the state. With the word of the old authority, its thief would get
-/// the new one.
+/// Answers only a server whose key is recorded in the state. If a signature were enough, a thief of the old
+/// authority's key would get the new key.
 pub(super) fn answer(
     peers: &Peers,
     caller: &Caller,

@@ -1,4 +1,4 @@
-//! Who leads, as plain values.
+//! The current leader, as plain values.
 
 use openraft::async_runtime::watch::WatchReceiver;
 use tenure_core::ServerId;

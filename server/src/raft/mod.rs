@@ -5,15 +5,15 @@
 //! | `wire` | converts messages between the wire and openraft's types |
 //! | `peers` | knows the other servers, and checks them when they connect |
 //! | `dial` | connects to a server |
-//! | `connection` | the calling end of a stream, which all calls share |
-//! | `link`, `links` | keep a connection to each server, and open it again |
+//! | `connection` | the client side of a stream, which all calls share |
+//! | `link`, `links` | keep a connection to each server, and reconnect |
 //! | `network` | openraft's network traits on top of links |
-//! | `service` | the answering end of a stream |
+//! | `service` | the server side of a stream |
 //! | `snapshot` | sends snapshots in chunks, beside the stream |
 //! | `rollback`, `positions` | keep a server from running on an old data folder |
 //! | `relay` | carries heartbeats from followers to the leader, and grants back |
 //! | `keys` | hands the keys of authorities to other servers |
-//! | `leadership` | who leads, as plain values |
+//! | `leadership` | the current leader, as plain values |
 //! | `read_index` | confirms that this server leads, for linearizable reads |
 
 mod connection;

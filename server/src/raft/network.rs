@@ -328,7 +328,7 @@ where
 
     /// Sends appends until an answer comes. None when all appends are answered and no more will come.
     ///
-    /// An unanswered append that is not in `parts` is on its way.
+    /// An unanswered append that is not in `parts` is in flight.
     async fn next_answer(&mut self) -> Option<Result<pb::AppendResponse, LinkError>> {
         loop {
             let appends = self.appends.as_mut()?;

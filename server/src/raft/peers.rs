@@ -113,7 +113,7 @@ impl Peers {
         }
     }
 
-    /// Checks that a caller is server `id`, and still belongs to the group. An open cluster believes the caller.
+    /// Checks that a caller is server `id`, and still belongs to the group. An open cluster trusts the caller.
     pub(crate) fn check_certificate(
         &self,
         id: u64,

@@ -60,7 +60,7 @@ async fn swap_positions(links: &Links, id: u64, address: &str) {
         }
         Ok(other) => {
             let error = LinkError::unexpected(&other);
-            tracing::debug!(server = peers.id(), peer = id, %error, "it did not report its log position");
+            tracing::debug!(server = peers.id(), peer = id, %error, "the other server did not report its log position");
         }
         // The link has logged the reason.
         Err(_) => {}

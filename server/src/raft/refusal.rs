@@ -50,7 +50,7 @@ pub(crate) enum Refusal {
     #[error("server {0} has restarted and must identify itself again")]
     Unvouched(u64),
     /// The caller's certificate is not that of the server that it claims to be.
-    #[error("the caller does not count as server {0}: {1}")]
+    #[error("the caller is not accepted as server {0}: {1}")]
     Certificate(u64, Denied),
     /// The caller did not identify itself.
     #[error("the caller did not say which server it is")]

@@ -90,7 +90,7 @@ struct Numbers {
     sequence: u64,
 }
 
-/// Whether the member itself has brought this heartbeat. Otherwise the leader would parse each one three times.
+/// Whether the member's own session has delivered this heartbeat. Saves parsing each heartbeat three times.
 fn is_copy(hub: &HeartbeatHub, beat: &pb::RelayedHeartbeat) -> bool {
     let member = Member {
         node: NodeId(beat.node),
@@ -224,7 +224,7 @@ async fn relay(links: &Links, hub: &HeartbeatHub, leader: u64, pause: &mut Durat
                 None => return LinkError::Unreachable("the relay broke".into()),
             },
             _ = keepalive.tick() => {
-                // Without room the leader is slow. Send no sign of life then: the leader must not conclude
+                // A full queue means a slow leader. Send no keepalive then: the leader must not conclude
                 // that it has everything this follower hears.
                 if let Ok(room) = ups.try_reserve() {
                     room.send(up(hub));

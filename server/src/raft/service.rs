@@ -1,4 +1,4 @@
-//! The answering end of a stream: passes other servers' requests to the Raft core and returns its answers.
+//! The server side of a stream: passes other servers' requests to the Raft core and returns its answers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl Service {
             .max_encoding_message_size(MESSAGE_MAX)
     }
 
-    /// Checks the caller. Only then its connection may stay, because strangers connect to this port too.
+    /// Checks the caller. Its connection may stay open only after that, because strangers connect to this port too.
     fn admit(&self, identity: Option<&pb::Identity>, caller: Caller) -> Result<u64, Status> {
         let from = identity.map_or(0, |identity| identity.from);
         // The id of a refused certificate is only a claim, so the log does not keep track of it.
@@ -76,7 +76,7 @@ impl Service {
         if !caller.pass.is_some_and(|pass| pass.keep()) {
             self.peers.log_trouble(
                 from,
-                "its connection is closed soon, because other servers have all places: let this server open \
+                "its connection will be closed, because all slots for servers are in use: let this server open \
                  more files (`LimitNOFILE` of its unit)",
             );
         }
@@ -99,7 +99,7 @@ impl Rpc for Service {
         let caller = Caller::of(&request);
         let identity = request.into_inner().identity;
         let identity = identity.ok_or_else(|| self.refuse(0, &Refusal::Nameless))?;
-        // A claim about this server's log can stop it. So a removed or false server only gets the answer.
+        // A reported log position can stop this server. So a removed or fake server only gets the answer.
         let proven = self
             .peers
             .check_certificate(identity.from, caller.presented());
@@ -137,7 +137,7 @@ impl Rpc for Service {
         let mut requests = request.into_inner();
         let first = timeout(IDENTIFY_TIMEOUT, requests.message())
             .await
-            .map_err(|_| Status::deadline_exceeded("the caller did not say who it is"))??;
+            .map_err(|_| Status::deadline_exceeded("the caller did not identify itself"))??;
         let from = self.admit(first.and_then(|first| first.identity).as_ref(), caller)?;
         let (answers, queued) = mpsc::channel(ANSWERS_MAX);
         let session = Session {
@@ -160,7 +160,7 @@ impl Rpc for Service {
         let mut ups = request.into_inner();
         let first = timeout(IDENTIFY_TIMEOUT, ups.message())
             .await
-            .map_err(|_| Status::deadline_exceeded("the caller did not say who it is"))??;
+            .map_err(|_| Status::deadline_exceeded("the caller did not identify itself"))??;
         let from = self.admit(first.and_then(|first| first.identity).as_ref(), caller)?;
         let (peers, hub) = (self.peers.clone(), self.hub.clone());
         Ok(Response::new(relay::answer(peers, hub, from, ups)))
@@ -191,7 +191,7 @@ struct Session {
     from: u64,
     answers: Answers,
     /// Replication streams by call number, until the caller closes them. A stream that has ended on this side
-    /// stays here. Otherwise an append that was still on its way would open it again.
+    /// stays here. Otherwise an append that was still in flight would open it again.
     appends: HashMap<u64, mpsc::Sender<AppendEntriesRequest<TypeConfig>>>,
 }
 

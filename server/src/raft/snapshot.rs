@@ -96,7 +96,7 @@ pub(super) async fn start(chunks: &mut Streaming<pb::SnapshotChunk>) -> Result<S
     match chunks.message().await?.and_then(|first| first.body) {
         Some(Body::Start(start)) => Ok(start),
         Some(Body::Data(_)) | None => Err(Status::invalid_argument(
-            "a snapshot begins with its description",
+            "the first message of a snapshot must be its description",
         )),
     }
 }
@@ -114,7 +114,7 @@ pub(super) async fn receive(
     let mut receiver = inbox.begin();
     while let Some(message) = timeout(CHUNK_TIMEOUT, chunks.message())
         .await
-        .map_err(|_| Status::deadline_exceeded("the next chunk did not come"))??
+        .map_err(|_| Status::deadline_exceeded("timed out waiting for the next chunk"))??
     {
         match message.body {
             Some(Body::Data(bytes)) => receiver.write(bytes).await.map_err(unusable)?,

@@ -16,7 +16,7 @@ use super::leadership::Leadership;
 
 /// The leader's last message may reach another follower this much later.
 const SKEW: Duration = Duration::from_millis(2);
-/// Followers that stand at once split the vote. So they take turns of this length, in the order of their ids.
+/// Followers that campaign together split the vote. So they take turns of this length, in the order of their ids.
 const TURN: Duration = Duration::from_millis(20);
 
 /// Stands for election after the Raft lease, unless the term or the leader changes first.

@@ -92,7 +92,7 @@ impl Holder {
                     disks.insert(own, found.clone());
                     held(&found)
                 }
-                _ => Progress::Failed("the source has it not".into()),
+                _ => Progress::Failed("the source has no copy".into()),
             },
             v1::OrderKind::Drop => {
                 disks.remove(&own);
@@ -102,7 +102,7 @@ impl Holder {
                 Some(found) => held(found),
                 None => Progress::Missing(Missing {}),
             },
-            v1::OrderKind::Unspecified => panic!("an order of no kind"),
+            v1::OrderKind::Unspecified => panic!("an order without a kind"),
         };
         v1::OrderReport {
             kind: order.kind,

@@ -70,7 +70,7 @@ impl Session {
         let mut session = Session::open(api, first).await.expect("welcome");
         match session.next().await {
             Ok(Some(Kind::Welcome(welcome))) => (session, welcome),
-            other => panic!("{other:?} in place of a welcome"),
+            other => panic!("{other:?} instead of a welcome"),
         }
     }
 
@@ -81,7 +81,7 @@ impl Session {
         Ok(answer.and_then(|answer| answer.kind))
     }
 
-    /// Sends a beat; false when the session has ended.
+    /// Sends a heartbeat; false when the session has ended.
     pub async fn beat(&self, beat: v1::Heartbeat) -> bool {
         let beat = message(member_message::Kind::Beat(beat));
         self.beats.send(beat).await.is_ok()
@@ -93,7 +93,7 @@ impl Session {
             match self.next().await {
                 Ok(Some(Kind::Grant(_))) => {}
                 Err(status) => return status,
-                other => panic!("{other:?} in place of a refusal"),
+                other => panic!("{other:?} instead of a refusal"),
             }
         }
     }
@@ -169,7 +169,7 @@ impl Member {
         self.sessions.remove(&server).expect("a session");
     }
 
-    /// Beats to every server that it has a session with, once.
+    /// Sends one heartbeat in each open session.
     pub async fn beat(&mut self) {
         self.sequence += 1;
         let (heard_term, heard_number) = self.heard;

@@ -22,7 +22,7 @@ pub mod site;
 /// How long a condition may take on a busy machine.
 pub const BOUND: Duration = Duration::from_secs(30);
 
-/// Waits until `condition` gives something.
+/// Waits until `condition` returns a value.
 pub async fn eventually<T, F: Future<Output = Option<T>>>(
     what: &str,
     mut condition: impl FnMut() -> F,

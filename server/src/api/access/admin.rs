@@ -31,9 +31,7 @@ impl Service {
             LoginName::new(it).map_err(refusal::invalid)
         })?;
         if !(1..=INVITE_LASTS_MAX.0).contains(&request.valid_ms) {
-            return Err(refusal::invalid(
-                "valid_ms: an invite lasts from 1 ms to a week",
-            ));
+            return Err(refusal::invalid("valid_ms: must be from 1 ms to a week"));
         }
         let authority = self.signer().await?.fingerprint();
         let mut group = self.consensus.group().servers;

@@ -12,7 +12,7 @@ use crate::api::{parse, refusal};
 use crate::caller::{Author, Caller};
 use crate::clock;
 
-/// All identities together ask for their standing at most this often. Otherwise 10,000 agents would keep the leader busy.
+/// The minimum interval between standing requests, over all identities. 10,000 agents would keep the leader busy.
 const STANDING_EVERY_MS: u64 = 10;
 
 impl Service {
@@ -62,13 +62,13 @@ impl Service {
         self.issue(&signer, &identity.principal, &public, since)
     }
 
-    /// The caller of a method about its own key.
+    /// The certificate of a caller who asks about its own key.
     pub(super) fn owner(&self, caller: &Caller) -> Result<Presented, Status> {
         self.access()?;
         caller
             .presented()
             .cloned()
-            .ok_or_else(|| failed("the gate has let a stranger through"))
+            .ok_or_else(|| failed("the gate admitted a caller without an identity"))
     }
 
     /// A stale state would make the caller trust a retired authority again. So the read is linearizable.
@@ -107,7 +107,7 @@ impl Service {
         let of = self.owner(&caller)?.principal;
         let public = public_key(&request.public_key)?;
         let signer = self.signer().await?;
-        // A thief could begin this request early, and end it after its key was replaced.
+        // A thief could start this request early, and finish it after its key was replaced.
         refusal::unless_allowed(&self.consensus, &caller, tenure_core::Ask::Read, "to renew")?;
         let what = AccessCommand::Renew {
             of: of.clone(),

@@ -113,7 +113,7 @@ impl Upkeep {
         }
     }
 
-    /// Fetches the newest authority's key, and makes this server's certificate and trust fit the state.
+    /// Fetches the newest authority's key, and updates this server's certificate and trust to match the state.
     async fn follow_authorities(&self) {
         let mut followed = None;
         loop {
@@ -166,7 +166,7 @@ impl Upkeep {
         let access = self.access.clone();
         let written = work::blocking(move || write(&access)).await;
         if let Ok(Err(error)) = &written {
-            tracing::warn!(%error, "the server's keys were not saved; it tries again");
+            tracing::warn!(%error, "cannot save the server's keys; retrying");
             sleep(5 * SECOND).await;
         }
         matches!(written, Ok(Ok(())))

@@ -9,10 +9,10 @@ use tenure_core::{NodeId, ServiceName, State};
 use tenure_proto::v1;
 use tonic::Status;
 
-/// Items that a dry run looks at under one lock of the state.
+/// Items that a dry run checks under one lock of the state.
 const ITEMS_PER_STEP: u32 = 2_000;
 
-/// What the leader knows of running work.
+/// The leader's view of running repairs, rebalances and verifications.
 #[derive(Default)]
 pub(super) struct RunningWork {
     pub(super) repair: Option<v1::RepairStatus>,

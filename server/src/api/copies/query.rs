@@ -84,7 +84,7 @@ impl Service {
         })
     }
 
-    /// Where items are by this server's present state. That state contains every change that this server has
+    /// The items' locations in this server's current state. That state contains every change that this server has
     /// answered.
     pub(super) fn located_now(
         &self,

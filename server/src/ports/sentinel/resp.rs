@@ -147,7 +147,7 @@ mod tests {
     const REQUEST: &[u8] = b"*3\r\n$8\r\nSENTINEL\r\n$6\r\nMASTER\r\n$3\r\na\nb\r\n";
 
     #[test]
-    fn every_part_of_a_request_is_incomplete() {
+    fn every_prefix_of_a_request_is_incomplete() {
         for end in 0..REQUEST.len() {
             assert_eq!(parse(&REQUEST[..end]), Err(Unparsed::Incomplete));
         }

@@ -72,7 +72,7 @@ impl Session {
         let code = if result.is_ok() { "ok" } else { "error" };
         let meters = self.port.directory.consensus.meters();
         meters.request("sentinel", name, code, began.elapsed());
-        // A client that finds no place stays a guest. So it can still ask for the primary.
+        // A client that finds no free slot stays a guest. So it can still ask for the primary.
         if self.is_authenticated
             && result.is_ok()
             && self.place.get().is_none()

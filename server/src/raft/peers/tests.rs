@@ -56,7 +56,7 @@ fn a_server_below_the_feature_level_of_the_cluster_is_refused() {
 }
 
 #[test]
-fn a_server_is_quiet_for_as_long_as_a_lease_that_it_may_have_confirmed() {
+fn a_restarted_server_does_not_vote_during_its_quiet_time() {
     let (_dir, _folder, started) = peers(Duration::from_secs(3_600));
     assert!(started.is_quiet());
     let (_dir, _folder, long_up) = peers(Duration::ZERO);
