@@ -131,7 +131,7 @@ async fn fill(path: &Path, count: u64) -> Outcome {
     Ok(())
 }
 
-/// What the usual checkpoint costs: that of a state of which little changed.
+/// The cost of a typical checkpoint, after few changes.
 async fn small_checkpoint(store: &mut Store, index: u64) -> Result<u64, Box<dyn Error>> {
     let command = |n| Command::AddNode {
         name: name(&format!("late-{n}")),

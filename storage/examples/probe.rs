@@ -1,5 +1,5 @@
-//! Tries to open the image in the folder that is given, and dies when it cannot: what a server does first
-//! in a process of its own.
+//! Tries to open the image in the given folder, and fails if it cannot. A server runs this check
+//! in a separate process before it opens the image itself.
 
 use std::path::Path;
 

@@ -11,7 +11,7 @@ const REPLACE_SERVER: &str = "Nothing was changed. Put back an intact copy of th
      no older than this one, or remove this server from the cluster and add it again with an empty \
      folder and a new server id.";
 
-/// The operating system refused or failed an operation on a file.
+/// The operating system returned an error for a file operation.
 #[derive(Debug, Clone, Error)]
 #[error("cannot {what} {}: {source}{}", path.display(), self.advice())]
 pub struct DiskError {
@@ -82,7 +82,7 @@ impl Damage {
 pub enum OpenError {
     /// Another process has the folder open.
     #[error(
-        "{} is in use by another server. Stop that one, or give this server a folder of its own",
+        "{} is in use by another server. Stop that server, or give this server its own folder",
         path.display()
     )]
     InUse {
@@ -202,13 +202,13 @@ pub enum OpenError {
         path: PathBuf,
         /// The server that the folder belongs to.
         server: u64,
-        /// Which server has seen what.
+        /// Which server has seen which log position.
         why: String,
     },
-    /// A file of ours has bytes that were not written there.
+    /// A file is corrupt.
     #[error(transparent)]
     Damaged(#[from] Damage),
-    /// The operating system failed an operation.
+    /// The operating system returned an error.
     #[error(transparent)]
     Disk(#[from] DiskError),
 }

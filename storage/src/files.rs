@@ -1,5 +1,5 @@
-//! Waits for a free file when the process may open no more. Files become free because connections come and
-//! go.
+//! Waits for a free file descriptor when the process has reached its limit. Descriptors become free when
+//! connections close.
 //!
 //! Without this, a burst of connections would close the log or the image for good.
 
@@ -32,7 +32,7 @@ pub(crate) fn wait_for_free_file<T>(mut open: impl FnMut() -> io::Result<T>) -> 
             Err(error) if is_exhausted(&error) && begun.elapsed() < WITHIN => {
                 if !logged {
                     logged = true;
-                    tracing::warn!(%error, "too many files are open; the storage waits for a free one");
+                    tracing::warn!(%error, "too many files are open; waiting for a free file descriptor");
                 }
                 thread::sleep(PAUSE);
             }
@@ -63,7 +63,10 @@ mod tests {
                 _ => Ok("open"),
             }
         });
-        assert_eq!((opened.expect("in the end"), tried), ("open", 3));
+        assert_eq!(
+            (opened.expect("the third attempt succeeds"), tried),
+            ("open", 3)
+        );
         let refused =
             wait_for_free_file(|| Err::<(), _>(Errno::ACCESS.into())).expect_err("at once");
         assert_eq!(refused.kind(), io::ErrorKind::PermissionDenied);

@@ -179,7 +179,7 @@ fn random_id(path: &Path) -> Result<u128, OpenError> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|e| {
         DiskError::new(
-            "draw a random id for",
+            "generate a random id for",
             path,
             io::Error::other(e.to_string()),
         )
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_server_is_locked_out_until_the_first_lets_go() {
+    fn a_second_server_is_locked_out_until_the_first_closes_the_folder() {
         let temp = tempfile::tempdir().expect("temp");
         let first = DataFolder::open(temp.path(), mine()).expect("create");
         let clone = first.clone();
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_whose_log_was_taken_away_is_refused() {
+    fn a_folder_without_its_log_is_refused() {
         let temp = tempfile::tempdir().expect("temp");
         drop(DataFolder::open(temp.path(), mine()).expect("create"));
         fs::remove_dir_all(temp.path().join(LOG)).expect("remove");

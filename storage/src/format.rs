@@ -60,10 +60,10 @@ pub enum FormatError {
     /// A required field is missing.
     #[error("{0} is missing")]
     Missing(&'static str),
-    /// A number stands for no known value.
-    #[error("{number} stands for no {what}")]
+    /// A number matches no known value.
+    #[error("unknown {what}: {number}")]
     UnknownValue {
-        /// What it should stand for.
+        /// The kind of value that was expected.
         what: &'static str,
         /// The number.
         number: i64,

@@ -91,7 +91,7 @@ fn rows(tree: u64) -> String {
 
 impl Image {
     /// Opens the image in `folder`, which must exist. Creates the image when the folder is empty. Completes a
-    /// checkpoint whose journal is whole, and discards any other journal.
+    /// checkpoint whose journal is complete, and discards any other journal.
     ///
     /// # Errors
     /// See [`ImageError`]; [`ImageError::is_damage`] tells whether a rebuild would help.
@@ -264,7 +264,7 @@ impl Writer {
 fn check_owner(db: &Db, store: u128) -> Result<(), ImageError> {
     let found = db
         .get(OWNER)?
-        .ok_or_else(|| db.damaged("its owner", "it is missing, and with it all that follows"))?;
+        .ok_or_else(|| db.damaged("its owner", "it is missing, and so are all later data"))?;
     let bytes = <[u8; 16]>::try_from(found.as_ref())
         .map_err(|_| db.damaged("its owner", format!("it has {} bytes", found.len())))?;
     let found = u128::from_le_bytes(bytes);

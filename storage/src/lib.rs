@@ -62,7 +62,7 @@ pub mod internals {
     pub use crate::wal::{disk, frame, record, segment};
 }
 
-/// Locks a mutex, also after a panic of a thread that held it. Release builds end at a panic.
+/// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -25,7 +25,7 @@ pub use reader::LogReader;
 /// Entries go to the writer in pieces of about this many bytes.
 const APPEND_BYTES: usize = 1 << 20;
 
-/// Who writes the queued operations: a separate thread, or the caller.
+/// The thread that writes the queued operations: a separate one, or the caller's.
 enum WrittenBy {
     Thread(JoinHandle<()>),
     Caller(Box<Mutex<Writer>>),
@@ -60,7 +60,7 @@ impl LogStore {
     ///
     /// # Errors
     ///
-    /// Refuses a log that is neither whole nor torn by a crash, before it writes a byte. The error names file
+    /// Refuses a log that is neither intact nor torn by a crash, before it writes a byte. The error names file
     /// and offset. See [`OpenError`].
     pub fn open(folder: &DataFolder) -> Result<LogStore, OpenError> {
         LogStore::open_with(folder, Options::default())
@@ -121,7 +121,7 @@ impl LogStore {
         self.shared.with_index(|index| index.purged())
     }
 
-    /// Figures since the log was opened.
+    /// Statistics since the log was opened.
     pub fn stats(&self) -> LogStats {
         self.shared.stats()
     }

@@ -25,7 +25,7 @@ mod chunk;
 
 use chunk::{Chunk, Kind};
 
-/// Size of the rows in one chunk in bytes, about.
+/// Approximate size of the rows in one chunk, in bytes.
 const CHUNK_BYTES: usize = 256 * 1024;
 /// Chunks that are read ahead of the receiver.
 const CHUNKS_AHEAD: usize = 2;
@@ -48,7 +48,7 @@ pub enum SnapshotError {
     #[error("the meta of the snapshot cannot be used: {0}")]
     Meta(#[from] FormatError),
     /// The snapshot ended too early. Another transfer may succeed.
-    #[error("the snapshot ended after {chunks} chunks, before its end")]
+    #[error("the snapshot is truncated after {chunks} chunks")]
     Incomplete {
         /// How many chunks there were.
         chunks: u32,
@@ -62,7 +62,7 @@ pub enum SnapshotError {
         announced: Box<SnapshotMeta>,
     },
     /// The thread that did the work ended early.
-    #[error("the work on the snapshot was ended: {0}")]
+    #[error("the snapshot transfer was aborted: {0}")]
     Ended(String),
 }
 
@@ -83,7 +83,7 @@ impl From<SnapshotError> for std::io::Error {
 pub enum SnapshotData {
     /// The image of this server at a checkpoint.
     Image(ImageSnapshot),
-    /// A snapshot that was received whole and is not in use yet. Dropping it discards it.
+    /// A snapshot that was received completely and is not in use yet. Dropping it discards it.
     Received(Received),
 }
 
@@ -116,7 +116,7 @@ impl SnapshotData {
         let sent = match self {
             Self::Image(snapshot) => snapshot.send(|chunk| accept(Ok(chunk))),
             Self::Received(_) => Err(SnapshotError::Ended(
-                "a snapshot is installed before it is sent on".to_owned(),
+                "a received snapshot must be installed before it is sent".to_owned(),
             )),
         };
         if let Err(error) = sent {
@@ -198,7 +198,7 @@ impl ImageSnapshot {
     }
 }
 
-/// A snapshot that was received whole.
+/// A snapshot that was received completely.
 #[derive(Debug)]
 pub struct Received {
     pub(crate) stage: Stage,
@@ -255,7 +255,7 @@ impl SnapshotReceiver {
         Ok(())
     }
 
-    /// Ends the transfer. The snapshot is whole then, and can be installed.
+    /// Ends the transfer. The snapshot is complete then, and can be installed.
     ///
     /// # Errors
     /// [`SnapshotError`] when a part is missing: start another transfer.
@@ -268,7 +268,7 @@ impl SnapshotReceiver {
     fn take(&mut self) -> Result<Incoming, SnapshotError> {
         self.incoming
             .take()
-            .ok_or_else(|| SnapshotError::Ended("a chunk was refused before".to_owned()))
+            .ok_or_else(|| SnapshotError::Ended("an earlier chunk was refused".to_owned()))
     }
 }
 
@@ -296,7 +296,7 @@ impl Incoming {
         let chunk = chunk::decode(bytes).map_err(refused)?;
         if chunk.number != number {
             return Err(refused(format!(
-                "it says that it is chunk {}",
+                "its header has the number {}",
                 chunk.number
             )));
         }
@@ -306,7 +306,10 @@ impl Incoming {
             (Kind::Rows, true, false) => self.take_rows(&chunk)?,
             (Kind::End, true, false) if chunk.body.is_empty() => self.ended = true,
             (Kind::Meta | Kind::Rows | Kind::End, _, _) => {
-                return Err(refused(format!("{:?} does not belong here", chunk.kind)));
+                return Err(refused(format!(
+                    "unexpected chunk of kind {:?}",
+                    chunk.kind
+                )));
             }
         }
         Ok(())

@@ -211,7 +211,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     }
 }
 
-/// Pause before a checkpoint that found no free files looks again.
+/// Pause before a checkpoint retries when no file descriptors are free.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 /// Makes the image durable with everything that is applied now.
@@ -221,7 +221,7 @@ pub(crate) async fn checkpoint(shared: Arc<Shared>) -> Result<crate::format::Met
     while !files::enough_are_free(shared.image.path()) {
         if !logged {
             logged = true;
-            tracing::warn!("too many files are open for a checkpoint; it waits");
+            tracing::warn!("too many files are open for a checkpoint; waiting");
         }
         tokio::time::sleep(AGAIN_AFTER).await;
     }

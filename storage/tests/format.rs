@@ -1,4 +1,4 @@
-//! The bytes of payloads and rows: frozen, reversible, and refused when they are anything else.
+//! The bytes of payloads and rows: the format is frozen, values round-trip, and all other bytes are refused.
 
 #[path = "format/access.rs"]
 mod access;

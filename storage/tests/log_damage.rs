@@ -98,7 +98,7 @@ fn damage_is_reported_at_the_start_of_its_batch() {
     damaged.get_mut(FIRST).expect("there")[start + BATCH_HEAD + 100] ^= 4;
     let says = refusal(&damaged);
     assert!(
-        says.contains(&format!("damaged at byte {start}: batch 4 is not whole")),
+        says.contains(&format!("damaged at byte {start}: batch 4 is incomplete")),
         "{says}"
     );
     assert!(says.contains("server id"), "it says what to do: {says}");
@@ -111,7 +111,7 @@ fn a_seal_makes_damage_to_the_last_entry_detectable() {
     let last_entry = starts[starts.len() - 3];
     let mut damaged = files.clone();
     damaged.get_mut(FIRST).expect("there")[last_entry + BATCH_HEAD + 50] ^= 1;
-    assert!(refusal(&damaged).contains("is not whole"));
+    assert!(refusal(&damaged).contains("is incomplete"));
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn ends_with_a_seal(segment: &[u8]) -> bool {
 }
 
 #[test]
-fn a_log_cut_off_in_its_last_batch_is_mended() {
+fn a_log_truncated_in_its_last_batch_is_repaired() {
     let files = closed_log(5);
     let starts = batches(&files[FIRST]);
     let (last, end) = (starts[starts.len() - 3], starts[starts.len() - 2]);
@@ -192,7 +192,7 @@ fn batches_count_only_in_their_order() {
     );
 
     let without = Files::from([(FIRST.to_owned(), [before, after].concat())]);
-    assert!(refusal(&without).contains("batch 3 is not whole"));
+    assert!(refusal(&without).contains("batch 3 is incomplete"));
 
     let repeated = Files::from([(FIRST.to_owned(), [before, batch, after, batch].concat())]);
     let (opened, _) = try_open(repeated);
@@ -273,9 +273,9 @@ fn missing_and_foreign_segments_are_refused() {
         ),
         (
             with(SECOND, files[SECOND][..50].to_vec()),
-            "begins with is not whole",
+            "first batch is incomplete",
         ),
-        (with("notes.wal", Vec::new()), "not that of a segment"),
+        (with("notes.wal", Vec::new()), "not a valid segment name"),
         (changed(FIRST, 0, b'X'), "is not a file of Tenure"),
         (changed(FIRST, 8, 2), "format version 2 (byte 8)"),
         (changed(FIRST, 20, 1), "does not match its checksum"),

@@ -156,7 +156,7 @@ fn a_segment_is_deleted_once_all_its_entries_are_purged_or_replaced() {
 }
 
 #[test]
-fn segments_whose_entries_were_replaced_go_with_the_next_purge() {
+fn segments_with_replaced_entries_are_deleted_by_the_next_purge() {
     let (disk, mut log) = in_memory();
     runtime().block_on(async {
         for index in 0..90 {
@@ -249,7 +249,7 @@ fn a_large_append_is_durable_as_a_whole() {
             .limited_get_log_entries(0, 5)
             .await
             .expect("read");
-        assert_eq!(some, all[..1], "what is handed out at once is bounded");
+        assert_eq!(some, all[..1], "the size of one read is bounded");
     });
 }
 

@@ -21,7 +21,7 @@ struct Applied {
     snapshot: Option<SnapshotMeta>,
 }
 
-/// Remembers how far it has applied, and nothing else.
+/// Remembers its last applied entry, and nothing else.
 #[derive(Debug, Clone, Default)]
 struct NoMachine(Arc<Mutex<Applied>>);
 

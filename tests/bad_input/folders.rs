@@ -139,7 +139,7 @@ async fn damaged_identities_are_refused_and_left_alone() {
     refused(
         &alone,
         &folder,
-        &["identity is damaged at byte", "the checksum says"],
+        &["identity is damaged at byte", "wrong checksum"],
     );
 
     let folder = used.copy("identity-version");
@@ -262,7 +262,7 @@ async fn a_second_server_on_the_same_folder_is_locked_out() {
         CRITICAL,
         &[
             "is in use by another server",
-            "Stop that one, or give this server a folder",
+            "Stop that server, or give this server its own folder",
         ],
     );
     cluster

@@ -86,8 +86,8 @@ async fn a_ruined_image_is_refused_where_the_log_does_not_reach_back() {
     ruin(&data);
     let texts = [
         "cannot be rebuilt here",
-        "the log begins after",
-        "Nothing was taken from the log",
+        "the log starts after",
+        "The log is unchanged",
         "add it again with an empty",
     ];
     attempt(&cluster.dir().join("server-1.toml")).check(CRITICAL, &texts);

@@ -41,7 +41,7 @@ impl FileKind {
         Ok(bytes)
     }
 
-    /// Writes the file into `folder`. The file is whole and durable when this returns. `body` gets the new
+    /// Writes the file into `folder`. The file is complete and durable when this returns. `body` gets the new
     /// file before anything is written to it.
     pub(crate) fn write<T: Serialize>(
         &self,
@@ -90,7 +90,7 @@ impl FileKind {
             let length = bytes.len();
             return Err(damaged(
                 length as u64,
-                format!("the file ends after {length} bytes, its head alone has {HEAD}"),
+                format!("the file ends after {length} bytes, but its header needs {HEAD}"),
             ));
         };
         if head[..8] != self.magic {
@@ -121,7 +121,7 @@ impl FileKind {
         if found != expected {
             return Err(damaged(
                 14,
-                format!("the checksum says {expected:08x}, the body has {found:08x}"),
+                format!("wrong checksum: expected {expected:08x}, found {found:08x}"),
             ));
         }
         let config = bincode::config::standard().with_limit::<MAX_BYTES>();

@@ -1,4 +1,4 @@
-//! The past of a data folder: each start of its server, and where the log ended then.
+//! The history of a data folder: each start of its server, and where the log ended then.
 //!
 //! A server on an older copy of its folder has forgotten votes and entries that others rely on. Together with
 //! one other server it could elect a leader that lacks acknowledged changes. Two checks find such a folder:
@@ -6,7 +6,7 @@
 //! - The file `past` records its own place on the disk: its inode, and when that was created. A copy has
 //!   another place. This check needs no other server.
 //! - Other servers remember the log position that they have seen of this server ([`Reached`]). A folder that
-//!   does not contain that position is older. This check also finds a machine that was set back to a
+//!   does not contain that position is older. This check also finds a machine that was restored from a
 //!   snapshot.
 
 use std::collections::BTreeMap;
@@ -103,7 +103,7 @@ struct Stored {
     others: BTreeMap<u64, Seen>,
 }
 
-/// The past of an open data folder.
+/// The history of an open data folder.
 #[derive(Debug)]
 pub struct FolderHistory {
     folder: PathBuf,
@@ -114,7 +114,7 @@ pub struct FolderHistory {
 }
 
 impl FolderHistory {
-    /// Reads the past of a folder.
+    /// Reads the history of a folder.
     ///
     /// # Errors
     /// [`OpenError::Copied`] and [`OpenError::Outdated`] for a folder that must not be used.
@@ -232,7 +232,7 @@ fn place(folder: &Path) -> Result<Place, OpenError> {
 pub enum Accept {
     /// The folder was moved after the last stop. It lacks nothing, so nothing is forgotten.
     Moved,
-    /// All servers are set back to copies. The positions seen of the others are wrong now.
+    /// All servers are restored from copies. The positions seen of the others are wrong now.
     Restored,
 }
 

@@ -8,7 +8,7 @@ use super::Identity;
 use super::file::FileKind;
 use crate::error::OpenError;
 
-/// The file. Its version stands for the whole folder: version 1 had other commands and rows, and was never
+/// The identity file. Its version applies to the whole folder. Version 1 had other commands and rows, and was never
 /// released.
 pub(super) const FILE: FileKind = FileKind {
     name: "identity",

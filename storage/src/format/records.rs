@@ -36,7 +36,7 @@ pub fn encode_record(record: &Record) -> Vec<u8> {
 /// Reads the value of the row under `key`.
 ///
 /// # Errors
-/// [`FormatError`] when the value is not a whole and valid record of that key.
+/// [`FormatError`] when the value is not a complete and valid record of that key.
 pub fn decode_record(key: &Key, bytes: &[u8]) -> Result<Record, FormatError> {
     let record = match key {
         Key::Settings => Record::Settings(Arc::new(open(bytes)?)),
@@ -72,7 +72,7 @@ pub fn decode_record(key: &Key, bytes: &[u8]) -> Result<Record, FormatError> {
     } else {
         Err(FormatError::invalid(
             "row",
-            format!("its value is the {}", record.key()),
+            format!("its value belongs to another key: {}", record.key()),
         ))
     }
 }

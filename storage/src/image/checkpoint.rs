@@ -19,7 +19,7 @@ use super::{Entries, Image, ImageError, JOURNAL, META, push, rows};
 use crate::format::{Meta, Pending, encode_key};
 use crate::types::{LogId, StoredMembership};
 
-/// Size of one piece of the journal in bytes, about.
+/// Approximate size of one piece of the journal, in bytes.
 const PIECE_BYTES: usize = 24 * 1024;
 
 /// What changed since the last checkpoint, as of one log entry.
@@ -52,7 +52,7 @@ pub enum Step {
     Rows,
     /// The journal is not needed any more.
     Meta,
-    /// The received rows are whole.
+    /// The received rows are complete.
     Staged,
 }
 
@@ -206,7 +206,10 @@ fn carry_out(db: &Db, pending: &Pending) -> Result<(), ImageError> {
         if found.as_deref() == value {
             return Ok(());
         }
-        Err(db.damaged(part::describe(key), "it was not there after it was written"))
+        Err(db.damaged(
+            part::describe(key),
+            "it could not be read back after the write",
+        ))
     })
 }
 
@@ -226,7 +229,7 @@ fn each_change(
             .split_first_chunk::<4>()
             .ok_or_else(|| damaged(format!("it has only {} bytes", stored.len())))?;
         if u32::from_le_bytes(*crc) != crc32c::crc32c(piece) {
-            return Err(damaged("its checksum is not that of its bytes".to_owned()));
+            return Err(damaged("its checksum is wrong".to_owned()));
         }
         for change in Entries(piece) {
             let (key, value) = change.map_err(damaged)?;

@@ -11,10 +11,10 @@ use crate::types::LogId;
 /// checkpoint the image still has the one before it.
 #[derive(Debug, Clone, Error)]
 pub enum ImageError {
-    /// The operating system failed an operation.
+    /// The operating system returned an error.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The embedded database failed an operation.
+    /// The embedded database returned an error.
     #[error("cannot {what} the image {}: {why}", path.display())]
     Database {
         /// What was tried, as a verb.
@@ -49,8 +49,8 @@ pub enum ImageError {
     },
     /// Entries are missing between the image and the log.
     #[error(
-        "the image {} stands at {}, but the log begins after {purged}: the entries between them are \
-         gone. Nothing was taken from the log. Remove this server from the cluster and add it again with an \
+        "the image {} is at {}, but the log starts after {purged}: the entries between them are \
+         gone. The log is unchanged. Remove this server from the cluster and add it again with an \
          empty folder and a new server id", path.display(), at(applied)
     )]
     BehindLog {
@@ -63,7 +63,7 @@ pub enum ImageError {
     },
     /// The image is damaged, and the log does not have every entry to rebuild it.
     #[error(
-        "{damage}. It cannot be rebuilt here: the log begins after {purged}. Nothing was taken from the log. \
+        "{damage}. It cannot be rebuilt here: the log starts after {purged}. The log is unchanged. \
          Remove this server from the cluster and add it again with an empty folder and a new server id"
     )]
     CannotRebuild {

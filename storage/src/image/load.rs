@@ -39,7 +39,7 @@ pub(super) fn state(db: &Db, meta: &Meta) -> Result<State, ImageError> {
         Ok(true)
     })?;
     if !joiner.is_done() {
-        return Err(db.damaged("its last row", "it has no end"));
+        return Err(db.damaged("its last row", "it is incomplete"));
     }
     check(db, meta, tally)?;
     let applied = meta.applied.map_or(0, |id| id.index);
@@ -57,7 +57,7 @@ pub(super) fn check(db: &Db, meta: &Meta, found: Tally) -> Result<(), ImageError
         return Ok(());
     }
     let what = format!(
-        "{} parts with sum {:x} should be there, {} with sum {:x} are",
+        "expected {} parts with sum {:x}, found {} with sum {:x}",
         expected.parts, expected.sum, found.parts, found.sum
     );
     Err(db.damaged(format!("checkpoint {}", meta.checkpoint), what))

@@ -46,7 +46,7 @@ pub fn check(folder: &Path, found: u64) -> Result<(), ImageError> {
         return Ok(());
     }
     let what =
-        format!("it was durable, but the database has forgotten all after checkpoint {found}");
+        format!("it was durable, but the database has lost everything after checkpoint {found}");
     Err(damaged(format!("checkpoint {last}"), what))
 }
 

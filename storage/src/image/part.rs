@@ -83,7 +83,7 @@ pub fn open<'a>(key: &[u8], value: &'a [u8]) -> Result<Opened<'a>, String> {
     let found = checksum(key, count, bytes);
     if stored != found {
         return Err(format!(
-            "its checksum says {stored:08x}, its bytes have {found:08x}"
+            "its checksum is wrong: expected {stored:08x}, found {found:08x}"
         ));
     }
     Ok(Opened {
@@ -117,7 +117,7 @@ impl Joiner {
         let continues = self.key.as_ref() == Some(&row) || self.key.is_none();
         if !continues || number != expected || number >= opened.count {
             return Err(format!(
-                "it is part {number} of {} where part {expected} should follow",
+                "it is part {number} of {} but part {expected} was expected",
                 opened.count
             ));
         }

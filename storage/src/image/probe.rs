@@ -8,10 +8,10 @@ use super::db::{self, Db};
 use super::{ImageError, checkpoint, load};
 use crate::error::DiskError;
 
-/// How many characters of the trial's standard error the report quotes.
+/// How many characters of the probe's standard error the report quotes.
 const TOLD_BYTES: usize = 400;
 
-/// How to test whether the image can be opened. Some damage makes the database end its process. The server
+/// How to test whether the image can be opened. Some damage makes the database crash its process. The server
 /// must survive that, and say what to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Probe {
@@ -23,7 +23,7 @@ pub enum Probe {
         /// Its arguments before the folder.
         args: Vec<OsString>,
     },
-    /// No trial: damage may end this process.
+    /// No probe: damage may crash this process.
     None,
 }
 
@@ -48,16 +48,16 @@ impl Probe {
         let tail: String = said.trim().chars().take(TOLD_BYTES).collect();
         Err(ImageError::Damaged {
             path: folder.to_owned(),
-            subject: "the trial of opening it".to_owned(),
-            what: format!("it ended with {}: {tail}", output.status),
+            subject: "a test process could not open it".to_owned(),
+            what: format!("the process ended with {}: {tail}", output.status),
         })
     }
 }
 
-/// Opens the image in `folder` and reads all of it. Run this in a separate process: damage may end it.
+/// Opens the image in `folder` and reads all of it. Run this in a separate process: damage may crash it.
 ///
 /// # Errors
-/// [`ImageError`] when the image is damaged in a way that does not end the process.
+/// [`ImageError`] when the image is damaged in a way that does not crash the process.
 pub fn probe_image(folder: &Path) -> Result<(), ImageError> {
     if !db::exists(folder) {
         return Ok(());

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_half_written_table_of_the_database_is_cleared_away() {
+    fn a_half_written_table_of_the_database_is_removed() {
         let temp = tempfile::tempdir().expect("temp");
         let (whole, half) = (
             temp.path().join("snap.00000000000000C4"),
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_another_holds_is_waited_for() {
+    fn opening_waits_for_a_locked_file() {
         let temp = tempfile::tempdir().expect("temp");
         let path = temp.path().join(FILE);
         let holder = File::create(&path).expect("create");

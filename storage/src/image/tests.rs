@@ -156,7 +156,7 @@ fn a_crash_at_any_step_of_a_checkpoint_leaves_the_old_image_or_the_new_one() {
 }
 
 #[test]
-fn an_image_completed_after_a_crash_goes_on() {
+fn an_image_recovered_after_a_crash_stays_usable() {
     let place = Place::new();
     let image = place.open();
     image
@@ -223,7 +223,7 @@ fn a_crash_at_any_step_of_an_adoption_leaves_the_old_image_or_the_new_one() {
 }
 
 #[test]
-fn an_abandoned_snapshot_is_cleared_away() {
+fn an_abandoned_snapshot_is_removed() {
     let place = Place::new();
     let image = place.open();
     let (stage, _) = staged(&image, (1..=200).map(|id| node(id, 5)));

@@ -53,14 +53,14 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Chunk<'_>, String> {
     let found = crc32c::crc32c_append(crc32c::crc32c(&head[..6]), body);
     if stored != found {
         return Err(format!(
-            "its checksum says {stored:08x}, its bytes have {found:08x}"
+            "its checksum is wrong: expected {stored:08x}, found {found:08x}"
         ));
     }
     let kind = match kind {
         1 => Kind::Meta,
         2 => Kind::Rows,
         3 => Kind::End,
-        other => return Err(format!("there is no kind {other}")),
+        other => return Err(format!("unknown chunk kind {other}")),
     };
     Ok(Chunk {
         kind,

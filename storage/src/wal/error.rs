@@ -12,7 +12,7 @@ use crate::error::{Damage, DiskError};
 /// Whether the failed operation became durable is unknown. The other errors change nothing.
 #[derive(Debug, Clone, Error)]
 pub enum LogError {
-    /// The operating system failed an operation; see [`DiskError::is_full`].
+    /// The operating system returned an error; see [`DiskError::is_full`].
     #[error("the log stopped, nothing more is acknowledged: {0}")]
     Disk(#[source] DiskError),
     /// The operating system could not read an entry back.
@@ -29,7 +29,7 @@ pub enum LogError {
         /// The index that was given.
         found: u64,
     },
-    /// An entry is larger than the log takes.
+    /// An entry is larger than the log accepts.
     #[error(
         "entry {index} takes {length} bytes, the log takes {max} at most; send smaller commands"
     )]

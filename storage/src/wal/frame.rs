@@ -89,7 +89,7 @@ impl SegmentHead {
             return Err(Damage::new(path, 0, what).into());
         }
         if decoded.first_seq > MAX_SEQ {
-            let what = format!("no log has a batch {}", decoded.first_seq);
+            let what = format!("batch number {} is out of range", decoded.first_seq);
             return Err(Damage::new(path, 40, what).into());
         }
         Ok(decoded)
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_later_batch_that_vouches_for_it_proves_a_batch_durable() {
+    fn only_a_later_batch_proves_that_a_batch_was_durable() {
         let seed = seed(1);
         let mut bytes = b"TnBt and other rubbish".to_vec();
         let at = bytes.len();

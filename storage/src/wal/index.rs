@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_of_a_truncated_entry_is_not_taken_for_its_successor() {
+    fn a_write_of_a_truncated_entry_is_not_mistaken_for_its_replacement() {
         let mut index = filled(&[1, 1], 0);
         index.truncate(Some(log_id(1, 0)));
         index.push(blank(2, 1), 2, 100);

@@ -1,4 +1,4 @@
-//! Reads the segments at start, decides which batches are whole, and cuts off a torn last one.
+//! Reads the segments at start, decides which batches are intact, and cuts off a torn last one.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,14 +21,14 @@ pub struct Loaded {
     pub replay: Replay,
     /// All segments, oldest first.
     pub files: Vec<(u32, Arc<dyn DiskFile>)>,
-    /// The last whole batch.
+    /// The last intact batch.
     pub last: LastBatch,
-    /// Bytes of a torn batch after the last whole one.
+    /// Bytes of a torn batch after the last intact one.
     pub torn: u64,
     leftovers: Vec<PathBuf>,
 }
 
-/// The last whole batch, which lies in the last segment.
+/// The last intact batch, which lies in the last segment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LastBatch {
     /// Its number.
@@ -50,7 +50,7 @@ impl LastBatch {
 ///
 /// # Errors
 ///
-/// Anything that is neither whole nor a torn last batch, with file and offset.
+/// Anything that is neither intact nor a torn last batch, with file and offset.
 pub fn load(disk: &dyn Disk, dir: &Path, store: u128) -> Result<Loaded, OpenError> {
     let (numbers, leftovers) = list(disk, dir)?;
     let Some((newest, oldest)) = numbers.last().copied().zip(numbers.first().copied()) else {
@@ -128,7 +128,7 @@ fn list(disk: &dyn Disk, dir: &Path) -> Result<(Vec<u32>, Vec<PathBuf>), OpenErr
         } else if let Some(number) = number_in(&name) {
             numbers.push(number);
         } else {
-            let what = "its name is not that of a segment of the log";
+            let what = "its name is not a valid segment name";
             return Err(Damage::new(&dir.join(name), 0, what).into());
         }
     }
@@ -151,7 +151,7 @@ fn read_whole(
         .map_err(|e| DiskError::new("open", path, e))?;
     let size = file.size().map_err(|e| DiskError::new("read", path, e))?;
     if size > MAX_SEGMENT_FILE {
-        let what = format!("the file has {size} bytes, no segment is longer than that");
+        let what = format!("the file has {size} bytes, which is too long for a segment");
         return Err(Damage::new(path, MAX_SEGMENT_FILE, what).into());
     }
     bytes.resize(size as usize, 0);
@@ -199,7 +199,7 @@ impl Reader {
             last_start = start - BATCH_HEAD;
         }
         if at == SEGMENT_HEAD {
-            let what = "the batch that a segment begins with is not whole";
+            let what = "the segment's first batch is incomplete or corrupt";
             return Err(Damage::new(path, at as u64, what).into());
         }
         self.last.start = last_start as u64;
@@ -227,7 +227,7 @@ impl Reader {
         Ok(())
     }
 
-    /// The body of the batch at the beginning of `bytes`. None unless the batch is whole and the next one.
+    /// The body of the batch at the beginning of `bytes`. None unless the batch is intact and the next one.
     fn next_body<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
         let head = BatchHead::decode(bytes, self.seed)?;
         (head.seq == self.last.seq + 1).then_some(())?;
@@ -267,7 +267,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Decides what follows the last whole batch: nothing, zeros written ahead, a torn batch, or damage.
+    /// Decides what follows the last intact batch: nothing, zeros written ahead, a torn batch, or damage.
     fn rest(
         &mut self,
         path: &Path,
@@ -284,10 +284,10 @@ impl Reader {
             frame::find_proof(rest, seq, self.seed)
                 .map(|found| format!("the batch at byte {} was written after it", at + found))
         } else {
-            Some("a later segment was begun after it".to_owned())
+            Some("a later segment was created after it".to_owned())
         };
         if let Some(proof) = proof {
-            let what = format!("batch {seq} is not whole, and it once was: {proof}");
+            let what = format!("batch {seq} is incomplete or corrupt, but was durable: {proof}");
             return Err(Damage::new(path, at as u64, what).into());
         }
         self.torn = rest.len() as u64;

@@ -14,14 +14,14 @@
 //! # What a crash can damage
 //!
 //! The log writes one batch at a time, and makes it durable (`fdatasync`) before it begins the next. Each
-//! batch names the batch that was durable before it. So a power cut can spoil only the last batch. Any of
+//! batch names the batch that was durable before it. So a power cut can corrupt only the last batch. Any of
 //! that batch's pages may be there, and any may be missing.
 //!
 //! That gives the rule at start:
 //!
-//! - *Damage*: a batch is not whole, but something later says that it was durable. That is a later batch in
+//! - *Damage*: a batch is not intact, but something later says that it was durable. That is a later batch in
 //!   the file, or a later segment. The server refuses to start, names file and offset, and changes nothing.
-//! - *Torn write*: the batch at the end of the last segment is not whole, and nothing later vouches for it.
+//! - *Torn write*: the batch at the end of the last segment is not intact, and nothing later confirms it.
 //!   It was never acknowledged. The server cuts it off and logs that.
 //!
 //! This rule mistakes one kind of damage for a torn write. A bit flips in the last batch after it was
@@ -30,7 +30,7 @@
 //! for the last batch. After that only the seal itself can be mistaken, and it holds nothing that was
 //! acknowledged.
 //!
-//! One risk is left: a disk that loses power, and also spoils bits that it confirmed within that time. Only
+//! One risk is left: a disk that loses power, and also corrupts bits that it confirmed within that time. Only
 //! the copies on other servers help against that.
 //!
 //! The log never retries a failed write or `fdatasync`: the kernel may have dropped the pages and marked them
@@ -46,7 +46,7 @@
 //!   an entry. 49 acknowledged entries followed in the same file. Three flips, all in a length, opened
 //!   without those 50 entries. The crate takes an early end of the file for a torn write, and does not look
 //!   at what follows.
-//! - It refused a log after an honest power cut: a torn write whose first page was lost and whose second was
+//! - It refused a log after an ordinary power cut: a torn write whose first page was lost and whose second was
 //!   kept.
 
 pub mod disk;

@@ -77,7 +77,7 @@ pub enum RecordError {
         left: usize,
     },
     /// The checksum is wrong.
-    #[error("the record's checksum says {expected:08x}, its bytes have {found:08x}")]
+    #[error("the record's checksum is wrong: expected {expected:08x}, found {found:08x}")]
     Checksum {
         /// The checksum in the head.
         expected: u32,
@@ -232,7 +232,7 @@ impl RawRecord<'_> {
     fn id(&self, stored: IdV1) -> Result<LogId, RecordError> {
         if stored.index > MAX_INDEX {
             let index = stored.index;
-            return Err(self.bad(format!("no log has an entry {index}")));
+            return Err(self.bad(format!("entry index {index} is out of range")));
         }
         Ok(stored.into())
     }

@@ -1,4 +1,4 @@
-//! Adds up the records of the log, in order, to its state.
+//! Replays the records of the log in order, to rebuild its state.
 
 use std::collections::VecDeque;
 
@@ -41,7 +41,7 @@ impl Replay {
             Record::Purge(upto) => self.purge(upto),
             Record::Checkpoint(said) if said != self.state => {
                 return Err(format!(
-                    "the segment begins with {said:?}, but what was read before adds up to {:?}",
+                    "the segment begins with {said:?}, but the earlier records result in {:?}",
                     self.state
                 ));
             }
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_that_contradicts_its_past_is_refused() {
+    fn a_checkpoint_that_contradicts_earlier_records_is_refused() {
         let wrong = Record::Checkpoint(Checkpoint {
             last: Some(log_id(1, 7)),
             ..Checkpoint::default()

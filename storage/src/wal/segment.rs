@@ -38,7 +38,7 @@ pub struct NewSegment {
 }
 
 /// Begins segment `number` with a batch that repeats `state`. The file gets its final name last, so the
-/// segment is whole and durable when this returns.
+/// segment is complete and durable when this returns.
 ///
 /// # Errors
 ///

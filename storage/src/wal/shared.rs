@@ -42,7 +42,7 @@ struct Memory {
     committed_waits: Option<(u64, Option<LogId>)>,
 }
 
-/// Figures of a log since it was opened.
+/// Statistics of a log since it was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LogStats {
     /// Batches written, each with one `fdatasync`.
@@ -186,7 +186,7 @@ impl Shared {
         self.durable.load(Ordering::Acquire)
     }
 
-    /// The present figures.
+    /// The current statistics.
     pub fn stats(&self) -> LogStats {
         let memory = self.memory();
         let (entries, cached, cached_bytes) = memory.index.sizes();

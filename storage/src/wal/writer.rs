@@ -89,7 +89,7 @@ pub struct Writer {
     pub(super) allocated: u64,
     /// The number of the last batch, which is durable.
     pub(super) seq: u64,
-    /// The state that the records in the file add up to.
+    /// The state that results from the records in the file.
     pub(super) state: Checkpoint,
     /// For each older segment: one past the last entry in it that still counts.
     pub(super) older: VecDeque<u64>,

@@ -1,4 +1,4 @@
-//! Generated values of what came with failover.
+//! Generated values of the failover types.
 
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;

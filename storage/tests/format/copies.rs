@@ -1,4 +1,4 @@
-//! Samples and any values of what concerns copies of items.
+//! Samples and generated values of the types for items and copies.
 
 use std::sync::Arc;
 
@@ -235,7 +235,7 @@ pub fn command() -> impl Strategy<Value = Command> {
     .prop_map(on)
 }
 
-/// Any key of what concerns copies.
+/// Any key of a record about copies.
 pub fn key() -> impl Strategy<Value = Key> {
     prop_oneof![
         any::<u64>().prop_map(|node| Key::Store(service(), NodeId(node))),

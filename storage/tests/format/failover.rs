@@ -1,4 +1,4 @@
-//! One value of every kind that came with failover, with every field set to something of its own.
+//! One value of every failover type. Each field has a distinct value.
 
 use std::sync::Arc;
 
@@ -210,7 +210,7 @@ fn commands_on_receipts() -> Vec<(&'static str, Command)> {
     ]
 }
 
-/// A record of every kind, and an assignment of somebody who is being followed.
+/// A record of every kind, and an assignment with syncing replicas.
 pub fn records() -> Vec<Record> {
     let modified = Revision(8);
     let mut all = vec![

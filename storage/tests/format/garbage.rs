@@ -1,5 +1,5 @@
-//! Payloads and rows as a disk may give them back, and as another version or a broken server may send them: read
-//! as what they say, or refused, without a panic and without taking memory that the bytes are not worth.
+//! Garbled payloads and rows, from a disk, another version or a broken server. The decoder must read them
+//! faithfully or refuse them. It must not panic or allocate too much memory.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ fn records() -> BoxedStrategy<Record> {
 
 proptest! {
     #[test]
-    fn commands_are_read_as_what_they_say_or_refused(bytes in garbled(commands())) {
+    fn garbled_commands_are_decoded_faithfully_or_refused(bytes in garbled(commands())) {
         match frugally(bytes.len(), || decode_command(&bytes)) {
             Ok(envelope) => {
                 let again = encode_command(&envelope);
@@ -46,7 +46,7 @@ proptest! {
     }
 
     #[test]
-    fn rows_are_those_of_their_key_or_refused(
+    fn rows_match_their_key_or_are_refused(
         key in records().prop_map(|it| it.key()),
         bytes in garbled(records().prop_map(|it| encode_record(&it)).boxed()),
     ) {

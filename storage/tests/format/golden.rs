@@ -100,7 +100,7 @@ fn every_kind_encodes_to_its_golden_bytes() {
 }
 
 #[test]
-fn the_golden_bytes_mean_what_they_meant() {
+fn the_golden_bytes_decode_to_the_same_values() {
     let golden = golden();
     let bytes_of = |name: &str| {
         let prefix = format!("v{VERSION} {name}: ");

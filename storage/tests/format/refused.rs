@@ -1,4 +1,4 @@
-//! What this version does not know is an error that says so, never skipped.
+//! Unknown versions, kinds and fields are errors. The decoder never skips them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ fn remove_redis() -> Vec<u8> {
 }
 
 #[test]
-fn a_newer_kind_of_command_is_told_from_damage() {
+fn a_newer_kind_of_command_is_distinguished_from_damage() {
     let bytes = replaced(
         &payload(Command::OpenClient),
         Command::OpenClient,
@@ -181,7 +181,7 @@ fn a_timeline_has_one_encoding() {
 }
 
 #[test]
-fn a_pause_is_of_something() {
+fn a_pause_needs_a_known_scope() {
     let bytes = payload(Command::RemovePause {
         scope: Scope::Cluster,
         expected: Revision(1),

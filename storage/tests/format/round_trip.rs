@@ -1,4 +1,4 @@
-//! What was written is read again as what it was.
+//! Decoding returns the value that was encoded.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use super::{any, any_failover, samples};
 
 proptest! {
     #[test]
-    fn commands_come_back(envelope in any::envelope()) {
+    fn commands_round_trip(envelope in any::envelope()) {
         let bytes = encode_command(&envelope);
         prop_assert_eq!(decode_command(&bytes), Ok(envelope));
     }
 
     #[test]
-    fn keys_come_back_and_sort_like_the_core_sorts_them(a in any::key(), b in any::key()) {
+    fn keys_round_trip_and_sort_like_the_cores_keys(a in any::key(), b in any::key()) {
         let (x, y) = (encode_key(&a), encode_key(&b));
         prop_assert_eq!(decode_key(&x).map(|(key, rest)| (key, rest.len())), Ok((a.clone(), 0)));
         prop_assert_eq!(x.cmp(&y), a.cmp(&b));
@@ -27,13 +27,13 @@ proptest! {
     }
 
     #[test]
-    fn receipts_come_back(receipt in any_failover::receipt()) {
+    fn receipts_round_trip(receipt in any_failover::receipt()) {
         let record = Record::Receipt(Arc::new(receipt));
         prop_assert_eq!(decode_record(&record.key(), &encode_record(&record)), Ok(record));
     }
 
     #[test]
-    fn random_bytes_are_refused_or_mean_exactly_themselves(bytes: Vec<u8>) {
+    fn random_bytes_are_refused_or_round_trip(bytes: Vec<u8>) {
         if let Ok(envelope) = decode_command(&bytes) {
             prop_assert_eq!(encode_command(&envelope).len(), bytes.len());
         }
@@ -71,7 +71,7 @@ fn every_single_bit_of_every_record_may_flip_without_a_panic() {
 }
 
 #[test]
-fn of_a_batch_in_a_batch_only_the_fact_is_kept() {
+fn a_nested_batch_is_stored_without_its_content() {
     let mut deep = Command::OpenClient;
     for _ in 0..10_000 {
         deep = Command::Batch(vec![deep]);

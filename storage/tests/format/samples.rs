@@ -1,4 +1,4 @@
-//! One value of every kind, with every field set to something of its own.
+//! One value of every kind. Each field has a distinct value.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Items and copies over restarts and transfers: a checkpoint writes those that changed, and all of them come back.
+//! Items and copies survive restarts and transfers. A checkpoint writes only the changed items.
 
 use bytes::Bytes;
 use futures::StreamExt;

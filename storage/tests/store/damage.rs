@@ -80,7 +80,7 @@ async fn an_intact_image_passes_the_probe() {
 }
 
 #[tokio::test]
-async fn a_damaged_image_is_set_aside_when_the_log_is_whole() {
+async fn a_damaged_image_is_set_aside_when_the_log_is_complete() {
     let fixture = a_store(false).await;
     let data = data(fixture.temp.path());
     damage(&data.join("image"));
@@ -94,7 +94,7 @@ async fn a_damaged_image_is_set_aside_when_the_log_is_whole() {
 }
 
 #[tokio::test]
-async fn a_damaged_image_is_refused_when_the_log_has_lost_its_beginning() {
+async fn a_damaged_image_is_refused_when_the_log_was_purged() {
     let fixture = a_store(true).await;
     let data = data(fixture.temp.path());
     damage(&data.join("image"));
@@ -159,7 +159,7 @@ async fn no_flipped_byte_makes_a_server_start_with_less_data() {
             }
         }
     }
-    assert!(refused > 0, "{whole} were whole, none refused");
+    assert!(refused > 0, "{whole} were intact, none refused");
 }
 
 /// Where the first stretch of content ends: segments are mostly empty.
@@ -195,7 +195,7 @@ async fn an_empty_image_with_a_purged_log_is_refused() {
     fs::create_dir(&image).expect("create");
     let refused = open(fixture.temp.path(), Probe::None).expect_err("refused");
     let said = refused.to_string();
-    assert!(said.contains("stands at the beginning"), "{said}");
+    assert!(said.contains("is at the beginning"), "{said}");
     assert!(said.contains("new server id"), "{said}");
 }
 

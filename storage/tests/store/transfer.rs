@@ -110,7 +110,7 @@ async fn a_handle_of_an_old_checkpoint_is_refused_not_mixed_up() {
 }
 
 #[tokio::test]
-async fn a_reader_that_gives_up_lets_checkpoints_go_on() {
+async fn a_dropped_reader_unblocks_checkpoints() {
     let mut leader = Fixture::new();
     leader.apply(a_world(3_000)).await;
     leader.checkpoint().await;

@@ -44,7 +44,7 @@ fn a_folder_that_was_copied_is_refused_and_one_that_was_renamed_is_not() {
 }
 
 #[test]
-fn an_old_copy_over_the_files_that_are_there_is_refused() {
+fn an_old_copy_over_the_existing_files_is_refused() {
     let temp = tempfile::tempdir().expect("temp");
     let at = |name| temp.path().join(name);
     start(&at("a"), 5);
@@ -64,7 +64,7 @@ fn an_old_copy_over_the_files_that_are_there_is_refused() {
 }
 
 #[test]
-fn a_moment_after_the_copy_is_not_in_its_past() {
+fn a_copy_does_not_contain_a_later_position() {
     let temp = tempfile::tempdir().expect("temp");
     let at = |name| temp.path().join(name);
     let first = start(&at("a"), 5);
@@ -102,7 +102,7 @@ fn a_moment_after_the_copy_is_not_in_its_past() {
 }
 
 #[test]
-fn starts_that_were_dropped_count_as_long_as_the_log_did_not_get_further() {
+fn a_position_of_a_dropped_start_counts_only_up_to_the_oldest_kept_start() {
     let temp = tempfile::tempdir().expect("temp");
     let first = start(temp.path(), 5);
     let mut past = FolderHistory::open(&folder(temp.path())).expect("opens");
