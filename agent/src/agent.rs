@@ -65,10 +65,10 @@ pub(crate) fn live(startup: Startup) -> Result<(), Error> {
     end
 }
 
-/// Runs an agent on the present runtime, for simulations. `ended` gets the end.
+/// Runs an agent on the present runtime, for simulations. `ended` receives the result.
 ///
-/// Not part of the `async fn` that starts agents: that is compiled in each program that awaits it, and the whole
-/// agent with it.
+/// Keep this out of the `async fn` that starts agents. Otherwise each program that awaits that function would
+/// compile the whole agent again.
 pub(crate) fn live_here(startup: Startup, ended: watch::Sender<Option<Result<(), Error>>>) {
     tokio::spawn(async move { ended.send_replace(Some(startup.live().await)) });
 }
@@ -101,7 +101,7 @@ impl Startup {
 
         let (ready, _) = oneshot::channel();
         let ready = std::mem::replace(&mut self.ready, ready);
-        // The caller may have dropped the handle already. Then the closed channel of wishes stops the agent.
+        // The caller may have dropped the handle already. Then the closed control channel stops the agent.
         let _gone = ready.send(addresses);
         match self.join(&client).await? {
             Some(joined) => self.run(joined, client, questions, &context, tasks).await,
@@ -118,7 +118,7 @@ impl Startup {
         if self.config.services.iter().all(|it| it.driver == "peer") {
             options.keepalive = Options::KEEPALIVE_SLOW;
         }
-        // The configuration may list only the servers of the day when the node joined.
+        // The configuration may list only the servers that existed when the node joined.
         let learnt = options
             .login
             .as_ref()

@@ -135,11 +135,11 @@ mod tests {
         alarm.set(now().after(Millis(3_600_000))).unwrap();
         alarm.set(Moment(0)).unwrap();
         let rung = tokio::time::timeout(BOUND, alarm.rings()).await;
-        rung.expect("what is past rings at once").unwrap();
+        rung.expect("an alarm in the past rings at once").unwrap();
     }
 
     #[tokio::test]
-    async fn a_later_setting_takes_the_place_of_an_earlier_one() {
+    async fn a_later_setting_replaces_an_earlier_one() {
         let alarm = Alarm::new().unwrap();
         alarm.set(Moment(0)).unwrap();
         let due = now().after(Millis(30));

@@ -27,7 +27,7 @@ pub(crate) struct CopyWorker {
     pub(crate) service: ServiceName,
     pub(crate) copy_store: Arc<dyn CopyStore>,
     pub(crate) book: Arc<OrderBook>,
-    /// Takes its reports.
+    /// Receives the instance's reports.
     pub(crate) tell: mpsc::Sender<Input>,
 }
 

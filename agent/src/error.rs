@@ -44,7 +44,7 @@ pub enum Error {
         why: String,
     },
     /// The system provides no thread, timer or random numbers.
-    #[error("the system refuses what the agent needs: {0}")]
+    #[error("cannot get a system resource: {0}")]
     System(String),
     /// The servers belong to another cluster.
     #[error(

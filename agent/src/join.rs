@@ -100,8 +100,8 @@ fn explain(config: &Config, error: JoinError) -> Error {
         JoinError::NotThisNode { id, found } => {
             let what = match found {
                 Some(node) if !node.is_present() => format!("was removed ({})", node.reason),
-                Some(node) => format!("is another one there, {}", node.name),
-                None => "is not known there: was the cluster set up again?".to_owned(),
+                Some(node) => format!("its id now belongs to node {}", node.name),
+                None => "is not known there (was the cluster recreated?)".to_owned(),
             };
             Error::NotThisNode(format!(
                 "this was node {id}, {}, of cluster {}, and {what}. To join as a new node of that name, \

@@ -153,7 +153,7 @@ fn unwanted(service: &ServiceName, kind: &str) -> Error {
     }
 }
 
-/// Controls a running agent. Dropping this ends the agent, which leaves every instance as it is.
+/// Controls a running agent. Dropping this stops the agent, which leaves every instance as it is.
 #[derive(Debug)]
 pub struct Handle {
     control: mpsc::Sender<Control>,
@@ -195,7 +195,7 @@ impl Handle {
         matches!(left, Ok(Ok(_)))
     }
 
-    /// Ends the agent, and leaves every instance as it is. An agent that is started soon afterwards continues
+    /// Stops the agent, and leaves every instance as it is. An agent that is started soon afterwards continues
     /// as the same member.
     ///
     /// # Errors
@@ -206,14 +206,14 @@ impl Handle {
         self.ended().await
     }
 
-    /// Ends the agent as the configuration says. If any service has `on_stop = "hand-over"`, the agent first
+    /// Stops the agent as the configuration says. If any service has `on_stop = "hand-over"`, the agent first
     /// hands over all roles. It waits at most `within` for that.
     ///
     /// # Errors
     /// As for [`Handle::stop`].
     pub async fn shut_down(mut self, within: Duration) -> Result<(), Error> {
         if self.hand_over && !self.leave(within).await {
-            tracing::warn!("the agent ends although no other node has taken over all of its roles");
+            tracing::warn!("the agent stops before other nodes have taken over all of its roles");
         }
         self.stop().await
     }
@@ -229,7 +229,7 @@ impl Handle {
     }
 }
 
-/// Runs an agent until `shutdown` resolves, and then ends it as the configuration says.
+/// Runs an agent until `shutdown` resolves, and then stops it as the configuration says.
 ///
 /// # Errors
 /// [`Error`] if the agent cannot start, or ends by itself.

@@ -1,6 +1,6 @@
 //! The agent: the daemon that runs on each node.
 //!
-//! The agent joins its node to the cluster, and holds a session with every server. It looks at each of the
+//! The agent joins its node to the cluster, and holds a session with every server. It observes each of the
 //! node's instances through a [`driver`]. As the leader directs, it promotes instances, fences them and makes
 //! them follow. It makes only one decision itself: it fences an instance whose lease has expired. For that it
 //! needs no server.
@@ -28,7 +28,7 @@ pub use error::Error;
 pub use launch::{Handle, Launch, run};
 pub use state::StateError;
 
-/// Locks a mutex, also after a panic of a thread that held it. Release builds end at a panic.
+/// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex
         .lock()

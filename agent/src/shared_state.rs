@@ -27,7 +27,7 @@ pub(crate) struct TimedObservation {
 pub(crate) struct Inner {
     pub(crate) machine: Agent,
     pub(crate) seen: BTreeMap<ServiceName, TimedObservation>,
-    /// The fences that were begun, by service and cause.
+    /// The fences that were started, by service and cause.
     pub(crate) fences: BTreeMap<(ServiceName, &'static str), u64>,
     /// The times of the test writes, where a driver makes them.
     pub(crate) probes: BTreeMap<ServiceName, Histogram>,

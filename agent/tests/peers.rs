@@ -1,6 +1,6 @@
 //! The `peer` driver against listeners that the tests start.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by it")]
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};

@@ -1,6 +1,6 @@
 //! The `command` driver against a program that keeps its state in a file.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by it")]
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -100,7 +100,7 @@ fn endpoint() -> Endpoint {
 async fn the_program_fetches_and_drops_copies_and_reports_free_space() {
     assert!(
         store(STORE, "").driver.copy_store().is_none(),
-        "only when it is set"
+        "copies need `copies = true`"
     );
     let mut store = store(STORE, COPIES);
     let copy_store = store.driver.copy_store().unwrap();
@@ -130,7 +130,7 @@ async fn the_program_fetches_and_drops_copies_and_reports_free_space() {
     let late = copy_store.carry_out(order(OrderKind::Verify)).await;
     assert!(
         late.unwrap_err().to_string().contains("100"),
-        "it takes too long"
+        "the error names the timeout"
     );
     let room = copy_store.capacity().await.unwrap();
     let (free, total) = room.bytes.unwrap();
@@ -233,7 +233,7 @@ async fn the_error_of_a_failing_program_is_passed_on() {
 async fn the_output_must_be_valid_and_bounded() {
     let mut talker = store("#!/bin/sh\nhead -c 100000 /dev/zero\n", "");
     let said = talker.fails(Action::Measure).await;
-    assert!(said.contains("says more than 65536 bytes"), "{said}");
+    assert!(said.contains("printed more than 65536 bytes"), "{said}");
     let mut stranger = store("#!/bin/sh\necho colour=red\n", "");
     let said = stranger.fails(Action::Measure).await;
     assert!(

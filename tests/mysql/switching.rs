@@ -29,10 +29,7 @@ pub async fn a_switchover_under_load_fails_no_commit(dialect: Dialect) {
         assert_eq!(receipt.account.completeness, Completeness::Equal);
         site.whole().await;
         // The new primary writes its epoch before the old one is compared with it.
-        assert_eq!(
-            site.returned(next).await,
-            "behind: it has nothing of its own"
-        );
+        assert_eq!(site.returned(next).await, "behind: it has no extra writes");
     }
     assert_eq!(
         load.unknown_since(begun),

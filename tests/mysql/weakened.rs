@@ -22,7 +22,7 @@ const WAYS: [(&str, &str); 4] = [
     ),
     (
         "SET GLOBAL rpl_semi_sync_master_wait_no_slave = 0",
-        "it does not wait where too few replicas are attached",
+        "it does not wait when too few replicas are attached",
     ),
     (
         "SET GLOBAL rpl_semi_sync_master_wait_point = AFTER_COMMIT",
@@ -64,7 +64,7 @@ async fn a_weakened_wait_for_replicas_is_restored_and_nothing_is_lost() {
                 .await;
             tally.since("said", before);
             let held =
-                format!("writes were held: semi-synchronous replication does not hold: {said}");
+                format!("writes were held: semi-synchronous replication is not safe: {said}");
             assert!(facts.contains(&held), "{facts}");
             site.until("the wait is as it was", || async {
                 (site.wait_of(primary).await == firm).then_some(())

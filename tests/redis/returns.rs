@@ -86,7 +86,7 @@ async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut
     let moved = admin.switchover(&service(), to, Note::default()).await;
     let epoch = moved.expect("moved").epoch;
     let said = site.returned(epoch).await;
-    assert_eq!(said, "identical: it has nothing of its own");
+    assert_eq!(said, "identical: it has no extra writes");
     assert_eq!(site.saved(first), Vec::<PathBuf>::new());
     site.in_sync(&[first, second]).await;
 

@@ -59,7 +59,7 @@ impl Answer {
     }
 }
 
-/// How old an observation may be. An older one means that three looks in a row were late or missed.
+/// How old an observation may be. An older one means that three observations in a row were late or missed.
 pub(super) fn fresh_for(pace: Millis) -> Duration {
     Duration::from_millis(pace.0.saturating_mul(3).saturating_add(500))
 }
@@ -98,7 +98,7 @@ pub(super) fn answer(
                 Answer::no(format!("{name}: its link to the primary is down"))
             }
             Observed::Nothing | Observed::Writable | Observed::Fenced | Observed::Peer => {
-                Answer::no(format!("{name}: is no replica"))
+                Answer::no(format!("{name}: is not a replica"))
             }
         },
         Check::Peer => match role {
@@ -106,7 +106,7 @@ pub(super) fn answer(
             Observed::Nothing
             | Observed::Writable
             | Observed::Fenced
-            | Observed::Following { .. } => Answer::no(format!("{name}: is no peer")),
+            | Observed::Following { .. } => Answer::no(format!("{name}: is not a peer")),
         },
     }
 }
@@ -134,13 +134,13 @@ fn usable(seen: &TimedObservation, now: Moment, pace: Millis) -> Result<(), Stri
     } = &seen.observation;
     let age = now.since(seen.at);
     if seen.at == Moment(0) {
-        return Err("was not looked at yet".to_owned());
+        return Err("was not observed yet".to_owned());
     }
     if Duration::from_millis(age.0) > fresh_for(pace) {
-        return Err(format!("was last looked at {age} ago"));
+        return Err(format!("was last observed {age} ago"));
     }
     if *presence != Presence::Running && !seen.observation.is_unseen() {
-        return Err(format!("does not run: {note}"));
+        return Err(format!("is not running: {note}"));
     }
     if health.serves() {
         return Ok(());

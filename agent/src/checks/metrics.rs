@@ -41,7 +41,7 @@ const PLEDGED: Name = (
 );
 const FENCES: Name = (
     "agent_fences_total",
-    "Fences begun: switchover, lease_expired, deposed or not_primary.",
+    "Fences started: switchover, lease_expired, deposed or not_primary.",
 );
 const PROBE: Name = (
     "agent_probe_duration_seconds",
@@ -65,7 +65,7 @@ const CUT: Name = (
 );
 const TIMED_OUT: Name = (
     "proxy_timed_out_total",
-    "Connections that waited for an instance in vain.",
+    "Connections that timed out waiting for an instance.",
 );
 const WAITS: Name = (
     "proxy_wait_seconds",

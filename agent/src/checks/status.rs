@@ -59,7 +59,7 @@ pub(super) struct Service {
     stalled_ms: u64,
     note: String,
     attributes: Attributes,
-    /// How long ago the agent looked at it. None if it never did.
+    /// How long ago the agent observed it. None if it never did.
     seen_ms_ago: Option<u64>,
     /// Why the latest order failed. None if it succeeded.
     failure: Option<String>,

@@ -1,4 +1,4 @@
-//! The checks over HTTP, from a board that a test fills.
+//! The checks over HTTP, with a state that each test sets.
 
 use std::collections::BTreeMap;
 
@@ -110,7 +110,9 @@ async fn ask(at: SocketAddr, request: &str) -> (u16, String) {
         stream.read_to_string(&mut answer).await.unwrap();
         answer
     };
-    let answer = timeout(BOUND, asked).await.expect("it is answered");
+    let answer = timeout(BOUND, asked)
+        .await
+        .expect("the check gets an answer");
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     let status = head.split_whitespace().nth(1).unwrap().parse().unwrap();
     (status, body.trim_end().to_owned())
@@ -137,15 +139,15 @@ async fn a_check_says_yes_or_why_not() {
     let (at, serving) = serving(context(Some(shared(&observations, clock::now())))).await;
     let table = [
         ("/primary/a", 200, "a: primary in epoch 4"),
-        ("/replica/a", 503, "a: is no replica"),
-        ("/peer/a", 503, "a: is no peer"),
+        ("/replica/a", 503, "a: is not a replica"),
+        ("/peer/a", 503, "a: is not a peer"),
         ("/primary/b", 503, "b: becoming primary in epoch 4"),
         ("/replica/b", 200, "b: follows"),
         ("/primary/c", 503, "c: is not primary"),
         ("/replica/c", 503, "c: its link to the primary is down"),
         ("/peer/d", 200, "d: serves"),
         ("/peer/e", 503, "e: is failing: status 500"),
-        ("/peer/f", 503, "f: was not looked at yet"),
+        ("/peer/f", 503, "f: was not observed yet"),
         ("/primary/g", 404, "no service \"g\" on this node"),
         ("/primary/", 404, "no service \"\" on this node"),
         ("/", 404, "ask for /primary/SERVICE"),
@@ -194,12 +196,12 @@ async fn a_stale_observation_does_not_count() {
     let (at, serving) = serving(context(Some(shared(&[("a", writable)], long_ago)))).await;
     let (status, line) = get(at, "/primary/a").await;
     assert_eq!(status, 503);
-    assert!(line.starts_with("a: was last looked at 65"), "{line}");
+    assert!(line.starts_with("a: was last observed 65"), "{line}");
     serving.abort();
 }
 
 #[tokio::test]
-async fn the_status_tells_what_is_known() {
+async fn the_status_shows_the_agents_view() {
     let writable = seen(Observed::Writable, Health::Healthy, "");
     let (at, serving) = serving(context(Some(shared(&[("a", writable)], clock::now())))).await;
     let (status, body) = get(at, "/status").await;
@@ -238,7 +240,7 @@ async fn silent_connections_do_not_block_checks() {
     let (status, _) = get(at, "/primary/a").await;
     assert!(
         status == 200 || status == 503,
-        "{status}: it took the place of the oldest"
+        "{status}: the new connection must replace the oldest"
     );
     drop(silent);
     serving.abort();

@@ -25,7 +25,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
         return checker.wrong("cluster", quoted(&file.cluster), error.to_string());
     }
     if file.state_dir.as_os_str().is_empty() {
-        let why = "name a folder for this agent alone, which outlives restarts of the machine";
+        let why = "name a folder that only this agent uses and that survives a reboot";
         return checker.wrong("state_dir", "\"\"", why);
     }
     let listen = match &file.listen {
@@ -141,7 +141,7 @@ impl Checker<'_> {
         let key = "pledge.listen";
         let listen = self.address(key, &pledge.listen)?;
         if listen.port() != 0 && Some(listen) == checks {
-            let why = "listen is the same: the two need ports of their own";
+            let why = "listen is the same: give each a different port";
             return self.wrong(key, quoted(&pledge.listen), why);
         }
         let advertise = match &pledge.advertise {

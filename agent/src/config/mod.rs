@@ -19,7 +19,7 @@ pub enum ConfigError {
     /// The file cannot be read.
     #[error("cannot read the configuration {}: {why}", path.display())]
     Unreadable {
-        /// The file.
+        /// The path of the configuration file.
         path: PathBuf,
         /// The operating system's answer.
         why: String,
@@ -30,7 +30,7 @@ pub enum ConfigError {
     /// The file is not TOML, lacks a key, or has an unknown one.
     #[error("{}: {why}", path.display())]
     Syntax {
-        /// The file.
+        /// The path of the configuration file.
         path: PathBuf,
         /// What is wrong, with the line.
         why: String,
@@ -38,7 +38,7 @@ pub enum ConfigError {
     /// A value is invalid, or conflicts with another.
     #[error("{}: {key} = {value}: {why}", path.display())]
     Value {
-        /// The file.
+        /// The path of the configuration file.
         path: PathBuf,
         /// The key.
         key: String,
@@ -50,7 +50,7 @@ pub enum ConfigError {
     /// The settings of a service's driver are refused.
     #[error("{}: {key}: {why}", path.display())]
     Driver {
-        /// The file.
+        /// The path of the configuration file.
         path: PathBuf,
         /// The service.
         key: String,
@@ -59,7 +59,7 @@ pub enum ConfigError {
     },
 }
 
-/// What the agent does with a service's primary role when it is asked to end.
+/// What the agent does with a service's primary role when it is asked to stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnStop {
     /// It hands the role to another node first.
@@ -201,7 +201,7 @@ impl Config {
     }
 
     /// The services, in the order of the file, each with what the agent does with its primary role when it is
-    /// asked to end.
+    /// asked to stop.
     pub fn services(&self) -> impl Iterator<Item = (&ServiceName, OnStop)> {
         self.services
             .iter()

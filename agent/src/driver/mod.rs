@@ -36,7 +36,7 @@ pub type DriverFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Controls one instance of a kind of store.
 pub trait Driver: Send {
-    /// Looks at the instance. Returns within a bounded time. If the instance does not answer, the observation
+    /// Observes the instance. Returns within a bounded time. If the instance does not answer, the observation
     /// says so.
     fn observe(&mut self) -> DriverFuture<'_, Observation>;
 

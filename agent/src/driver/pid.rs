@@ -72,7 +72,7 @@ pub(super) fn name(id: i32) -> Option<String> {
     Some(format!("{} {id} {}", boot.trim(), stat.field(STARTED)?))
 }
 
-/// When the process with this [`name`] began, in seconds of the wall clock. None if the name is from before
+/// When the process with this [`name`] started, in seconds of the wall clock. None if the name is from before
 /// this machine's last start.
 pub(super) fn began(name: &str) -> Option<u64> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
@@ -116,7 +116,7 @@ impl Work {
         self.runs
     }
 
-    /// Whether the process runs now, or has run for a fifth of the time since an earlier look.
+    /// Whether the process runs now, or has run for a fifth of the time since an earlier sample.
     pub(super) fn is_busy_since(self, before: Option<Self>) -> bool {
         let busy = before.is_some_and(|before| {
             let ticks = self.ticks.saturating_sub(before.ticks);

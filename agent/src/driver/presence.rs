@@ -33,7 +33,7 @@ impl Default for PresenceSender {
 }
 
 impl PresenceSender {
-    /// Makes a teller that has reported nothing yet.
+    /// Makes a sender that has reported nothing yet.
     #[must_use]
     pub fn new() -> Self {
         let (said, _) = watch::channel(ProcessState {

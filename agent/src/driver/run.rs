@@ -97,7 +97,7 @@ pub(super) async fn run(errand: CommandSpec<'_>) -> Result<CommandOutput, Driver
     if output.len() > errand.output_max {
         return Err(DriverError::Unreadable {
             what: name,
-            why: format!("it says more than {} bytes", errand.output_max),
+            why: format!("it printed more than {} bytes", errand.output_max),
         });
     }
     Ok(CommandOutput {

@@ -1,4 +1,4 @@
-//! The task of one instance. It owns the driver, looks at the instance, and carries out one order after the
+//! The task of one instance. It owns the driver, observes the instance, and carries out one order after the
 //! other. A fence interrupts a running call.
 
 mod slot;
@@ -45,7 +45,7 @@ struct TaskContext {
     service: ServiceName,
     slot: Arc<Slot>,
     tell: mpsc::Sender<InstanceMessage>,
-    /// How often to look.
+    /// The interval between observations.
     pace: watch::Receiver<Millis>,
     presence: PresenceWatch,
     seen: Observation,
@@ -64,8 +64,8 @@ impl TaskContext {
             .await;
     }
 
-    /// Reports an exit at once, without a look at the instance. Returns whether it was an exit. Any other
-    /// change needs a look.
+    /// Reports an exit at once, without observing the instance. Returns whether it was an exit. Any other
+    /// change needs an observation.
     async fn notice(&mut self, presence: Presence) -> bool {
         if presence != Presence::Exited {
             return false;
@@ -145,7 +145,7 @@ impl Instance {
         }
     }
 
-    /// Looks at the instance, and reports the observation. Returns the fence if one interrupted the look.
+    /// Observes the instance, and reports the result. Returns the fence if one interrupted the observation.
     async fn look(&mut self) -> Option<Order> {
         loop {
             match beside(&mut self.context, self.driver.observe(), Order::is_fence).await {
@@ -154,7 +154,7 @@ impl Instance {
                     return None;
                 }
                 Ended::Preempted(fence) => return Some(fence),
-                // The observation may be from before the exit. Look again.
+                // The observation may be from before the exit. Observe again.
                 Ended::Exited => {}
             }
         }

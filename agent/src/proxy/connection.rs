@@ -1,4 +1,4 @@
-//! Accepts a proxy's connections, and carries each to an instance.
+//! Accepts a proxy's connections, and forwards each to an instance.
 
 use std::io;
 use std::os::fd::AsFd as _;
@@ -127,7 +127,7 @@ impl Proxy {
         }
     }
 
-    /// Carries one connection to its end. None if that end was not orderly.
+    /// Forwards one connection until it closes. None if the connection did not close cleanly.
     async fn carry(&self, client: &mut dyn Socket, number: usize) -> Option<()> {
         let (began, mut obstacle) = (Instant::now(), None);
         let connected = timeout(self.config.wait, self.connect(number, &mut obstacle)).await;

@@ -95,7 +95,7 @@ impl Follower {
         }
     }
 
-    /// Saves the routes. Otherwise an agent that restarts while all servers are away would cut its clients off.
+    /// Saves the routes. Otherwise an agent that restarts while all servers are down would cut its clients off.
     /// An outdated route is safe, because a former primary is fenced.
     async fn keep_saved(&self, mut routes: watch::Receiver<Routes>) {
         if tokio::time::timeout(SAVED_AFTER, routes.changed())

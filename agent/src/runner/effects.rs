@@ -17,7 +17,7 @@ use crate::copies::OrderBooks;
 use crate::instance::{Order, Slot};
 use crate::state::StateWriter;
 
-/// How long the runner waits for a save. The page cache takes the state in microseconds.
+/// How long the runner waits for a save. A write to the page cache takes microseconds.
 const KEEP_WITHIN: Duration = Duration::from_millis(20);
 
 /// The most requests to other agents at a time. A further one counts as refused.

@@ -23,10 +23,10 @@ use crate::shared_state::SharedState;
 /// The shortest time between two calls of the state machine when its timer is overdue.
 const SHORTEST: Millis = Millis(1);
 
-/// How many messages of instances the runner takes in at once. More would delay a grant or the alarm.
+/// How many messages of instances the runner processes at once. More would delay a grant or the alarm.
 const MESSAGES_MAX: usize = 256;
 
-/// The bounds of the interval between two looks at an instance. The interval is half of that between
+/// The bounds of the interval between two observations of an instance. The interval is half of that between
 /// heartbeats.
 const PACE_LEAST: Millis = Millis(20);
 const PACE_MOST: Millis = Millis(1_000);
@@ -54,7 +54,7 @@ impl Link for Sessions {
 pub(crate) enum Control {
     /// Hand over all roles, because the node is about to stop.
     Leave,
-    /// End, and leave every instance as it is.
+    /// Stop, and leave every instance as it is.
     Stop,
 }
 
@@ -69,7 +69,7 @@ enum Event {
     Rang,
 }
 
-/// The interval between two looks at an instance, for an interval between heartbeats.
+/// The interval between two observations of an instance, for an interval between heartbeats.
 pub(crate) fn pace(heartbeat: Millis) -> Millis {
     Millis((heartbeat.0 / 2).clamp(PACE_LEAST.0, PACE_MOST.0))
 }
@@ -186,7 +186,7 @@ impl<L: Link> Runner<L> {
         self.feed(clock::now(), input);
     }
 
-    /// Takes in an instance's message, together with those of other instances that are waiting.
+    /// Processes an instance's message, together with those of other instances that are waiting.
     fn take_told(&mut self, first: InstanceMessage) {
         let mut services = BTreeSet::from([first.service.clone()]);
         let mut inputs = vec![told(first)];

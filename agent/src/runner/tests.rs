@@ -39,7 +39,7 @@ async fn a_primary_is_promoted_by_a_grant_and_fenced_when_it_ends() {
     .await;
     assert!(
         rig.kept_when_promoted().is_some_and(|kept| holds(&kept)),
-        "what it holds is kept before it holds it"
+        "the lease is saved before the promotion"
     );
     let serves = rig.beat(|status| status.report.role.is_some()).await;
     assert_eq!(serves.report.role, Some((Role::Primary, Epoch(1))));
@@ -56,7 +56,7 @@ async fn a_primary_is_promoted_by_a_grant_and_fenced_when_it_ends() {
 }
 
 #[tokio::test]
-async fn an_action_that_hangs_is_given_up_for_a_fence() {
+async fn a_fence_cancels_an_action_that_hangs() {
     let mut rig = Rig::start(Setup::default());
     rig.beat(|status| status.presence == Presence::Running)
         .await;
@@ -146,7 +146,7 @@ async fn another_agent_is_answered() {
     };
     assert!(
         !asker.ask(&there, &request(2), BOUND).await,
-        "it was never told of the service's epoch"
+        "the agent does not know the service's epoch"
     );
     let mut directive = replica(Epoch(2), NodeId(9));
     directive.holder = Some(member(9));
@@ -157,7 +157,7 @@ async fn another_agent_is_answered() {
     let kept = rig.kept().unwrap();
     assert!(
         kept.pledged_until > clock::now(),
-        "it is remembered: {kept:?}"
+        "the pledge is saved: {kept:?}"
     );
     rig.stop().await;
 }
@@ -183,7 +183,7 @@ async fn a_primary_asks_for_pledges_when_no_grant_arrives() {
     let late = clock::now().after(Millis(LEASE.0 * 3));
     while clock::now() < late {
         rig.beat(|_| true).await;
-        assert!(rig.primary_now(), "it was pledged to");
+        assert!(rig.primary_now(), "the primary has pledges");
     }
     pledging.abort();
     rig.acts(|action| matches!(action, Action::Fence { .. }))
@@ -269,6 +269,8 @@ async fn an_order_does_not_start_after_the_process_restarted() {
     let why = rig.order(late, 2).await.unwrap_err();
     assert!(why.contains("was restarted"), "{why}");
     assert_eq!(rig.actions(), []);
-    rig.order(late, 1).await.expect("it is the one");
+    rig.order(late, 1)
+        .await
+        .expect("an order for the current process starts");
     rig.stop().await;
 }

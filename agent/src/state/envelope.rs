@@ -16,7 +16,7 @@ pub(super) struct Kind {
     pub(super) version: u16,
 }
 
-/// A complete record, or an empty place.
+/// A complete record, or an empty slot.
 #[derive(Debug)]
 pub(super) enum Unsealed<T> {
     Complete(T),
@@ -52,7 +52,7 @@ pub(super) fn unseal<T: DeserializeOwned>(
     };
     let Some((head, rest)) = bytes.split_at_checked(HEAD) else {
         let length = bytes.len();
-        let why = format!("it ends after {length} bytes, its head alone has {HEAD}");
+        let why = format!("it is truncated: {length} bytes, but the header needs {HEAD}");
         return Err(damaged(why));
     };
     if head[..8] != kind.magic {
@@ -79,7 +79,7 @@ pub(super) fn unseal<T: DeserializeOwned>(
     let Some(body) = body else {
         let there = rest.len();
         return Err(damaged(format!(
-            "its body should have {length} bytes, and {there} are there"
+            "its body is truncated: {there} of {length} bytes"
         )));
     };
     let expected = u32::from_le_bytes([head[14], head[15], head[16], head[17]]);

@@ -1,8 +1,8 @@
 //! Saves the agent's state, such as leases and pledges. An agent process that starts later in the same boot
 //! of the machine reads it.
 //!
-//! The file has two places of a fixed size, and the agent writes them in turn. If the process is killed
-//! during a write, the other place still holds a complete record. That older record is then the right one,
+//! The file has two slots of a fixed size, and the agent writes them in turn. If the process is killed
+//! during a write, the other slot still holds a complete record. That older record is then the right one,
 //! because nothing that depends on a record happens before it is written.
 //!
 //! The agent does not sync the file. The page cache outlives the process, and after a reboot the state is not
@@ -31,15 +31,15 @@ const KIND: Kind = Kind {
 const SERVICE_BYTES: u64 = 640;
 const PLEDGER_BYTES: u64 = 320;
 const REST_BYTES: u64 = 512 + PLEDGERS_MAX as u64 * PLEDGER_BYTES;
-/// Each place begins at a multiple of this, so that the two never share a page.
+/// Each slot begins at a multiple of this, so that the two never share a page.
 const PAGE: u64 = 4_096;
 
-/// The file.
+/// The open state file, with its two slots.
 #[derive(Debug)]
 pub(crate) struct StateFile {
     file: File,
     path: PathBuf,
-    /// The length of one place, in bytes.
+    /// The length of one slot, in bytes.
     place: u64,
     boot: String,
     node: NodeId,
@@ -112,7 +112,7 @@ impl StateFile {
 }
 
 /// Gives the file its full size now. So the agent can still save its state when the disk is full. If the
-/// places had another size, their content is copied.
+/// slots had another size, their content is copied.
 fn make_room(folder: &Folder, place: u64) -> Result<(), StateError> {
     let path = folder.file(FILE);
     let whole = place.saturating_mul(2);
@@ -131,7 +131,7 @@ fn make_room(folder: &Folder, place: u64) -> Result<(), StateError> {
     let file = OpenOptions::new().write(true).open(&path);
     let file = file.map_err(|why| StateError::disk("open", &path, why))?;
     match fallocate(&file, FallocateFlags::empty(), 0, whole) {
-        // Some file systems cannot reserve space. The zeroes that were written must do there.
+        // Some file systems cannot reserve space. There, the written zeroes have to be enough.
         Ok(()) | Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => Ok(()),
         Err(why) => Err(StateError::disk("make room in", &path, why)),
     }
@@ -244,7 +244,7 @@ mod tests {
         let (blank, place) = bytes.split_at(45_056);
         assert!(
             blank.iter().all(|byte| *byte == 0),
-            "the first is the second"
+            "the first record goes into the second slot"
         );
         let end = place.iter().rposition(|byte| *byte != 0).unwrap();
         let body = format!(
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn of_too_many_to_ask_nobody_is_kept() {
+    fn no_pledger_is_saved_if_there_are_too_many() {
         let place = tempfile::tempdir().unwrap();
         let folder = Folder::open(place.path()).unwrap();
         let (mut file, _) = open(&folder, 1);
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_was_not_finished_leaves_the_one_before() {
+    fn a_truncated_record_falls_back_to_the_previous_one() {
         let place = tempfile::tempdir().unwrap();
         let folder = Folder::open(place.path()).unwrap();
         let (mut file, _) = open(&folder, 1);
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_believed_is_not() {
+    fn a_corrupt_file_is_ignored_and_overwritten() {
         let place = tempfile::tempdir().unwrap();
         let folder = Folder::open(place.path()).unwrap();
         std::fs::write(folder.file(FILE), b"something else entirely").unwrap();

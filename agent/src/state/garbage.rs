@@ -50,7 +50,7 @@ fn kept() -> impl Strategy<Value = PersistentState> {
             }),
         },
     );
-    let name = "[a-z]{1,9}".prop_map(|name| ServiceName::new(&name).expect("it is well-formed"));
+    let name = "[a-z]{1,9}".prop_map(|name| ServiceName::new(&name).expect("the setup works"));
     let rules = any::<(u64, u64, u32, bool)>();
     let rules = rules.prop_map(
         |(lease, heartbeat, drift_permille, pledge)| PersistentRules {
@@ -68,7 +68,7 @@ fn kept() -> impl Strategy<Value = PersistentState> {
     let whom = proptest::collection::btree_map(
         any::<u64>().prop_map(NodeId),
         (1..u16::MAX)
-            .prop_map(|port| Endpoint::new(&format!("b:{port}")).expect("it is well-formed")),
+            .prop_map(|port| Endpoint::new(&format!("b:{port}")).expect("the setup works")),
         0..4,
     );
     let services = proptest::collection::btree_map(name.clone(), service, 0..4);
@@ -83,16 +83,16 @@ fn kept() -> impl Strategy<Value = PersistentState> {
 
 /// The bytes of a file to which an agent has written two records.
 fn file_of(records: [&PersistentState; 2]) -> (tempfile::TempDir, Folder, Vec<u8>) {
-    let place = tempfile::tempdir().expect("it is well-formed");
-    let folder = Folder::open(place.path()).expect("it is well-formed");
-    let (mut file, _) = StateFile::open(&folder, "boot", NodeId(3), 4).expect("it is well-formed");
+    let place = tempfile::tempdir().expect("the setup works");
+    let folder = Folder::open(place.path()).expect("the setup works");
+    let (mut file, _) = StateFile::open(&folder, "boot", NodeId(3), 4).expect("the setup works");
     for kept in records {
-        file.write(kept).expect("it is well-formed");
+        file.write(kept).expect("the setup works");
     }
     let bytes = folder
         .read("kept")
-        .expect("it is read")
-        .expect("it is there");
+        .expect("the file is readable")
+        .expect("the file exists");
     (place, folder, bytes)
 }
 
@@ -116,18 +116,18 @@ proptest! {
     ) {
         let (_place, folder, mut bytes) = file_of([&one, &other]);
         edits.iter().for_each(|edit| edit.apply(&mut bytes));
-        fs::write(folder.file("kept"), &bytes).expect("it is well-formed");
+        fs::write(folder.file("kept"), &bytes).expect("the setup works");
         match StateFile::open(&folder, "boot", NodeId(3), 4) {
             Ok((mut file, found)) => {
                 let known = found.is_none_or(|found| found == one || found == other);
                 prop_assert!(known);
                 if edits.is_empty() {
-                    let again = StateFile::open(&folder, "boot", NodeId(3), 4).expect("it is well-formed");
+                    let again = StateFile::open(&folder, "boot", NodeId(3), 4).expect("the setup works");
                     prop_assert_eq!(again.1, Some(other.clone()));
                 }
                 // The agent can still save its state.
-                file.write(&other).expect("it is well-formed");
-                let again = StateFile::open(&folder, "boot", NodeId(3), 4).expect("it is well-formed");
+                file.write(&other).expect("the setup works");
+                let again = StateFile::open(&folder, "boot", NodeId(3), 4).expect("the setup works");
                 prop_assert_eq!(again.1, Some(other));
             }
             Err(refused) => prop_assert!(refused.to_string().contains("kept"), "{}", refused),
@@ -136,14 +136,14 @@ proptest! {
 
     #[test]
     fn an_identity_is_the_one_that_was_written_or_refused(bytes in garbled({
-        let place = tempfile::tempdir().expect("it is well-formed");
-        let folder = Folder::open(place.path()).expect("it is well-formed");
-        identity().write(&folder).expect("it is well-formed");
-        Just(folder.read("identity").expect("it is read").expect("it is there")).boxed()
+        let place = tempfile::tempdir().expect("the setup works");
+        let folder = Folder::open(place.path()).expect("the setup works");
+        identity().write(&folder).expect("the setup works");
+        Just(folder.read("identity").expect("the file is readable").expect("the file exists")).boxed()
     })) {
-        let place = tempfile::tempdir().expect("it is well-formed");
-        let folder = Folder::open(place.path()).expect("it is well-formed");
-        fs::write(folder.file("identity"), &bytes).expect("it is well-formed");
+        let place = tempfile::tempdir().expect("the setup works");
+        let folder = Folder::open(place.path()).expect("the setup works");
+        fs::write(folder.file("identity"), &bytes).expect("the setup works");
         match Identity::read(&folder, "site-1", "db-1") {
             Ok(found) => prop_assert_eq!(found, Some(identity())),
             Err(refused) => prop_assert!(refused.to_string().contains("identity"), "{}", refused),
@@ -157,11 +157,11 @@ proptest! {
     #[test]
     fn a_record_that_fits_its_checksum_is_read_or_refused(body in garbled(kept().prop_map(|kept| {
         let stored = Record::of(&kept, 7, "boot", NodeId(3));
-        envelope::seal(KIND, &stored).expect("it is well-formed")[18..].to_vec()
+        envelope::seal(KIND, &stored).expect("the setup works")[18..].to_vec()
     }).boxed())) {
         let mut bytes = KIND.magic.to_vec();
         bytes.extend(KIND.version.to_le_bytes());
-        bytes.extend(u32::try_from(body.len()).expect("it is well-formed").to_le_bytes());
+        bytes.extend(u32::try_from(body.len()).expect("the setup works").to_le_bytes());
         bytes.extend(crc32c::crc32c(&body).to_le_bytes());
         bytes.extend(&body);
         let read = frugally(bytes.len(), || {
@@ -170,7 +170,7 @@ proptest! {
         match read {
             Ok(Unsealed::Complete(stored)) => {
                 let kept = stored.into_state();
-                let again = envelope::seal(KIND, &Record::of(&kept, 7, "boot", NodeId(3))).expect("it is well-formed");
+                let again = envelope::seal(KIND, &Record::of(&kept, 7, "boot", NodeId(3))).expect("the setup works");
                 let read = envelope::unseal::<Record>("kept".as_ref(), KIND, &again);
                 let Ok(Unsealed::Complete(stored)) = read else {
                     panic!("{read:?}");

@@ -53,7 +53,7 @@ pub enum StateError {
          agent then joins as a new incarnation", path.display()
     )]
     Damaged {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
         /// What is wrong with it.
         why: String,
@@ -64,7 +64,7 @@ pub enum StateError {
          wrote it, or a newer one", path.display()
     )]
     UnknownVersion {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
         /// The version in it.
         found: u16,
@@ -77,7 +77,7 @@ pub enum StateError {
          state_dir", path.display()
     )]
     OtherCluster {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
         /// The cluster in it.
         found: String,
@@ -90,7 +90,7 @@ pub enum StateError {
         path.display()
     )]
     OtherNode {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
         /// The node in it.
         found: String,

@@ -16,7 +16,7 @@ pub(super) const PLEDGERS_MAX: usize = 128;
 pub(super) struct Record {
     /// Grows by one with each record.
     pub(super) sequence: u64,
-    /// The boot of the machine that the moments belong to.
+    /// The boot of the machine that the timestamps belong to.
     pub(super) boot: String,
     pub(super) node: NodeId,
     pub(super) services: BTreeMap<ServiceName, PersistentService>,

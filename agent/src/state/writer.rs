@@ -35,7 +35,7 @@ pub(crate) struct StateWriter {
 #[derive(Debug)]
 struct Shared {
     queue: Mutex<Queue>,
-    /// Signals a new state in the tray.
+    /// Signals that a new state waits to be saved.
     put: Condvar,
     /// Signals the end of a write, or its failure.
     done: Condvar,
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_handed_over_last_is_written() {
+    async fn the_latest_state_is_written() {
         let place = tempfile::tempdir().unwrap();
         let folder = Folder::open(place.path()).unwrap();
         let open = || StateFile::open(&folder, "boot", NodeId(1), 1).unwrap();
@@ -207,11 +207,15 @@ mod tests {
         let last = writer.keep(kept(101));
         drop(writer);
         assert!(last > 100);
-        assert_eq!(open().1, Some(kept(101)), "also when it was the last");
+        assert_eq!(
+            open().1,
+            Some(kept(101)),
+            "the last state is written on drop"
+        );
     }
 
     #[test]
-    fn a_write_that_fails_is_told_and_tried_again() {
+    fn a_failed_write_is_reported_and_retried() {
         let place = tempfile::tempdir().unwrap();
         let folder = Folder::open(place.path()).unwrap();
         let (file, _) = StateFile::open(&folder, "boot", NodeId(1), 1).unwrap();

@@ -13,7 +13,10 @@ async fn tells(watch: &mut PresenceWatch, expected: Presence) -> Duration {
     let began = Instant::now();
     let told = async { while watch.changed().await != expected {} };
     let told = tokio::time::timeout(BOUND, told).await;
-    assert!(told.is_ok(), "{expected:?} was not told within {BOUND:?}");
+    assert!(
+        told.is_ok(),
+        "{expected:?} was not reported within {BOUND:?}"
+    );
     began.elapsed()
 }
 
@@ -54,7 +57,7 @@ async fn a_kill_and_the_restart_are_reported_at_once() {
         assert_eq!(
             seen.role,
             Observed::Fenced,
-            "fenced before anything else is said: {seen:?}"
+            "the first observation must show the fence: {seen:?}"
         );
         assert!(
             server
@@ -66,7 +69,7 @@ async fn a_kill_and_the_restart_are_reported_at_once() {
         promote(&mut *driver, 1).await;
         driver.observe().await;
     }
-    println!("SIGKILL until told: {took:?}");
+    println!("SIGKILL until reported: {took:?}");
 }
 
 #[tokio::test]
@@ -97,7 +100,10 @@ async fn an_exit_is_reported_although_a_child_keeps_the_connections_open() {
     let began = Instant::now();
     server.shoot();
     tells(&mut watch, Presence::Exited).await;
-    println!("SIGKILL during a save until told: {:?}", began.elapsed());
+    println!(
+        "SIGKILL during a save until reported: {:?}",
+        began.elapsed()
+    );
     let child = rustix::process::Pid::from_raw(child).unwrap();
     assert!(
         rustix::process::test_kill_process(child).is_ok(),
@@ -108,7 +114,7 @@ async fn an_exit_is_reported_although_a_child_keeps_the_connections_open() {
 }
 
 #[tokio::test]
-async fn a_connection_that_is_closed_is_no_exit() {
+async fn a_closed_connection_does_not_count_as_an_exit() {
     let (server, mut driver, mut watch) = running().await;
     let mut client = server.client();
     for _ in 0..20 {
@@ -126,7 +132,7 @@ async fn an_unobserved_restart_is_a_new_run_and_gets_fenced() {
     let (mut server, mut driver, _) = running().await;
     let before = driver.observe().await.run;
     assert!(before != 0);
-    // The agent is away meanwhile.
+    // The agent is down meanwhile.
     until_kept(&server).await;
     drop(driver);
     server.kill();

@@ -69,9 +69,7 @@ async fn writes_acknowledged_after_waking(early: bool) -> (usize, usize) {
 async fn a_thawed_primary_acknowledges_no_write_sent_after_its_replicas_left() {
     let early = writes_acknowledged_after_waking(true).await;
     let late = writes_acknowledged_after_waking(false).await;
-    println!(
-        "with min-replicas-to-write 1, of 50 writes that lay in its sockets, and then for 4 s:"
-    );
+    println!("with min-replicas-to-write 1, of 50 writes queued in its sockets, and then for 4 s:");
     println!("  sent before its replicas left: {early:?}; sent after they left: {late:?}");
     assert_eq!(late, (0, 0));
     assert_eq!(early.1, 0);

@@ -35,7 +35,7 @@ async fn fence(driver: &mut dyn Driver, kind: Kind) {
     position(driver.act(action).await);
 }
 
-/// Clients that were in the midst of something when the fence came.
+/// Clients that had a command or transaction in progress at the fence.
 struct Before {
     blocked: Client,
     waiting: Client,
@@ -73,7 +73,7 @@ impl Before {
     }
 }
 
-/// The answer to the last of some commands, sent at once by a client of its own.
+/// The answer to the last of some commands, sent together on a new connection.
 fn answer_to(primary: &Server, commands: &[&[&str]]) -> String {
     let mut client = primary.client();
     client.send_all(commands);

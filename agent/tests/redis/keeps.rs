@@ -65,7 +65,7 @@ async fn settings_that_an_operator_changed_are_restored_and_named() {
 
 /// `ACL LOAD` and `ACL DELUSER` take the replicas' accounts away, and end their connections.
 #[tokio::test]
-async fn accounts_that_were_deleted_are_made_again() {
+async fn deleted_accounts_are_recreated() {
     let Group {
         servers,
         mut drivers,
@@ -79,7 +79,7 @@ async fn accounts_that_were_deleted_are_made_again() {
     for round in 1..4 {
         let deleted = servers[0].client().ask(&["ACL", "DELUSER", &before[0]]);
         assert_eq!(deleted.number(), 1);
-        let said = |seen: &Observation| seen.note.as_str().contains("was missing: made again");
+        let said = |seen: &Observation| seen.note.as_str().contains("was missing: recreated");
         see(&mut *drivers[0], "the account", said).await;
         assert_eq!(accounts(&servers[0]), before);
         let down = |seen: &Observation| seen.role == Observed::Following { linked: false };
@@ -133,7 +133,7 @@ async fn a_stranger_under_the_address_of_a_member_is_detached() {
     ] {
         assert!(client.ask(words).is("OK"));
     }
-    let said = |seen: &Observation| seen.note.as_str().contains("it is no member");
+    let said = |seen: &Observation| seen.note.as_str().contains("it is not a member");
     see(&mut *drivers[0], "the stranger", said).await;
     see_linked(&mut *drivers[1]).await;
 }

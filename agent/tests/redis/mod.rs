@@ -1,9 +1,9 @@
 //! The driver of Redis against real `redis-server` processes on loopback.
 //!
-//! Each test starts its own servers on ports of its own, in folders of its own, and kills them by their
+//! Each test starts its own servers with their own ports and folders, and kills them by their
 //! process ids. A machine without `redis-server` fails these tests, and says what to install.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by it")]
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod client;
 mod exits;

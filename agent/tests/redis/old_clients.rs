@@ -15,7 +15,10 @@ async fn connections_end_at_a_former_primary_and_nowhere_else() {
     subscriber.ask(&["SUBSCRIBE", "news"]);
     position(drivers[0].act(ORDERLY).await);
     drivers[0].observe().await;
-    assert!(idle.ask(&["PING"]).is("PONG"), "the fence ends nothing");
+    assert!(
+        idle.ask(&["PING"]).is("PONG"),
+        "the fence closes no connection"
+    );
 
     lead(&mut *drivers[1], 2, &servers).await;
     for at in [0, 2] {

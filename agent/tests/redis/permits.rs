@@ -74,7 +74,7 @@ async fn a_former_member_is_kept_out_and_acknowledges_nothing() {
     );
 }
 
-/// Lets go of a replica by hand, and has it come back later.
+/// Attaches an unknown replica by hand, and returns the observation that reports it.
 async fn a_stranger_comes(
     drivers: &mut [Box<dyn Driver>],
     servers: &[Server],
@@ -92,7 +92,7 @@ async fn a_stranger_comes(
             .ask(&["REPLICAOF", "127.0.0.1", &port])
             .is("OK")
     );
-    let said = |seen: &Observation| seen.note.as_str().contains("it is no member");
+    let said = |seen: &Observation| seen.note.as_str().contains("it is not a member");
     let seen = see(&mut *drivers[0], "the stranger", said).await;
     let until = Instant::now() + BOUND;
     while lost(&servers[0], stranger) == 0 {
@@ -157,7 +157,10 @@ async fn a_replica_that_follows_before_it_is_let_in_is_linked_soon_after() {
         let mut client = servers[0].client();
         let mut asks = || client.ask(&["CLIENT", "LIST"]).text().contains("cmd=acl");
         while !asks() {
-            assert!(Instant::now() < until, "nobody asks for an account");
+            assert!(
+                Instant::now() < until,
+                "the replica's driver never asked for its account"
+            );
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         position(first.act(permission([&early])).await);

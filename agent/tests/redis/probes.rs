@@ -27,7 +27,7 @@ async fn a_frozen_process_counts_as_running_and_stalled_until_it_thaws() {
     assert_eq!(
         seen.presence,
         Presence::Running,
-        "its connection stands: {seen:?}"
+        "its connection is still open: {seen:?}"
     );
     assert_eq!(
         (seen.role, seen.health),
@@ -78,7 +78,10 @@ async fn a_disk_that_fails_stops_writes_and_is_seen() {
         (seen.role, seen.health),
         (Observed::Writable, Health::Degraded)
     );
-    assert!(seen.note.as_str().contains("its disk fails it"), "{seen:?}");
+    assert!(
+        seen.note.as_str().contains("after a disk error"),
+        "{seen:?}"
+    );
     assert_eq!(seen.attributes.get("load"), Some("100"));
     let home = server.path().display().to_string();
     assert!(client.ask(&["CONFIG", "SET", "dir", &home]).is("OK"));

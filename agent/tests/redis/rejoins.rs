@@ -116,7 +116,7 @@ async fn identical_and_behind_resume_where_they_were() {
         let (rejoin, note) = pair.follows().await;
         assert_eq!(
             (rejoin, note.as_str()),
-            (expected, "it has nothing of its own")
+            (expected, "it has no extra writes")
         );
         see_linked(&mut *pair.driver).await;
         assert!(
@@ -260,7 +260,7 @@ async fn a_restarted_primary_is_compared_by_its_saved_position() {
     let (rejoin, note) = pair.follows().await;
     assert_eq!(
         (rejoin, note.as_str()),
-        (Rejoin::Behind, "it has nothing of its own")
+        (Rejoin::Behind, "it has no extra writes")
     );
     see_linked(&mut *pair.driver).await;
 }

@@ -29,7 +29,7 @@ fn with_file() -> Server {
     server
 }
 
-/// Waits until Redis has tried to make a link again by itself, and was refused.
+/// Waits until Redis has tried to reconnect by itself, and was refused.
 async fn refused(replica: &Server) {
     let until = Instant::now() + BOUND;
     while !replica.log().contains("Unable to AUTH to MASTER") {
@@ -40,7 +40,9 @@ async fn refused(replica: &Server) {
 
 async fn follows_no_more(driver: &mut dyn Driver, primary: &Server) -> String {
     let refused = driver.act(following(1, primary)).await;
-    refused.expect_err("nobody has looked at it").to_string()
+    refused
+        .expect_err("no agent has checked the restarted primary")
+        .to_string()
 }
 
 /// A rewrite of the file removes the fence, and leaves the replicas' accounts in it.
@@ -177,7 +179,7 @@ async fn redis_writes_the_fence_where_the_agent_cannot() {
 }
 
 #[tokio::test]
-async fn an_operator_is_told_of_a_file_that_nobody_can_write() {
+async fn an_unwritable_configuration_file_is_reported() {
     let mut server = Server::stopped(&[]);
     let folder = server.path().join("etc");
     std::fs::create_dir(&folder).unwrap();
@@ -192,10 +194,10 @@ async fn an_operator_is_told_of_a_file_that_nobody_can_write() {
     let seen = see(&mut *own, "the warning", warned).await;
     let said = seen.note.as_str();
     assert!(
-        said.contains("started again without its agent, it takes writes at once"),
+        said.contains("if restarted without its agent, it takes writes at once"),
         "{said}"
     );
-    assert!(said.contains("nor can Redis"), "{said}");
+    assert!(said.contains("CONFIG REWRITE failed"), "{said}");
     assert_eq!(seen.health, Health::Healthy, "it serves as it should");
     assert_eq!(seen.attributes.get("restart"), Some("unfenced"));
 }
@@ -218,7 +220,7 @@ async fn the_fence_is_back_in_the_file_right_after_a_rewrite() {
         while !fenced() {
             assert!(
                 began.elapsed() < Duration::from_secs(5),
-                "it looks at each observation"
+                "each observation must check the file"
             );
             own.observe().await;
             tokio::time::sleep(Duration::from_millis(5)).await;

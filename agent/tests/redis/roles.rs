@@ -108,7 +108,7 @@ async fn detached_replicas_keep_their_position_and_one_resumes_from_the_other() 
         took.push(("detach", began.elapsed()));
         assert_eq!(
             at, before,
-            "nothing was written since, not even a sign of life"
+            "nothing was written since, not even a heartbeat"
         );
         let again = position(driver.act(Action::Detach).await);
         assert_eq!(again, at);
@@ -214,7 +214,7 @@ async fn a_probe_needs_an_answer_from_the_process_itself() {
 }
 
 #[tokio::test]
-async fn an_action_that_hangs_is_given_up_in_time_and_a_fence_takes_its_place() {
+async fn an_action_that_hangs_is_cancelled_in_time_and_replaced_by_a_fence() {
     let group = Group::start(1, "answer_within = 10000\nfence_within = 60000").await;
     let Group {
         servers,

@@ -68,7 +68,7 @@ async fn the_rights_in_the_documentation_are_enough() {
     let members = Action::Permit {
         members: std::collections::BTreeMap::new(),
     };
-    // The only replica is no member.
+    // The only replica is not a member.
     let _detached = drivers[0].act(members).await;
     position(drivers[1].act(Action::Detach).await);
     position(drivers[0].act(Action::Quiesce { lasting: Millis(1) }).await);

@@ -37,7 +37,7 @@ async fn writers_wait_while_held_back_and_readers_do_not() {
     position(drivers[0].act(short).await);
     assert!(
         writer.ask(&["SET", "a", "2"]).is("OK"),
-        "it lapses by itself"
+        "the pause expires by itself"
     );
 }
 

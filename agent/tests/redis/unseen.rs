@@ -1,4 +1,4 @@
-//! Instances that serve their clients while the agent cannot look at them.
+//! Instances that serve their clients while the agent cannot observe them.
 
 use tenure_agent::driver::Driver;
 use tenure_core::agent::{Observation, Observed};
@@ -109,7 +109,7 @@ async fn connections_stay_free_for_replicas_and_the_agent() {
         (seen.role, seen.health),
         (Observed::Writable, Health::Degraded)
     );
-    assert!(leak() > full, "there was room again");
+    assert!(leak() > full, "the raised limit admits more connections");
 }
 
 #[tokio::test]
@@ -132,7 +132,7 @@ async fn a_long_command_is_named_and_does_not_count_as_a_stall() {
     );
     let named = |seen: &Observation| {
         assert_eq!(seen.stalled, Millis(0), "{seen:?}");
-        seen.note.as_str().contains("EVAL took so long")
+        seen.note.as_str().contains("EVAL blocked it")
     };
     see(&mut *driver, "its name", named).await;
 }

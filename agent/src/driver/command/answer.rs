@@ -66,7 +66,7 @@ impl Answer {
                 .insert(key.to_owned(), value.to_owned())
                 .is_some()
             {
-                return Err(answer.unreadable(format!("{key:?} is there twice")));
+                return Err(answer.unreadable(format!("{key:?} appears twice")));
             }
         }
         Ok(answer)
@@ -121,8 +121,8 @@ impl Answer {
                     .map_err(|error| self.unreadable(format!("history: {error}")))?,
                 offset,
             })),
-            (Some(_), None) => Err(self.unreadable("history is there without offset".to_owned())),
-            (None, Some(_)) => Err(self.unreadable("offset is there without history".to_owned())),
+            (Some(_), None) => Err(self.unreadable("history is given without offset".to_owned())),
+            (None, Some(_)) => Err(self.unreadable("offset is given without history".to_owned())),
         }
     }
 
@@ -190,10 +190,10 @@ impl Answer {
             (Some(free), Some(total)) => Some((free, total)),
             (None, None) => None,
             (Some(_), None) => {
-                return Err(self.unreadable("free is there without total".to_owned()));
+                return Err(self.unreadable("free is given without total".to_owned()));
             }
             (None, Some(_)) => {
-                return Err(self.unreadable("total is there without free".to_owned()));
+                return Err(self.unreadable("total is given without free".to_owned()));
             }
         };
         Ok(Capacity {
@@ -296,7 +296,7 @@ mod tests {
                 "role=king",
                 "role=king is not one of: writable, fenced, following, peer",
             ),
-            ("observe", "role=peer\nrole=peer", "\"role\" is there twice"),
+            ("observe", "role=peer\nrole=peer", "\"role\" appears twice"),
             (
                 "observe",
                 "role=peer\nage=1",
@@ -307,8 +307,8 @@ mod tests {
                 "role=peer\nstalled_ms=-1",
                 "stalled_ms=-1 is not a number in range",
             ),
-            ("measure", "offset=1", "offset is there without history"),
-            ("measure", "history=a", "history is there without offset"),
+            ("measure", "offset=1", "offset is given without history"),
+            ("measure", "history=a", "history is given without offset"),
             ("probe", "", "sees is missing"),
             ("probe", "sees=maybe", "sees=maybe is not one of: yes, no"),
             (
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn an_observation_is_read_whole() {
+    fn all_fields_of_an_observation_are_read() {
         let text = "role=following\nlinked=yes\nhistory=h\noffset=7\nrun=abc\npid=42\nnote=a=b\n\
                     attribute.load=30\nhealth=degraded\nstalled_ms=5\n";
         let (seen, pid) = Answer::read("observe", text)

@@ -65,7 +65,7 @@ impl Settings {
             if !DEFAULTS.iter().any(|(known, _)| known == verb) {
                 let known: Vec<&str> = DEFAULTS.iter().map(|(known, _)| *known).collect();
                 return Err(ConfigError(format!(
-                    "within.{verb} is no verb: use {}",
+                    "within.{verb} is not a verb: use {}",
                     known.join(", ")
                 )));
             }
@@ -105,7 +105,7 @@ mod tests {
             ("program = ['a']\nx = 1", "unknown field `x`"),
             (
                 "program = ['a']\n[within]\nfly = 1",
-                "within.fly is no verb: use observe, promote",
+                "within.fly is not a verb: use observe, promote",
             ),
             (
                 "program = ['a']\n[within]\nfence = 1",

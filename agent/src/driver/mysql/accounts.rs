@@ -16,7 +16,7 @@ use super::connection::{Answers, Denial, Row};
 use super::dialect::Dialect;
 use super::{DriverError, Mysql, StoreError};
 
-/// The beginning of the name of every replica's account.
+/// The name prefix of every replica's account.
 pub(super) const REPLICA_PREFIX: &str = "tenure-replica-";
 
 /// The account of the progress probe.
@@ -138,7 +138,7 @@ fn steps(found: &[Account], wanted: &[AccountSpec], secret: &Secret, tls: bool) 
         for other in found.iter().filter(is_double) {
             let host = quoted_secret(&other.host);
             step(
-                "dropping a double of",
+                "dropping a duplicate of",
                 format!("DROP USER '{}'@{host}", it.user),
             );
         }
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn each_difference_has_a_step_of_its_own() {
+    fn each_difference_has_its_own_step() {
         type Change = fn(&mut Account);
         let table: [(Change, &str); 7] = [
             (|it| it.needs_tls = true, "REQUIRE NONE"),

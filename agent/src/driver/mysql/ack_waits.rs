@@ -104,7 +104,7 @@ impl Mysql {
     }
 
     /// Keeps administrators from writing to a read-only MySQL, and lets clients in after a fence. The next
-    /// look retries what fails.
+    /// observation retries what fails.
     async fn keep_sealed(&mut self, dialect: Dialect, seen: &Status) {
         let ours = self.waits.cut_off;
         let waits = match self.assigned {
@@ -122,7 +122,7 @@ impl Mysql {
         } else if ours.is_some_and(|since| since.elapsed() > CUT_OFF_FOR) {
             self.waits.cut_off = None;
         }
-        // A copy needs the instance open. A promotion does too, but no look runs during one.
+        // A copy needs the instance open. A promotion does too, but no observation runs during one.
         if seen.read_only && !seen.sealed && self.supervisor.managed && self.copying.is_none() {
             let what = "the switch to super-read-only";
             let _ = self.send(what, dialect.close()).await;
@@ -167,7 +167,7 @@ impl Mysql {
             // A long rollback keeps the instance open. So at least make commits wait for replicas again.
             Err(_) => dialect.semi_sync(acks),
         };
-        // If the instance stays closed, the next look shows it, and the leader promotes it again.
+        // If the instance stays closed, the next observation shows it, and the leader promotes it again.
         let _ = self.send("letting writes in again", &text).await;
     }
 
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_only_passes_by_ends_nothing() {
+    fn a_copy_counts_as_blocked_only_after_two_checks_in_a_row() {
         let (mut waits, now) = (AckWaits::default(), Instant::now());
         assert!(!waits.blocks_copy(true, now) && !waits.blocks_copy(false, now));
         assert!(!waits.blocks_copy(true, now) && waits.blocks_copy(true, now));

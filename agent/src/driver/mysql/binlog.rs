@@ -267,7 +267,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_transaction_is_told_by_its_first_event() {
+    fn a_transaction_is_identified_by_its_first_event() {
         let Kind::Begins(gtids) = kind(&gtid(0, 7, 42)) else {
             panic!("it begins a transaction");
         };
@@ -281,7 +281,7 @@ pub(super) mod tests {
 
     /// The agent recognises its own statements by their first words. This test uses the real statements.
     #[test]
-    fn what_the_agent_writes_is_its_own() {
+    fn the_agents_own_statements_are_recognised() {
         let gtids = Gtids::read(Dialect::MariaDb, "0-1-5").unwrap();
         let epoch = super::super::lineage::written_by(tenure_core::Epoch(7), &gtids);
         let statements = epoch.split(';').map(str::trim);
@@ -295,7 +295,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn only_the_agents_own_tables_are_no_change() {
+    fn only_writes_to_the_agents_tables_do_not_count_as_changes() {
         let table = [
             (table(SCHEMA), false),
             (table("app"), true),

@@ -40,7 +40,9 @@ fn trouble(error: Error) -> StoreError {
             denied(&why)
         }
         Error::Io(IoError::Tls(why)) => denied(&why),
-        Error::Driver(DriverError::NoClientSslFlagFromServer) => denied(&"it offers none"),
+        Error::Driver(DriverError::NoClientSslFlagFromServer) => {
+            denied(&"the instance does not offer TLS")
+        }
         Error::Server(said) => StoreError::Server {
             code: said.code,
             message: said.message,
@@ -377,14 +379,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_literal_cannot_be_left() {
+    fn a_text_cannot_escape_its_literal() {
         assert_eq!(quoted("0-1-3"), "'0-1-3'");
         assert_eq!(quoted("a'b"), "CONVERT(X'612762' USING utf8mb4)");
         assert!(!quoted("x\\' OR 1").contains('\\'));
     }
 
     #[test]
-    fn what_is_null_or_no_number_is_none() {
+    fn null_and_non_numeric_values_are_none() {
         let row = Row::of(&[("a", "7"), ("b", "x"), ("c", "ON")]);
         assert_eq!(
             (row.number("a"), row.number("b"), row.number("d")),

@@ -73,7 +73,7 @@ fn packets(answer: Answer, state: u8) -> Vec<Vec<u8>> {
     }
 }
 
-/// Serves one connection: each question gets its answers from the script. Gives the questions.
+/// Serves one connection: each request gets its answers from the script. Returns the requests.
 async fn serve(listener: TcpListener, script: Vec<Vec<Answer>>) -> Vec<String> {
     let (mut stream, _) = listener.accept().await.expect("a client");
     let mut number = 0;
@@ -112,7 +112,7 @@ async fn connected(script: Vec<Vec<Answer>>) -> (Conn, JoinHandle<Vec<String>>) 
 }
 
 #[tokio::test]
-async fn an_error_of_a_later_statement_is_the_error_of_its_own_question() {
+async fn an_error_of_a_later_statement_fails_its_own_request() {
     let failed = Answer::Failed(1396, "ALTER USER failed");
     for before in [Answer::Done, Answer::Row("a")] {
         let script = vec![vec![before, failed], vec![Answer::Row("next")]];
@@ -128,7 +128,7 @@ async fn an_error_of_a_later_statement_is_the_error_of_its_own_question() {
 }
 
 #[tokio::test]
-async fn each_statement_has_its_rows_also_where_it_has_none() {
+async fn each_statement_has_a_result_even_without_rows() {
     let script = vec![vec![Answer::Done, Answer::Row("a"), Answer::Done]];
     let (mut conn, _server) = connected(script).await;
     let answers = ask_on(&mut conn, "DO 1; SELECT 'a' AS a; DO 2", WITHIN).await;

@@ -58,7 +58,7 @@ pub(super) struct Job {
     pub(super) progress: Arc<Progress>,
 }
 
-/// Reads all that a program complains of, and gives the end: it says why the program failed.
+/// Reads a program's error output, and returns its end. The end says why the program failed.
 fn complaint(of: &mut Child) -> JoinHandle<String> {
     let stderr = of.stderr.take();
     tokio::spawn(async move {
@@ -228,7 +228,7 @@ impl Job {
         let unpack = ["mbstream", "-x", "-C", &copy.display().to_string()].map(str::to_owned);
         let mut source = self.spawn(&backup, Stdio::null())?;
         let mut sink = self.spawn(&unpack, Stdio::piped())?;
-        // A program whose output nobody reads stops when the pipe is full.
+        // A program blocks on a full pipe if its output is not read.
         let complaints = [complaint(&mut source), complaint(&mut sink)];
         self.pour(&mut source, &mut sink)
             .await

@@ -20,7 +20,7 @@ impl Dialect {
         }
     }
 
-    /// The queries of a look: replication threads, variables, and the state of the semi-synchronous wait.
+    /// The queries of an observation: replication threads, variables, and the state of the semi-synchronous wait.
     pub(super) fn look(self) -> &'static str {
         match self {
             Self::MariaDb => {
@@ -252,7 +252,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mariadb_and_mysql_are_told_apart() {
+    fn mariadb_and_mysql_are_distinguished() {
         let table = [
             (
                 "10.11.19-MariaDB-0+deb12u1-log",

@@ -37,10 +37,10 @@ impl Mysql {
     /// The transactions that a replica has logged by itself since it began to follow. The primary did not
     /// have them then, and has not sent them since.
     ///
-    /// Each look searches for them, so that the agent removes them early. Otherwise the primary's next
+    /// Each observation searches for them, so that the agent removes them early. Otherwise the primary's next
     /// transaction would stop replication, or the next failover would find them.
     ///
-    /// This compares what was applied at the previous look with what is received now. A replica must receive
+    /// This compares what was applied at the previous observation with what is received now. A replica must receive
     /// before it applies.
     pub(super) fn logged_by_itself(&mut self, seen: &Status) -> Option<Gtids> {
         let own = &seen.replication;
@@ -68,7 +68,7 @@ impl Mysql {
         Ok((holding, seen.follows_from))
     }
 
-    /// Compares the histories, and makes the data fit to follow. Transactions that only this instance has are
+    /// Compares the histories, and prepares the data for following. Transactions that only this instance has are
     /// saved and removed.
     pub(super) async fn made_to_fit(
         &mut self,
@@ -81,7 +81,7 @@ impl Mysql {
             if replica.receiving != "No" {
                 self.receives_no_more(dialect).await?;
             }
-            // Stop the applier before the look. Otherwise what it applies afterwards would be applied a
+            // Stop the applier before the observation. Otherwise what it applies afterwards would be applied a
             // second time.
             let stop = dialect.stop_replication();
             self.send("stopping replication", stop).await?;
@@ -99,7 +99,7 @@ impl Mysql {
                 }
                 Ok(self
                     .said_before()
-                    .unwrap_or((found.rejoin, "it has nothing of its own".to_owned())))
+                    .unwrap_or((found.rejoin, "it has no extra writes".to_owned())))
             }
             _ if holding.lineage.epoch().is_none() && self.is_empty().await? => {
                 self.begin_empty(dialect).await?;

@@ -275,7 +275,7 @@ impl Mysql {
     }
 
     /// Ends the clients' connections at a former primary, twice for each successor. A pool would otherwise keep its
-    /// idle connections, and get error 1290 for ever. The next look retries a failure.
+    /// idle connections, and get error 1290 for ever. The next observation retries a failure.
     pub(super) async fn end_old_clients(&mut self) -> Result<(), DriverError> {
         let now = Instant::now();
         if self

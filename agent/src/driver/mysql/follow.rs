@@ -302,7 +302,7 @@ impl Mysql {
         self.send("setting up replication", &text).await?;
         self.pause = None;
         self.supervisor.quiesced_until = None;
-        // The next look notices a link that is still down.
+        // The next observation notices a link that is still down.
         let _ = timeout(self.settings.link_within, self.link(dialect)).await;
         Ok(())
     }

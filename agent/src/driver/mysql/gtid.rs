@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn logs_of_mariadb_are_the_same_up_to_what_both_have_of_one_server() {
+    fn mariadb_logs_fork_at_their_latest_common_transaction() {
         let table = [
             // The successor continues where the old primary stopped.
             ("0-1-104", "0-1-104,0-2-120", "0-1-104"),

@@ -1,4 +1,4 @@
-//! What the agent reports of a server that it cannot look at, and what it remembers for that time.
+//! Reports a server that the agent cannot observe, from the last successful observation.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use tenure_core::agent::{Action, ActionResult, Observation};
 use super::super::store::{by_address, warn};
 use super::{DriverError, Mysql};
 
-/// How long a server may answer nothing while its process works. One long statement does not silence a
-/// server, because its statements run side by side. So a silent server that works is short of processors.
+/// How long a server may be silent while its process is busy. One long statement does not silence a
+/// server, because its statements run side by side. So a silent, busy server is short of CPU.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
 impl Mysql {
-    /// Looks at the instance, and remembers the result for a time in which no look succeeds.
+    /// Observes the instance, and remembers the result in case later observations fail.
     pub(super) async fn observe_instance(&mut self) -> Observation {
         let mut seen = self.look().await;
         let conn = self.watching.as_ref();
@@ -39,7 +39,7 @@ impl Mysql {
         if !self.connector.room().is_due() {
             return;
         }
-        // If this is cancelled, the connection is dropped. So no later question gets a late answer.
+        // If this is cancelled, the connection is dropped. So no later query gets a late answer.
         if let Some(mut conn) = self.watching.take() {
             let within = self.settings.answer_within;
             if self.connector.make_room(&mut conn, within).await.is_some() {

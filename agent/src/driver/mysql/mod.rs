@@ -148,7 +148,7 @@ pub(super) struct Mysql {
     tls_check: TlsCheck,
     /// The replication filter that left transactions out of the data.
     lacks: Option<String>,
-    /// The transactions that were applied at the previous look.
+    /// The transactions that were applied at the previous observation.
     done_before: Option<gtid::Gtids>,
     /// The replicas that were detached because they are not members, and when.
     detached: Option<(String, Instant)>,
@@ -254,7 +254,7 @@ impl Mysql {
     }
 
     /// Sends statements on the connection for actions. `what` names their purpose in errors. Fails if the
-    /// server has restarted since the latest look.
+    /// server has restarted since the latest observation.
     async fn send(&mut self, what: &str, text: &str) -> Result<Answers, DriverError> {
         let within = self.settings.answer_within;
         let began = Instant::now();

@@ -1,4 +1,4 @@
-//! Looks at an instance. This also acts at once if the instance has restarted, or if commits no longer wait
+//! Observes an instance. This also acts at once if the instance has restarted, or if commits no longer wait
 //! for replicas.
 
 use std::time::Duration;
@@ -105,7 +105,7 @@ impl Mysql {
         // The instance must not run while its data is replaced.
         if !self.copying.as_ref().is_some_and(Copying::is_under_way) {
             self.supervisor.start_if_due().await;
-            // Take in a completed copy now, so that the next process counts as a new store.
+            // Process a completed copy now, so that the next process counts as a new store.
             let _ = self.copy_goes_on(Duration::ZERO).await;
         }
         self.supervisor.exited()
@@ -118,7 +118,7 @@ impl Mysql {
             look.seen.read_only = true;
         }
         if !self.has_tables {
-            // The next look uses the result.
+            // The next observation uses the result.
             let _ = self.looks_for_tables().await;
         }
         self.acting.warm_up(&self.connector).await;
@@ -225,7 +225,7 @@ impl Mysql {
         let stale = look.seen.replication.replica.is_some() && self.was_primary();
         if stale && !self.upkeep.can_wait(&look.seen) {
             let text = look.dialect.forget_primary();
-            // The next look shows whether this helped.
+            // The next observation shows whether this helped.
             let _ = self.send("removing old replication settings", text).await;
         }
     }

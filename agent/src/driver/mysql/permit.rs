@@ -165,7 +165,7 @@ impl Mysql {
     }
 
     /// Detaches every replica that is not permitted, and names those that were detached within the last
-    /// minute. A client that attaches again and again would otherwise show only in a few looks.
+    /// minute. A client that attaches again and again would otherwise show only in a few observations.
     pub(super) async fn detach_strangers(
         &mut self,
         dialect: Dialect,

@@ -1,5 +1,5 @@
-//! Tells the runs of a server apart, which MariaDB and MySQL do not name. On this machine the agent goes by
-//! the process, and elsewhere by the time of the start.
+//! Identifies each run of a server, because MariaDB and MySQL have no run id. On this machine the agent uses
+//! the process. On other machines it uses the start time.
 
 use std::fs;
 use std::sync::{Arc, Mutex};
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runs_are_told_apart() {
+    fn runs_are_distinguished() {
         assert!(is_same("began 100", "began 102") && !is_same("began 100", "began 103"));
         assert!(
             is_same("b 1 2", "b 1 2") && !is_same("b 1 2", "b 1 3") && !is_same("b 1 2", "began 5")

@@ -156,7 +156,7 @@ impl Mysql {
         self.copying.as_ref().map(Copying::said)
     }
 
-    /// Takes in a completed copy, even if nothing tells the instance to follow now.
+    /// Processes a completed copy, even if nothing tells the instance to follow now.
     pub(super) async fn copy_ends(&mut self) {
         let is_complete = self.copying.as_ref().is_some_and(|it| !it.is_under_way());
         if is_complete && let Err(error) = self.copy_goes_on(Duration::ZERO).await {

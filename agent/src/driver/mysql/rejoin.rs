@@ -49,7 +49,7 @@ impl Mysql {
             };
             return Ok((
                 rejoin,
-                "it has nothing of its own, except writes of the agent".to_owned(),
+                "it has no extra writes, except writes of the agent".to_owned(),
             ));
         }
         if !saves && tail.has_gap {
@@ -268,7 +268,7 @@ pub(super) fn written_down(path: &Path, text: &str) -> std::io::Result<()> {
     let mut file = std::fs::File::create(path)?;
     std::io::Write::write_all(&mut file, text.as_bytes())?;
     file.sync_all()?;
-    // A power cut would otherwise take the new file out of its folder.
+    // Without this sync, a power cut could lose the new file's directory entry.
     std::fs::File::open(folder)?.sync_all()
 }
 

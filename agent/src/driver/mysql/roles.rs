@@ -311,7 +311,7 @@ impl Mysql {
         }
     }
 
-    /// Waits briefly for the instance to apply what it received, and gives its state in any case.
+    /// Waits briefly for the instance to apply what it received, and returns its state in any case.
     async fn applied_soon(
         &mut self,
         dialect: Dialect,
@@ -325,7 +325,7 @@ impl Mysql {
         }
     }
 
-    /// Fails if the server has restarted since the latest look. Otherwise gives its dialect and replication
+    /// Fails if the server has restarted since the latest observation. Otherwise returns its dialect and replication
     /// state.
     pub(super) async fn is_as_seen(&mut self) -> Result<(Dialect, Replication), DriverError> {
         let dialect = self.dialect().await?;

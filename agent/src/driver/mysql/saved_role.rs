@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_rubbish_is_nothing() {
+    fn saved_state_is_read_back_and_garbage_is_ignored() {
         let primary = Some(AssignedRole::Primary { acks: 2 });
         for assigned in [None, Some(AssignedRole::Replica), primary] {
             for verdict in [None, Some((Rejoin::Diverged, "2 saved to /a b".to_owned()))] {

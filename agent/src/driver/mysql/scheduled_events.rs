@@ -203,7 +203,7 @@ impl Mysql {
         dialect: Dialect,
     ) -> Result<(), DriverError> {
         let answers = self.send("reading its events", reading(dialect)).await?;
-        // The next look names the events that stay on.
+        // The next observation names the events that stay on.
         self.events_of_replica(dialect, &Events::read(&answers))
             .await
             .map(drop)

@@ -29,7 +29,7 @@ impl SemiSync {
         } else if self.timeout < SEMI_TIMEOUT {
             format!("it falls back to asynchronous after {} ms", self.timeout)
         } else if !self.alone {
-            "it does not wait where too few replicas are attached".to_owned()
+            "it does not wait when too few replicas are attached".to_owned()
         } else if self.point != "AFTER_SYNC" {
             format!("it waits at {}, after others can see the write", self.point)
         } else if self.count < u64::from(acks) {
@@ -37,7 +37,7 @@ impl SemiSync {
         } else {
             return None;
         };
-        Some(format!("semi-synchronous replication does not hold: {why}"))
+        Some(format!("semi-synchronous replication is not safe: {why}"))
     }
 }
 

@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_replica_has_an_account_of_its_own_with_a_short_name() {
+    fn each_replica_has_its_own_account_with_a_short_name() {
         let one = replica_user(&Endpoint::new("10.0.0.1:3306").unwrap());
         let other = replica_user(&Endpoint::new("10.0.0.2:3306").unwrap());
         assert!(one != other && one.len() <= 32, "{one}");

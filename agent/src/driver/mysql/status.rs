@@ -1,4 +1,4 @@
-//! What an instance reports in one look.
+//! What an instance reports in one observation.
 
 use super::super::error::DriverError;
 use super::connection::{Answers, Row};
@@ -156,7 +156,7 @@ pub(super) fn unreadable(what: &str, found: &str) -> DriverError {
     }
 }
 
-/// What one look shows.
+/// The result of one observation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Status {
     pub(super) read_only: bool,

@@ -10,7 +10,7 @@ use super::dialect::Dialect;
 use super::gtid::Gtids;
 use super::status::Replication;
 
-/// How long the agent waits before it tries a failed transaction again.
+/// How long the agent waits before it retries a failed transaction.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// The same, if a retry discards the relay log. The next primary must then send its contents again.
@@ -28,7 +28,7 @@ pub(super) struct Stuck {
 }
 
 impl Stuck {
-    /// Updates this after a look. A running applier alone does not mean that the error is gone. The agent
+    /// Updates this after an observation. A running applier alone does not mean that the error is gone. The agent
     /// restarts it again and again, and it shows no error until it comes to the same transaction.
     pub(super) fn after(known: Option<Self>, own: &Replication) -> Option<Self> {
         let replica = own.replica.as_ref()?;
@@ -44,7 +44,7 @@ impl Stuck {
         })
     }
 
-    /// Whether it is time for another try. If it is, this counts as the try.
+    /// Whether a retry is due. If so, this call records the retry.
     pub(super) fn tries(&mut self, now: Instant) -> bool {
         self.tries_after(now, AGAIN_AFTER)
     }
@@ -94,7 +94,7 @@ impl Mysql {
     }
 
     /// Restarts a stopped applier at intervals, even if the instance has no primary to follow now. The leader
-    /// leaves a failing instance out until it is well again. So the agent must not wait for the leader.
+    /// leaves a failing instance out until it has recovered. So the agent must not wait for the leader.
     pub(super) async fn apply_again(&mut self, dialect: Dialect, own: &Replication) {
         let stopped = own.replica.as_ref();
         let stopped = stopped.filter(|it| !it.applies && !it.apply_error.is_empty());
@@ -130,7 +130,7 @@ impl Mysql {
                 .await;
         }
         let text = dialect.start_applying();
-        // The next look shows whether this helped.
+        // The next observation shows whether this helped.
         let _ = self.send("restarting the applier", text).await;
     }
 }

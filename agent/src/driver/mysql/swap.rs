@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_copy_takes_the_place_of_the_data() {
+    fn the_copy_replaces_the_data() {
         let folder = tempfile::tempdir().unwrap();
         let datadir = folder.path().join("data");
         let copy = beside(&datadir, "tenure-copy");

@@ -53,8 +53,8 @@ pub(super) fn read(wanted: &TailSpec, done: &AtomicU64) -> Result<Tail, DriverEr
     sink.close()
 }
 
-/// The logs to read: the latest one that begins with nothing beyond the fork and after no stray, and all after
-/// it.
+/// The logs to read. The first is the latest log that starts before the fork and before any stray. All later
+/// logs follow.
 fn first_needed(wanted: &TailSpec) -> Result<&[PathBuf], DriverError> {
     for at in (0..wanted.logs.len()).rev() {
         let path = &wanted.logs[at];
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_binary_log_is_named() {
+    fn a_file_that_is_not_a_binary_log_is_reported() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log.1");
         std::fs::write(&path, b"rubbish").unwrap();

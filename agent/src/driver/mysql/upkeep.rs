@@ -21,7 +21,7 @@ use super::status::{Replica, Status};
 use super::stuck::Stuck;
 use super::{DriverError, Mysql};
 
-/// How often the agent reads the tables of accounts and events. It compares variables at each look.
+/// How often the agent reads the tables of accounts and events. It compares variables at each observation.
 const READ_EVERY: Duration = Duration::from_secs(1);
 /// How long a replica counts as failing if only an operator can help. After that the leader lets it try
 /// again.
@@ -64,7 +64,7 @@ impl Upkeep {
     }
 }
 
-/// The queries for what a look does not read.
+/// The queries for what an observation does not read.
 fn reading(dialect: Dialect) -> String {
     let events = scheduled_events::reading(dialect);
     match dialect {
@@ -178,7 +178,7 @@ impl Mysql {
         }
     }
 
-    /// Repairs what differs from what the agent needs. The next look retries what fails now.
+    /// Repairs what differs from what the agent needs. The next observation retries what fails now.
     pub(super) async fn keep_up(&mut self, dialect: Dialect, seen: &Status) {
         let held = self.pause.is_some()
             || self.supervisor.quiesced_until.is_some()
@@ -244,7 +244,7 @@ impl Mysql {
         let events = Events::read(&answers);
         let told = match seen.read_only {
             true => self.events_of_replica(dialect, &events).await?,
-            // A commit that waits for replicas would block this look too.
+            // A commit that waits for replicas would block this observation too.
             false if self.supervisor.probe().overdue().is_some() => None,
             false => self.events_of_primary(&events).await?,
         };

@@ -12,7 +12,7 @@ use super::{ConfigError, Driver, DriverError, DriverFuture, InstanceAt, Presence
 use check::{Checked, Failed};
 use settings::Settings;
 
-/// The agent rounds the load to this step. Every change of the load goes to all who watch the service.
+/// The agent rounds the load to this step. Every change of the load goes to every watcher of the service.
 const LOAD_STEP: u64 = 10;
 const LOAD_MAX: u64 = 1_000;
 

@@ -111,7 +111,7 @@ fn check(instance: &InstanceAt, raw: RawSettings) -> Result<Check, ConfigError> 
     ];
     let only = |kind: &str, keys: &[(&str, bool)]| match keys.iter().find(|(_, set)| *set) {
         Some((key, _)) => Err(ConfigError(format!(
-            "{key} is set, which is for check = {kind:?}"
+            "{key} is only allowed with check = {kind:?}"
         ))),
         None => Ok(()),
     };
@@ -167,11 +167,11 @@ mod tests {
             ),
             (
                 "check = 'tcp'\npath = '/'",
-                "path is set, which is for check = \"http\"",
+                "path is only allowed with check = \"http\"",
             ),
             (
                 "check = 'http'\nprogram = ['a']",
-                "program is set, which is for check = \"command\"",
+                "program is only allowed with check = \"command\"",
             ),
             (
                 "check = 'http'\npath = 'x'",

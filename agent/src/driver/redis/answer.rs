@@ -14,7 +14,7 @@ pub(super) struct Answers {
 pub(super) fn refusal(error: &ServerError) -> String {
     match error.details() {
         Some(details) if details.starts_with("unknown command") => format!(
-            "{} {details}; the agent needs it: take its rename-command out of redis.conf",
+            "{} {details}; the agent needs it: remove its rename-command from redis.conf",
             error.code()
         ),
         Some(details) => format!("{} {details}", error.code()),

@@ -215,7 +215,7 @@ impl Redis {
             primary: primary.clone(),
             run: theirs.run.clone(),
         });
-        // Errors are ignored here. The next look notices a link that is down and a login that is still open.
+        // Errors are ignored here. The next observation notices a link that is down and a login that is still open.
         let _ = timeout(self.settings.link_within, self.linked(&host, port)).await;
         let _ = self.close_login().await;
         Ok(())

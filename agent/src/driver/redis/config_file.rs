@@ -2,7 +2,7 @@
 //! agent takes writes.
 //!
 //! The last line on a parameter wins, so the agent appends the lines that are missing. `CONFIG REWRITE` or an
-//! operator can remove them again. So each look at the instance checks whether the file has changed.
+//! operator can remove them again. So each observation of the instance checks whether the file has changed.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
@@ -150,7 +150,7 @@ fn look_at(path: &Path, writes: bool, known: Option<FileCheck>) -> FileCheck {
         return known;
     }
     match check(path, writes) {
-        // An operator may have replaced the file during the append. Without a sign, the next look reads it
+        // An operator may have replaced the file during the append. Without a stamp, the next check reads it
         // again.
         Ok((restart, appended)) => FileCheck::now(restart, before.filter(|_| !appended)),
         Err(error) => FileCheck::now(
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_appended_once_whatever_the_comments_are_written_in() {
+    fn missing_lines_are_appended_once_in_a_file_of_any_encoding() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("redis.conf");
         let own =
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn what_redis_wrote_itself_is_enough() {
+    fn a_fence_that_redis_wrote_itself_is_enough() {
         for (text, enough) in [
             ("min-replicas-to-write 2147483647\n", true),
             (

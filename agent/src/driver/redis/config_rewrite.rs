@@ -60,7 +60,7 @@ impl Redis {
             Some(Rewritten {
                 result: Err(refused),
                 ..
-            }) => Restart::Unfenced(format!("{why}; nor can Redis: {refused}")),
+            }) => Restart::Unfenced(format!("{why}; CONFIG REWRITE failed: {refused}")),
             // The agent read the file after Redis wrote it, and the fence is missing. So an operator has
             // replaced the file.
             Some(last) if self.disk.was_read_since(last.written) => known,
@@ -89,7 +89,7 @@ impl Redis {
     }
 
     async fn rewrite(&mut self) -> Result<(), String> {
-        // The look may have put this setting right since it read it.
+        // Read this setting again: the observation may have repaired it since.
         let mut pipe = Pipeline::new();
         pipe.cmd("CONFIG").arg("GET").arg("min-replicas-to-write");
         let answers = self

@@ -121,7 +121,7 @@ impl Redis {
         let compared = own.belongs.then(|| compare(&own.replication.track, track));
         match compared.flatten() {
             Some(found) if own.replication.track.offset <= found.fork => {
-                Ok((found.rejoin, "it has nothing of its own".to_owned()))
+                Ok((found.rejoin, "it has no extra writes".to_owned()))
             }
             Some(found) => {
                 let tail = self.tail(own, epoch, primary, Some(found.fork)).await?;
@@ -148,7 +148,7 @@ impl Redis {
 
     /// Refuses to follow a primary that has lost data which this instance got from it. Following it would
     /// delete the last copy of these data. After a change of primary this check does not apply, because that
-    /// decision says what is given up.
+    /// decision already accepts the loss.
     fn keep_from_older(
         &self,
         own: &OwnState,
@@ -172,10 +172,10 @@ impl Redis {
         let why = if restarted {
             "was restarted"
         } else {
-            "was set back"
+            "was rolled back"
         };
         Err(DriverError::Held(format!(
-            "{primary} {why} and has less than its replica {}, which keeps its data: fail over to it, or \
+            "{primary} {why} and has less data than its replica {}, which keeps its data: fail over to it, or \
              discard its data with REPLICAOF {host} {port}",
             self.connector.endpoint
         )))

@@ -57,11 +57,11 @@ fn stream() -> BoxedStrategy<Vec<u8>> {
 
 fn connector(port: u16) -> Connector {
     let at = InstanceAt {
-        service: ServiceName::new("redis-server").expect("it is well-formed"),
-        endpoint: Endpoint::new(&format!("127.0.0.1:{port}")).expect("it is well-formed"),
+        service: ServiceName::new("redis-server").expect("the setup works"),
+        endpoint: Endpoint::new(&format!("127.0.0.1:{port}")).expect("the setup works"),
         folder: "nowhere".into(),
     };
-    Connector::new(&Settings::parse(&at, toml::Table::new()).expect("it is well-formed"))
+    Connector::new(&Settings::parse(&at, toml::Table::new()).expect("the setup works"))
 }
 
 proptest! {
@@ -114,23 +114,23 @@ proptest! {
     /// The instance answers `PSYNC` with random bytes. A file may remain only if all requested bytes have
     /// arrived.
     #[test]
-    fn a_tail_is_whole_or_is_not_there(
+    fn a_tail_is_saved_completely_or_not_at_all(
         answer in prop_oneof![Just("+CONTINUE\r\n"), Just("+FULLRESYNC a 1\r\n$40\r\n"), Just("")],
         bytes in garbled(stream()),
         (fork, to) in (0..60_u64, 0..200_u64),
     ) {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("it is well-formed");
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("the setup works");
         runtime.block_on(async {
-            let listener = TcpListener::bind("127.0.0.1:0").await.expect("it is well-formed");
-            let port = listener.local_addr().expect("it is well-formed").port();
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("the setup works");
+            let port = listener.local_addr().expect("the setup works").port();
             let sent = [answer.as_bytes(), &bytes].concat();
             let answering = tokio::spawn(async move {
-                let (mut stream, _) = listener.accept().await.expect("it is well-formed");
+                let (mut stream, _) = listener.accept().await.expect("the setup works");
                 let mut asked = [0; 512];
                 let _ = stream.read(&mut asked).await;
                 let _ = stream.write_all(&sent).await;
             });
-            let folder = tempfile::tempdir().expect("it is well-formed");
+            let folder = tempfile::tempdir().expect("the setup works");
             let wanted = TailSpec {
                 history: "a".to_owned(),
                 fork: Some(fork),
@@ -139,8 +139,8 @@ proptest! {
                 stem: Some(folder.path().join("tail")),
             };
             let read = read(connector(port), wanted, Arc::new(AtomicU64::new(0))).await;
-            answering.await.expect("it is well-formed");
-            let left: Vec<_> = std::fs::read_dir(folder.path()).expect("it is well-formed").flatten().collect();
+            answering.await.expect("the setup works");
+            let left: Vec<_> = std::fs::read_dir(folder.path()).expect("the setup works").flatten().collect();
             let whole = |path: &std::path::Path| path.extension().is_none_or(|end| end != "part");
             let saved = left.iter().filter(|file| whole(&file.path())).count();
             match read {

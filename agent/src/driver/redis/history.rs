@@ -42,7 +42,7 @@ pub(super) fn compare(own: &HistoryPosition, theirs: &HistoryPosition) -> Option
 }
 
 /// Whether a primary has lost data that its replica still has. A restarted primary may have lost anything.
-/// Without a restart, this happens only if the whole machine was set back to an earlier state.
+/// Without a restart, this happens only if the whole machine was rolled back to a snapshot.
 pub(super) fn has_lost(own: &HistoryPosition, theirs: &HistoryPosition, restarted: bool) -> bool {
     match compare(own, theirs) {
         Some(found) if restarted => own.offset > found.fork,

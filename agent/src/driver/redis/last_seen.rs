@@ -1,4 +1,4 @@
-//! Reports an instance that its agent cannot look at, from what the agent saw before.
+//! Reports an instance that its agent cannot observe, from what the agent saw before.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::answer::{Answers, text};
 use super::connection::{Denial, TOO_MANY};
 use super::{DriverError, Redis, StoreError, ask};
 
-/// How long an instance may answer nothing while its process works. Redis runs one command after the other,
+/// How long an instance may be silent while its process is busy. Redis runs one command after the other,
 /// and `FLUSHALL` takes a minute for 100 million keys. A failover would not help, because the new primary has
 /// to run the same command.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
@@ -20,7 +20,7 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 const NAMED_FOR: Duration = Duration::from_secs(60);
 
 impl Redis {
-    /// Looks at the instance, and remembers the result for later looks that fail.
+    /// Observes the instance, and remembers the result in case later observations fail.
     pub(super) async fn observe_instance(&mut self) -> Observation {
         let mut seen = self.look().await;
         let was_busy = self.supervisor.saw(&seen, self.local);
@@ -33,7 +33,7 @@ impl Redis {
             seen.stalled = Millis(0);
             let named = self.slowest().await.unwrap_or("one command".to_owned());
             let said = format!(
-                "it answered nothing for {} s: {named} took so long",
+                "it did not answer for {} s: {named} blocked it",
                 busy.as_secs()
             );
             self.slow = Some((said, Instant::now()));
@@ -67,7 +67,7 @@ impl Redis {
         done
     }
 
-    /// Reports the instance after a look that failed.
+    /// Reports the instance after a failed observation.
     pub(super) async fn unseen(&mut self, trouble: StoreError) -> Observation {
         let trouble = self.connector.explained(trouble).await;
         if trouble == StoreError::Refused {
@@ -92,7 +92,7 @@ impl Redis {
                 .supervisor
                 .unanswered(self.run_number(), Presence::Running, &said);
         };
-        // The next look logs in again.
+        // The next observation logs in again.
         self.watching = None;
         self.unseen(StoreError::Denied(denial)).await
     }

@@ -1,4 +1,4 @@
-//! Looks at an instance in one round trip, and fences it if it was restarted without its agent.
+//! Observes an instance in one round trip, and fences it if it was restarted without its agent.
 
 use std::collections::BTreeMap;
 
@@ -252,7 +252,7 @@ impl Redis {
         let asked = self.settings.on_restart == OnRestart::Fence;
         asked.then(|| {
             format!(
-                "started again without its agent, it takes writes at once: {file} {why}; let the agent or \
+                "if restarted without its agent, it takes writes at once: {file} {why}; let the agent or \
                  Redis write it, or add \"min-replicas-to-write {FENCED}\" there"
             )
         })

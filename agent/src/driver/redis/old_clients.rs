@@ -34,7 +34,7 @@ fn refused_writes(info: &str) -> u64 {
 }
 
 impl Redis {
-    /// Notes that another instance is primary now. The next look ends the clients' connections.
+    /// Notes that another instance is primary now. The next observation ends the clients' connections.
     pub(super) fn note_successor(&mut self, epoch: Epoch) {
         if self.old_clients.as_ref().is_none_or(|it| it.epoch != epoch) {
             self.old_clients = Some(OldClients {
@@ -46,7 +46,7 @@ impl Redis {
         }
     }
 
-    /// Ends the clients' connections if that is due. The next look retries a failure.
+    /// Ends the clients' connections if that is due. The next observation retries a failure.
     pub(super) async fn end_old_clients(&mut self) -> Result<(), DriverError> {
         let now = Instant::now();
         let is_due = |it: &&OldClients| {

@@ -6,7 +6,7 @@
 //! acknowledge, the agent deletes its account. Redis then closes the member's connections and refuses new
 //! ones. If all replicas share one login, the agent can only detach a non-member each time it appears.
 //!
-//! Accounts can vanish (`ACL LOAD`, `ACL DELUSER`). So each look compares the attached replicas with the
+//! Accounts can vanish (`ACL LOAD`, `ACL DELUSER`). So each observation compares the attached replicas with the
 //! permitted ones.
 
 use std::collections::BTreeSet;
@@ -123,7 +123,7 @@ impl Redis {
         if as_wanted && looked_lately {
             return;
         }
-        // The next look tries again.
+        // The next observation retries.
         let Ok(round) = self.round(&permits).await else {
             return;
         };
@@ -135,15 +135,15 @@ impl Redis {
             false => self.add_detaching(&round, &permits),
         };
         if !pipe.is_empty() {
-            // The next look shows whether this has worked.
+            // The next observation shows whether this has worked.
             let _ = self.send(&["detaching replicas"], &pipe).await;
         }
         for replica in round.missing {
-            let said = format!("the account of the replica {replica} was missing: made again");
+            let said = format!("the account of the replica {replica} was missing: recreated");
             self.upkeep.repaired(said);
         }
         for stranger in strangers {
-            let said = format!("detached {stranger}: it is no member");
+            let said = format!("detached {stranger}: it is not a member");
             self.upkeep.repaired(said);
         }
     }
@@ -158,7 +158,7 @@ impl Redis {
     }
 
     /// Makes the members' accounts, and lists the attached replicas. Fails if the instance was restarted
-    /// since the last look. Replicas must not attach to a process that no agent has checked.
+    /// since the last observation. Replicas must not attach to a process that no agent has checked.
     async fn round(&mut self, permits: &Permits) -> Result<Round, DriverError> {
         const WORDS: &[&str] = &[
             "INFO server",
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_is_found_by_its_host_or_by_its_place() {
+    fn a_stranger_is_found_by_its_host_or_by_connection_order() {
         let list = "id=9 addr=10.0.0.3:4 laddr=x name= cmd=replconf\nid=7 addr=10.0.0.2:5 name=\n";
         let found = connections(list);
         let permits = BTreeSet::from([("10.0.0.2".to_owned(), 6379)]);

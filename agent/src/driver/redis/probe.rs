@@ -78,7 +78,7 @@ fn classify(answer: Option<&Value>) -> Outcome {
         _ if said.contains(TOO_MANY) => Outcome::HeldBack(said),
         "NOREPLICAS" => Outcome::HeldBack(format!("too few replicas acknowledge: {said}")),
         "READONLY" | "LOADING" => Outcome::HeldBack(said),
-        "MISCONF" => Outcome::Stuck(format!("writes are refused, its disk fails it: {said}")),
+        "MISCONF" => Outcome::Stuck(format!("writes are refused after a disk error: {said}")),
         "BUSY" => Outcome::Stuck(format!("a script blocks all other commands: {said}")),
         _ => Outcome::HeldBack(format!("the probe's write is refused: {said}")),
     }

@@ -87,6 +87,9 @@ mod tests {
         now += COUNTS_FOR;
         waiting.goes_on(now);
         assert!(waiting.is_on(now), "the leader lets it try again");
-        assert!(!waiting.is_on(now + COUNTS_FOR), "nobody confirms it");
+        assert!(
+            !waiting.is_on(now + COUNTS_FOR),
+            "an unconfirmed wait expires"
+        );
     }
 }

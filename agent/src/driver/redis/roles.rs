@@ -128,7 +128,7 @@ impl Redis {
         Ok(ActionResult::At(own.position(self.was_primary())))
     }
 
-    /// Fails if the instance was restarted since the last look. Otherwise returns its replication state.
+    /// Fails if the instance was restarted since the last observation. Otherwise returns its replication state.
     pub(super) async fn is_as_seen(&mut self) -> Result<Replication, DriverError> {
         const WORDS: &[&str] = &["INFO server", "INFO replication"];
         let mut pipe = Pipeline::new();

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_rubbish_is_nothing() {
+    fn saved_state_is_read_back_and_garbage_is_ignored() {
         for assigned in [AssignedRole::Primary, AssignedRole::Replica] {
             for acks in [None, Some(2)] {
                 let run = "abc".to_owned();

@@ -1,4 +1,4 @@
-//! The settings of Redis that the agent relies on: each look compares them with what they should be.
+//! The settings of Redis that the agent relies on: each observation compares them with what they should be.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::connection::host_and_port;
 use super::info::Replication;
 use super::{DriverError, FENCED, Redis};
 
-/// The settings that each look reads, in this order.
+/// The settings that each observation reads, in this order.
 const KEPT: [&str; 6] = [
     "min-replicas-to-write",
     "min-replicas-max-lag",
@@ -24,7 +24,7 @@ const KEPT: [&str; 6] = [
 /// The commands that a change of role needs.
 const NEEDED: [&str; 6] = ["replicaof", "client", "role", "script", "psync", "acl"];
 
-/// The settings as a look found them.
+/// The settings as an observation found them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct LiveSettings(BTreeMap<&'static str, String>);
 
@@ -75,7 +75,7 @@ impl Redis {
             if *about == Value::Nil {
                 let name = name.to_uppercase();
                 let said = format!(
-                    "the agent needs {name}, which this Redis does not have: take its rename-command out of \
+                    "the agent needs {name}, which this Redis does not have: remove its rename-command from \
                      redis.conf"
                 );
                 self.upkeep.wrong(&name, said);
@@ -110,7 +110,7 @@ impl Redis {
         }
         let follows = own.upstream.as_ref().is_some_and(|it| !it.is_nowhere());
         if follows && kept.get("masteruser") != Some(CLOSED) {
-            // The next look tries again.
+            // The next observation retries.
             let _ = self.close_login().await;
         }
         let wanted = self.wanted(own, kept).into_iter();

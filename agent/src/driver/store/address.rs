@@ -54,7 +54,7 @@ impl Address {
             .collect();
         match timeout_at(until, TcpStream::connect(&addresses[..])).await {
             Ok(Ok(stream)) => {
-                // Only a hint: without it, answers come later.
+                // Ignore an error: without this option, answers are only slower.
                 let _ = stream.set_nodelay(true);
                 if let Ok(peer) = stream.peer_addr() {
                     self.works(peer.ip());
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_agent_lacks_is_not_the_stores_trouble() {
+    fn a_local_resource_shortage_is_not_blamed_on_the_store() {
         let full = Error::from_raw_os_error(Errno::MFILE.raw_os_error());
         assert!(matches!(
             unconnected(&full),

@@ -35,7 +35,7 @@ pub(in super::super) enum LimitAction {
 }
 
 impl ConnectionLimit {
-    /// Whether it is time for another look at the limit.
+    /// Whether the next check of the limit is due.
     pub(in super::super) fn is_due(&mut self) -> bool {
         let now = Instant::now();
         let due = self.next.is_none_or(|next| now >= next);
@@ -77,7 +77,7 @@ impl ConnectionLimit {
         self.said.clone()
     }
 
-    /// Takes in the result of a check. `name` is the store's name of the limit.
+    /// Records the result of a check. `name` is the store's name of the limit.
     pub(in super::super) fn looked(&mut self, name: &str, taken: u64, limit: u64) {
         let set = self.set_by_operator(limit);
         self.said = (taken.saturating_add(RESERVE) > set).then(|| {
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_is_raised_while_few_are_free_and_not_without_end() {
+    fn the_limit_is_raised_up_to_a_cap_while_few_connections_are_free() {
         let mut room = ConnectionLimit::default();
         assert_eq!(room.needs(84, 100), LimitAction::Nothing);
         room.looked("maxclients", 84, 100);

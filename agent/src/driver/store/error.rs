@@ -6,14 +6,14 @@ use tenure_core::Endpoint;
 
 use super::super::error::DriverError;
 
-/// Why the agent cannot look at an instance, although the instance may serve its clients well.
+/// Why the agent cannot observe an instance, although the instance may serve its clients well.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in super::super) enum Denial {
     /// The instance refuses the agent's name, password or certificate.
     Login(String),
     /// The instance has no connection left.
     Full(String),
-    /// The agent's user lacks a right that the look needs.
+    /// The agent's user lacks a right that the observation needs.
     Rights(String),
     /// The agent itself lacks something, such as a file descriptor or a name server.
     Own(String),
@@ -50,19 +50,19 @@ pub(in super::super) enum StoreError {
     Unreachable(String),
     /// It did not answer in time.
     Timeout(Duration),
-    /// The agent cannot look. That says nothing about how the instance serves its clients.
+    /// The agent cannot observe the instance. That says nothing about how the instance serves its clients.
     Denied(Denial),
     /// It answered with an error.
     Server {
         /// The error's number in MariaDB and MySQL.
         code: u16,
-        /// Its words.
+        /// The error's text.
         message: String,
     },
 }
 
 impl StoreError {
-    /// Tells what an error of MariaDB or MySQL means for an agent that looks at the instance.
+    /// Tells what an error of MariaDB or MySQL means for an agent that observes the instance.
     pub(in super::super) fn at_login(self) -> Self {
         let Self::Server { code, message } = self else {
             return self;

@@ -1,6 +1,6 @@
-//! Remembers what the agent last saw of an instance, for the time in which the agent cannot look at it.
+//! Remembers what the agent last saw of an instance, for the time in which the agent cannot observe it.
 //!
-//! A refused login, a full table of connections or one long command keeps the agent from looking. Clients may
+//! A refused login, a full table of connections or one long command blocks the agent's observations. Clients may
 //! still be served, so the instance keeps its role. It keeps the role only while its process is known to be
 //! the same. A restarted instance may have lost its data.
 
@@ -43,7 +43,7 @@ impl Persisted for KnownProcess {
 /// The latest observation of an instance, and the state of its process.
 #[derive(Debug)]
 pub(in super::super) struct LastSeen {
-    /// None before the first look, and after the process has exited.
+    /// None before the first observation, and after the process has exited.
     last: Option<Observation>,
     /// How many exits had been counted by then.
     exits: u64,
@@ -58,7 +58,7 @@ pub(in super::super) struct LastSeen {
 }
 
 impl LastSeen {
-    /// `patience`: how long an instance may answer nothing while its process works.
+    /// `patience`: how long an instance may be silent while its process is busy.
     pub(in super::super) fn new(folder: &Path, service: &ServiceName, patience: Duration) -> Self {
         Self {
             last: None,
@@ -71,7 +71,7 @@ impl LastSeen {
         }
     }
 
-    /// Takes in the result of a look. `process` is the process's id, if it runs on this machine. `exits`
+    /// Records an observation. `process` is the process's id, if it runs on this machine. `exits`
     /// counts the exits so far.
     ///
     /// If a long command has just ended, this returns how long it kept the instance from answering. Must be
@@ -103,7 +103,7 @@ impl LastSeen {
         busy.filter(|busy| *busy >= WORTH_A_WORD)
     }
 
-    /// Takes in a completed action, which changes the role before the next look.
+    /// Records a completed action, which changes the role before the next observation.
     pub(in super::super) fn did(&mut self, action: &Action) {
         let Some(last) = &mut self.last else {
             return;
@@ -120,7 +120,7 @@ impl LastSeen {
         };
     }
 
-    /// The observation to report while the agent cannot look. None if the instance does not answer, or if its
+    /// The observation to report while observations fail. None if the instance does not answer, or if its
     /// process may be another one than before.
     pub(in super::super) fn instead(
         &mut self,
@@ -161,7 +161,7 @@ impl LastSeen {
         let busy = self.busy_since.get_or_insert_with(Instant::now).elapsed();
         (busy < self.patience).then(|| {
             format!(
-                "it answers nothing for {} s, and its process works: a long command blocks \
+                "no answer for {} s, and its process is busy: a long command blocks \
                  all others",
                 busy.as_secs()
             )
@@ -217,7 +217,11 @@ mod tests {
             last_seen.instead(&StoreError::Unreachable("x".to_owned()), 0),
             None
         );
-        assert_eq!(last_seen.instead(&denied, 1), None, "it went meanwhile");
+        assert_eq!(
+            last_seen.instead(&denied, 1),
+            None,
+            "the process exited meanwhile"
+        );
     }
 
     #[tokio::test]

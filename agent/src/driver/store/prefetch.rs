@@ -40,7 +40,7 @@ struct Hosts {
 }
 
 impl Hosts {
-    /// Takes in an event, and returns the hosts to resolve now.
+    /// Applies an event, and returns the hosts to resolve now.
     fn due_after(&mut self, event: WatchEvent, now: Instant) -> BTreeSet<String> {
         let mut due = BTreeSet::new();
         if let WatchEvent::Snapshot { records, .. } = event {

@@ -19,7 +19,7 @@ use crate::lock;
 /// continues.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(5);
 /// How long the agent trusts what it last saw a write wait for. If the store hangs later, the agent cannot
-/// look again.
+/// check again.
 const SEEN_FOR: Duration = Duration::from_secs(2);
 
 /// The result of the latest write.

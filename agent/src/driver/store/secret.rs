@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn all_clones_have_the_password_that_one_has_read_again() {
+    fn a_reloaded_password_reaches_all_clones() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let path = file.path().to_owned();
         std::fs::write(&path, "one\n").unwrap();

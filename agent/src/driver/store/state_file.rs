@@ -13,7 +13,7 @@ use crate::lock;
 pub(in super::super) trait Persisted:
     Clone + PartialEq + Send + Sized + 'static
 {
-    /// The ending of the file's name.
+    /// The extension of the file's name.
     const ENDING: &'static str;
 
     /// Reads the file's text. None if it is not valid.
@@ -39,7 +39,7 @@ fn write<M: Persisted>(memory: &M, path: &Path) -> std::io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// Writes the memory to its file in the background, so that a promotion never waits for the disk.
+/// Writes the state to its file in the background, so that a promotion never waits for the disk.
 #[derive(Debug)]
 pub(in super::super) struct StateFile<M> {
     path: PathBuf,
@@ -64,7 +64,7 @@ impl<M: Persisted> StateFile<M> {
         self.latest.as_ref()
     }
 
-    /// Stores the memory, and writes it to disk soon. Must be called within a tokio runtime.
+    /// Stores the state, and writes it to disk soon. Must be called within a tokio runtime.
     pub(in super::super) fn keep(&mut self, memory: M) {
         if self.latest.as_ref() == Some(&memory) {
             return;
@@ -74,7 +74,7 @@ impl<M: Persisted> StateFile<M> {
         let (path, unwritten) = (self.path.clone(), Arc::clone(&self.unwritten));
         let writing = Arc::clone(&self.writing);
         let _writes = tokio::task::spawn_blocking(move || {
-            // These tasks may run in any order. Each writes the latest memory, so the last write is never an
+            // These tasks may run in any order. Each writes the latest state, so the last write is never an
             // old one.
             let _alone = lock(&writing);
             let memory = lock(&unwritten).take();
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_and_rubbish_is_nothing() {
+    fn saved_state_is_read_back_and_garbage_is_ignored() {
         let folder = tempfile::tempdir().unwrap();
         let service = ServiceName::new("s").unwrap();
         let latest = || StateFile::<Word>::new(folder.path(), &service).latest;

@@ -51,7 +51,7 @@ pub(in super::super) struct Supervisor {
     /// The instance was restarted and is not fenced yet.
     pub(in super::super) fence_due: bool,
     pub(in super::super) quiesced_until: Option<Instant>,
-    /// Whether the instance took writes at the latest look that it answered, and its position then.
+    /// Whether the instance took writes at the latest observation that it answered, and its position then.
     pub(in super::super) writable: bool,
     pub(in super::super) position: Option<Position>,
 }
@@ -110,7 +110,7 @@ impl Supervisor {
         self.last_seen.did(action);
     }
 
-    /// Takes in the result of a look, as [`LastSeen::saw`] does.
+    /// Records an observation, as [`LastSeen::saw`] does.
     pub(in super::super) fn saw(
         &mut self,
         seen: &Observation,
@@ -158,7 +158,7 @@ impl Supervisor {
         self.unanswered(0, Presence::Exited, &why)
     }
 
-    /// Reports an instance after a look that failed. `run` is the last known [`Observation::run`].
+    /// Reports an instance after a failed observation. `run` is the last known [`Observation::run`].
     pub(in super::super) fn unseen(&mut self, run: u64, trouble: &StoreError) -> Observation {
         if let Some(unseen) = self.last_seen.instead(trouble, self.presence.exits()) {
             // The agent cannot tell whether writes work, so this time must not count as a stall.

@@ -1,7 +1,7 @@
-//! Compares the settings of an instance with what they should be, at every look.
+//! Compares the settings of an instance with what they should be, at every observation.
 //!
 //! Without this, the agent would miss an operator's change, a reloaded configuration file or a restart of the
-//! store. At every look the driver lists its [`Setting`]s. [`Upkeep`] picks those that differ, and the driver
+//! store. Each time, the driver lists its [`Setting`]s. [`Upkeep`] picks those that differ, and the driver
 //! repairs them. [`Upkeep`] keeps one sentence on each repair.
 
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ pub(in super::super) struct Upkeep {
 }
 
 impl Upkeep {
-    /// The facts that the driver has to repair. A fact that is right again is no longer a trouble.
+    /// The settings that the driver has to repair. A setting that is correct again is no longer reported.
     pub(in super::super) fn differing(&mut self, facts: Vec<Setting>) -> Vec<Setting> {
         let (right, wrong): (Vec<Setting>, Vec<Setting>) =
             facts.into_iter().partition(Setting::holds);
@@ -58,7 +58,7 @@ impl Upkeep {
         wrong
     }
 
-    /// Notes whether the repair of a fact has worked, or why not.
+    /// Notes whether the repair of a setting has worked, or why not.
     pub(in super::super) fn tried(&mut self, fact: &Setting, result: Result<(), String>) {
         let Setting { name, wanted, .. } = fact;
         let found = fact.found.as_deref();
@@ -79,7 +79,7 @@ impl Upkeep {
         }
     }
 
-    /// Notes a trouble that only an operator can repair.
+    /// Notes a problem that only an operator can repair.
     pub(in super::super) fn wrong(&mut self, name: &str, said: String) {
         let known = self.refused.insert(name.to_owned(), said.clone());
         if known.as_ref() != Some(&said) {
@@ -95,7 +95,7 @@ impl Upkeep {
         }
     }
 
-    /// One sentence on each trouble that the agent cannot repair.
+    /// One sentence on each problem that the agent cannot repair.
     pub(in super::super) fn troubles(&self) -> Vec<String> {
         self.refused.values().cloned().collect()
     }

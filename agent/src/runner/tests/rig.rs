@@ -218,7 +218,7 @@ impl Rig {
         };
         timeout(BOUND, sought)
             .await
-            .expect("such a heartbeat comes")
+            .expect("a matching heartbeat arrives")
     }
 
     async fn next_beat(&mut self) -> Heartbeat {
@@ -230,7 +230,9 @@ impl Rig {
 
     pub(super) async fn leaving_beat(&mut self) {
         let sought = async { while !self.next_beat().await.leaving {} };
-        timeout(BOUND, sought).await.expect("it says so");
+        timeout(BOUND, sought)
+            .await
+            .expect("a heartbeat says that the node is leaving");
     }
 
     /// Answers the latest heartbeat with a grant.
@@ -284,7 +286,11 @@ impl Rig {
             }
         };
         let told = timeout(BOUND, sought).await;
-        assert!(told.is_ok(), "never told; only {:?}", self.actions());
+        assert!(
+            told.is_ok(),
+            "no matching action; got only {:?}",
+            self.actions()
+        );
     }
 
     pub(super) fn store(&self) -> Observation {
@@ -357,7 +363,9 @@ impl Rig {
                 InstanceEvent::TimedObservation(_)
             ) {}
         };
-        timeout(BOUND, first_look).await.expect("it looks first");
+        timeout(BOUND, first_look)
+            .await
+            .expect("the first observation arrives");
         slot.put(Order {
             action: 1,
             what: Action::Promote {
@@ -375,7 +383,9 @@ impl Rig {
                 }
             }
         };
-        let result = timeout(BOUND, result).await.expect("it is told");
+        let result = timeout(BOUND, result)
+            .await
+            .expect("the order's result arrives");
         task.abort();
         result
     }

@@ -99,7 +99,7 @@ impl Driver for Store {
                 | Action::Quiesce { .. }
                 | Action::Resume
                 | Action::Measure
-                | Action::Probe { .. } => panic!("no test has it do {action:?}"),
+                | Action::Probe { .. } => panic!("unexpected action {action:?}"),
             };
             self.lock().seen.role = role;
             Ok(action_result)
