@@ -50,7 +50,7 @@ function App() {
     <${Action} />`;
 }
 
-// Many changes within one frame cost one drawing.
+// Many changes within one frame cause only one redraw.
 let isDue = false;
 addEventListener('redraw', () => {
   if (isDue) return;

@@ -1,9 +1,9 @@
-// What the page knows, and how it asks. One stream brings what all views need. Views ask /v1 for details.
+// The page's data, and how the page fetches it. One stream brings what all views need. Views ask /v1 for details.
 import { useEffect, useState } from './vendor/preact.js';
 
 // Older data is shown in grey.
 const STALE_MS = 3000;
-// A stream speaks every second. After a longer silence the page opens another one.
+// A stream sends an event every second. After a longer silence the page opens another one.
 const SILENCE_MS = 8000;
 
 export const site = { kinds: new Map(), changes: 0, caller: {}, loaded: false, currentAt: null, openedAt: Date.now(), error: null };

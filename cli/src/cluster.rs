@@ -193,7 +193,7 @@ pub async fn renew_own_login(global: &Global) {
     if let Ok(client) = Client::new(global.server.iter().map(ToString::to_string), options)
         && client.access().renew(false).await == Ok(true)
     {
-        crate::output::remark("the key of your login was due, and is replaced");
+        crate::output::remark("the key of your login was due for renewal and has been replaced");
     }
 }
 

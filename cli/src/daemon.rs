@@ -12,7 +12,7 @@ pub struct DaemonArgs {
     /// Log level; logs go to stderr
     #[arg(long, value_enum, default_value_t = LogLevel::Info)]
     log: LogLevel,
-    /// End at once when stdin closes, so that the process never outlives its parent
+    /// Exit at once when stdin closes, so that the process never outlives its parent
     #[arg(long, hide = true)]
     die_with_parent: bool,
 }

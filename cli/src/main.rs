@@ -87,7 +87,7 @@ fn usage(why: &clap::Error) -> ExitCode {
     }
 }
 
-/// Locks a mutex, also after a panic of a thread that held it. Release builds end at a panic.
+/// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex
         .lock()

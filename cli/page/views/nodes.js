@@ -42,7 +42,7 @@ function allCells() {
 }
 
 function Zones() {
-  // Thousands of cells take too long to make again at each key.
+  // Thousands of cells take too long to rebuild at each keystroke.
   const cells = useMemo(allCells, [site.kinds, site.changes]);
   const shown = filtered(cells, (it) => it.words);
   const byZone = [...grouped(shown, (it) => it.zone)].sort(([a, [one]], [b, [other]]) => one.rank - other.rank || say.byName(a, b));

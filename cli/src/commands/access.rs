@@ -1,4 +1,4 @@
-//! `invite`, `access` and `authority`: who may speak in a secure cluster.
+//! `invite`, `access` and `authority`: the identities and rights in a secure cluster.
 
 use super::Context;
 use crate::{
@@ -63,7 +63,7 @@ Example:
         /// Services whose items the role `service` may write
         #[arg(long, value_name = "SERVICE,..", value_delimiter = ',')]
         services: Vec<ServiceName>,
-        /// End the login this long after it has joined [default: never]
+        /// Expire the login this long after it has joined [default: never]
         #[arg(long, value_name = "TIME", value_parser = args::duration)]
         lasts: Option<Duration>,
     },
@@ -75,12 +75,12 @@ pub enum AccessCommand {
     /// List servers, nodes, logins and open invites
     #[command(after_help = "Example:\n  tenure access who")]
     Who,
-    /// End a node's identity, a login or an invite, and close its connections
+    /// Revoke a node's identity, a login or an invite, and close its connections
     #[command(
         after_help = "Example:\n  tenure access revoke login ann\n  tenure access revoke node db-1 --now"
     )]
     Revoke {
-        /// What to revoke; `raft remove` ends a server
+        /// What to revoke; for a server, use `raft remove`
         #[arg(value_parser = ["node", "login", "invite"])]
         kind: String,
         /// Its name or id, as `access who` shows it
@@ -131,10 +131,10 @@ pub enum AuthorityCommand {
         after_help = "Example:\n  tenure authority rotate\n  tenure authority rotate --finish"
     )]
     Rotate {
-        /// End the trust in the old authority, once all nodes have renewed
+        /// Stop trusting the old authority, once all nodes have renewed
         #[arg(long)]
         finish: bool,
-        /// Finish although some nodes are away; they renew when they return
+        /// Finish even if some nodes are offline; they renew when they return
         #[arg(long, requires = "finish")]
         force: bool,
     },

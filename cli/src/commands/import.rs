@@ -19,7 +19,7 @@ use tenure_core::NodeName;
 pub enum ImportCommand {
     /// Print the topology and the configuration of servers and agents that replace Redis Sentinel
     #[command(after_help = "\
-Take the file of a running Sentinel: it names the present primary, the replicas and the other Sentinels.
+Use the file of a running Sentinel: it names the current primary, the replicas and the other Sentinels.
 This command changes nothing, and prints no password.
 
 Example:

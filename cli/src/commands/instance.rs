@@ -281,7 +281,7 @@ mod tests {
     use tenure_core::Note;
 
     #[test]
-    fn a_long_history_is_shown_by_its_beginning() {
+    fn a_long_history_name_is_truncated() {
         let table = [
             ("8f3a", "8f3a:7"),
             ("64d0488691", "64d0488691:7"),

@@ -151,7 +151,7 @@ impl Joining<'_> {
         };
         let Principal::Server(id) = login.principal() else {
             return Err(Failure::invalid(format!(
-                "{} is not a server's",
+                "{} is not a server's identity",
                 path.display()
             )));
         };
@@ -181,7 +181,7 @@ impl Joining<'_> {
             .or(config.as_ref().map(tenure_agent::Config::login_file));
         let path = path.unwrap_or_else(|| state.join("login.pem"));
         if path.exists() && !self.args.again {
-            // An interrupted run may have left the identity alone.
+            // An interrupted run may have written only the identity.
             if is_agent && config.is_none() {
                 return Err(Failure::local(format!(
                     "this node has joined, but {} is missing: restore it, or run `tenure join --again` with a new \
@@ -317,7 +317,7 @@ fn server_text(
 
 fn has_server(home: &Home) -> Failure {
     Failure::invalid(format!(
-        "this machine has a server already: to begin again, remove {} and its data folder",
+        "this machine has a server already: to start over, remove {} and its data folder",
         home.server().display()
     ))
 }
@@ -332,7 +332,7 @@ fn host_name() -> Result<NodeName, Failure> {
         .to_lowercase();
     NodeName::new(&name).map_err(|why| {
         Failure::invalid(format!(
-            "the host's name {name:?} does not fit, so give --name: {why}"
+            "the host's name {name:?} is not a valid node name, so give --name: {why}"
         ))
     })
 }

@@ -75,7 +75,7 @@ pub struct Cli {
 pub enum Command {
     /// Make this machine the first server of a new, secure cluster
     Init(join::InitArgs),
-    /// Print a line with which a server, node, person or program joins
+    /// Print an invite line that lets a server, node, person or program join
     Invite(access::InviteArgs),
     /// Join a cluster with the line of an invite
     Join(join::JoinArgs),

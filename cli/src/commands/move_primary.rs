@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_says_who_is_primary_and_what_it_cost() {
+    fn the_answer_shows_the_new_primary_and_the_outage() {
         let service = ServiceName::new("redis-server").unwrap();
         let mut moved = MovedPrimary {
             node: NodeId(2),

@@ -33,7 +33,7 @@ pub enum NodeCommand {
         #[arg(value_parser = args::node)]
         node: NodeRef,
     },
-    /// Add a node; its lifecycle begins with `joining`
+    /// Add a node; its lifecycle starts as `joining`
     #[command(after_help = "Example:\n  tenure node add db-4 --zone b --label disk=nvme")]
     Add(AddArgs),
     /// Change a node's zone, labels or weight
@@ -42,7 +42,7 @@ pub enum NodeCommand {
     /// Remove a node for good; its number is never used again
     #[command(after_help = "\
 Tenure first copies the node's items to other nodes, for at most --deadline. If some are left then, the node
-stays draining and the exit code is 1. Remove all other instances of the node before. If items would have too
+stays draining and the exit code is 1. Remove the node's other instances first. If items would have too
 few copies, Tenure rejects the removal and names the items. A joining node is removed at once, unless items
 need its copies.
 
@@ -59,7 +59,7 @@ Example:
     /// Put a node under maintenance; the same as `tenure maintenance`
     #[command(after_help = "Example:\n  tenure node maintenance db-4 --reason 'new disks'")]
     Maintenance(LifecycleArgs),
-    /// Begin a node's next incarnation, as its agent does when it starts
+    /// Start a node's next incarnation, as its agent does when it starts
     #[command(after_help = "Example:\n  tenure node join db-4")]
     Join {
         /// Name of the node, or its number as id:7

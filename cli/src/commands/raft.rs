@@ -307,7 +307,7 @@ async fn checkpoint(id: ServerId, context: &Context) -> Result<Exit, Failure> {
         .checkpoint(Target::Id(id))
         .await?;
     changed(
-        format!("the checkpoint of server {id} reaches up to entry {applied}"),
+        format!("the checkpoint of server {id} covers the log up to entry {applied}"),
         id,
         context,
     )

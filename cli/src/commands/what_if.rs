@@ -67,7 +67,10 @@ fn exit(forecasts: &[Forecast]) -> Exit {
 
 fn text(out: Out, state: &State, node: &Node, forecasts: &[Forecast], verbose: bool) -> String {
     if forecasts.is_empty() {
-        return format!("{} is primary of nothing: no primary would move", node.name);
+        return format!(
+            "{} is not primary of any service: no primary would move",
+            node.name
+        );
     }
     let mut grid = out.grid(&["service", "new primary", "outage", "why not"]);
     for forecast in forecasts {
@@ -155,7 +158,7 @@ redis-server  db-2         1.0 to 1.4 s            -";
         assert_eq!(exit, Exit::Ok);
         let facts = "\n\nredis-server\n  db-1 is primary in epoch 4";
         assert!(text.ends_with(facts), "{text}");
-        let nothing = "db-1 is primary of nothing: no primary would move".to_owned();
+        let nothing = "db-1 is not primary of any service: no primary would move".to_owned();
         assert_eq!(told(&[], true), (Exit::Ok, nothing));
     }
 

@@ -265,7 +265,7 @@ impl Folder {
         let data = self.server(server).join("data");
         let mut text = String::new();
         let mut line = |line: &dyn Display| {
-            writeln!(text, "{line}").expect("a string takes everything");
+            writeln!(text, "{line}").expect("writing to a String cannot fail");
         };
         line(&format_args!("cluster = {}", quoted(CLUSTER)));
         line(&format_args!("server = {server}"));
@@ -321,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_temporary_folder_goes_and_a_given_one_stays() {
+    fn a_temporary_folder_is_removed_and_a_given_one_is_kept() {
         let folder = Folder::open(None, None, true, &Wanted::BuiltIn).unwrap();
         let path = folder.path().to_owned();
         assert!(path.join(MARK).exists() && folder.is_temporary());

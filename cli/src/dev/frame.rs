@@ -122,7 +122,7 @@ fn server(row: &Row, leads: bool, now: Duration) -> Line {
             let left = restart_at.saturating_sub(now).as_secs_f32().ceil();
             Line::new(
                 Look::Bad,
-                format!("{head}{:<9}dead: {how}; started again in {left} s", "-"),
+                format!("{head}{:<9}dead: {how}; restarts in {left} s", "-"),
             )
         }
         (Some(Life::Running(pid)), Some(said)) => {

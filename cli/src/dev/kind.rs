@@ -26,6 +26,6 @@ impl Kind {
 
     /// The name of the service, as a type of the core.
     pub fn service(self) -> ServiceName {
-        ServiceName::new(self.name()).expect("a name of our own is valid")
+        ServiceName::new(self.name()).expect("the built-in name is valid")
     }
 }

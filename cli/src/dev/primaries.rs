@@ -1,4 +1,4 @@
-//! Derives the events of a change of primary: the new primary, its first service, the receipt, and resumed
+//! Derives the events of a change of primary: the new primary, its confirmation, the receipt, and resumed
 //! writes. It has no side effects. Times are arguments, as durations since the start.
 
 use super::{

@@ -74,7 +74,7 @@ fn a_lost_leader_is_reported_once_writes_resume_and_are_checked() {
     assert_eq!(
         view.look(&now, ms(1_400)),
         [],
-        "they were not looked for yet"
+        "the writes were not checked yet"
     );
     now.written.gaps[0].found = Some(20);
     let leads = Event::Leads {
@@ -86,7 +86,11 @@ fn a_lost_leader_is_reported_once_writes_resume_and_are_checked() {
         found: Some(20),
     };
     assert_eq!(view.look(&now, ms(1_500)), [leads]);
-    assert_eq!(view.look(&now, ms(1_600)), [], "it is told once");
+    assert_eq!(
+        view.look(&now, ms(1_600)),
+        [],
+        "the change is reported once"
+    );
 }
 
 /// Otherwise the view would say nothing of the time without writes.

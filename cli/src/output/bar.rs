@@ -92,6 +92,6 @@ mod tests {
         assert_eq!(told(5, 10), "[############------------]  50 %  x");
         assert_eq!(told(10, 10), "[########################] 100 %  x");
         assert_eq!(told(11, 10), told(10, 10), "never more than all");
-        assert_eq!(told(0, 0), told(10, 10), "nothing to do is done");
+        assert_eq!(told(0, 0), told(10, 10), "an empty task counts as done");
     }
 }

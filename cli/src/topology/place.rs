@@ -14,7 +14,7 @@ pub enum TopologyError {
     /// The file is unreadable.
     #[error("{file}: {why}; name a readable topology file")]
     Unreadable {
-        /// The file.
+        /// The name of the topology file.
         file: String,
         /// The error of the system.
         why: String,
@@ -22,7 +22,7 @@ pub enum TopologyError {
     /// The file is not valid TOML.
     #[error("{file}: invalid TOML: {why}")]
     Syntax {
-        /// The file.
+        /// The name of the topology file.
         file: String,
         /// The error of the parser, with line and column.
         why: String,
@@ -30,7 +30,7 @@ pub enum TopologyError {
     /// A key has an invalid value.
     #[error("{file}: {key} = {value}: {right}")]
     Value {
-        /// The file.
+        /// The name of the topology file.
         file: String,
         /// The key with its full path.
         key: String,
@@ -42,7 +42,7 @@ pub enum TopologyError {
     /// A key is missing, or is not allowed here.
     #[error("{file}: {key}: {right}")]
     Key {
-        /// The file.
+        /// The name of the topology file.
         file: String,
         /// The key with its full path.
         key: String,

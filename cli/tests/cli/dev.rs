@@ -30,7 +30,7 @@ fn a_lost_leader_is_replaced_and_ctrl_c_leaves_nothing_behind() {
     assert_eq!(leads["lost"], died["server"], "{leads}");
     assert!(
         leads["gap_ms"].is_u64(),
-        "writes stopped, and went on: {leads}"
+        "writes stopped, and resumed: {leads}"
     );
     let text = leads["text"].as_str().unwrap();
     assert!(text.ends_with("; none lost"), "{text}");
@@ -62,7 +62,7 @@ pub fn stops_without_a_trace(mut dev: Dev, processes: RangeInclusive<usize>) {
 
 /// With a pipe, or a terminal without a size, `dev` prints events and hints as plain lines.
 #[test]
-fn without_a_terminal_it_tells_what_to_try() {
+fn without_a_terminal_dev_suggests_commands() {
     let place = tempfile::tempdir().expect("a folder");
     let mut child = tenure()
         .args(["dev", "--free-ports", "--no-redis"])
@@ -74,7 +74,7 @@ fn without_a_terminal_it_tells_what_to_try() {
     // If `dev` prints nothing, the test runner's timeout ends the test.
     let mut lines = BufReader::new(stdout).lines().map_while(Result::ok);
     let hint = lines.find(|line| line.contains("kill -9 "));
-    assert!(hint.is_some(), "it ended, and named no command to try");
+    assert!(hint.is_some(), "dev exited without suggesting a command");
     send(child.id().try_into().expect("a pid"), Signal::INT);
     assert!(lines.all(|line| !line.contains("panicked")));
     assert!(child.wait().expect("it ends").success());
@@ -141,7 +141,7 @@ pub fn day(dev: &Dev, lines: &[(&str, i32)]) {
 }
 
 #[test]
-fn an_operator_does_a_days_work() {
+fn everyday_operator_commands_work() {
     let dev = Dev::start_with(None, &["--no-redis"]);
     let primary = text(&dev, 0, &["primary", "mysql-server"]);
     assert_eq!(primary, "10.0.2.1:3306 epoch 1 node db-1\n");
@@ -196,7 +196,7 @@ fn an_operator_does_a_days_work() {
 }
 
 #[test]
-fn a_service_comes_and_goes() {
+fn a_service_is_added_changed_and_removed() {
     let dev = Dev::start_with(None, &["--no-redis"]);
     day(
         &dev,

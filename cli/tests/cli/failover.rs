@@ -135,20 +135,17 @@ fn fails_over(mut dev: Dev, service: &str) {
     poll("all are in sync again", || {
         dev.ask(&["status"]).status.code() == Some(0)
     });
-    // A replica is in sync once it has received the writes. A switchover is cancelled if applying them takes too long.
-    poll(
-        "what db-1 has received is applied, and it takes over",
-        || {
-            let asked = dev.ask(&["switchover", service, "--to", "db-1", "--json"]);
-            if asked.status.success() {
-                return json(&asked).1["primary"] == "db-1";
-            }
-            let why = String::from_utf8_lossy(&asked.stderr).into_owned();
-            assert!(why.contains("cancelled"), "{why}");
-            false
-        },
-    );
-    // A switchover that was rolled back resumes writes on the old node, so wait for db-1.
+    // A replica is in sync once it has received the writes. A switchover is cancelled if applying them is too slow.
+    poll("db-1 applies its received writes and takes over", || {
+        let asked = dev.ask(&["switchover", service, "--to", "db-1", "--json"]);
+        if asked.status.success() {
+            return json(&asked).1["primary"] == "db-1";
+        }
+        let why = String::from_utf8_lossy(&asked.stderr).into_owned();
+        assert!(why.contains("cancelled"), "{why}");
+        false
+    });
+    // A switchover that was cancelled resumes writes on the old node, so wait for db-1.
     let resumed = dev.wait_for("resumed on db-1", |event| {
         event["event"] == "resumed" && event["node"] == "db-1"
     });

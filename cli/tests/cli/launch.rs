@@ -42,7 +42,7 @@ pub fn json(output: &Output) -> (Option<i32>, Value) {
     (output.status.code(), value)
 }
 
-/// `tenure dev`, with its events. Killed when dropped, which takes its servers along.
+/// `tenure dev`, with its events. Killed when dropped, which also stops its servers.
 pub struct Dev {
     child: Child,
     events: Receiver<Value>,
@@ -101,7 +101,7 @@ impl Dev {
         let text = ready["text"].as_str().expect("every event has a text");
         let (_, asked) = text
             .split_once("ask ")
-            .expect("the ready line says where to ask");
+            .expect("the ready event lists the servers");
         dev.servers = asked.split(';').next().unwrap_or_default().to_owned();
         dev
     }
@@ -142,7 +142,7 @@ impl Dev {
         send(pid, signal);
     }
 
-    /// Waits until it has ended, and gives its exit code.
+    /// Waits until `dev` has exited, and returns its exit code.
     pub fn ended(&mut self) -> Option<i32> {
         let mut status = None;
         poll("dev ends", || {

@@ -55,9 +55,9 @@ impl WhatArgs {
         } else if self.resume {
             (RebalanceAction::Resume, "rebalancing continues")
         } else if self.cancel {
-            (RebalanceAction::Cancel, "rebalancing has ended")
+            (RebalanceAction::Cancel, "rebalancing is cancelled")
         } else {
-            (RebalanceAction::Start, "rebalancing has begun")
+            (RebalanceAction::Start, "rebalancing has started")
         }
     }
 }

@@ -18,7 +18,7 @@ sentinel known-sentinel my.master 10.0.0.2 26380 aaaa
 "#;
 
 #[test]
-fn the_files_say_what_the_sentinel_knew_and_hold_no_password() {
+fn the_files_match_the_sentinel_configuration_and_hold_no_password() {
     let imported = files::of(&parse(CONF, None).unwrap(), "site-1");
     let all: String = imported.files.iter().map(|it| it.text.as_str()).collect();
     for wanted in [

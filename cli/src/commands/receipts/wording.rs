@@ -264,7 +264,10 @@ redis-server, epoch 5: db-2, in place of db-1; node lost (2000-02-28T23:59:59Z)
         let text = block(&nodes(), &receipt);
         assert!(text.contains("timeline      confirmed 14 ms, after writes were paused"));
         assert!(text.contains("old primary   db-1: identical"));
-        assert!(!text.contains("acknowledged  "), "nobody has to: {text}");
+        assert!(
+            !text.contains("acknowledged  "),
+            "a switchover needs no ack: {text}"
+        );
         let paused = "writes were paused for 14 ms".to_owned();
         assert_eq!(outage(&receipt), Some(paused));
         receipt.account.timeline.clear();

@@ -266,7 +266,7 @@ redis-server`";
     }
 
     #[test]
-    fn a_pause_is_a_warning_as_long_as_it_stands() {
+    fn a_pause_is_a_warning_while_it_lasts() {
         let mut state = tests::nodes();
         for (scope, until) in [
             (Scope::Cluster, None),

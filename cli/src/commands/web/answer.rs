@@ -35,5 +35,5 @@ pub(super) fn refusal(status: StatusCode, why: String) -> Response {
 }
 
 pub(super) fn busy() -> Failure {
-    Failure::new(Why::Deadline, "too many HTTP requests wait here")
+    Failure::new(Why::Deadline, "too many HTTP requests are waiting")
 }

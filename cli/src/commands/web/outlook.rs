@@ -67,7 +67,7 @@ impl Outlook<'_> {
     /// Waits for the next round. Returns false when the feed has ended.
     async fn rested(&self, news: &mut watch::Receiver<()>) -> bool {
         let woken = timeout(self.rest.get(), news.changed()).await;
-        // The change may be a failover. Questions at this moment would slow the leader down.
+        // The change may be a failover. Requests at this moment would slow the leader down.
         sleep(self.rest.get() / 8).await;
         news.mark_unchanged();
         !matches!(woken, Ok(Err(_)))

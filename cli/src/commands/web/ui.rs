@@ -15,7 +15,7 @@ use std::net::Ipv4Addr;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The page acts with your login, so your browser needs no certificate. The printed address contains a key that
-keeps other users of this machine out. The key ends with this command. The page stays live when a server fails.
+keeps other users of this machine out. The key expires when this command exits. The page stays live when a server fails.
 
 Example:
   tenure ui

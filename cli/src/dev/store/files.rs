@@ -55,7 +55,7 @@ pub fn topology(kind: Kind, nodes: &[NodePorts]) -> String {
         );
     }
     let head = format!("[services.{}]\n", kind.name());
-    let short = format!("{head}anti_flap_ms = {ANTI_FLAP_MS}  # so that a second try is no wait\n");
+    let short = format!("{head}anti_flap_ms = {ANTI_FLAP_MS}  # short, for a quick second try\n");
     text.replace(&head, &short)
 }
 
@@ -64,7 +64,7 @@ impl Site<'_> {
     pub fn agent(&self, store: &Store) -> String {
         let mut text = String::new();
         let mut line = |line: &dyn Display| {
-            writeln!(text, "{line}").expect("a string takes everything");
+            writeln!(text, "{line}").expect("writing to a String cannot fail");
         };
         let ports = self.ports;
         let state = self.folder.join("agent");

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn answers_are_told_apart() {
+    async fn each_kind_of_answer_is_parsed() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
         let mut line = Line::connect(&endpoint).await.unwrap();

@@ -79,7 +79,7 @@ impl Processes {
         })
     }
 
-    /// The starts and ends since the last call.
+    /// The starts and exits since the last call.
     pub fn look(&mut self) -> Vec<Event> {
         self.nodes.iter_mut().flat_map(Node::look).collect()
     }
@@ -134,7 +134,7 @@ impl Processes {
 }
 
 impl Node {
-    /// The end of the old process, and then the start of the new one.
+    /// The exit of the old process, and then the start of the new one.
     fn look(&mut self) -> Vec<Event> {
         let mut events = Vec::new();
         let (kind, name, file) = (self.kind, self.name, self.file.clone());
@@ -252,7 +252,7 @@ mod tests {
             if !events.is_empty() {
                 break events;
             }
-            assert!(Instant::now() < until, "it is not seen to end");
+            assert!(Instant::now() < until, "the exit was not detected");
             std::thread::sleep(Duration::from_millis(1));
         };
         let how = "killed (SIGKILL)".to_owned();

@@ -90,7 +90,7 @@ async fn write(line: &mut Line, number: u64) -> io::Result<Option<String>> {
         ))),
         (Answer::Refused(why), _) | (_, Answer::Refused(why)) => Err(io::Error::other(why)),
         (written, replicated) => Err(io::Error::other(format!(
-            "no answers to a write: {written:?}, {replicated:?}"
+            "unexpected answers to a write: {written:?}, {replicated:?}"
         ))),
     }
 }
