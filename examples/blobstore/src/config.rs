@@ -35,7 +35,7 @@ pub enum ConfigError {
     /// The file cannot be read.
     #[error("cannot read {path}: {why}", path = path.display())]
     Unreadable {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
         /// The operating system's answer.
         why: String,
@@ -43,7 +43,7 @@ pub enum ConfigError {
     /// The file is not TOML, lacks a key, or has an unknown one.
     #[error("{path}: {why}", path = path.display())]
     Malformed {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
         /// What is wrong, with the line.
         why: String,
@@ -51,7 +51,7 @@ pub enum ConfigError {
     /// A value is invalid.
     #[error("{path}: {key} = {value:?}: {why}", path = path.display())]
     Value {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
         /// The key.
         key: &'static str,

@@ -15,7 +15,7 @@ use crate::node::Node;
 
 /// Pause between two sweeps.
 const EVERY: Duration = Duration::from_secs(30);
-/// Items in one question to the cluster.
+/// Items in one request to the cluster.
 const PAGE: usize = 1_000;
 
 /// Sweeps as long as it is polled.

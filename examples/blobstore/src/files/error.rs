@@ -51,7 +51,7 @@ pub enum FileError {
     Disk {
         /// The operation, as a verb.
         what: &'static str,
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
         /// The operating system's answer.
         source: io::Error,

@@ -192,7 +192,7 @@ impl Files {
             fs::create_dir_all(subfolder).map_err(FileError::disk("make", subfolder))?;
             sync_folder(&self.folder.join(DATA))?;
         }
-        fs::rename(&beside, &path).map_err(FileError::disk("put in its place", &path))?;
+        fs::rename(&beside, &path).map_err(FileError::disk("rename to", &path))?;
         sync_folder(subfolder)
     }
 

@@ -136,7 +136,7 @@ impl Gateway {
         });
         for told in join_all(told).await {
             if let Err(why) = told {
-                tracing::debug!(%item, %why, "a node was not told the new version");
+                tracing::debug!(%item, %why, "cannot send the new version to a node");
             }
         }
     }

@@ -85,8 +85,8 @@ impl Gateway {
             .spread(item, version, sum, data, &locations, located)
             .await;
         let holders = holders.inspect_err(|taken| before.used = before.used.max(*taken));
-        let holders = holders
-            .map_err(|taken| Attempt::again(format!("version {taken} was written by another")))?;
+        let holders =
+            holders.map_err(|taken| Attempt::again(format!("version {taken} is already taken")))?;
         let report = Reported {
             item: item.clone(),
             replaces: located.version,
@@ -152,7 +152,7 @@ impl Gateway {
                 }
                 Err(Ok(latest)) => return Err(latest.max(version)),
                 Err(Err(why)) => {
-                    tracing::warn!(%item, version, %node, why, "a holder was not written")
+                    tracing::warn!(%item, version, %node, why, "a write to a holder failed")
                 }
             }
         }
