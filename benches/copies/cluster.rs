@@ -1,5 +1,5 @@
-//! Three `tenure server` processes with default settings, and a service that stores copies. While
-//! its nodes have no sessions, none is lost and nothing is repaired.
+//! Three `tenure server` processes with default settings, and a service that stores copies.
+//! Its nodes open no sessions, so the leader detects no loss and starts no repair.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -160,7 +160,7 @@ impl Cluster {
         let server = (leader + 1) % self.servers.len();
         self.wait_for(server, items).await?;
         let mut admin = self.admin(server)?;
-        for what in ["with what changed since the last one", "with nothing new"] {
+        for what in ["with the changes since the last one", "with nothing new"] {
             let begun = Instant::now();
             checkpointed(&mut admin).await?;
             let taken = begun.elapsed().as_secs_f64();

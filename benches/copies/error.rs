@@ -31,7 +31,7 @@ pub enum BenchError {
     },
     #[error("{what}: an item was refused: {why}")]
     Item { what: &'static str, why: String },
-    #[error("nobody speaks for node {0} any more: the bench's sessions for it have ended")]
+    #[error("the bench's sessions for node {0} have ended")]
     Gone(u64),
     #[error("{what} did not happen within {} s", bound.as_secs())]
     TooLate { what: String, bound: Duration },

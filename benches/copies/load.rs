@@ -17,7 +17,7 @@ pub const SERVICE: &str = "git-server";
 const PER_CALL: usize = 1_000;
 const LOCATING: usize = 8;
 
-/// How long a call is tried again while nobody leads.
+/// How long a client retries a call while there is no leader.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Whether a refusal is transient.
@@ -110,7 +110,7 @@ fn check(what: &'static str, refusal: Option<&v1::Reason>) -> Result<(), BenchEr
     }
 }
 
-/// Reports another write of each to all of its copies.
+/// Reports one more write of each item, to all its copies.
 async fn write(client: &mut CopiesClient<Channel>, items: &[Item]) -> Result<(), BenchError> {
     let report = |item: &Item| {
         let version = item.version.fetch_add(1, Ordering::Relaxed);
@@ -144,7 +144,7 @@ async fn write(client: &mut CopiesClient<Channel>, items: &[Item]) -> Result<(),
         .try_for_each(|answer| check("reporting", answer.refusal.as_ref()))
 }
 
-/// Runs clients, each over its own part of the items, until the time is up; gives calls and their latencies.
+/// Runs clients until the time is up, each on its own share of the items. Returns calls and latencies.
 async fn run<F>(
     clients: usize,
     items: &Arc<Vec<Item>>,
@@ -187,7 +187,7 @@ fn note(latencies: &mut Histogram<u64>, since: Instant) {
 
 fn told(what: &str, count: u64, taken: Duration, latencies: &Histogram<u64>) {
     say(&format!(
-        "{what}: {:.0} items a second; a call takes {} us (median), {} us (99 of 100)",
+        "{what}: {:.0} items a second; a call takes {} us (median), {} us (p99)",
         rate(count, taken),
         latencies.value_at_quantile(0.5),
         latencies.value_at_quantile(0.99)

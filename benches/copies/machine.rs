@@ -17,7 +17,7 @@ use crate::say;
 
 const PER_ENTRY: u64 = 1_000;
 const LOST: NodeId = NodeId(1);
-/// Ticks of 20 ms over which the machine is watched, before and after the loss.
+/// How many ticks of 20 ms the bench measures, before and after the loss.
 const TICKS: u64 = 500;
 
 struct World {
@@ -131,7 +131,7 @@ impl World {
     }
 }
 
-/// Names of 24 bytes in no order.
+/// Names of 24 bytes in scrambled order.
 fn item(of: u64) -> ItemName {
     let mut digest = tenure_core::Digest::new();
     digest.update(&of.to_be_bytes());
@@ -177,7 +177,7 @@ pub fn measure(items: u64, nodes: u64) {
     whole_plan(&world);
     let busy = bench.watch(&mut world, &[LOST]);
     say(&format!(
-        "  the leader's machine: longest step {idle:.2?} before the loss, {busy:.2?} while it plans; longest entry applied then {:.2?}; \
+        "  the leader's controller: longest step {idle:.2?} before the loss, {busy:.2?} while it plans; longest entry applied then {:.2?}; \
          orders given {}",
         world.longest_apply, bench.orders
     ));
@@ -272,7 +272,7 @@ impl Bench {
         longest
     }
 
-    /// Takes a step, and commits at once what is proposed.
+    /// Takes a step, and commits at once its proposals.
     fn feed(&mut self, world: &mut World, input: Input) -> Duration {
         let (mut out, mut longest) = self.step(world, input);
         while let Some(output) = out.pop() {

@@ -32,11 +32,11 @@ enum Part {
     Core,
     /// Updates and locating through three servers; then checkpoint and restart.
     Servers,
-    /// Failovers of Redis beside the items, while a repair is planned and while none is.
+    /// Failovers of Redis, with and without a repair of items in progress.
     Failover,
 }
 
-/// Figures of services that store copies of items.
+/// Measure services that store copies of items.
 #[derive(Debug, Parser)]
 #[command(name = "copies")]
 struct Options {
@@ -53,29 +53,29 @@ struct Options {
     /// because freed memory would distort the figure.
     #[arg(long, hide = true)]
     measure: Option<u64>,
-    /// Only this part.
+    /// Measure only this part.
     #[arg(long)]
     only: Option<Part>,
     /// Failovers in each of the conditions.
     #[arg(long, default_value_t = 20)]
     rounds: u32,
-    /// How long a node takes for an order, during the failovers.
+    /// How long a node takes to complete an order, during the failovers.
     #[arg(long, value_name = "MS", default_value_t = 200)]
     fetch_ms: u64,
     /// The redis-server program: a name looked up in PATH, or a path.
     #[arg(long, value_name = "PATH", default_value = "redis-server")]
     redis_server: PathBuf,
-    /// The program under measurement; the one beside this bench when absent.
+    /// The tenure program; by default the one beside this bench.
     #[arg(long)]
     tenure: Option<PathBuf>,
-    /// Where the servers' data go for the time of the bench.
+    /// The folder for the servers' temporary data.
     #[arg(long, default_value = ".")]
     dir: PathBuf,
     /// The folder for the agents' state; by default beside the servers' data. An agent waits for
     /// its disk before it answers, and a real node does not share the servers' disk.
     #[arg(long, value_name = "DIR")]
     agents_dir: Option<PathBuf>,
-    /// Seconds after which the bench is ended.
+    /// Stop the bench after this many seconds.
     #[arg(long, default_value_t = 1_800)]
     limit_s: u64,
 }

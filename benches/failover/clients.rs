@@ -187,7 +187,7 @@ async fn round(stack: &mut impl Stack, apps: &mut [App], fault: Fault) -> Result
             stack.agent(old).map_or(Ok(()), Process::thaw)?;
         }
         Fault::Switchover => {
-            // Sentinel refuses until it has fresh news of a replica.
+            // Sentinel refuses until it has a recent report from a replica.
             let ask = async || stack.switchover().await.map_err(|it| it.to_string());
             SETTLE.until("a switchover", ask).await?;
             followed.await?;

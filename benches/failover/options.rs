@@ -56,7 +56,7 @@ pub struct Options {
     /// Sentinel's down-after-milliseconds; each value gets its own column.
     #[arg(long, value_delimiter = ',', value_name = "MS", default_values_t = [500, 1_000])]
     pub sentinel_down_after: Vec<u64>,
-    /// Sentinel's failover-timeout. Two failovers are at least twice as long apart.
+    /// Sentinel's failover-timeout. Sentinel waits at least twice this time between failovers.
     #[arg(long, value_name = "MS", default_value_t = 3_000)]
     pub sentinel_failover_timeout: u64,
     /// min-replicas-to-write of redis-server under Sentinel, with a min-replicas-max-lag of 1 s.
@@ -69,7 +69,7 @@ pub struct Options {
     /// Pause of a writer after each write.
     #[arg(long, value_name = "MS", default_value_t = 1)]
     pub pace_ms: u64,
-    /// How long WAIT 1 may take before the writer tries the write again.
+    /// How long WAIT 1 may take before the writer retries the write.
     #[arg(long, value_name = "MS", default_value_t = 100)]
     pub wait_ms: u64,
     /// How long an old primary stays stopped or cut off after the new one has acknowledged a write.

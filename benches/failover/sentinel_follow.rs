@@ -47,7 +47,7 @@ pub async fn follow(sentinels: &[SocketAddr], name: &'static str, first: SocketA
 
 async fn listen(sentinel: SocketAddr, name: &'static str, teller: Arc<watch::Sender<Named>>) {
     loop {
-        // A Sentinel that is down says nothing; the others do.
+        // A Sentinel that is down sends no events, but the others do.
         let _lost = hear(sentinel, name, &teller).await;
         tokio::time::sleep(RETRY).await;
     }
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_late_sentinel_does_not_lead_back() {
+    fn one_lagging_sentinel_cannot_restore_the_previous_primary() {
         let [old, new] = ["127.0.0.1:1", "127.0.0.1:2"].map(|text| text.parse().ok());
         let of =
             |answers: &[Option<SocketAddr>]| answers.iter().flatten().copied().collect::<Vec<_>>();
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn switches_of_other_services_are_not_ours() {
+    fn switches_of_other_services_are_ignored() {
         let text = "bench 127.0.0.1 7000 127.0.0.1 7001";
         let wanted = "127.0.0.1:7001".parse().ok();
         assert_eq!(switched_to(text, "bench"), wanted);

@@ -16,7 +16,7 @@ pub const SETTLE: Wait = Wait::seconds(90).every_ms(20);
 /// A store under Tenure or under a peer. Dropping it kills all its processes.
 pub trait Stack: Sized {
     type Store: Measured;
-    /// The start of all keys. It keeps the keys of a cluster in one slot.
+    /// The prefix of all keys. It keeps the keys of a cluster in one slot.
     const KEY_PREFIX: &str = "";
 
     /// A node's store.

@@ -1,4 +1,4 @@
-//! What a client that knows only the proxy's address sees of failovers.
+//! Measures failovers as seen by a client that knows only the proxy's address.
 
 use std::net::SocketAddr;
 use std::time::Duration;

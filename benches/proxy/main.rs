@@ -30,7 +30,7 @@ struct Options {
     /// The program to measure
     #[arg(long, env = "TENURE_PROGRAM", default_value = "target/release/tenure")]
     tenure: PathBuf,
-    /// Turns of each path in each case; 0 leaves the speed out
+    /// Turns of each path in each case; 0 skips the speed measurement
     #[arg(long, default_value_t = 5)]
     turns: usize,
     /// Requests of one turn with one client; the other cases scale with it

@@ -6,7 +6,7 @@ use tenure_benches::summary::{median, readable, table};
 use testkit::Error;
 use testkit::redis::link;
 
-/// A way to Redis: its name, its address, and the process of its proxy.
+/// A path to Redis: its name, its address, and the process of its proxy.
 type Path = (&'static str, SocketAddr, Option<u32>);
 
 /// The name, the arguments of `redis-benchmark`, and the requests in percent of `--requests`.

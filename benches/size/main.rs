@@ -1,4 +1,4 @@
-//! Measures a large site: many agents, watchers, services and items at once, and failovers in their midst.
+//! Measures a large site: many agents, watchers, services and items at once, and failovers under that load.
 //!
 //! The servers, the client library and the core's agent are the real ones. The stores are models that obey at
 //! once. The bench always stops its processes and removes its data.
@@ -120,7 +120,7 @@ async fn bench(options: &Options) -> Result<(), Error> {
     let group = Group::begin(dir).map_err(Error::file("watch over", dir))?;
     let machine = Machine::look(dir).map_err(Error::file("time fdatasync in", dir))?;
     say(&format!(
-        "{} cores for three servers and all their callers, load average {:.2}, no TLS. Peers beat every {} ms, or as slowly as the leader asks.\n\
+        "{} cores for three servers and all their callers, load average {:.2}, no TLS. Peers send a heartbeat every {} ms, or as slowly as the leader asks.\n\
          Stores are models, and agents save nothing. A failover lasts until a watcher knows that the new primary serves.",
         machine.cores, machine.load_average, options.slow_heartbeat_ms
     ));
@@ -174,7 +174,7 @@ async fn fail_over(site: &Site, trios: &[Trio], options: &Options) -> Result<usi
         return Ok(0);
     };
     let singles = first.singly(site, options.rounds).await?;
-    say_times("one primary exits, among all", &singles);
+    say_times("one primary exits, in the full site", &singles);
     let (silent, exiting) = others.split_at(others.len() / 3);
     for (trios, silence, what) in [
         (exiting, false, "exit on one node"),
@@ -190,7 +190,10 @@ async fn fail_over(site: &Site, trios: &[Trio], options: &Options) -> Result<usi
             times.push(trio.suffer(site, fault).await?);
         }
         say_times(
-            &format!("{} primaries {what}, to the last", options.per_node),
+            &format!(
+                "{} primaries {what}, until the last successor serves",
+                options.per_node
+            ),
             &times,
         );
     }

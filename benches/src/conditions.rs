@@ -32,7 +32,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Looks at this machine, and times `fdatasync` in `dir`.
+    /// Inspects this machine, and times `fdatasync` in `dir`.
     ///
     /// # Errors
     /// `dir` cannot be written; retrying is safe.
@@ -54,7 +54,7 @@ impl Machine {
         })
     }
 
-    /// Whether the data lies in memory, where no write is durable and every write figure is worthless.
+    /// Whether the data is in memory. No write is durable then, so the write figures are worthless.
     #[must_use]
     pub fn data_in_memory(&self) -> bool {
         matches!(self.file_system.as_str(), "tmpfs" | "ramfs")
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_at_this_machine() {
+    fn the_conditions_of_this_machine_are_read() {
         let dir = tempfile::tempdir().expect("a temp folder");
         let machine = Machine::look(dir.path()).expect("the folder can be written");
         assert!(machine.cores >= 1);

@@ -7,7 +7,7 @@ use hdrhistogram::Histogram;
 
 const SHORTEST_NS: u64 = 1_000;
 const LONGEST_NS: u64 = 120_000_000_000;
-/// Two digits keep a client's histogram near 30 KB, so that 256 of them do not sweep the caches.
+/// Two digits keep a client's histogram near 30 KB, so that 256 of them do not flush the CPU caches.
 const DIGITS: u8 = 2;
 
 /// The part of a run that counts.
@@ -28,7 +28,7 @@ impl Window {
         }
     }
 
-    /// Whether requests are still to be sent.
+    /// Whether clients should still send requests.
     #[must_use]
     pub fn is_open_or_ahead(&self) -> bool {
         Instant::now() < self.closes
@@ -59,7 +59,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Nothing seen yet.
+    /// An empty tally.
     #[must_use]
     pub fn new(window: Window) -> Self {
         let latencies_ns = Histogram::new_with_bounds(SHORTEST_NS, LONGEST_NS, DIGITS)

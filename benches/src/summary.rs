@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-/// The middle of the values, the mean of the two middle ones when their number is even; `None` without values.
+/// The median. For an even count, the mean of the two middle values. `None` without values.
 #[must_use]
 pub fn median(values: &[f64]) -> Option<f64> {
     let mut sorted = values.to_vec();
@@ -15,7 +15,7 @@ pub fn median(values: &[f64]) -> Option<f64> {
     Some(f64::midpoint(sorted[middle - 1], *upper))
 }
 
-/// The least value that the share `quantile` (0 to 1) of the values does not exceed; `None` without values.
+/// The nearest-rank `quantile` (0 to 1) of the values. `None` without values.
 #[must_use]
 #[expect(
     clippy::cast_possible_truncation,
@@ -38,7 +38,7 @@ pub fn range(values: &[f64]) -> Option<(f64, f64)> {
     Some((least, greatest))
 }
 
-/// A number with as many digits as a person can use: thousands separated above 1,000, three digits below.
+/// Formats a number for reading: thousands separators above 1,000, three digits below.
 #[must_use]
 pub fn readable(value: f64) -> String {
     let size = value.abs();
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_for_people() {
+    fn numbers_are_formatted_for_reading() {
         let seen: Vec<String> = [
             0.1234,
             1.234,

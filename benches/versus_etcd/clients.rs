@@ -11,7 +11,7 @@ use crate::system::Connection;
 
 /// How long after the window a request may stay unanswered before it counts as an error.
 const ANSWER_BOUND: Duration = Duration::from_secs(10);
-/// A client that was refused waits this long, so that a member in trouble is not flooded with refusals.
+/// A client waits this long after a refusal, so that it does not flood a struggling member.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(1);
 
 /// The call that a client repeats, on its own key if the call has one.

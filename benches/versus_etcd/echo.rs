@@ -34,7 +34,7 @@ impl Echo for Parrot {
     }
 }
 
-/// Serves until the process is ended.
+/// Serves until the process is killed.
 pub async fn serve(port: u16) -> Result<(), BenchError> {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     Server::builder()
@@ -55,7 +55,7 @@ pub struct EchoProcess {
 }
 
 impl EchoProcess {
-    /// Starts it and waits until it accepts connections. Its output goes to a file in `dir`.
+    /// Starts the server and waits until it accepts connections. Its output goes to a file in `dir`.
     pub async fn start(dir: &Path) -> Result<Self, BenchError> {
         let program = std::env::current_exe().map_err(|source| BenchError::Io {
             what: "find the program of",

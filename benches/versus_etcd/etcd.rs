@@ -258,7 +258,7 @@ impl Connection {
                 key: key_bytes(key),
             })),
         };
-        // The request stream stays open behind the one message: etcd ends a watch whose stream has ended.
+        // etcd ends a watch when its request stream ends. So keep the stream open after the one message.
         let requests = tokio_stream::once(create).chain(tokio_stream::pending());
         let mut changes = Changes {
             stream: self.watch.watch(requests).await?.into_inner(),

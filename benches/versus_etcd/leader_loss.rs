@@ -9,7 +9,7 @@ use crate::clients::key_of;
 use crate::error::{BenchError, CallError};
 use crate::system::{Cluster, Connection};
 
-/// How often a new write is sent to every member while none is acknowledged: the resolution of the figure.
+/// The interval between writes to each member until one is acknowledged. It limits the figure's resolution.
 pub const RETRY: Duration = Duration::from_millis(5);
 const ATTEMPT_BOUND: Duration = Duration::from_secs(2);
 const LOSS_BOUND: Duration = Duration::from_secs(30);

@@ -22,7 +22,7 @@ pub struct Options {
     /// The tenure program, built in the same profile as this one.
     #[arg(long, value_name = "PATH", default_value_os_t = beside("tenure"))]
     pub tenure: PathBuf,
-    /// Folder on the disk to be measured; a temporary folder below it holds all data and is removed at the end.
+    /// A folder on the disk to measure. The bench keeps all data in a temporary folder below it.
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     pub dir: PathBuf,
     /// Which systems to measure, in this order in every round.
@@ -47,13 +47,13 @@ pub struct Options {
     /// Numbers of clients, each with one request in flight.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 64, 256])]
     pub clients: Vec<usize>,
-    /// Clients share at most this many connections, with every system alike.
+    /// Clients share at most this many connections, for every system.
     #[arg(long, default_value_t = 16)]
     pub connections: usize,
-    /// Whom the clients send writes to.
+    /// The members that receive writes.
     #[arg(long, value_enum, default_value_t = Spread::Leader)]
     pub writes_to: Spread,
-    /// Whom the clients send reads to.
+    /// The members that receive reads.
     #[arg(long, value_enum, default_value_t = Spread::All)]
     pub reads_from: Spread,
     /// How often the leader is killed in each turn.
@@ -65,13 +65,13 @@ pub struct Options {
     /// Changes pushed to all watchers in each turn.
     #[arg(long, default_value_t = 10)]
     pub changes: u64,
-    /// Writes conditions, medians and every sample to this file.
+    /// Write conditions, medians and every sample to this file.
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
     /// A smoke run of a few seconds: its figures mean nothing.
     #[arg(long)]
     pub quick: bool,
-    /// Ends the bench after this many seconds; by default several times what it should need.
+    /// End the bench after this many seconds; by default several times what it should need.
     #[arg(long, value_name = "SECONDS")]
     pub limit_s: Option<u64>,
     #[command(subcommand)]
@@ -180,7 +180,7 @@ fn beside(name: &str) -> PathBuf {
     own.with_file_name(name)
 }
 
-/// Never negative and never more than a day, whatever was typed.
+/// Clamps the value to between zero and one day.
 fn seconds(value: f64) -> Duration {
     const DAY_S: f64 = 86_400.0;
     Duration::try_from_secs_f64(value.clamp(0.0, DAY_S)).unwrap_or_default()

@@ -106,7 +106,7 @@ impl Report {
         columns[at].summarise();
     }
 
-    /// Adds something that a reader of the figures must know, once.
+    /// Adds a fact that a reader of the figures must know, once.
     pub fn note(&mut self, note: String) {
         if !self.notes.contains(&note) {
             self.notes.push(note);
@@ -137,7 +137,7 @@ impl Report {
     /// A table of medians, with minimum and maximum in brackets. Each later system also gets its
     /// ratio to the first.
     fn table_of(&self, names: &[&str]) -> String {
-        let mut head = vec!["median (least to greatest)".to_owned(), "unit".to_owned()];
+        let mut head = vec!["median (min to max)".to_owned(), "unit".to_owned()];
         head.extend(names.iter().map(|&name| name.to_owned()));
         let others = names.get(1..).unwrap_or_default();
         head.extend(others.iter().map(|name| format!("{name} / {}", names[0])));

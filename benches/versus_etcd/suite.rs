@@ -51,7 +51,7 @@ impl Kind {
     }
 }
 
-/// Runs all rounds, adding what is seen to `report`. Data and logs live below `dir`.
+/// Runs all rounds, and adds the samples to `report`. Data and logs live below `dir`.
 pub async fn run(options: &Options, dir: &Path, report: &mut Report) -> Result<(), BenchError> {
     for round in 1..=options.rounds {
         if options.measures(Part::Echo) {
@@ -78,7 +78,7 @@ pub fn method(options: &Options) -> Vec<String> {
     };
     vec![
         format!(
-            "Method: {} round(s), in each every system in turn, alone on the machine, with fresh data; {} s per load phase after {} s of warm-up",
+            "Method: {} round(s), each system runs in turn, alone on the machine, with fresh data; {} s per load phase after {} s of warm-up",
             options.rounds, options.seconds, options.warm_up_seconds
         ),
         format!(
@@ -135,7 +135,7 @@ async fn turn(
     cluster.stop().await
 }
 
-/// Every client's key holds a value before it is read, whichever measurements run.
+/// Writes every client's key, so that reads find a value even if no write is measured.
 async fn write_all_keys(cluster: &mut Cluster, options: &Options) -> Result<(), BenchError> {
     let leader = cluster.settled().await?;
     let mut connection = cluster.connect(&cluster.addresses()[leader]).await?;
@@ -198,7 +198,7 @@ async fn echo(options: &Options, dir: &Path, report: &mut Report) -> Result<(), 
     server.stop().await
 }
 
-/// One call per client, the connections dealt out in turn.
+/// One call per client. The connections are assigned round-robin.
 fn shared_by(clients: usize, connections: Vec<Call>) -> Vec<Call> {
     connections.iter().cycle().take(clients).cloned().collect()
 }

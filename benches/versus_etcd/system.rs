@@ -92,7 +92,7 @@ impl Cluster {
     }
 
     /// Waits until every member runs, agrees on the leader and has applied what the others have, and returns the
-    /// leader's place among the members.
+    /// leader's index among the members.
     pub async fn settled(&mut self) -> Result<usize, BenchError> {
         match self {
             Self::Etcd(cluster) => cluster.settled().await,
@@ -108,7 +108,7 @@ impl Cluster {
         }
     }
 
-    /// Starts a killed member again on its data.
+    /// Restarts a killed member on its data.
     pub fn restart(&mut self, member: usize) -> Result<(), BenchError> {
         match self {
             Self::Etcd(cluster) => cluster.restart(member),
@@ -116,7 +116,7 @@ impl Cluster {
         }
     }
 
-    /// A new connection of its own to a member.
+    /// Opens a new connection to a member.
     pub async fn connect(&self, address: &str) -> Result<Connection, BenchError> {
         let tls = match self {
             Self::Etcd(cluster) => &cluster.tls,
@@ -181,7 +181,7 @@ pub enum Changes {
 }
 
 impl Changes {
-    /// The number of the newest value that the next message brings.
+    /// The number of the newest value in the next message.
     pub async fn next(&mut self) -> Result<u64, CallError> {
         match self {
             Self::Etcd(changes) => changes.next().await,
@@ -205,7 +205,7 @@ pub async fn connect(address: &str, tls: Option<Tls>) -> Result<Channel, BenchEr
     }
 }
 
-/// A connection that is opened by its first request, and again by the first one after it broke.
+/// A lazy connection. A request opens it, and reopens it after a break.
 pub fn connect_lazily(address: &str, tls: Option<Tls>) -> Result<Channel, BenchError> {
     let endpoint =
         Endpoint::from_shared(address.to_owned()).map_err(|source| BenchError::Address {

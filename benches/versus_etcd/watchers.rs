@@ -39,7 +39,7 @@ pub fn raise_descriptor_limit(watchers: usize) -> Result<(), BenchError> {
     })
 }
 
-/// For each of `changes` writes the time from its sending until the last watcher has it.
+/// For each of `changes` writes, the time from sending until the last watcher receives it.
 pub async fn run(
     cluster: &mut Cluster,
     watchers: usize,

@@ -30,7 +30,7 @@ type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
 const READERS: usize = 16;
 const WRITERS: usize = 64;
 const WARM_UP: Duration = Duration::from_millis(300);
-/// What a page asks again and again while it shows a service.
+/// The paths that a page polls while it shows a service.
 const POLLED: [&str; 2] = ["/v1/services/redis-server", "/v1/explain/redis-server"];
 
 /// Measures three servers and a Redis with three agents. `TENURE_PROGRAM` names the program.
@@ -93,7 +93,7 @@ async fn bench(options: Options) -> Outcome {
         }
         if side == 1 {
             drop(onlookers);
-            // The server goes on asking the leader for 3 s after its last page.
+            // The server keeps polling the leader for 3 s after its last page.
             sleep(Duration::from_secs(3)).await;
         }
     }

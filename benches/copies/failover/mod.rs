@@ -35,7 +35,7 @@ pub struct Wanted<'a> {
     pub items: u64,
     pub nodes: u64,
     pub rounds: u32,
-    /// How long a node takes for an order.
+    /// How long a node takes to complete an order.
     pub fetch: Duration,
 }
 
@@ -48,9 +48,9 @@ impl Wanted<'_> {
         let at_once = Duration::ZERO;
         vec![
             Column::new("items, nothing to repair", When::Quiet, self.fetch),
-            Column::new("killed amid a repair", When::Amid, self.fetch),
+            Column::new("killed during a repair", When::Amid, self.fetch),
             Column::new("the same, all fetched at once", When::Amid, at_once),
-            Column::new("killed when a lease ends", When::Due, self.fetch),
+            Column::new("killed when a lease expires", When::Due, self.fetch),
         ]
     }
 

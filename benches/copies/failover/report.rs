@@ -8,7 +8,7 @@ use tenure_client::core::Phase;
 use super::Wanted;
 use super::round::{Sample, When};
 
-/// A condition, and what was seen under it.
+/// A condition, and its samples.
 pub struct Column {
     name: &'static str,
     pub when: When,
@@ -102,7 +102,7 @@ pub fn text(wanted: &Wanted<'_>, columns: &[Column]) -> String {
     let lost: usize = samples().map(|it| it.lost).sum();
     let (items, nodes) = (wanted.items, wanted.nodes);
     let fetch = wanted.fetch.as_millis();
-    let head = ["ms", "count", "median", "p95", "max", "times the first"];
+    let head = ["ms", "count", "median", "p95", "max", "ratio to first"];
     let of_parts = [
         "medians",
         "to surveyed, ms",
@@ -115,12 +115,13 @@ pub fn text(wanted: &Wanted<'_>, columns: &[Column]) -> String {
     format!(
         "failover of Redis (3 redis-servers under 3 agents, WAIT 1) beside {items} items of three copies on {nodes} nodes, from \
          SIGKILL of the primary's redis-server to the first write that the new primary acknowledged:\n{}\
-         a loss: a node is silent for the slow lease of 10 s and comes back after the failover; the grace before repair is 0. A \
-         node says after {fetch} ms, or at once, that all that it was ordered is done; no data move. The primary is killed once \
-         hundreds of items were ordered to be fetched, or when the lease ends: then the loss is found within 20 ms, or after the \
-         failover. A round counts when one server led all the time and, amid a repair, when items still lacked copies at its end. \
-         Between the signal and the end so many \"orders\" to fetch reached nodes in the median, the \"first\" so long after the \
-         signal. The first three are the servers' own account, from the detection on:\n{}\
+         Loss: a node is silent for the slow lease of 10 s, and returns after the failover. Repair has no grace.\n\
+         Orders: a node reports each order as done after {fetch} ms, or at once. No data move.\n\
+         Kill: after hundreds of fetch orders, or when the lease expires. In the second case, the leader detects the \
+         loss within 20 ms, or after the failover.\n\
+         A round counts if one server led throughout. During a repair, items must also still lack copies at its end.\n\
+         \"orders\" counts the fetch orders that reached nodes during the failover. \"first\" is the time from the \
+         signal to the first of them. The first three columns are the servers' own times, starting at detection:\n{}\
          acknowledged writes {acknowledged}, of which the last primary lacked {lost}",
         table(&row(&head), &times),
         table(&row(&of_parts), &parts),

@@ -32,13 +32,13 @@ const FOUND_BOUND: Duration = Duration::from_secs(5);
 const REPAIR_BOUND: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(20);
 const POLL_ORDERS: Duration = Duration::from_millis(1);
-/// How many orders to fetch have reached nodes before a primary is killed amid a repair.
+/// During a repair, the bench kills the primary after this many fetch orders have reached nodes.
 const ORDERS_BEFORE: usize = 500;
 
 /// When the primary is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
-    /// While all nodes are there.
+    /// While no node is lost.
     Quiet,
     /// When a lost node's lease expires, so the leader may detect the loss during the failover.
     Due,
@@ -46,7 +46,7 @@ pub enum When {
     Amid,
 }
 
-/// What one failover showed.
+/// The results of one failover.
 #[derive(Debug)]
 pub struct Sample {
     /// From the signal to the first write that the new primary acknowledged, in milliseconds.
@@ -55,7 +55,7 @@ pub struct Sample {
     pub lacking_after: u64,
     /// The fetch orders that reached nodes between the signal and the new primary's first write.
     pub orders_within: usize,
-    /// When the first of them came, in milliseconds after the signal.
+    /// When the first of these orders arrived, in milliseconds after the signal.
     pub first_order_ms: Option<f64>,
     /// Whether the same server led all the time.
     pub led: bool,
@@ -161,7 +161,7 @@ impl Scene {
         Ok(due)
     }
 
-    /// Waits for the moment of the signal; false when it does not come.
+    /// Waits until the signal is due. Returns false on a timeout.
     async fn wait(&self, when: When, due: Option<Moment>) -> bool {
         let Some(due) = due else {
             return true;
@@ -192,7 +192,7 @@ impl Scene {
         status(&mut self.cluster.copies(server)?).await
     }
 
-    /// Waits until all nodes are heard and every item has exactly its copies. Returns the leader.
+    /// Waits until the leader hears all nodes and every item has exactly its copies. Returns the leader.
     pub async fn whole(&self) -> Result<usize, BenchError> {
         let deadline = Moment::now().plus(REPAIR_BOUND);
         loop {
