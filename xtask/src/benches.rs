@@ -9,7 +9,7 @@ use crate::tools::{self, Need};
 /// Debian has no Valkey 9.
 const VALKEY: Package = Package::Conda("valkey-server=9.1.0");
 
-/// Tenure and etcd in turns on this machine.
+/// Measure Tenure and etcd in turns on this machine.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
 pub struct Bench {
@@ -42,7 +42,7 @@ impl Bench {
     }
 }
 
-/// The local proxy beside HAProxy.
+/// Measure the local proxy beside HAProxy.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
 pub struct BenchProxy {
@@ -64,7 +64,7 @@ impl BenchProxy {
     }
 }
 
-/// Failover of a store under Tenure, and of Redis under Sentinel.
+/// Measure failover of a store under Tenure, and of Redis under Sentinel.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
 pub struct BenchFailover {
@@ -107,7 +107,7 @@ impl BenchFailover {
     }
 }
 
-/// A large site: memory, CPU and failovers.
+/// Measure a large site: memory, CPU and failovers.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
 pub struct BenchSize {
@@ -126,7 +126,7 @@ impl BenchSize {
     }
 }
 
-/// Redis under short leases while all cores are busy.
+/// Run Redis under short leases while all cores are busy.
 #[derive(Debug, Args)]
 pub struct Soak {
     /// Keep the cores busy for this long.

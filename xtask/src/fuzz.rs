@@ -15,7 +15,7 @@ const PACKAGES: &[&str] = &[
     "tenure",
 ];
 
-/// Garbled bytes for every decoder.
+/// Feed garbled bytes to every decoder.
 #[derive(Debug, Args)]
 pub struct Fuzz {
     /// Start new rounds for this many minutes; at least one round runs.

@@ -28,12 +28,14 @@ pub fn test() -> Result<(), Failure> {
     timed("doc tests", || doc_tests().stage("doc tests"))?;
     let permitted = namespaces::permitted();
     if let Err(why) = &permitted {
-        println!("==> less is checked: no network namespaces, for nothing is cut off: {why}");
+        println!(
+            "==> less is checked: no network namespaces, so the partition tests are skipped: {why}"
+        );
     }
     let mysql = stores::mysql();
     match &mysql {
         Ok(version) => println!("==> MySQL for the tests: {version}"),
-        Err(why) => println!("==> less is checked: no MySQL, so its tests are left out: {why}"),
+        Err(why) => println!("==> less is checked: no MySQL, so its tests are skipped: {why}"),
     }
     let tests = tests(nextest_is_there(), permitted.is_ok(), mysql.is_ok());
     // Without this variable, each test of a cluster asks cargo for the programs.
@@ -94,7 +96,7 @@ fn tests(nextest: bool, namespaces: bool, mysql: bool) -> Vec<Cargo> {
     vec![all.arg("--filterset").arg(left_out.join(" & "))]
 }
 
-/// Clusters that run in parallel take each other's load for faults. `cargo test` knows no groups of tests, so the
+/// Parallel clusters mistake each other's load for faults. `cargo test` has no test groups, so the
 /// clusters get a run of their own.
 fn one_cluster_at_a_time() -> Vec<Cargo> {
     let test = Cargo::new(&["test", "--locked", "--tests"]);

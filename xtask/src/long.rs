@@ -14,7 +14,7 @@ pub struct Chaos {
     /// Rounds of faults; the gate runs a few.
     #[arg(long, default_value_t = 200)]
     rounds: u32,
-    /// Repeats the run that printed this seed.
+    /// Repeat the run that printed this seed.
     #[arg(long)]
     seed: Option<u64>,
 }
@@ -43,13 +43,13 @@ impl Chaos {
     }
 }
 
-/// Ordinary acts of operators against real stores, drawn by a seed.
+/// Run routine operator actions against real stores, chosen by a seed.
 #[derive(Debug, Args)]
 pub struct Operators {
-    /// Acts on each store; the gate has a few.
+    /// Actions on each store; the gate runs a few.
     #[arg(long, default_value_t = 50)]
     steps: u32,
-    /// Repeats the run that printed this seed.
+    /// Repeat the run that printed this seed.
     #[arg(long)]
     seed: Option<u64>,
     /// Run on this store only
@@ -57,7 +57,7 @@ pub struct Operators {
     only: Option<Store>,
 }
 
-/// A store that the acts are tried on.
+/// A store to run the actions on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Store {
     Redis,
@@ -101,7 +101,7 @@ impl Operators {
 /// Try the alert rules in a real Prometheus.
 #[derive(Debug, Args)]
 pub struct Alerts {
-    /// Minutes of ordinary life in which no alert may fire; 0 leaves this part out.
+    /// Minutes of normal operation in which no alert may fire; 0 skips this part.
     #[arg(long, default_value_t = 30)]
     quiet_minutes: u64,
 }
@@ -132,30 +132,30 @@ impl PowerLoss {
     /// Runs `tests/power_loss.rs` with `TENURE_POWER_LOSS_FULL=1`.
     ///
     /// # Errors
-    /// When an image of the disk lacks what was acknowledged.
+    /// When an image of the disk lacks acknowledged data.
     pub fn run(&self) -> Result<(), Failure> {
         let command = tests_of("power_loss").env("TENURE_POWER_LOSS_FULL", "1");
         timed("power loss", || command.stage("power loss"))
     }
 }
 
-/// Machines in network namespaces: cut off one way or both, killed, stalled. And MariaDB, with every fault again and
-/// again.
+/// Partition, kill and stall machines in network namespaces.
+/// Also repeat every fault of MariaDB and MySQL.
 #[derive(Debug, Args)]
 pub struct Trials {
-    /// For how many seconds all servers are away; the gate lets them be away for a few.
+    /// Keep all servers down for this many seconds; the gate uses a few.
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     away_s: u64,
     /// For how many seconds cores are kept busy while processes stall.
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     stress_s: u64,
-    /// Repeats the stalls of the run that printed this seed.
+    /// Repeat the stalls of the run that printed this seed.
     #[arg(long)]
     seed: Option<u64>,
-    /// How often each fault of MariaDB and MySQL comes; the gate has it once or twice. 0 leaves them out.
+    /// Repeat each fault of MariaDB and MySQL this often; the gate runs it once or twice. 0 skips them.
     #[arg(long, value_name = "ROUNDS", default_value_t = 20)]
     mysql_rounds: u32,
-    /// Leaves everything out but MariaDB and MySQL.
+    /// Run only the tests of MariaDB and MySQL.
     #[arg(long)]
     only_mysql: bool,
 }
@@ -184,7 +184,7 @@ impl Trials {
 
     fn in_namespaces(&self) -> Result<(), Failure> {
         namespaces::permitted().map_err(|why| Failure {
-            what: format!("no network namespaces on this machine: {why}; it takes root"),
+            what: format!("no network namespaces on this machine: {why}; run this as root"),
             repeat: String::new(),
         })?;
         timed("trials", || self.command().stage("trials"))
@@ -206,13 +206,13 @@ impl Trials {
     }
 }
 
-/// Nodes of the example store lost, drained, removed and joined under load.
+/// Lose, drain, remove and join nodes of the example store under load.
 #[derive(Debug, Args)]
 pub struct Copies {
     /// Items in the store; the gate has 150.
     #[arg(long, default_value_t = 3_000)]
     items: u32,
-    /// Only the tests whose names begin with this, such as `operators` or `a_zone`.
+    /// Run only the tests whose names begin with this, such as `operators` or `a_zone`.
     #[arg(value_name = "TEST")]
     only: Option<String>,
 }

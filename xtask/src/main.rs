@@ -21,49 +21,49 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Chore {
-    /// The gate: format, lints, doc tests, tests. What must pass before a commit.
+    /// Run the gate: format, lints, doc tests, tests. It must pass before a commit.
     Test,
-    /// Installs the outside programs that the gate's tests need.
+    /// Install the outside programs that the gate's tests need.
     Tools,
-    /// Formats every crate, and writes the schemas of the HTTP API.
+    /// Format every crate, and write the schemas of the HTTP API.
     Fix,
-    /// Servers killed, frozen and restarted under load, for as many rounds as asked.
+    /// Kill, freeze and restart servers under load, for a number of rounds.
     Chaos(long::Chaos),
-    /// Ordinary acts of operators against real stores: nothing is lost, and no primary moves without need.
+    /// Run routine operator actions against real stores. No write may be lost, and no primary may move needlessly.
     Operators(long::Operators),
-    /// The alert rules in a real Prometheus: each fires on its fault, and none in ordinary life.
+    /// Test the alert rules in a real Prometheus. Each must fire on its fault, and none in normal operation.
     Alerts(long::Alerts),
-    /// Every cut of the power at every write boundary of the storage.
+    /// Simulate a power cut at every write of the storage.
     PowerLoss(long::PowerLoss),
-    /// Real processes in network namespaces, cut off, killed and stalled, in the long form.
+    /// Partition, kill and stall real processes in network namespaces, for longer than the gate does.
     Trials(long::Trials),
-    /// The example store: nodes lost, drained, removed and joined under load, in the long form.
+    /// Lose, drain, remove and join nodes of the example store under load, with more items than the gate.
     Copies(long::Copies),
-    /// Clients in Go, Ruby and PHP, Envoy and systemd-resolved, each through a failover.
+    /// Test clients in Go, Ruby and PHP, Envoy and systemd-resolved through a failover.
     Clients,
-    /// Tenure beside etcd; every argument is passed on to the bench.
+    /// Compare Tenure with etcd. All arguments go to the bench.
     Bench(benches::Bench),
-    /// The local proxy beside a direct connection and HAProxy; every argument is passed on to the bench.
+    /// Compare the local proxy with a direct connection and HAProxy. All arguments go to the bench.
     BenchProxy(benches::BenchProxy),
-    /// Failover of Redis (beside Sentinel and Valkey) or of MariaDB; every argument is passed on to the bench.
+    /// Measure failover of Redis (also under Sentinel and Valkey) or of MariaDB. All arguments go to the bench.
     BenchFailover(benches::BenchFailover),
-    /// 10,000 agents, 10,000 watchers, 2,000 services and a million items; every argument is passed on to the bench.
+    /// Measure 10,000 agents, 10,000 watchers, 2,000 services and a million items. All arguments go to the bench.
     BenchSize(benches::BenchSize),
-    /// Short leases while all cores are busy: no primary may move.
+    /// Run short leases while all cores are busy. No primary may move.
     Soak(benches::Soak),
-    /// Random faults in the model world: more seeds than the gate tries, or one of them again.
+    /// Simulate the core under random faults: try more seeds than the gate, or replay one.
     Simulate(simulate::Simulate),
-    /// Which lines of the core its tests reach, by file.
+    /// Measure the line coverage of the core, by file.
     Coverage(coverage::Coverage),
-    /// Garbled bytes for every decoder that reads from a disk, a network or a person, for as long as asked.
+    /// Fuzz every decoder that reads from a disk, a network or a person.
     Fuzz(fuzz::Fuzz),
-    /// Servers, clients and agents in simulated time: more seeds than the gate tries, or one of them again.
+    /// Run servers, clients and agents in simulated time: try more seeds than the gate, or replay one.
     SimulateSystem(system::SimulateSystem),
-    /// Safety bugs put into a copy of the core: which check finds each, after how many seeds.
+    /// Plant safety bugs in a copy of the core. Show which check finds each, and after how many seeds.
     Planted(planted::Planted),
-    /// The core's safety rules changed one expression at a time, with cargo-mutants: which change no test notices.
+    /// Mutate the core's safety rules with cargo-mutants. List the mutants that no test detects.
     Mutants(mutants::Mutants),
-    /// The dependency policy in full, with cargo-deny.
+    /// Check the full dependency policy with cargo-deny.
     Deps,
 }
 

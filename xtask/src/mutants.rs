@@ -54,7 +54,7 @@ pub const RULES: &[&str] = &[
 /// The mutants that no test has to notice, each with its reason.
 const ACCEPTED: &str = "core/tests/mutants.txt";
 
-/// The core's safety rules, changed one expression at a time.
+/// Mutate the core's safety rules, one expression at a time.
 #[derive(Debug, Args)]
 pub struct Mutants {
     /// Only this file below core/src, such as apply/failover.rs; may be given several times
@@ -123,7 +123,10 @@ impl Mutants {
     /// Asks cargo-mutants for the mutants, each with its diff.
     fn list(&self) -> Result<String, String> {
         if let Some(unknown) = self.file.iter().find(|it| !RULES.contains(&it.as_str())) {
-            return Err(format!("--file {unknown}: is none of {}", RULES.join(", ")));
+            return Err(format!(
+                "--file {unknown}: expected one of {}",
+                RULES.join(", ")
+            ));
         }
         let chosen = |file: &&&str| self.file.is_empty() || self.file.iter().any(|it| it == *file);
         let files = RULES.iter().filter(chosen);

@@ -1,4 +1,4 @@
-//! The random faults of the core, with more seeds than the gate tries, or one seed again, step by step.
+//! Simulates the core under random faults: more seeds than the gate tries, or one seed step by step.
 
 use clap::Args;
 
@@ -7,7 +7,7 @@ use crate::stage::{Cargo, Failure, timed};
 /// The default number of seeds.
 const SEEDS: u64 = 10_000;
 
-/// Controllers and agents in the model world, under random faults.
+/// Simulate controllers and agents in the model world, under random faults.
 #[derive(Debug, Args)]
 pub struct Simulate {
     /// Try this many seeds, one per core at a time. The default is 10,000, or 1 with `--seed`.

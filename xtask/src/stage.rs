@@ -66,7 +66,7 @@ impl Cargo {
     /// `name` before it.
     ///
     /// # Errors
-    /// When cargo cannot be started or ends with anything but success.
+    /// When cargo cannot be started or fails.
     pub fn stage(&self, name: &str) -> Result<(), Failure> {
         println!("==> {name}: {self}");
         let status = self.command().status();
@@ -77,7 +77,7 @@ impl Cargo {
         }
     }
 
-    /// Runs it in silence; true when it could be started and succeeded.
+    /// Runs the command without output. Returns whether it succeeded.
     pub fn succeeds(&self) -> bool {
         self.command()
             .stdout(Stdio::null())

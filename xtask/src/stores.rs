@@ -1,7 +1,7 @@
 //! MySQL for the tests, on a distribution whose release has no package of it.
 //!
-//! Debian has MySQL in its unstable release alone. `apt-get` downloads it from there, with all libraries that it needs,
-//! into a folder of its own: it verifies what it downloads, and installs nothing. The packages are unpacked into
+//! Only Debian's unstable release has MySQL. `apt-get` downloads and verifies it, with all its libraries, in a
+//! separate folder, and installs nothing. The packages are unpacked into
 //! `target/stores/mysql`, which stays until it is deleted.
 
 use std::fs;
@@ -24,10 +24,10 @@ pub const BEYOND_THE_GATE: &str = "package(tenure-tests) & test(on_mysql_beyond_
 /// All rows for MySQL.
 pub const FILTER: &str = "package(tenure-tests) & test(on_mysql)";
 
-/// Makes MySQL available to the tests, and gives its version.
+/// Makes MySQL available to the tests, and returns its version.
 ///
 /// # Errors
-/// Why there is none here, in one line.
+/// Why MySQL is unavailable, in one line.
 pub fn mysql() -> Result<String, String> {
     let usual = root().join("target/stores/mysql");
     let named = std::env::var_os(FOLDER_KEY).map(PathBuf::from);
@@ -47,7 +47,7 @@ pub fn mysql() -> Result<String, String> {
     Ok(version.trim().to_owned())
 }
 
-/// Runs a program, and gives what it prints.
+/// Runs a program, and returns its output.
 pub(crate) fn run(command: &mut Command) -> Result<String, String> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = command.stdin(Stdio::null()).output();
@@ -117,7 +117,7 @@ pub(crate) fn unstable(apt: &Path) -> Result<Command, String> {
     Ok(get())
 }
 
-/// Downloads the packages and all that they need, and gives the files.
+/// Downloads the packages and their dependencies, and returns the files.
 fn download(apt: &Path) -> Result<Vec<PathBuf>, String> {
     let failed = |error: io::Error| format!("{}: {error}", apt.display());
     let mut install = vec!["--quiet", "--yes", "--download-only", "install"];
@@ -142,7 +142,7 @@ fn mirror() -> Result<String, String> {
     let mirror = targets
         .lines()
         .find_map(|line| line.strip_suffix(" Debian Debian"));
-    let none = "apt-get knows no source of Debian's packages (apt-get update brings it)";
+    let none = "apt-get knows no source of Debian's packages (run apt-get update)";
     mirror.map(str::to_owned).ok_or_else(|| none.to_owned())
 }
 
@@ -151,7 +151,7 @@ fn wrapper(packages: &Path, program: &str) -> Result<String, String> {
     let at = ["usr/sbin", "usr/bin"]
         .into_iter()
         .find(|it| packages.join(it).join(program).is_file());
-    let at = at.ok_or_else(|| format!("the packages did not bring {program}"))?;
+    let at = at.ok_or_else(|| format!("the packages do not contain {program}"))?;
     let libraries = libraries(packages)?;
     Ok(format!(
         "#!/bin/sh\nroot=$(dirname \"$(readlink -f \"$0\")\")/../root\n\
@@ -160,7 +160,7 @@ fn wrapper(packages: &Path, program: &str) -> Result<String, String> {
     ))
 }
 
-/// The folder of libraries, named by the machine's architecture, in which the loader is as well.
+/// The architecture's library folder, which also holds the loader.
 fn libraries(packages: &Path) -> Result<String, String> {
     let usual = packages.join("usr/lib");
     let folders = fs::read_dir(&usual).map_err(|error| format!("{}: {error}", usual.display()))?;
@@ -168,7 +168,7 @@ fn libraries(packages: &Path) -> Result<String, String> {
         .flatten()
         .map(|folder| folder.file_name().to_string_lossy().into_owned());
     let found = names.find(|name| name.ends_with("-linux-gnu"));
-    let found = found.ok_or_else(|| "the packages did not bring a C library".to_owned())?;
+    let found = found.ok_or_else(|| "the packages do not contain a C library".to_owned())?;
     Ok(format!("usr/lib/{found}"))
 }
 

@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::stage::{Cargo, Failure, timed};
 
-/// The whole system in simulated time, under random faults.
+/// Run the whole system in simulated time, under random faults.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
 pub struct SimulateSystem {

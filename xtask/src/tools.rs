@@ -23,12 +23,12 @@ pub enum Need {
     BenchMysql,
 }
 
-/// A program and the package of Debian and Ubuntu that brings it.
+/// A program and the package of Debian and Ubuntu that provides it.
 #[derive(Debug, Clone, Copy)]
 pub struct Tool {
     /// The name looked for in `PATH`, or the absolute path of a file of the package.
     pub binary: &'static str,
-    /// The package that brings it.
+    /// The package that provides it.
     pub package: &'static str,
     /// The checks that cannot run without it.
     pub needed_for: &'static [Need],
@@ -136,7 +136,7 @@ fn install(missing: &[&Tool]) -> Result<(), Failure> {
     if !is_root() || !in_path("apt-get") {
         return Err(lacking(
             missing,
-            "not installed by itself: that needs root and apt-get",
+            "not installed automatically: that needs root and apt-get",
             install,
         ));
     }
@@ -150,7 +150,7 @@ fn install(missing: &[&Tool]) -> Result<(), Failure> {
         None => Ok(()),
         Some(tool) => Err(lacking(
             &[tool],
-            "its package was installed and did not bring it",
+            "its package was installed but does not contain it",
             install,
         )),
     }
@@ -186,7 +186,7 @@ fn apt_get(arguments: &[&str]) -> bool {
 
 fn in_path(binary: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    // Where the distribution puts servers, which is in root's path alone.
+    // The distribution puts servers here, and only root's `PATH` includes this folder.
     let mut folders = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
     folders.any(|folder| is_file(&folder.join(binary)))
 }
@@ -216,7 +216,7 @@ mod tests {
     fn every_program_is_there_for_some_check() {
         for tool in TOOLS {
             let checks = tool.needed_for.len() + tool.wanted_for.len();
-            assert!(checks > 0, "{} is for nothing", tool.binary);
+            assert!(checks > 0, "{} is needed by no check", tool.binary);
         }
     }
 

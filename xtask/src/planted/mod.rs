@@ -14,7 +14,7 @@ use crate::stage::{Failure, root};
 use bug::Bug;
 use checks::{Checks, Found, QUICK, SLOW, Search};
 
-/// Bugs put into a copy of the core, and which check finds each.
+/// Plant bugs in a copy of the core, and show which check finds each.
 #[derive(Debug, Args)]
 pub struct Planted {
     /// Try random faults with at most this many seeds.
@@ -76,7 +76,7 @@ impl Planted {
             return Ok(());
         }
         Err(format!(
-            "nothing finds {} of them, so a check is missing for each:\n  {}",
+            "no check finds {} of the bugs; add a check for each:\n  {}",
             missed.len(),
             missed.join("\n  ")
         ))

@@ -24,7 +24,7 @@ pub fn weave(file: &str, text: &str, bugs: &[Bug]) -> Result<String, String> {
             let (Some((at, _)), None) = (found.next(), found.next()) else {
                 let times = text.matches(&hunk.old).count();
                 return Err(format!(
-                    "{}: what it replaces stands {times} times in core/{file}, not once:\n{}",
+                    "{}: its old text occurs {times} times in core/{file}, not once:\n{}",
                     bug.name, hunk.old
                 ));
             };
@@ -37,7 +37,7 @@ pub fn weave(file: &str, text: &str, bugs: &[Bug]) -> Result<String, String> {
     for (at, number, hunk, name) in places {
         let Some(between) = text.get(done..at) else {
             return Err(format!(
-                "{name}: what it replaces in core/{file} overlaps another bug's"
+                "{name}: its old text in core/{file} overlaps another bug's"
             ));
         };
         woven.push_str(between);
