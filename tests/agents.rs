@@ -102,7 +102,7 @@ async fn a_switchover_loses_and_refuses_no_write() {
                 value += 1;
             }
             Err(Refused::Paused | Refused::NotPrimary) => {}
-            Err(Refused::TooFew) => panic!("write {value} was done by halves"),
+            Err(Refused::TooFew) => panic!("write {value} was only partly replicated"),
         }
         tokio::time::sleep(Duration::from_micros(300)).await;
     }
@@ -238,7 +238,7 @@ async fn a_node_that_leaves_hands_over_first() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_agent_that_does_not_belong_here_is_told_so() {
+async fn an_agent_of_another_cluster_or_with_a_taken_name_is_refused() {
     let mut site = Site::start().await;
     let store = site.stores[2].clone();
     let mut stranger = site.agent("elsewhere", 2, "stranger", &store).await;
@@ -249,7 +249,7 @@ async fn an_agent_that_does_not_belong_here_is_told_so() {
         .to_string();
     let expected = "the servers belong to cluster \"test\", the configuration says \"elsewhere\"";
     assert!(error.starts_with(expected), "{error}");
-    // A second agent of the name is refused, and the leader names it. The first one keeps the node.
+    // A second agent with the same name is refused, and the leader names it. The first one keeps the node.
     let double = site.agent(CLUSTER, 2, "double", &store).await;
     let first = site.agents[2].as_mut().expect("it runs").member().await;
     let first = first.expect("a member");

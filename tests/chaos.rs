@@ -40,7 +40,7 @@ fn any_seed() -> u64 {
     now.as_secs() << 20 | u64::from(now.subsec_micros())
 }
 
-/// Says how to repeat a run that fails.
+/// Prints how to repeat a run that fails.
 struct Repeat {
     rounds: u32,
     seed: u64,
@@ -198,7 +198,7 @@ async fn no_client_is_told_that_nothing_happened_when_it_may_have() {
     // outcome.
     assert!(
         denied.is_empty(),
-        "{} writes were said not to have happened: {}",
+        "{} writes were reported as not applied: {}",
         denied.len(),
         denied[0]
     );

@@ -41,7 +41,7 @@ fn imported(code: &str) -> BTreeSet<String> {
     names
 }
 
-/// The names that a use tree brings: the last word of each branch, or what it is renamed to.
+/// The names that a use tree imports: the last word of each branch, or what it is renamed to.
 fn leaves(tree: &str) -> Vec<String> {
     let spaced = ["{", "}", ",", "::"]
         .iter()

@@ -68,7 +68,7 @@ async fn a_node_that_returns_with_old_data_catches_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_zone_that_is_lost_costs_no_reader_anything() {
+async fn a_zone_that_is_lost_fails_no_read() {
     let (mut site, traffic) = set_up(&FIVE).await;
     site.kill_store(2);
     site.kill_store(3);

@@ -33,7 +33,7 @@ fn packages() -> Vec<Value> {
         .clone();
     assert!(
         packages.len() > 50,
-        "only {} packages: not understood",
+        "only {} packages found: the output of cargo metadata was misread",
         packages.len()
     );
     packages
@@ -135,7 +135,7 @@ fn no_banned_crate_is_in_the_lock_file() {
         let name = text(&package, "name");
         assert!(
             !banned.contains(&name),
-            "{name} is banned by deny.toml; cargo tree -i {name} says who wants it"
+            "{name} is banned by deny.toml; cargo tree -i {name} shows what depends on it"
         );
     }
 }
@@ -159,7 +159,7 @@ fn everything_comes_from_one_registry() {
             text(package, "name")
         );
     }
-    assert!(registry.is_some(), "no package of others was seen");
+    assert!(registry.is_some(), "no third-party package was found");
 }
 
 #[test]

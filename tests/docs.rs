@@ -7,12 +7,12 @@ use xtask::source;
 
 /// The pages at the root. Every page in `docs/` is checked too.
 const ROOT_PAGES: &[&str] = &["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"];
-/// A newcomer reads README whole.
+/// A newcomer reads the whole README.
 const README_LINES_MAX: usize = 150;
 
-/// Endings that make a word with a slash a path, wherever it starts.
+/// File extensions that make a word with a slash a path, wherever it starts.
 const FILES: &[&str] = &[".rs", ".md", ".proto", ".toml", ".txt", ".html", ".sh"];
-/// Endings that make a word a file of ours even without a folder. Not `.toml`: such names
+/// Extensions that make a word a file of ours even without a folder. Not `.toml`: such names
 /// are mostly those of our users' files.
 const FILES_BY_NAME: &[&str] = &[".rs", ".md", ".proto"];
 
@@ -102,7 +102,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// Links of a document that lead nowhere. A link is relative to the folder of its document.
+/// The broken links of a document. A link is relative to the folder of its document.
 fn broken_links(repository: &Repository, document: &str, text: &str) -> Vec<String> {
     let folder = Path::new(document).parent().unwrap_or(Path::new(""));
     let leads = |(page, heading): &(String, String)| {

@@ -293,7 +293,7 @@ fn commands_are_interpreted_in_the_core_alone() {
             let all: Vec<&str> = words(&bare).collect();
             if all.windows(2).any(|pair| pair == ["match", "command"]) {
                 complaints.push(format!(
-                    "{}: what a command means is the core's to say",
+                    "{}: only the core may interpret a command",
                     file.path
                 ));
             }
@@ -347,7 +347,7 @@ fn the_core_has_no_async_code_and_no_lint_exceptions() {
         for excuse in ["allow(", "expect("] {
             for lint in ["clippy::disallowed_", "clippy::float_arithmetic"] {
                 if dense.contains(&format!("{excuse}{lint}")) {
-                    complaints.push(format!("{}: {lint}… cannot be excused here", file.path));
+                    complaints.push(format!("{}: {lint}… may not be suppressed here", file.path));
                 }
             }
         }

@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// The number of answers between two faults, so that each fault hits under load.
 const ANSWERS_BETWEEN: u64 = 150;
 
-/// What happens while the clients work.
+/// The faults that hit while the clients work.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     KillLeader,
@@ -81,7 +81,7 @@ async fn reads_and_conditional_writes_are_linearizable_through_changes_of_leader
     }
 }
 
-/// The term that the leader is in: it grows with each election.
+/// The leader's term. It grows with each election.
 async fn term(cluster: &mut Cluster) -> u64 {
     let leader = cluster.wait_for_leader().await.expect("a leader");
     cluster

@@ -262,7 +262,7 @@ async fn a_wiped_server_is_refused_and_told_what_to_do() {
     let code = cluster
         .wait_for_end(wiped)
         .await
-        .expect("it ends by itself");
+        .expect("the server exits by itself");
     assert_eq!(code, Some(2), "it could not start");
     let log = cluster.servers()[wiped].log().expect("its log");
     let id = cluster.servers()[wiped].listed.id;
@@ -323,7 +323,7 @@ async fn wait_for_bound_folders(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leadership_is_handed_over_on_request_and_before_a_leader_ends() {
+async fn leadership_is_handed_over_on_request_and_before_a_leader_exits() {
     let mut cluster = Cluster::start(Options::default()).await.expect("a cluster");
     let registers = cluster
         .make_registers("registers", 10)
@@ -358,7 +358,7 @@ async fn leadership_is_handed_over_on_request_and_before_a_leader_ends() {
 async fn end_the_leader(cluster: &mut Cluster) {
     let leader = cluster.wait_for_leader().await.expect("a leader");
     let before = status(cluster, leader).await;
-    cluster.terminate(leader).expect("asked to end");
+    cluster.terminate(leader).expect("asked to stop");
     let code = cluster.wait_for_end(leader).await.expect("it ends");
     // An election by timeout takes longer than these two queries. So a leader here proves a
     // handover.
@@ -369,12 +369,12 @@ async fn end_the_leader(cluster: &mut Cluster) {
             leaders.push((now.server, now.term));
         }
     }
-    assert_eq!(code, Some(0), "it should end in order");
+    assert_eq!(code, Some(0), "the server should exit cleanly");
     assert!(
         leaders
             .iter()
             .any(|(server, term)| *server != before.server && *term > before.term),
-        "somebody else should lead when the old leader is gone, not {leaders:?}"
+        "another server should lead when the old leader is gone, not {leaders:?}"
     );
     let log = cluster.servers()[leader].log().expect("its log");
     assert!(

@@ -5,7 +5,7 @@
 //! line that begins with `TALLY` has the results.
 #![allow(
     clippy::print_stdout,
-    reason = "a row of the table says what it saw, and the runner shows that of a row that failed"
+    reason = "each test prints its results, and the runner shows them on a failure"
 )]
 
 mod adopt;

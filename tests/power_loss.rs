@@ -1,7 +1,7 @@
 //! Power cuts at every write and sync of a traced program. `TENURE_POWER_LOSS_FULL=1` runs longer traces with more ways
 //! in which the unsynced part of a file can end up.
 
-// A test that cannot run fails, and its counts are part of what it shows.
+// These tests fail if they cannot run. They print their counts, which are part of the result.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 use std::path::Path;
@@ -114,7 +114,7 @@ fn log_length() -> usize {
     if full() { 3000 } else { 400 }
 }
 
-/// The log load in the length that the environment asks for, and the subject that knows its plan.
+/// The log load, as long as the environment asks, and the subject that knows its plan.
 fn honest_log() -> (Traced, Log) {
     let length = log_length();
     (run_log("none", length), Log::new(plan(1, length)))
@@ -260,7 +260,7 @@ fn store_length() -> usize {
     if full() { 400 } else { 30 }
 }
 
-/// The store load in the length that the environment asks for, and the subject that knows its plan.
+/// The store load, as long as the environment asks, and the subject that knows its plan.
 fn honest_store(probe: Probe) -> (Traced, Store) {
     let length = store_length();
     let run = traced(

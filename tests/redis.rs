@@ -83,7 +83,7 @@ async fn a_switchover_under_load_fails_no_write() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_any_server_a_primary_goes_on_by_the_pledges_of_its_replicas() {
+async fn without_any_server_a_primary_keeps_serving_on_the_pledges_of_its_replicas() {
     let mut site = Site::start().await;
     let mut writer = site.writer();
     writer.acknowledged(300).await;
@@ -140,7 +140,7 @@ async fn a_frozen_primary_is_replaced_and_acknowledges_nothing_when_it_wakes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_agent_that_is_started_again_is_not_noticed_and_one_that_is_killed_has_its_grace() {
+async fn an_agent_that_restarts_is_not_noticed_and_one_that_is_killed_has_its_grace() {
     let mut site = Site::start().await;
     let mut writer = site.writer();
     writer.acknowledged(300).await;

@@ -12,7 +12,7 @@ use tenure_proto::secret;
 use super::world::{WAIT, World, client, endpoint, findings, patient, refused, says};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_line_lets_one_key_in() {
+async fn an_invite_admits_one_key() {
     let world = World::start(1).await;
     let line = world.invite(Terms::new(Role::Reader, "ann")).await;
     let parsed = InviteLine::parse(&line).expect("a line");
@@ -90,7 +90,7 @@ async fn a_line_lets_one_key_in() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_expired_line_lets_nobody_in() {
+async fn an_expired_invite_admits_no_key() {
     let world = World::start(1).await;
     let late = world
         .invite(Terms {
@@ -119,7 +119,7 @@ async fn a_renewal_that_fails_or_is_cut_off_locks_nobody_out() {
     refused(restarted().access().renew(true).await, "read-only");
     chmod(0o600);
 
-    // The cluster accepts the next key, and the disk does not.
+    // The cluster accepts the next key, but saving it to disk fails.
     std::fs::create_dir(secret::beside(path, "new")).expect("an obstacle");
     refused(restarted().access().renew(true).await, "exists");
     findings(&restarted()).await.expect("the old key counts");

@@ -1,4 +1,4 @@
-//! A Redis under a secure cluster goes on serving: with forgers, during a rotation, and in a flood of strangers.
+//! A Redis under a secure cluster keeps serving: with forgers, during a rotation, and in a flood of strangers.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -38,7 +38,7 @@ fn login_of(world: &World, agent: usize) -> Login {
     Login::load(world.file(&format!("agent-{agent}/login"))).expect("a login")
 }
 
-/// Says in the primary's name that its process has exited. The leader would take that as a fence proof.
+/// Forges a report that the primary's process has exited. The leader would accept that as proof of a fence.
 async fn forge_exit(world: &World) {
     let status = v1::InstanceStatus {
         service: Redis::SERVICE.to_owned(),

@@ -250,7 +250,7 @@ fn forged_identities(world: &World) -> Vec<(&'static str, Login)> {
     ]
 }
 
-/// An attacker does not care who answers.
+/// An attacker does not verify the server.
 fn careless(login: &Login) -> Security {
     let credentials = LoginFile::read(login.path()).and_then(Credentials::new);
     Security::Mutual(

@@ -1,4 +1,4 @@
-//! What stolen keys can do, and how that ends.
+//! What stolen keys can do, and how revocation and renewal stop them.
 
 use prost::Message;
 use tenure_client::access::Terms;
@@ -115,7 +115,7 @@ async fn the_history_names_each_author(world: &World) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copied_key_ends_with_the_next_renewal_and_its_use_is_critical() {
+async fn a_copied_key_is_invalid_after_the_next_renewal_and_its_use_is_critical() {
     let world = World::start(1).await;
     let login = world.enrol(Role::Operator, "ann", &[]).await;
     let thief = client(&world.copy(&login, "copy"));

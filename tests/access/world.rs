@@ -1,4 +1,4 @@
-//! Secure servers with an admin, and ways to make identities, also false ones.
+//! Secure servers with an admin, and ways to make real and forged identities.
 
 use std::fmt::{Debug, Display};
 use std::net::SocketAddr;
@@ -99,7 +99,7 @@ impl World {
         added.expect("a service");
     }
 
-    /// The cluster's first authority, as its thief has it.
+    /// The cluster's first authority, as stolen by a thief.
     pub fn authority(&self) -> Signer {
         let pem = std::fs::read(self.file("authority")).expect("the file");
         let key = PrivateKey::all_in(&pem).expect("a key").remove(0);
@@ -128,7 +128,7 @@ impl World {
         Login::load(path).expect("a login")
     }
 
-    /// What a thief takes away.
+    /// Copies a login file, as a thief would.
     pub fn copy(&self, login: &Login, name: &str) -> Login {
         std::fs::copy(login.path(), self.file(name)).expect("a copy");
         Login::load(self.file(name)).expect("a login")

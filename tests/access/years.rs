@@ -26,7 +26,7 @@ async fn machines_in_1970_and_2100_form_one_cluster() {
     WAIT.eventually("three voters", voters).await;
     says(first.run("history"), "1970-01-01");
 
-    // An invite ends by the clock of its leader. So an election between the two steps needs a new invite.
+    // An invite expires by its leader's clock. So an election between the two steps needs a new invite.
     let admit = async |machine: &Machine, whom: &str| {
         let join = async || {
             machine.try_run(&format!(

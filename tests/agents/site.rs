@@ -73,7 +73,7 @@ impl Site {
         self.agents[at] = Some(agent);
     }
 
-    /// Starts an agent of a node, with a folder and for a store of the caller's choice.
+    /// Starts a node's agent, with the given folder and store.
     pub async fn agent(&self, cluster: &str, at: usize, folder: &str, store: &Endpoint) -> Handle {
         let agent = AgentConfig {
             cluster: cluster.to_owned(),
@@ -91,9 +91,9 @@ impl Site {
         agent.stop().await.expect("it ends as it was told to");
     }
 
-    /// Follows the primary, once there is one that serves and that has replicas enough.
+    /// Follows the primary, once it serves and has enough replicas.
     pub async fn settled(&self) -> (PrimaryWatcher, Primary) {
-        let follow = eventually("somebody tells who is primary", async || {
+        let follow = eventually("a server names the primary", async || {
             self.client.follow(service()).await.ok()
         });
         let mut follow = follow.await;
@@ -109,7 +109,7 @@ impl Site {
     pub async fn replicated(&self, primary: &Primary) {
         let all = self.world.lock().len();
         let discovery = self.client.discovery();
-        eventually("everybody is in sync", async || {
+        eventually("all instances are in sync", async || {
             let found = discovery.resolve(&service(), Default::default()).await;
             let found = found.ok()?.assignment?;
             (found.epoch == primary.epoch && found.in_sync.len() == all).then_some(())
@@ -131,7 +131,7 @@ impl Site {
 
     pub fn at(&self, endpoint: &Endpoint) -> usize {
         let place = self.stores.iter().position(|store| store == endpoint);
-        place.expect("one of ours")
+        place.expect("a node of this site")
     }
 
     /// Which server leads.
@@ -139,7 +139,7 @@ impl Site {
         eventually("a leader", async || self.servers.leader()).await
     }
 
-    /// Ends everything that was started.
+    /// Stops all agents and servers.
     pub async fn stop(mut self) {
         for agent in self.agents.iter_mut().filter_map(Option::take) {
             agent.stop().await.expect("it ends as it was told to");

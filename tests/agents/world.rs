@@ -44,7 +44,7 @@ impl World {
         self.stores.lock().expect("no test dies with it")
     }
 
-    /// Starts a store, and gives the driver for it.
+    /// Starts a store, and returns its driver.
     pub fn start(&self, at: &Endpoint) -> Box<dyn Driver> {
         let mut stores = self.lock();
         let run = stores.len() as u64 + 1;

@@ -45,12 +45,12 @@ impl Refusal {
     }
 }
 
-/// Ends the process when the test does.
+/// Kills the process when the test ends.
 struct Running(Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It has ended already unless the test failed.
+        // The process has exited already unless the test failed.
         let _ended = self.0.kill();
         let _reaped = self.0.wait();
     }
@@ -149,7 +149,7 @@ pub fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Starts a server on `folder`, which has to refuse and to leave every byte as it is.
+/// Starts a server on `folder`. The server must refuse to start, and must change no file.
 #[track_caller]
 pub fn refused(alone: &Alone, folder: &Path, texts: &[&str]) {
     let before = contents(folder);
@@ -157,6 +157,6 @@ pub fn refused(alone: &Alone, folder: &Path, texts: &[&str]) {
     let after = contents(folder);
     for path in before.keys().chain(after.keys()) {
         let same = before.get(path) == after.get(path);
-        assert!(same, "{} was changed, came or went", path.display());
+        assert!(same, "{} was changed, created or removed", path.display());
     }
 }

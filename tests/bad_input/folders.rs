@@ -38,7 +38,7 @@ impl Used {
         let folder = self.cluster.dir().join(name);
         copy(self.cluster.servers()[0].data(), &folder);
         // Otherwise the server would refuse the copy before it finds the damage.
-        accept_copy(&folder, Accept::Moved).expect("it is taken for the server's own");
+        accept_copy(&folder, Accept::Moved).expect("the copy is accepted as the server's folder");
         folder
     }
 
@@ -268,7 +268,7 @@ async fn a_second_server_on_the_same_folder_is_locked_out() {
     cluster
         .execute(&add_node("undisturbed"))
         .await
-        .expect("the first one goes on");
+        .expect("the first server keeps serving");
 
     cluster.kill(0).expect("killed");
     cluster.launch(0).expect("started again");

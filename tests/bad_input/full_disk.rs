@@ -109,10 +109,10 @@ async fn lead(cluster: &mut Cluster, small: usize, whose: Whose) {
         .expect("leadership goes where it is sent");
 }
 
-/// Waits until the full server has ended, and answers with its log.
+/// Waits until the full server has exited, and returns its log.
 async fn end_of(cluster: &mut Cluster, small: usize) -> String {
     let code = cluster.wait_for_end(small).await;
-    let code = code.expect("a server with a full disk ends");
+    let code = code.expect("a server with a full disk exits");
     let log = cluster.servers()[small].log().expect("its log");
     assert_eq!(code, Some(CRITICAL), "{log}");
     log

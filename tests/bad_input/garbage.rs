@@ -1,4 +1,4 @@
-//! Bytes that are no requests, on both ports.
+//! Bytes that are not requests, on both ports.
 
 use bytes::Bytes;
 use prost::encoding::WireType;
@@ -13,7 +13,7 @@ use super::one_server;
 use super::wire::{call, connect};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bytes_that_are_no_messages_are_refused() {
+async fn bytes_that_are_not_messages_are_refused() {
     let mut cluster = one_server().await;
     let channel = connect(&cluster.endpoints()[0]).await;
     let execute = "/tenure.v1.Admin/Execute";
@@ -82,7 +82,7 @@ async fn goes_on(channel: &Channel) {
     admin
         .raft_status(v1::RaftStatusRequest {})
         .await
-        .expect("the connection goes on");
+        .expect("the connection stays open");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -115,6 +115,6 @@ async fn garbage_on_a_port_harms_nobody_else() {
             .await
             .expect("the server goes on");
     }
-    cluster.check().expect("it did not end");
+    cluster.check().expect("the server did not exit");
     cluster.stop().await.expect("a clean end");
 }

@@ -46,7 +46,7 @@ fn ruin(data: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_ruined_image_is_set_aside_and_rebuilt_from_a_complete_log() {
+async fn a_corrupt_image_is_set_aside_and_rebuilt_from_a_complete_log() {
     let mut cluster = with_image(None).await;
     let before = list(&patient(&cluster.endpoints()).await.expect("a client"))
         .await
@@ -64,13 +64,13 @@ async fn a_ruined_image_is_set_aside_and_rebuilt_from_a_complete_log() {
     assert!(log.contains("the image is rebuilt from the log"), "{log}");
     assert!(
         data.join("image.damaged-1").is_dir(),
-        "the old image can be looked at"
+        "the old image is kept for inspection"
     );
     cluster.stop().await.expect("a clean end");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_ruined_image_is_refused_where_the_log_does_not_reach_back() {
+async fn a_corrupt_image_is_refused_if_the_log_was_purged() {
     let keeping = Keeping {
         checkpoint_entries: 100,
         log_keep_entries: 0,
@@ -93,7 +93,7 @@ async fn a_ruined_image_is_refused_where_the_log_does_not_reach_back() {
     attempt(&cluster.dir().join("server-1.toml")).check(CRITICAL, &texts);
 
     // The failed start lost nothing: with the intact image, all data are back.
-    fs::remove_dir_all(data.join("image")).expect("the ruins are removed");
+    fs::remove_dir_all(data.join("image")).expect("the corrupt image is removed");
     copy(&spare, &data.join("image"));
     cluster.launch(0).expect("started again");
     cluster.wait_for_leader().await.expect("it serves");

@@ -103,7 +103,7 @@ async fn a_list_with_swapped_addresses_is_noticed_by_both_ends() {
     let own = swapped[2].clone();
     (swapped[0].id, swapped[1].id) = (swapped[1].id, swapped[0].id);
     configure(&cluster, 2, "test", &own, &swapped);
-    // Server 3 is alone with its wrong list until the others have formed without it.
+    // Server 3 has the wrong list. Server 2 starts only after servers 1 and 3 have logged the mistake.
     cluster.launch(2).expect("started");
     cluster.launch(0).expect("started");
     logged(

@@ -67,7 +67,7 @@ async fn start() -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_caller_that_is_no_server_of_the_cluster_is_told_why() {
+async fn a_caller_that_is_not_a_server_of_the_cluster_is_told_why() {
     let mut cluster = start().await;
     let before = cluster.calls(0).raft_status().await.expect("a status");
     let mut client = RaftClient::new(connect(&cluster.forming()[0].raft).await);

@@ -43,7 +43,7 @@ impl Decoder for Plain {
     }
 }
 
-/// Calls a method with these bytes for a request.
+/// Calls a method with these bytes as the request.
 ///
 /// # Errors
 /// The status that came back.

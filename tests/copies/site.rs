@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 
 /// The time limit for all repairs, on a busy machine.
 fn whole_within() -> Duration {
-    let items = u32::try_from(super::items()).expect("not that many");
+    let items = u32::try_from(super::items()).expect("the count fits");
     Duration::from_secs(120) + items * Duration::from_millis(100)
 }
 
@@ -41,7 +41,7 @@ pub struct Site {
     pub stores: Vec<Store>,
     pub client: Client,
     pub copies: Copies,
-    // After the processes: it is removed once they are gone.
+    // Declared after the processes, so that the folder outlives them.
     place: TempDir,
 }
 
@@ -199,7 +199,7 @@ impl Site {
 
     /// Waits until every item has its copies and nothing is left to be done.
     pub async fn whole(&self) -> CopiesStatus {
-        self.wait("everything is in order", async || {
+        self.wait("all repairs are done", async || {
             let status = self.status().await?;
             let summary = &status.summary;
             let repair = status.repair.as_ref();
@@ -210,7 +210,7 @@ impl Site {
             } else {
                 let (server, leader) = (status.header.server, self.client.leader());
                 Err(format!(
-                    "{summary:?}, {repair:?}, {:?}, told by server {server}, while {leader:?} leads",
+                    "{summary:?}, {repair:?}, {:?}, reported by server {server}, while {leader:?} leads",
                     status.rebalance
                 ))
             }
@@ -232,7 +232,7 @@ impl Site {
         tails.collect::<Vec<_>>().join("\n")
     }
 
-    /// Kills the server that leads, and starts it again once another one does.
+    /// Kills the leader, and restarts it once another server leads.
     pub async fn lose_leader(&mut self) {
         let leader = self.cluster.wait_for_leader().await.expect("one leads");
         self.cluster.kill(leader).expect("it ran until now");

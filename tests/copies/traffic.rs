@@ -38,7 +38,7 @@ struct Ground {
     turn: AtomicU64,
 }
 
-/// Users at work.
+/// Running users.
 pub struct Traffic {
     ground: Arc<Ground>,
     users: JoinSet<()>,
@@ -79,7 +79,7 @@ impl Ground {
         lock(&self.wrong).push(what);
     }
 
-    /// A node, another one each time.
+    /// Picks a different node each time.
     fn node(&self) -> Endpoint {
         let nodes = lock(&self.nodes);
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
@@ -199,7 +199,7 @@ impl Traffic {
         (count(&self.ground.reads), count(&self.ground.writes))
     }
 
-    /// Whether nothing went wrong so far.
+    /// Checks that no user has seen an error so far.
     pub fn check(&self) {
         let wrong = lock(&self.ground.wrong);
         assert!(wrong.is_empty(), "\n  {}\n", wrong.join("\n  "));
@@ -215,7 +215,10 @@ impl Traffic {
             if now.0 >= reads + more && now.1 >= writes + more {
                 return;
             }
-            assert!(Instant::now() < deadline, "the users stand still: {now:?}");
+            assert!(
+                Instant::now() < deadline,
+                "the users make no progress: {now:?}"
+            );
             tokio::time::sleep(PAUSE).await;
         }
     }

@@ -18,7 +18,7 @@ const AT_A_TIME: usize = 8;
 const PAGE: usize = 1_000;
 const WANTED: usize = 3;
 
-/// Looks at every copy of every item.
+/// Checks every copy of every item.
 pub async fn all_is_there(site: &Site, acknowledged: &[(String, u64)]) {
     for part in acknowledged.chunks(PAGE) {
         let names: Vec<ItemName> = part
@@ -26,7 +26,7 @@ pub async fn all_is_there(site: &Site, acknowledged: &[(String, u64)]) {
             .map(|(item, _)| ItemName::new(item).expect("a name"))
             .collect();
         let found = site.copies.items(&names, Consistency::Linearizable).await;
-        let found = found.expect("it is told");
+        let found = found.expect("the cluster locates the items");
         assert_eq!(found.items.len(), part.len(), "items that are not known");
         let looks = found
             .items

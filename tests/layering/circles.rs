@@ -1,4 +1,4 @@
-//! Modules of one crate must not need each other in a circle: nobody could read, test or replace one alone.
+//! Modules of one crate must not form a dependency cycle: no module in a cycle can be read or tested alone.
 //!
 //! A module and its own submodules count as one thing. So a submodule may use what its parents define.
 

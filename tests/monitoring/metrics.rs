@@ -182,7 +182,7 @@ async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
 }
 
 #[tokio::test]
-async fn an_agent_tells_why_it_fenced_and_when_it_lives_on_pledges() {
+async fn an_agent_reports_why_it_fenced_and_when_it_relies_on_pledges() {
     let mut site = Site::on(servers(1, CALM, "").await).await;
     let [old, ..] = site.whole().await;
     tenure(&site.cluster, "switchover redis-server").await;
@@ -207,7 +207,7 @@ async fn an_agent_tells_why_it_fenced_and_when_it_lives_on_pledges() {
 }
 
 #[tokio::test]
-async fn only_the_leader_forecasts_and_without_a_quorum_it_tells_only_of_itself() {
+async fn only_the_leader_forecasts_and_without_a_quorum_it_reports_only_its_own_metrics() {
     let mut cluster = servers(2, CALM, "").await;
     let add = |number| Command::AddService {
         name: format!("s{number}").parse().expect("a name"),

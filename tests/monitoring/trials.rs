@@ -1,5 +1,5 @@
 //! A real Prometheus scrapes a site. `cargo xtask alerts` runs these tests; in the gate they do nothing.
-#![allow(clippy::print_stdout, reason = "a long run says how far it has got")]
+#![allow(clippy::print_stdout, reason = "a long run prints its progress")]
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,7 +18,7 @@ use super::files::{RULES, alerts, queries};
 use super::receiver::Receiver;
 use super::site::{CALM, Site, WAIT, get, servers, tenure};
 
-/// The time between two acts of the operator in ordinary life.
+/// The time between two operator actions during normal operation.
 const ACT_EVERY: Duration = Duration::from_secs(20);
 /// Every alert that has fired at any time.
 const EVER_FIRED: &str = r#"count_over_time(ALERTS{alertstate="firing"}[1w])"#;
@@ -172,7 +172,7 @@ impl Trial {
         self.ends("ServiceWithoutPrimary|ServiceHeld").await;
     }
 
-    /// One act of ordinary life. Every eighteenth one restarts a server, so at most three do in 15 minutes.
+    /// One routine action. Every eighteenth one restarts a server, so at most three do in 15 minutes.
     async fn act(&mut self, number: usize) {
         let node = format!("db-{}", number / 9 % 3 + 1);
         match number % 9 {
@@ -265,7 +265,7 @@ async fn each_alert_fires_on_its_fault() {
 
 /// The rules are unchanged, and the servers have their default timing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn no_alert_fires_in_ordinary_life() {
+async fn no_alert_fires_in_normal_operation() {
     let seconds =
         std::env::var("TENURE_ALERTS_QUIET_S").map_or(0, |it| it.parse().expect("seconds"));
     if seconds == 0 {

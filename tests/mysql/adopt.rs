@@ -119,7 +119,7 @@ pub async fn a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_not
     println!("longest gap {:.0} ms", load.longest_gap_ms(before));
     assert_eq!(load.unknown_since(before), 0, "no commit fails");
     assert_eq!(load.refused_since(before), 0, "none is refused");
-    assert_eq!(site.processes(), processes, "nothing was started anew");
+    assert_eq!(site.processes(), processes, "nothing was restarted");
     assert_eq!(site.primary().await.0, PRIMARY);
     for node in ALL {
         let read_only = shown(&site, node, "VARIABLES LIKE 'read_only'").await;

@@ -43,7 +43,7 @@ pub async fn a_primary_stopped_while_its_replicas_are_away_confirms_nothing(dial
         waiting.spawn(async move { (number, link::tell(address, WRITER, &[&write]).await) });
     }
     site.waits_for_replicas(primary).await;
-    site.until("its agent has seen that nobody is attached", || async {
+    site.until("its agent has seen that no replica is attached", || async {
         let clients = format!("SHOW GLOBAL STATUS LIKE '{}'", dialect.semi_sync("clients"));
         let clients = link::shown(address, OPERATOR, &clients).await.ok()?;
         (clients == "0" && is_guarded(&site, dialect, primary).await).then_some(())

@@ -79,7 +79,7 @@ async fn an_operator_program_fetches_the_backup_from_another_machine() {
         let data = site.data_of(LATE);
         site.comes_too_late().await;
         load.acknowledged(100).await;
-        let said = eventually("it is said what is missing", || async {
+        let said = eventually("the remark names the missing setting", || async {
             let said = site.remark(LATE).await;
             said.contains("set `backup` to a program").then_some(said)
         })
@@ -91,7 +91,7 @@ async fn an_operator_program_fetches_the_backup_from_another_machine() {
         site.told_how(format!("backup = {stream}\n")).await;
         site.whole().await;
         tally.since("back in sync", returns);
-        tally.decided("copied by what `backup` brings");
+        tally.decided("copied from the output of `backup`");
         assert_ne!(site.data_of(LATE), data, "its data are a copy");
     }
     site.nothing_lost(load).await;
@@ -115,7 +115,7 @@ async fn an_operator_program_does_the_whole_copy() {
         site.comes_too_late().await;
         let returns = Moment::now();
         load.acknowledged(100).await;
-        site.until("it is said", || async {
+        site.until("the copy is reported", || async {
             let said = site.remark(LATE).await;
             said.contains("copying all data of").then_some(())
         })

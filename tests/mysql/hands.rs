@@ -23,7 +23,7 @@ impl Site {
         .await;
     }
 
-    /// The position of each instance, as the leader has heard it last.
+    /// The position of each instance, as last reported to the leader.
     async fn positions(&self) -> Vec<u64> {
         let facts = self.explained().await.facts;
         let positions = facts.iter().filter_map(|fact| {
@@ -121,9 +121,13 @@ pub async fn settings_tables_and_accounts_are_restored(dialect: Dialect) {
         site.shows(primary, written, "1").await;
     }
     site.accounts_are_put_right(primary).await;
-    assert_eq!(site.primary().await, (primary, epoch), "nobody was moved");
+    assert_eq!(
+        site.primary().await,
+        (primary, epoch),
+        "the primary did not move"
+    );
     site.whole().await;
-    // The next primary has got the drop by replication.
+    // The next primary received the drop by replication.
     site.tell(primary, &["DROP TABLE tenure.progress"]).await;
     site.moves().await;
     site.stop().await;

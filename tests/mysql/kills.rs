@@ -40,7 +40,7 @@ pub async fn a_primary_that_stands_still_is_replaced_and_commits_nothing_when_it
     dialect: Dialect,
 ) {
     let mut site = Site::of_store(dialect).await;
-    let mut tally = Tally::of("the primary stands still");
+    let mut tally = Tally::of("the primary hangs");
     let load = site.load().await;
     load.acknowledged(300).await;
     for _ in 0..rounds(1) {
@@ -90,7 +90,7 @@ pub async fn an_agent_that_is_killed_costs_nothing_when_it_is_back_within_its_gr
         tally.gap(&load, before);
         // The lease had expired, so the new agent fences the primary before it promotes it again.
         for _ in 0..load.unknown_since(before) {
-            tally.also("a commit whose outcome its writer was not told");
+            tally.also("a commit with an unknown outcome");
         }
     }
     site.nothing_lost(load).await;

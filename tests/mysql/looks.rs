@@ -16,7 +16,7 @@ impl Site {
     /// Waits until all nodes are in sync and report their role for the current epoch.
     /// The in-sync set alone is not enough: just after a failover it still reflects the previous epoch.
     pub async fn whole(&self) {
-        self.until("all in sync by the present epoch", || async {
+        self.until("all in sync in the current epoch", || async {
             let resolved = self.resolved().await?;
             let assignment = resolved.assignment.as_ref()?;
             let (primary, epoch) = (assignment.primary?.node, assignment.epoch);
@@ -72,7 +72,7 @@ impl Site {
         Ok(moved.epoch)
     }
 
-    /// Why a switchover to a node was refused, or taken back.
+    /// Why a switchover to a node was refused, or cancelled.
     pub async fn switchover_refused(&self, to: u64) -> (HoldCode, String) {
         let error = self.switchover(Some(to)).await.expect_err("refused");
         let text = error.to_string();

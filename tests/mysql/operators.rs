@@ -1,7 +1,7 @@
-//! Ordinary acts of operators, drawn by a seed, against real servers under load.
+//! Routine operator actions, chosen by a seed, against real servers under load.
 //!
-//! After each act every replica must be in sync again. An act that is no reason to move the primary must leave it where
-//! it is. In the end nothing that was committed may be missing.
+//! After each action, every replica must be in sync again. The primary may move only if the action justifies it.
+//! At the end, no commit may be missing.
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ enum Act {
     RestartAgent,
     /// The primary is frozen for less than its lease.
     ShortFreeze,
-    /// All of `tenure switchover`.
+    /// A complete `tenure switchover`.
     Switchover,
     /// The primary's process is killed and started.
     KillPrimary,
@@ -65,7 +65,7 @@ const ACTS: [Act; 13] = [
 ];
 
 impl Act {
-    /// Whether the primary may be another one afterwards.
+    /// Whether this action may move the primary.
     fn may_move(self) -> bool {
         matches!(self, Self::Switchover | Self::KillPrimary)
     }

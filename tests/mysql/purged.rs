@@ -67,7 +67,7 @@ async fn a_replica_that_needs_purged_logs_is_resynced_automatically() {
         let returns = Moment::now();
         site.start_store(late);
         let said = site
-            .until("it is said", || async {
+            .until("the copy is reported", || async {
                 let said = site.remark(late).await;
                 (said.contains("copying all data of") && said.contains(ABOUT)).then_some(said)
             })

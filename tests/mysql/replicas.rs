@@ -1,4 +1,4 @@
-//! Replicas that are of no use: one whose replication has broken, and one that is far behind.
+//! Unusable replicas: one whose replication has broken, and one that is far behind.
 
 use tenure_core::Cause;
 use testkit::failover::moment::Moment;
@@ -14,7 +14,7 @@ pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dia
     let mut tally = Tally::of("a replica's replication is broken, then the primary killed");
     let load = site.load().await;
     load.acknowledged(300).await;
-    // The agent sets `super_read_only` again at its next look, so both statements go together.
+    // The agent sets `super_read_only` again at its next observation, so both statements go together.
     let rename = |tables| match dialect {
         Dialect::MariaDb => format!("RENAME TABLE {tables}"),
         Dialect::MySql => format!("SET GLOBAL super_read_only = 0; RENAME TABLE {tables}"),
@@ -47,7 +47,7 @@ pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dia
         let receipt = site.receipt(next).await;
         tally.moved(&receipt);
         tally.gap(&load, before);
-        assert_eq!(successor, other, "the one that has everything");
+        assert_eq!(successor, other, "the replica with all writes");
         assert_eq!(receipt.account.cause, Cause::Exited);
         assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
         println!("{:?}", receipt.account.considered);

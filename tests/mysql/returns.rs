@@ -93,7 +93,10 @@ async fn returns_with_its_own(plan: Plan) {
             let rows: Vec<u64> = link::ask(site.address(node), OPERATOR, own)
                 .await
                 .expect("answers");
-            assert_eq!(rows, [0u64; 0], "node {node}: nobody else had it");
+            assert_eq!(
+                rows, [0u64; 0],
+                "node {node}: only the old primary had the row"
+            );
         }
         after.acknowledged(200).await;
         site.nothing_lost(load).await;

@@ -54,7 +54,7 @@ impl Site {
         rows.iter().filter_map(|row| row.get(0)).collect()
     }
 
-    /// Looks at node 1 with wrong TLS settings. The store must count as running, and the remark must name TLS.
+    /// Observes node 1 with wrong TLS settings. The store must count as running, and the remark must name TLS.
     async fn refuses(&self, tls: &str) {
         let instance = InstanceAt {
             service: service(),

@@ -25,7 +25,7 @@ pub async fn three_empty_servers_become_a_primary_and_two_replicas_that_acknowle
     .await;
     for node in ALL {
         let refused = link::tell(site.address(node), WRITER, &["CREATE DATABASE app"]).await;
-        refused.expect_err("nobody has a role, so nobody takes writes");
+        refused.expect_err("no instance has a role, so none takes writes");
     }
     site.choose_first().await;
     site.whole().await;

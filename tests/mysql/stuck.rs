@@ -17,7 +17,7 @@ use super::tally::Tally;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_primary_whose_commits_all_hang_is_moved_although_it_answers() {
     let mut site = Site::start().await;
-    let mut tally = Tally::of("all commits stand still, and a ping is answered");
+    let mut tally = Tally::of("all commits hang, and a ping is answered");
     let load = site.load().await;
     load.acknowledged(300).await;
     for _ in 0..rounds(1) {
@@ -32,7 +32,7 @@ async fn a_primary_whose_commits_all_hang_is_moved_although_it_answers() {
             .expect("it answers");
         assert_eq!(answers, [1]);
         let said = site
-            .until("it is seen to be stuck", || async {
+            .until("the hang is detected", || async {
                 let said = site.remark(primary).await;
                 said.contains("a commit is not answered").then_some(said)
             })
@@ -75,10 +75,7 @@ fn ran(program: &str, arguments: &[&str]) -> Result<(), String> {
 
 impl Frozen {
     /// Mounts the disk. If that is not permitted, prints the reason and returns None.
-    #[expect(
-        clippy::print_stdout,
-        reason = "a check that was left out has to be seen"
-    )]
+    #[expect(clippy::print_stdout, reason = "a skipped check must be visible")]
     fn mount(folder: &Path) -> Option<Frozen> {
         let (image, at) = (folder.join("image"), folder.join("disk"));
         std::fs::create_dir(&at).expect("a folder");
@@ -103,17 +100,20 @@ impl Frozen {
         let mut guard = Command::new("sh");
         guard.args(["-c", "cat > /dev/null; exec fsfreeze -u \"$0\""]);
         let guard = guard.arg(&self.at).stdin(Stdio::piped()).spawn();
-        *self.guard.lock().expect("held by nobody") = Some(guard.expect("sh can be run"));
-        ran("fsfreeze", &["-f", &self.at.display().to_string()]).expect("it stands still");
+        *self.guard.lock().expect("not poisoned") = Some(guard.expect("sh can be run"));
+        ran("fsfreeze", &["-f", &self.at.display().to_string()]).expect("the disk freezes");
     }
 
     /// Thaws the disk, if it is frozen.
     fn thaw(&self) {
-        let guard = self.guard.lock().expect("held by nobody").take();
+        let guard = self.guard.lock().expect("not poisoned").take();
         if let Some(mut guard) = guard {
             drop(guard.stdin.take());
-            let ended = guard.wait().expect("the guard ends");
-            assert!(ended.success() || std::thread::panicking(), "it goes on");
+            let ended = guard.wait().expect("the guard exits");
+            assert!(
+                ended.success() || std::thread::panicking(),
+                "the disk thaws"
+            );
         }
     }
 }
@@ -143,12 +143,12 @@ async fn a_primary_whose_disk_hangs_is_replaced_and_follows_after_the_thaw() {
         ..Plan::default()
     })
     .await;
-    let mut tally = Tally::of("the primary's disk stands still");
+    let mut tally = Tally::of("the primary's disk hangs");
     let load = site.load().await;
     load.acknowledged(300).await;
     for _ in 0..rounds(1) {
         let (primary, epoch) = site.primary().await;
-        assert_eq!(primary, 1, "the one with the disk of its own");
+        assert_eq!(primary, 1, "the node with the separate disk");
         let before = Moment::now();
         disk.freeze();
         let (_, next) = site.serves_after(epoch).await;

@@ -69,7 +69,7 @@ pub async fn a_long_transaction_in_the_way_is_ended(dialect: Dialect) {
         )
         .await
         .expect("it answers");
-        assert_eq!(there, [0u64; 0], "what was not committed is nowhere");
+        assert_eq!(there, [0u64; 0], "no server has the uncommitted row");
     }
     site.nothing_lost(load).await;
     site.all_alike().await;

@@ -10,15 +10,12 @@ use super::{
     adopt, alone, hands, kills, operators, replicas, returns, secured, setup, switching, terms,
 };
 
-/// Whether MySQL is there. `cargo xtask test` leaves its rows out where it is not, and says so.
-#[expect(
-    clippy::print_stdout,
-    reason = "a check that was left out has to be seen"
-)]
+/// Whether MySQL is installed. Without MySQL, `cargo xtask test` skips its rows and reports that.
+#[expect(clippy::print_stdout, reason = "a skipped check must be visible")]
 fn has_mysql() -> bool {
     let is_there = mysql_folder().is_some();
     if !is_there {
-        println!("SKIPPED: MySQL is not there; `cargo xtask test` unpacks it");
+        println!("SKIPPED: MySQL is missing; `cargo xtask test` unpacks it");
     }
     is_there
 }

@@ -61,7 +61,7 @@ impl Tally {
         self.took("longest gap", load.longest_gap_ms(since));
     }
 
-    /// The same, of one part of a round.
+    /// Like `gap`, for one part of a round.
     pub fn gap_while(&mut self, what: &str, load: &Load, since: Moment) {
         self.took(
             &format!("longest gap while {what}"),
@@ -108,14 +108,14 @@ impl Display for Tally {
 }
 
 impl Drop for Tally {
-    #[expect(clippy::print_stdout, reason = "what came of it is what it is for")]
+    #[expect(clippy::print_stdout, reason = "a tally exists to print its results")]
     fn drop(&mut self) {
         println!("{self}");
     }
 }
 
 #[test]
-fn a_tally_says_how_often_and_how_long() {
+fn a_tally_prints_counts_and_durations() {
     let mut tally = Tally::of("nothing");
     tally.also("seen");
     for ms in 1..=20 {

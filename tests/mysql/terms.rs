@@ -68,7 +68,11 @@ async fn more_acknowledgements_than_mariadb_waits_for_are_refused_and_that_is_ex
     load.acknowledged(200).await;
     println!("longest gap {:.0} ms", load.longest_gap_ms(before));
     site.whole().await;
-    assert_eq!(site.primary().await, (primary, epoch), "nobody took over");
+    assert_eq!(
+        site.primary().await,
+        (primary, epoch),
+        "no replica took over"
+    );
     assert!(site.waits(primary).await);
     site.nothing_lost(load).await;
     site.all_alike().await;
@@ -84,7 +88,10 @@ async fn a_serving_primary_switches_to_a_policy_of_no_loss() {
     let load = site.load().await;
     load.acknowledged(300).await;
     let (primary, epoch) = site.primary().await;
-    assert!(!site.waits(primary).await, "nothing was asked for");
+    assert!(
+        !site.waits(primary).await,
+        "the policy requires no wait yet"
+    );
     let before = Moment::now();
     site.policy(|policy| policy.loss = LossPolicy::Never).await;
     site.until("its commits wait for replicas", || async {

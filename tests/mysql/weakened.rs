@@ -57,7 +57,7 @@ async fn a_weakened_wait_for_replicas_is_restored_and_nothing_is_lost() {
             let told = link::tell(site.address(primary), OPERATOR, &[statement]).await;
             told.expect("set");
             let facts = site
-                .until("it is said", || async {
+                .until("the agent reports the change", || async {
                     let facts = tenure_core::wording::join(&site.explained().await.facts, "\n");
                     facts.contains(said).then_some(facts)
                 })
@@ -66,7 +66,7 @@ async fn a_weakened_wait_for_replicas_is_restored_and_nothing_is_lost() {
             let held =
                 format!("writes were held: semi-synchronous replication is not safe: {said}");
             assert!(facts.contains(&held), "{facts}");
-            site.until("the wait is as it was", || async {
+            site.until("the wait is restored", || async {
                 (site.wait_of(primary).await == firm).then_some(())
             })
             .await;

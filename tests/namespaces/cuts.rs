@@ -1,4 +1,4 @@
-//! Nodes and servers that do not hear one another.
+//! Network partitions between nodes and servers.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ fn a_primary_cut_off_from_everybody_is_replaced_and_acknowledges_nothing_more() 
         traffic.acknowledged(500).await;
         let receipt = trial.receipt(&service, next).await;
         println!(
-            "served again after {:.0} ms, last beside the old one after {:.0} ms; {:?}",
+            "served again after {:.0} ms, last ack by the old primary after {:.0} ms; {:?}",
             served.ms_since(cut),
             beside.last().ms_since(cut),
             receipt.account
@@ -68,7 +68,7 @@ fn a_primary_cut_off_with_one_of_two_replicas_stops_in_time() {
         // How long the cut lasts.
         tokio::time::sleep(Duration::from_secs(6)).await;
         println!(
-            "acknowledged for {:.0} ms on its island; {}",
+            "acknowledged for {:.0} ms in its partition; {}",
             stopped.ms_since(cut),
             trial.explained(&service).await
         );
@@ -82,7 +82,11 @@ fn a_primary_cut_off_with_one_of_two_replicas_stops_in_time() {
             explained.decision.is_err(),
             "held under policy never: {explained:?}"
         );
-        assert_eq!(beside.last(), stopped, "it stops when its lease ends");
+        assert_eq!(
+            beside.last(),
+            stopped,
+            "the primary stops when its lease expires"
+        );
         trial.network.let_hear(&island, &mainland).expect("healed");
         trial.network.let_hear(&mainland, &island).expect("healed");
         let healed = Moment::now();
@@ -94,7 +98,7 @@ fn a_primary_cut_off_with_one_of_two_replicas_stops_in_time() {
             .iter()
             .find(|ack| ack.at >= healed)
             .map(|ack| ack.at);
-        let again = again.expect("it goes on").ms_since(healed);
+        let again = again.expect("writes resume").ms_since(healed);
         println!("epoch {epoch}, then {next}; acknowledged again {again:.0} ms after healing");
         beside.stop(&trial, &service, None).await;
         trial.stop();
@@ -161,7 +165,7 @@ async fn one_way(trial: Trial, way: OneWay, others: &[Place]) {
     let receipt = trial.receipt(&service, next).await;
     let gap = traffic.seen().longest_gap_ms(cut, Moment::now());
     println!(
-        "served again after {:.0} ms, longest gap {gap:.0} ms, last beside the old one after {:.0} ms; {:?}",
+        "served again after {:.0} ms, longest gap {gap:.0} ms, last ack by the old primary after {:.0} ms; {:?}",
         served.ms_since(cut),
         last.ms_since(cut),
         receipt.account
@@ -172,7 +176,7 @@ async fn one_way(trial: Trial, way: OneWay, others: &[Place]) {
     trial.stop();
 }
 
-/// Everybody but the first node, which holds the primary.
+/// All hosts except the first node, which holds the primary.
 fn all_others() -> Vec<Place> {
     let mut others = servers(0..SERVERS);
     others.extend(nodes(1..NODES));

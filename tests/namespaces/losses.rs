@@ -15,7 +15,7 @@ const AWAY_IN_GATE_S: u64 = 5;
 /// The lease of one second, plus half a second for a late agent on a busy machine.
 const LEASE_OVER: Duration = Duration::from_millis(1_500);
 
-/// In milliseconds: a lease, and the second after which a replica tries its link again.
+/// In milliseconds: a lease, and the second after which a replica reconnects.
 const AT_RETURN_MS: f64 = 2_000.0;
 
 #[test]
@@ -80,7 +80,7 @@ fn away() -> Duration {
 }
 
 #[test]
-fn without_servers_a_primary_goes_on_by_pledges() {
+fn without_servers_a_primary_keeps_serving_on_pledges() {
     run(Wanted::default(), async |mut trial| {
         let service = trial.service();
         let settled = trial.settled(&service).await;
@@ -111,7 +111,7 @@ fn without_servers_a_primary_goes_on_by_pledges() {
 }
 
 #[test]
-fn without_servers_a_primary_that_must_not_pledge_stops_when_its_lease_ends() {
+fn without_servers_a_primary_that_must_not_pledge_stops_when_its_lease_expires() {
     let automation = Automation {
         control_loss: ControlLoss::Fence,
         ..Automation::default()
@@ -140,12 +140,16 @@ fn without_servers_a_primary_that_must_not_pledge_stops_when_its_lease_ends() {
             .find(|ack| ack.at > returned)
             .map(|ack| ack.at);
         let (_, next) = trial.settled(&service).await;
-        let last = seen.acks.last().expect("it was at work").at;
+        let last = seen
+            .acks
+            .last()
+            .expect("the writer got acknowledgements")
+            .at;
         println!(
             "{:?} without servers: acknowledged for {:.0} ms, and again {:.0} ms after their return; epoch {epoch}, then {next}",
             away(),
             last.ms_since(killed),
-            again.expect("it goes on").ms_since(returned)
+            again.expect("writes resume").ms_since(returned)
         );
         assert!(
             last < killed.plus(LEASE_OVER),
@@ -157,7 +161,7 @@ fn without_servers_a_primary_that_must_not_pledge_stops_when_its_lease_ends() {
 }
 
 #[test]
-fn an_agent_that_is_started_again_at_once_is_not_noticed() {
+fn an_agent_that_restarts_at_once_is_not_noticed() {
     run(Wanted::default(), async |mut trial| {
         let service = trial.service();
         let settled = trial.settled(&service).await;
@@ -174,7 +178,7 @@ fn an_agent_that_is_started_again_at_once_is_not_noticed() {
         let refused = seen.refusals_since(killed);
         println!("longest gap {gap:.0} ms, refused {refused:?}");
         assert!(gap < NO_GAP_MS, "{gap} ms without an acknowledgement");
-        assert!(refused.is_empty(), "the service was touched: {refused:?}");
+        assert!(refused.is_empty(), "the service was disturbed: {refused:?}");
         trial.stop();
     });
 }

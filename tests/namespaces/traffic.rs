@@ -95,7 +95,7 @@ impl Beside {
     }
 }
 
-/// A number that the environment names, if it does.
+/// The number in an environment variable, if the variable is set.
 pub fn from_env(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     let number = text.parse().ok();

@@ -74,7 +74,7 @@ async fn each_change_is_sent_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_without_a_quorum_answers_but_never_sets_envoy_back() {
+async fn a_server_without_a_quorum_answers_but_never_with_older_endpoints() {
     let mut rig = Rig::start(2, "").await;
     rig.add_redis(&["10.0.0.1:1", "10.0.0.2:2"]).await;
     let mut client = Raw::open(rig.sentinels[0]);

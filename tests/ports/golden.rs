@@ -116,7 +116,7 @@ async fn the_answers_are_those_of_a_real_sentinel_and_go_on_without_a_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn events_have_sentinels_words_and_follow_the_answers() {
+async fn events_use_sentinels_format_and_follow_the_answers() {
     let mut rig = Rig::start(1, "").await;
     rig.add_redis(&["10.0.0.1:1", "10.0.0.2:2", "[fd00::3]:3"])
         .await;

@@ -26,7 +26,7 @@ async fn expect(port: u16, commands: &[&[&str]], expected: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_of_a_primary_whose_lease_ended_are_told_that_nothing_was_done() {
+async fn clients_of_a_primary_whose_lease_expired_are_told_that_nothing_was_done() {
     let mut site = Site::start().await;
     site.decide_by(|it| it.control_loss = ControlLoss::Fence)
         .await;

@@ -1,7 +1,7 @@
-//! Ordinary acts of operators, drawn by a seed, against real stores under load.
+//! Routine operator actions, chosen by a seed, against real stores under load.
 //!
-//! After each act every copy must be in sync again. An act that is no reason to move the primary must leave it where it
-//! is. In the end nothing that was acknowledged may be missing.
+//! After each action, every replica must be in sync again. The primary may move only if the action justifies it.
+//! At the end, no acknowledged write may be missing.
 
 use std::time::Duration;
 
@@ -44,11 +44,11 @@ enum Act {
     RestartAgents,
     /// All servers of Tenure are stopped and started.
     RestartServers,
-    /// A command that takes longer than any answer may take.
+    /// A command that blocks for longer than any response timeout.
     LongCommand,
     /// The primary is frozen for less than its lease.
     ShortFreeze,
-    /// All of `tenure switchover`.
+    /// A complete `tenure switchover`.
     Switchover,
     /// The primary's process is killed and started.
     KillPrimary,
@@ -75,7 +75,7 @@ const ACTS: [Act; 15] = [
 ];
 
 impl Act {
-    /// Whether the primary may be another one afterwards.
+    /// Whether this action may move the primary.
     fn may_move(self) -> bool {
         matches!(self, Self::Switchover | Self::KillPrimary | Self::KillBoth)
     }

@@ -81,7 +81,11 @@ async fn a_power_cut_of_every_copy_is_held_until_an_operator_allows_loss() {
     let after = writer.acknowledged(200).await;
     assert!(after > before);
     println!("{:?}, epoch {epoch} before", site.primary().await);
-    assert_eq!(site.primary().await.0, primary, "it has the most");
+    assert_eq!(
+        site.primary().await.0,
+        primary,
+        "the old primary has the most data"
+    );
     site.allow_loss(LossPolicy::Never).await;
     site.whole().await;
     writer.stop().await;
@@ -128,7 +132,10 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
     assert_eq!(next, Epoch(epoch.0 + 1));
     let receipt = site.receipt(next).await;
     assert_eq!(receipt.account.completeness, Completeness::Unknown);
-    assert!(site.assignment().await.loss > unmoved, "it is counted");
+    assert!(
+        site.assignment().await.loss > unmoved,
+        "the loss is counted"
+    );
     writer.acknowledged(200).await;
     site.allow_loss(LossPolicy::Never).await;
     site.start_store(primary);

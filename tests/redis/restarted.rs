@@ -8,7 +8,7 @@ use super::site::{Site, eventually};
 /// `CONFIG REWRITE` takes the fence out of the file and leaves the replicas' accounts in it, so nothing in the
 /// file keeps the replicas away from the empty primary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_that_is_back_empty_without_its_agent_empties_nobody() {
+async fn a_primary_that_restarts_empty_without_its_agent_wipes_no_replica() {
     let mut site = Site::start().await;
     let mut writer = site.writer();
     writer.acknowledged(300).await;

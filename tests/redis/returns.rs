@@ -100,7 +100,10 @@ async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut
     println!("{said}");
     assert!(said.starts_with("ahead: 3 changes"), "{said}");
     site.in_sync(&[first, second]).await;
-    assert!(!all_there(site.port(first)).await, "nobody else has it");
+    assert!(
+        !all_there(site.port(first)).await,
+        "only the old primary has the writes"
+    );
     let tail = site.one_saved(second, "resp");
     assert!(said.contains(&tail.display().to_string()), "{said}");
     // Redis counts a replica only a moment after the link is up.
@@ -109,7 +112,10 @@ async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut
     })
     .await;
     replay(&tail, site.port(first));
-    assert!(all_there(site.port(first)).await, "and it can be had again");
+    assert!(
+        all_there(site.port(first)).await,
+        "the saved writes can be restored"
+    );
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
     site.stop().await;
 }
@@ -144,7 +150,10 @@ async fn an_old_primary_is_behind_when_it_lost_its_memory_or_diverged_when_it_wa
     assert!(said.contains(&tail.display().to_string()), "{said}");
     let copy = site.spare_store(None).await;
     replay(&tail, copy.port());
-    assert!(all_there(copy.port()).await, "it can be had again");
+    assert!(
+        all_there(copy.port()).await,
+        "the saved writes can be restored"
+    );
     writer.acknowledged(200).await;
     writer.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
@@ -153,7 +162,7 @@ async fn an_old_primary_is_behind_when_it_lost_its_memory_or_diverged_when_it_wa
 
 /// A killed Redis forgets its history, so the agent saves all its data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_old_primary_that_was_killed_and_kept_its_data_is_saved_whole() {
+async fn an_old_primary_that_was_killed_and_kept_its_data_has_all_of_it_saved() {
     let mut site = Site::of(Plan {
         redis: "appendonly yes",
         ..Plan::default()
@@ -176,7 +185,10 @@ async fn an_old_primary_that_was_killed_and_kept_its_data_is_saved_whole() {
     let tail = site.one_saved(primary, "rdb");
     assert!(said.contains(&tail.display().to_string()), "{said}");
     let copy = site.spare_store(Some(&tail)).await;
-    assert!(all_there(copy.port()).await, "it can be had again");
+    assert!(
+        all_there(copy.port()).await,
+        "the saved data can be restored"
+    );
     writer.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
     site.stop().await;

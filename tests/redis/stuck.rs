@@ -63,7 +63,7 @@ async fn a_primary_whose_disk_is_full_is_replaced_and_follows_when_there_is_room
     })
     .await;
     let (primary, epoch) = site.primary().await;
-    assert_eq!(primary, 1, "the one with the small disk");
+    assert_eq!(primary, 1, "the node with the small disk");
     let mut writer = site.writer();
     writer.acknowledged(300).await;
     let filler = disk.fill(0);

@@ -26,7 +26,7 @@ struct Log {
     longest_gap: Duration,
     /// Writes with an unknown outcome.
     failed: Vec<String>,
-    /// Writes that were done, and that no replica acknowledged within the time that `WAIT` was given.
+    /// Executed writes that no replica acknowledged before `WAIT` timed out.
     late: Vec<u64>,
     /// Writes that the store refused.
     refused: Vec<u64>,

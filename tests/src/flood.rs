@@ -1,4 +1,4 @@
-//! Strangers that keep connections to some ports: silent, slow, with garbage, and with handshakes that they never end.
+//! Strangers that hold connections open: silent, slow, with garbage, or with unfinished handshakes.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -87,7 +87,7 @@ impl Flood {
     }
 }
 
-/// The first message of a real handshake. To send it again costs nothing, and the answer costs a signature.
+/// The first message of a real handshake. A replay costs nothing, but the answer costs the server a signature.
 async fn client_hello() -> io::Result<Vec<u8>> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     tokio::spawn(Security::Pinned([0; 16]).open(&listener.local_addr()?.to_string()));

@@ -195,7 +195,7 @@ impl Search<'_> {
         })
     }
 
-    /// Operations that may come next: asked before any open one was answered.
+    /// Operations that may come next: those sent before any open one was answered.
     fn minimal(&self, done: &[u64]) -> Vec<usize> {
         let mut first_return = u64::MAX;
         let mut next = Vec::new();
@@ -215,7 +215,7 @@ impl Search<'_> {
         next
     }
 
-    /// The value after an operation; none when the register could not have answered so.
+    /// The value after an operation; None if the register could not have given that answer.
     fn step(&self, value: Value, op: Op) -> Option<Value> {
         match op {
             Op::Read(_, read) => (read == value).then_some(value),

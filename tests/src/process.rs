@@ -46,7 +46,7 @@ pub enum ProcessError {
         source: io::Error,
     },
     /// The process exited unexpectedly.
-    #[error("{name} ended by itself ({status}); the end of its output:\n{tail}")]
+    #[error("{name} exited by itself ({status}); the end of its output:\n{tail}")]
     Ended {
         /// The process's name.
         name: String,
@@ -154,7 +154,7 @@ impl Process {
     /// Sends SIGKILL and returns once the process is gone; a no-op when it was not running.
     ///
     /// # Errors
-    /// The system refused the signal, or the process had ended by itself before.
+    /// The system refused the signal, or the process had already exited by itself.
     pub fn kill(&mut self) -> Result<(), ProcessError> {
         let Some(mut child) = self.child.take() else {
             return Ok(());
@@ -184,7 +184,7 @@ impl Process {
         self.signal("kill", Signal::KILL)
     }
 
-    /// Asks the process to end (SIGTERM) without waiting; `finish` waits.
+    /// Asks the process to exit (SIGTERM) without waiting; `finish` waits.
     ///
     /// # Errors
     /// The system refused the signal.
@@ -200,7 +200,7 @@ impl Process {
         self.signal("freeze", Signal::STOP)
     }
 
-    /// Lets a frozen process go on (SIGCONT).
+    /// Resumes a frozen process (SIGCONT).
     ///
     /// # Errors
     /// The system refused the signal.

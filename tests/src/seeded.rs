@@ -1,4 +1,4 @@
-//! A run that a seed repeats: how long it is, which seed it has, and how to repeat it when it fails.
+//! A seeded run: its length, its seed, and the command that repeats it after a failure.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -14,12 +14,12 @@ pub struct Seeded {
 
 impl Seeded {
     /// Reads both from the environment, as `PREFIX_STEPS` and `PREFIX_SEED`. The gate sets neither: then the run has
-    /// `in_gate` steps and a seed of its own.
+    /// `in_gate` steps and a new seed.
     ///
     /// `command` repeats a run when `--steps N --seed N` follows it.
     ///
     /// # Panics
-    /// When a variable is set and is no number.
+    /// When a variable is set and is not a number.
     #[must_use]
     pub fn from_env(prefix: &str, in_gate: u32, command: &'static str) -> Self {
         let steps = number(&format!("{prefix}_STEPS"));

@@ -16,10 +16,7 @@ impl SmallDisk {
     ///
     /// # Panics
     /// When the mount point cannot be created.
-    #[expect(
-        clippy::print_stdout,
-        reason = "a check that was left out has to be seen"
-    )]
+    #[expect(clippy::print_stdout, reason = "a skipped check must be visible")]
     #[must_use]
     pub fn mount(at: &Path, mib: u32) -> Option<Self> {
         fs::create_dir_all(at).expect("a folder to mount on");

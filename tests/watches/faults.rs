@@ -20,7 +20,7 @@ const WRITES_BETWEEN: u64 = 60;
 /// The watchers' timeout: short, but longer than the servers' progress interval of 1 s.
 const SILENCE: Duration = Duration::from_secs(2);
 
-/// What happens to servers while watchers look on.
+/// The faults that hit servers during the watches.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     KillLeader,
@@ -38,7 +38,7 @@ const FAULTS: [Fault; 5] = [
     Fault::KillFollower,
 ];
 
-/// A watcher at work.
+/// A running watcher.
 struct Watcher {
     revision: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
@@ -93,7 +93,7 @@ async fn watchers_miss_nothing_and_never_go_back_while_servers_fail() {
     let interrupted = told.iter().filter(|told| told.interrupted > 0).count();
     assert_eq!(
         interrupted, WATCHERS,
-        "each of the servers was lost once, so each watcher went elsewhere: {told:?}"
+        "each of the servers was lost once, so each watcher switched servers: {told:?}"
     );
     assert!(
         acknowledged.count() > 10 * WRITES_BETWEEN,

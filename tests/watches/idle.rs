@@ -96,7 +96,7 @@ fn frozen_programs(api: &str) -> (Vec<RawWatch>, Runtime) {
     thread.join().expect("the watches are open")
 }
 
-/// Changes every node once per round, and answers with the last revision.
+/// Changes every node once per round, and returns the last revision.
 async fn rounds(client: &Client, rounds: std::ops::Range<u64>) -> Revision {
     let mut revision = Revision::default();
     for last in rounds {

@@ -58,9 +58,12 @@ async fn a_watch_waits_for_a_server_that_is_behind() {
         assert_eq!(
             watch.next().await,
             Ok(Seen::Progress),
-            "it has nothing new to say"
+            "the lagging server sends no changes"
         );
-        assert_eq!(watch.picture.revision, revision, "and does not go back");
+        assert_eq!(
+            watch.picture.revision, revision,
+            "the revision does not fall"
+        );
     }
 
     for at in (0..3).filter(|at| *at != behind) {
@@ -76,7 +79,7 @@ async fn a_watch_waits_for_a_server_that_is_behind() {
     settle(&mut watch, &client).await;
     assert_eq!(
         watch.picture.told.snapshots, 0,
-        "it went on without a snapshot"
+        "the watch resumed without a snapshot"
     );
     cluster.stop().await.expect("a clean end");
 }

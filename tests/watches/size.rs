@@ -16,7 +16,7 @@ const INSTANCES: usize = 2_000;
 type Past = BTreeMap<Revision, Records>;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_in_parts_is_true_to_its_revision_while_records_change_and_go() {
+async fn a_snapshot_in_parts_matches_its_revision_while_records_are_changed_and_removed() {
     let cluster = one_server(100_000).await;
     let client = patient(&cluster.endpoints()).await.expect("a client");
     let service = fill(&client).await;
@@ -45,20 +45,20 @@ async fn a_snapshot_in_parts_is_true_to_its_revision_while_records_change_and_go
         .expect("a list before the end");
     assert_eq!(
         *revision, watch.picture.revision,
-        "the snapshot is of a revision that there was"
+        "the snapshot has a revision that existed"
     );
     assert_eq!(
         testkit::watches::picture::difference(&watch.picture.records, expected),
         None
     );
     println!(
-        "{parts} parts and the last, {} records taken back, longest message {} bytes",
+        "{parts} parts and the last, {} records retracted, longest message {} bytes",
         watch.gone, watch.longest
     );
     assert!(parts >= 10, "the snapshot came in {parts} parts only");
     assert!(
         watch.gone > 0,
-        "records that were sent before they went have to be taken back"
+        "records that were sent and then removed must be retracted"
     );
     settle(&mut watch, &client).await;
     drop(watch);

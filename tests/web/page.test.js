@@ -1,4 +1,4 @@
-// The page in Chromium. The checks read words and never colours. Each test goes on where the one before ended.
+// The page in Chromium. The checks read words and never colours. Each test continues where the one before ended.
 const assert = require('node:assert/strict');
 const { createHash } = require('node:crypto');
 const { after, before, test } = require('node:test');

@@ -55,7 +55,7 @@ pub enum Edit {
     Zeros(Index, Index),
 }
 
-/// Numbers that decoders are most likely to stumble over.
+/// Numbers that decoders are most likely to mishandle.
 fn number() -> impl Strategy<Value = u64> {
     let near = |at: u64| (at.saturating_sub(2)..=at.saturating_add(2)).prop_map(|it| it);
     prop_oneof![

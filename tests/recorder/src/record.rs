@@ -111,7 +111,7 @@ impl Record {
     /// When the bytes are not a record. A retry gives the same error.
     pub fn decode(trace: &mut &[u8]) -> Result<Self, String> {
         let left = trace.len();
-        let broken = |what: &str| format!("{left} bytes before its end the trace {what}");
+        let broken = |what: &str| format!("the trace {what}, {left} bytes before its end");
         let mut take = |length: usize| {
             trace
                 .split_off(..length)
@@ -121,7 +121,7 @@ impl Record {
         let kind = Kind::ALL
             .into_iter()
             .find(|kind| start == [MAGIC, *kind as u8]);
-        let kind = kind.ok_or_else(|| broken("holds something that is no record"))?;
+        let kind = kind.ok_or_else(|| broken("has an invalid record"))?;
         let mut numbers = [0_u64; 3];
         for number in &mut numbers {
             *number = u64::from_le_bytes(take(8)?.try_into().expect("8 bytes were taken"));

@@ -52,7 +52,7 @@ pub(crate) fn flags(fd: c_int) -> c_long {
     call!(libc::SYS_fcntl, fd, libc::F_GETFL)
 }
 
-/// Where the next `write` to `fd` would go, were it not for `O_APPEND`.
+/// Where the next `write` to `fd` would go, ignoring `O_APPEND`.
 pub(crate) fn cursor(fd: c_int) -> u64 {
     u64::try_from(call!(libc::SYS_lseek, fd, 0, libc::SEEK_CUR)).unwrap_or(0)
 }
@@ -67,7 +67,7 @@ pub(crate) fn read_at(fd: c_int, offset: u64, length: usize) -> Vec<u8> {
     bytes
 }
 
-/// Ends the process: a trace with a gap would make the tests that read it pass for the wrong reason.
+/// Exits the process. Otherwise a trace with a gap would let tests pass for the wrong reason.
 pub(crate) fn give_up(why: &str) -> ! {
     let message = format!("recorder: {why}\n");
     call!(libc::SYS_write, 2, message.as_ptr(), message.len());

@@ -36,7 +36,7 @@ pub struct Account {
 /// The service whose primary changes.
 ///
 /// # Panics
-/// Never: it is a name.
+/// Never: the name is valid.
 #[must_use]
 pub fn service() -> ServiceName {
     ServiceName::new("redis-server").expect("a name")
@@ -113,7 +113,7 @@ async fn change(
     if let Ok(epoch) = ended {
         if epoch != assignment.epoch.next() {
             shared.violated(format!(
-                "epoch {epoch} was given to succeed {}",
+                "epoch {epoch} was given as the successor of epoch {}",
                 assignment.epoch
             ));
         }

@@ -39,7 +39,7 @@ pub(super) async fn run(shared: Arc<Shared>, client: Client, at: usize) -> Accou
             Err(_) if unknown => account.unknown.push(name),
             Err(tenure_client::Error::Rejected(reject)) => {
                 shared.violated(format!(
-                    "node {name} was added for the first time, and: {reject}"
+                    "node {name} is new, but adding it was rejected: {reject}"
                 ));
             }
             Err(_) => account.refused.push(name),

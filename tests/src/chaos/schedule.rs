@@ -26,7 +26,7 @@ pub enum Fault {
     KillAll,
     /// The leader is frozen, another one leads and is killed, and the first one wakes up.
     FreezeThenKillNext,
-    /// SIGTERM of the leader: it hands over and ends.
+    /// SIGTERM of the leader: it hands over and exits.
     StopLeader,
 }
 
@@ -69,7 +69,7 @@ impl fmt::Display for Done {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "leaders: {} killed, {} frozen, {} stopped; followers hurt: {}; times without a quorum: {}",
+            "leaders: {} killed, {} frozen, {} stopped; followers killed or frozen: {}; times without a quorum: {}",
             self.leaders_killed,
             self.leaders_frozen,
             self.leaders_stopped,
@@ -89,7 +89,7 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// The schedule that belongs to a seed.
+    /// The schedule for a seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {

@@ -299,7 +299,10 @@ mod tests {
         assert!(chain.take(6, 10).is_err(), "a step done twice");
         assert!(chain.take(6, 13).is_err(), "a step that nobody made");
         assert_eq!(chain.take(6, 12), Ok(()));
-        assert!(chain.take(7, 11).is_err(), "a step that rested on another");
+        assert!(
+            chain.take(7, 11).is_err(),
+            "a step that depended on another"
+        );
         assert_eq!(chain.steps, 11);
     }
 }

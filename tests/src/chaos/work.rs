@@ -22,9 +22,9 @@ const PAUSE: Duration = Duration::from_millis(4);
 pub struct Counts {
     /// Writes that were acknowledged.
     pub acknowledged: AtomicU64,
-    /// Writes of which the outcome stayed unknown to the caller.
+    /// Writes with an unknown outcome.
     pub unknown: AtomicU64,
-    /// Requests sent again by their id.
+    /// Requests retried with the same id.
     pub retries: AtomicU64,
     /// Writes that were refused: nothing happened.
     pub refused: AtomicU64,
@@ -37,19 +37,19 @@ pub struct Shared {
     pub origin: Instant,
     /// Sums.
     pub counts: Counts,
-    /// Set when the writers are to end.
+    /// Set when the writers must stop.
     pub stop: AtomicBool,
     violations: Mutex<Vec<String>>,
 }
 
 impl Shared {
-    /// Whether the writers are to go on.
+    /// Whether the writers should continue.
     #[must_use]
     pub fn goes_on(&self) -> bool {
         !self.stop.load(Ordering::Relaxed)
     }
 
-    /// Notes a promise that was broken.
+    /// Records a broken promise.
     pub fn violated(&self, what: String) {
         self.violations
             .lock()
@@ -78,13 +78,13 @@ impl Shared {
         unknown
     }
 
-    /// Lets the others have a turn.
+    /// Pauses, so that other writers get a turn.
     pub async fn pause(&self) {
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-/// The writers at work.
+/// The running writers.
 #[derive(Debug)]
 pub struct Work {
     /// The writers' shared state.
@@ -207,7 +207,7 @@ impl Work {
         .await
     }
 
-    /// Ends the writers and hands over their accounts.
+    /// Stops the writers and returns their accounts.
     ///
     /// # Panics
     /// When a writer panicked.

@@ -15,7 +15,7 @@ const BUILT_BY_THE_GATE: &str = "TENURE_BUILT";
 /// asked once per process, so that no test runs an older build than its own.
 ///
 /// # Errors
-/// When it cannot be built; the message holds what the compiler said.
+/// When the build fails. The message has the compiler's output.
 pub fn tenure() -> Result<PathBuf, ClusterError> {
     if let Some(named) = std::env::var_os(PROGRAM) {
         return Ok(named.into());
@@ -30,7 +30,7 @@ pub fn tenure() -> Result<PathBuf, ClusterError> {
 /// The program `blobstore` of the profile that this test was built with, as for [`tenure`].
 ///
 /// # Errors
-/// When it cannot be built; the message holds what the compiler said.
+/// When the build fails. The message has the compiler's output.
 pub fn blobstore() -> Result<PathBuf, ClusterError> {
     static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     BUILT

@@ -22,7 +22,7 @@ const CONNECT_BOUND: Duration = Duration::from_secs(1);
 pub enum CallError {
     /// The server was not reached: nothing happened.
     NotSent(String),
-    /// The server said no, and why.
+    /// The server refused, with this reason.
     Refused(Box<v1::Refusal>),
     /// The connection broke, or the answer was invalid. The outcome is unknown.
     Broken(String),
@@ -31,7 +31,7 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// Whether the call may have had its effect, or may yet have it.
+    /// Whether the call may have taken effect, or still may.
     #[must_use]
     pub fn may_have_happened(&self) -> bool {
         match self {
@@ -59,7 +59,7 @@ impl CallError {
         }
     }
 
-    /// The server that is to be asked instead.
+    /// The server to ask instead.
     #[must_use]
     pub fn leader_hint(&self) -> Option<ServerId> {
         match self {
@@ -205,7 +205,7 @@ impl Calls {
     /// [`CallError`].
     ///
     /// # Panics
-    /// When the command is one of those that servers keep for themselves.
+    /// When only servers may send this command.
     pub async fn execute(
         &self,
         command: &Command,

@@ -80,7 +80,7 @@ impl ServerConfig<'_> {
     /// The file's text.
     ///
     /// # Panics
-    /// Never: everything in it has a form in TOML.
+    /// Never: TOML can express every value.
     #[must_use]
     pub fn text(&self) -> String {
         let file = File {

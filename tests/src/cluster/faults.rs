@@ -4,10 +4,10 @@ use super::{Cluster, ClusterError, Doing, SETTLE_BOUND, until};
 use crate::process::ProcessError;
 
 impl Cluster {
-    /// Starts a server, for the first time or again on its data.
+    /// Starts a server, or restarts it on its data.
     ///
     /// # Errors
-    /// The program cannot be run, or the process that was there ended by itself.
+    /// The program cannot be run, or the previous process exited by itself.
     pub fn launch(&mut self, at: usize) -> Result<(), ClusterError> {
         let server = &mut self.servers[at];
         server.process.check()?;
@@ -16,17 +16,17 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends a server by SIGKILL.
+    /// Kills a server with SIGKILL.
     ///
     /// # Errors
-    /// It had ended by itself before.
+    /// The server had already exited by itself.
     pub fn kill(&mut self, at: usize) -> Result<(), ClusterError> {
         let server = &mut self.servers[at];
         server.doing = Doing::Down;
         Ok(server.process.kill()?)
     }
 
-    /// Stops a server by SIGSTOP: it keeps its sockets and says nothing.
+    /// Freezes a server with SIGSTOP. Its sockets stay open.
     ///
     /// # Errors
     /// The system refused the signal.
@@ -38,7 +38,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Lets a frozen server go on.
+    /// Resumes a frozen server.
     ///
     /// # Errors
     /// The system refused the signal.
@@ -49,7 +49,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Asks a server to end (SIGTERM), without waiting.
+    /// Asks a server to stop (SIGTERM), without waiting.
     ///
     /// # Errors
     /// The system refused the signal.
@@ -60,7 +60,7 @@ impl Cluster {
     /// Waits until a server exits. Returns its exit code, or None if a signal ended it.
     ///
     /// # Errors
-    /// [`ClusterError::TooLate`] when it goes on.
+    /// [`ClusterError::TooLate`] when the server keeps running.
     pub async fn wait_for_end(&mut self, at: usize) -> Result<Option<i32>, ClusterError> {
         let server = &mut self.servers[at];
         let what = format!("the end of server {}", server.listed.id);
@@ -77,7 +77,7 @@ impl Cluster {
     /// Stops a server that was removed from the cluster, if it still runs.
     ///
     /// # Errors
-    /// The system refused to end it.
+    /// The system refused to kill the server.
     pub fn discard(&mut self, at: usize) -> Result<(), ClusterError> {
         let server = &mut self.servers[at];
         server.doing = Doing::Down;
@@ -100,7 +100,7 @@ impl Cluster {
     /// Checks that no server exited by itself.
     ///
     /// # Errors
-    /// The end of the log of the first that did.
+    /// A server exited. The error has the end of the first such server's log.
     pub fn check(&mut self) -> Result<(), ClusterError> {
         for server in &mut self.servers {
             server.process.check()?;

@@ -9,7 +9,7 @@ impl Cluster {
     /// Waits for a leader on which all running voters that answer agree. Returns its index.
     ///
     /// # Errors
-    /// [`ClusterError::TooLate`] with what the servers said last; a server that ended by itself.
+    /// [`ClusterError::TooLate`] with the servers' last answers, or the error of a server that exited by itself.
     pub async fn wait_for_leader(&mut self) -> Result<usize, ClusterError> {
         self.check()?;
         let this = &*self;
@@ -73,7 +73,7 @@ impl Cluster {
     /// Commits a command through the current leader. The command must be safe to repeat.
     ///
     /// # Errors
-    /// [`ClusterError::Failed`] when it was rejected, [`ClusterError::TooLate`] when nobody took it.
+    /// [`ClusterError::Failed`] when it was rejected, [`ClusterError::TooLate`] when no server accepted it.
     pub async fn execute(
         &mut self,
         command: &Command,
@@ -98,10 +98,10 @@ impl Cluster {
         })
     }
 
-    /// Adds a prepared server to the group, following the leader. Answers whether it votes.
+    /// Adds a prepared server to the group, following the leader. Returns whether it votes.
     ///
     /// # Errors
-    /// The refusal that a retry cannot help, or [`ClusterError::TooLate`].
+    /// A permanent refusal, or [`ClusterError::TooLate`].
     pub async fn admit(&mut self, at: usize, learner: bool) -> Result<bool, ClusterError> {
         let listed = self.servers[at].listed.clone();
         let request = v1::AddServerRequest {

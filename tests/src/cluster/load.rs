@@ -36,7 +36,7 @@ struct Shared {
     stop: AtomicBool,
 }
 
-/// Clients at work.
+/// Running clients.
 #[derive(Debug)]
 pub struct Load {
     shared: Arc<Shared>,
@@ -106,7 +106,7 @@ impl Load {
         .await
     }
 
-    /// Ends the clients and hands over what they recorded.
+    /// Stops the clients and returns their records.
     ///
     /// # Panics
     /// When a client panicked.

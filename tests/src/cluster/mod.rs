@@ -1,4 +1,4 @@
-//! A cluster of real server processes on loopback: formed, killed, frozen, started again, and never left behind.
+//! A cluster of real server processes on loopback. Tests can kill, freeze and restart them. None outlives its test.
 
 pub mod binary;
 pub mod calls;
@@ -38,7 +38,7 @@ pub struct Options {
     pub name: String,
     /// How many servers form it.
     pub servers: usize,
-    /// Their clocks; the server's defaults when absent.
+    /// Their timing; the server's defaults when absent.
     pub timing: Option<Timing>,
     /// Their checkpoints; the server's defaults when absent.
     pub keeping: Option<Keeping>,
@@ -56,7 +56,7 @@ impl Default for Options {
 }
 
 /// Servers of one cluster. Dropping it kills them and removes their folders; a drop without [`Cluster::stop`] is
-/// taken for a failed test and prints the end of each server's log.
+/// treated as a failed test and prints the end of each server's log.
 #[derive(Debug)]
 pub struct Cluster {
     options: Options,
@@ -65,7 +65,7 @@ pub struct Cluster {
     servers: Vec<Server>,
     expected: Vec<String>,
     stopped: bool,
-    // After the servers: it is removed once they are gone.
+    // Declared after the servers, so that the folder outlives them.
     dir: TempDir,
 }
 
@@ -188,10 +188,10 @@ impl Cluster {
         self.expected.push(text.into());
     }
 
-    /// Asks all servers to end and waits for it, then reads their logs.
+    /// Stops all servers gracefully, then checks their logs.
     ///
     /// # Errors
-    /// [`ClusterError::Logs`] when a log holds errors that nobody expected, or a server had ended by itself.
+    /// [`ClusterError::Logs`] when a log holds unexpected errors, or a server had exited by itself.
     pub async fn stop(mut self) -> Result<(), ClusterError> {
         for at in 0..self.servers.len() {
             if self.servers[at].doing == Doing::Frozen {
@@ -219,7 +219,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whether the logs are free of errors that nobody expected.
+    /// Checks that the logs have no unexpected errors.
     ///
     /// # Errors
     /// [`ClusterError::Logs`].

@@ -18,7 +18,7 @@ struct Shared {
     stop: AtomicBool,
 }
 
-/// Writers at work.
+/// Running writers.
 #[derive(Debug)]
 pub struct Pump {
     shared: Arc<Shared>,
@@ -71,7 +71,7 @@ impl Pump {
     /// Waits for `more` further acknowledged writes.
     ///
     /// # Errors
-    /// [`ClusterError::TooLate`] when none comes for long.
+    /// [`ClusterError::TooLate`] when no write is acknowledged for too long.
     pub async fn progress(&self, more: u64) -> Result<(), ClusterError> {
         let wanted = self.acknowledged() + more;
         loop {
@@ -90,7 +90,7 @@ impl Pump {
         }
     }
 
-    /// Ends the writers. Answers with the number of acknowledged writes.
+    /// Stops the writers. Returns the number of acknowledged writes.
     ///
     /// # Panics
     /// When a writer panicked.

@@ -26,13 +26,13 @@ pub struct Register {
 /// How a conditional write ended.
 #[derive(Clone, Debug)]
 pub enum Written {
-    /// It was done, and this is the version now.
+    /// The write succeeded, and made this version.
     Done(u64),
-    /// The version was this other one: nothing happened.
+    /// The register had this other version. Nothing happened.
     Changed(u64),
     /// Nothing happened, for another reason.
     Nothing(String),
-    /// It may have happened, or may yet.
+    /// The write may have happened, or still may.
     Unknown(String),
 }
 
@@ -119,10 +119,10 @@ impl Cluster {
     /// Makes registers, as instances of one service on nodes of their own, each with the value 0.
     ///
     /// # Errors
-    /// [`ClusterError`] when a command is rejected or nobody takes it.
+    /// [`ClusterError`] when a command is rejected or no server accepts it.
     ///
     /// # Panics
-    /// When `service` is no name.
+    /// When `service` is not a valid name.
     pub async fn make_registers(
         &mut self,
         service: &str,
@@ -154,10 +154,10 @@ impl Cluster {
     /// Adds a node.
     ///
     /// # Errors
-    /// [`ClusterError`] when it is rejected or nobody takes it.
+    /// [`ClusterError`] when the command is rejected or no server accepts it.
     ///
     /// # Panics
-    /// When `name` is no name.
+    /// When `name` is not a valid name.
     pub async fn make_node(&mut self, name: &str) -> Result<NodeId, ClusterError> {
         let answer = self.execute(&add_node(name)).await?;
         match answer.created {
@@ -172,7 +172,7 @@ impl Cluster {
     /// Adds an instance.
     ///
     /// # Errors
-    /// [`ClusterError`] when it is rejected or nobody takes it.
+    /// [`ClusterError`] when the command is rejected or no server accepts it.
     pub async fn make_instance(
         &mut self,
         service: &ServiceName,
@@ -189,10 +189,10 @@ impl Cluster {
     }
 }
 
-/// The command that adds a node with nothing special.
+/// The command that adds a node with default settings.
 ///
 /// # Panics
-/// When `name` is no name.
+/// When `name` is not a valid name.
 #[must_use]
 pub fn add_node(name: &str) -> Command {
     Command::AddNode {

@@ -33,7 +33,7 @@ impl Moment {
         Self(self.0.saturating_sub(micros))
     }
 
-    /// Milliseconds from `earlier` to this one; negative when it was not earlier.
+    /// Milliseconds from `earlier` to this one; negative when `earlier` is later.
     #[expect(clippy::cast_precision_loss, reason = "spans of hours at most")]
     #[must_use]
     pub fn ms_since(self, earlier: Self) -> f64 {

@@ -5,7 +5,7 @@ use std::net::UdpSocket;
 use super::*;
 
 #[test]
-fn a_process_is_led_into_its_namespace() {
+fn a_process_starts_in_its_namespace() {
     let program = Path::new("redis-server");
     let args = vec!["--port".to_owned(), "1".to_owned()];
     let here = Host {
@@ -60,7 +60,7 @@ fn arrives(from: &UdpSocket, to: &UdpSocket, other: &UdpSocket) -> bool {
 fn a_one_way_cut_leaves_the_other_direction_open() {
     let dir = tempfile::tempdir().expect("a folder");
     if let Err(why) = permitted().and_then(|_| enter_new(dir.path()).map_err(|it| it.to_string())) {
-        println!("not tried, for there are no network namespaces here: {why}");
+        println!("not tried: there are no network namespaces here: {why}");
         return;
     }
     let network = Network::namespaces(3, None, dir.path()).expect("three hosts");

@@ -109,7 +109,7 @@ impl Mariadb {
     /// Sends SIGKILL and waits for the exit. The server stays down until [`start`](Self::start).
     ///
     /// # Errors
-    /// The system refused, or it had ended by itself.
+    /// The system refused, or the server had exited by itself.
     pub fn kill(&self) -> Result<(), ProcessError> {
         self.shared.is_down.store(true, Ordering::Relaxed);
         self.lock().kill()
@@ -133,7 +133,7 @@ impl Mariadb {
     /// Sends SIGTERM without waiting. The server stays down until [`start`](Self::start).
     ///
     /// # Errors
-    /// The system refused, or it had ended by itself.
+    /// The system refused, or the server had exited by itself.
     pub fn terminate(&self) -> Result<(), ProcessError> {
         self.stay_away();
         self.lock().terminate()
@@ -234,7 +234,10 @@ impl Shared {
     }
 
     /// Starts the server. If the previous process exited by itself, prints the end of its log first.
-    #[expect(clippy::print_stdout, reason = "why it has ended has to be seen")]
+    #[expect(
+        clippy::print_stdout,
+        reason = "the reason for the exit must be visible"
+    )]
     fn start(&self) -> Result<(), ProcessError> {
         let mut process = self.lock();
         if let Err(ended) = process.check() {

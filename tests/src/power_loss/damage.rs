@@ -47,9 +47,12 @@ impl fmt::Display for Counts {
         } = self;
         write!(
             f,
-            "{images} damaged folders: {refused} refused unchanged, {harmless} harmless, {mended} mended, "
+            "{images} damaged folders: {refused} refused unchanged, {harmless} harmless, {mended} rebuilt, "
         )?;
-        write!(f, "{taken_for_a_cut} at the tail and taken for a cut write")
+        write!(
+            f,
+            "{taken_for_a_cut} at the tail and treated as a torn write"
+        )
     }
 }
 

@@ -102,7 +102,7 @@ impl Disk {
         let Some(file) = found else {
             let path = String::from_utf8_lossy(&record.path);
             return Err(io::Error::other(format!(
-                "the trace writes to {path:?} but does not say where it comes from"
+                "the trace writes to {path:?} but never creates it"
             )));
         };
         self.inodes.insert(record.inode, file);

@@ -22,7 +22,7 @@ pub enum Mark {
 pub struct Marks(File);
 
 impl Marks {
-    /// Opens the file that the recorder takes for marks.
+    /// Opens the recorder's marks file.
     ///
     /// # Errors
     /// When the file cannot be opened.
@@ -63,7 +63,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Takes note of the next event of the trace.
+    /// Applies the next event of the trace.
     ///
     /// # Errors
     /// When it is a mark that [`Marks::say`] does not make.
@@ -76,7 +76,7 @@ impl Progress {
         match (word, step.parse()) {
             ("begun", Ok(step)) => self.begun = step,
             ("acknowledged", Ok(step)) => self.acknowledged = step,
-            _ => return Err(io::Error::other(format!("{line:?} is no mark"))),
+            _ => return Err(io::Error::other(format!("{line:?} is not a mark"))),
         }
         Ok(())
     }

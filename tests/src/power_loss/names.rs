@@ -206,7 +206,7 @@ impl Names {
 fn unknown(path: &[u8]) -> io::Error {
     let path = String::from_utf8_lossy(path);
     io::Error::other(format!(
-        "the trace speaks of {path:?}, which nothing in it made: a call went past the recorder"
+        "the trace uses {path:?} but never creates it: the recorder missed a call"
     ))
 }
 

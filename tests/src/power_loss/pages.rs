@@ -71,7 +71,7 @@ impl Pages {
         }
     }
 
-    /// The bytes of `range`, as far as pages reach; beyond the end they are zero.
+    /// The bytes of `range`. Bytes beyond the last page are zero.
     #[must_use]
     pub fn read(&self, range: Range<u64>) -> Vec<u8> {
         let mut bytes = vec![0; place(range.end - range.start)];
@@ -88,7 +88,7 @@ impl Pages {
         bytes
     }
 
-    /// The pages that are not all zero, as runs of neighbours with the offset of each; none reaches beyond the length.
+    /// The non-zero pages, as contiguous runs with their offsets. No run exceeds the file's length.
     #[must_use]
     pub fn runs(&self) -> Vec<(u64, Vec<u8>)> {
         let mut runs: Vec<(u64, Vec<u8>)> = Vec::new();
@@ -105,7 +105,7 @@ impl Pages {
         runs
     }
 
-    /// A copy in which pages that hold nothing but zeros are left out, so that equal files are equal values.
+    /// A copy without all-zero pages, so that equal files compare equal.
     #[must_use]
     pub fn plain(&self) -> Self {
         let mut plain = self.clone();

@@ -118,7 +118,7 @@ impl Place {
             }),
             Some(what) => {
                 let text = format!(
-                    "the trace does not lead to the folder that was left, a call went past it: {what}"
+                    "the replayed trace differs from the real folder, so the recorder missed a call: {what}"
                 );
                 Err(io::Error::other(text))
             }

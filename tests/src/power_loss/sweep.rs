@@ -212,10 +212,15 @@ pub(super) fn look_at<S: Subject>(subject: &S, image: &Image) -> io::Result<Seen
     let repaired = takes_away(image, &after);
     let afterwards = match &opened {
         Opened::As(state) => catch_unwind(AssertUnwindSafe(|| subject.go_on(path, state)))
-            .unwrap_or_else(|panic| Err(format!("going on panicked: {}", said(panic.as_ref())))),
+            .unwrap_or_else(|panic| {
+                Err(format!(
+                    "the store panicked in use after opening: {}",
+                    said(panic.as_ref())
+                ))
+            }),
         Opened::Refused(error) => match subject.altered(image, &after) {
             None => Ok(()),
-            Some(what) => Err(format!("it refused ({error}), but altered {what}")),
+            Some(what) => Err(format!("the store refused ({error}), but altered {what}")),
         },
         Opened::Panicked(_) => Ok(()),
     };
@@ -226,7 +231,7 @@ pub(super) fn look_at<S: Subject>(subject: &S, image: &Image) -> io::Result<Seen
     })
 }
 
-/// Whether a file of `before` is shorter in `after`, or not there.
+/// Whether a file of `before` is truncated or missing in `after`.
 fn takes_away(before: &Image, after: &Image) -> bool {
     before
         .0

@@ -19,7 +19,7 @@ use crate::site::launcher::Launcher;
 use crate::wait::Wait;
 use crate::{Error, tools};
 
-/// The applications' name of the service.
+/// The service's name, as the applications know it.
 pub const NAME: &str = "mymaster";
 
 /// A library, its interpreter, and its file in the repository.

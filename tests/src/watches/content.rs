@@ -52,7 +52,7 @@ pub fn labels(bytes: usize) -> Attributes {
 /// The name of the node with a number.
 ///
 /// # Panics
-/// Never: it is a name.
+/// Never: the name is valid.
 #[must_use]
 pub fn name(at: usize) -> NodeName {
     NodeName::new(&format!("node-{at}")).expect("a name")

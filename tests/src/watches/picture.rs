@@ -133,12 +133,12 @@ impl Picture {
     fn advance(&mut self, revision: Revision) -> Result<(), String> {
         if self.needs_snapshot {
             return Err(format!(
-                "revision {revision} was told before a snapshot came"
+                "revision {revision} arrived before a snapshot came"
             ));
         }
         if revision < self.revision {
             return Err(format!(
-                "revision {revision} was told after {}",
+                "revision {revision} arrived after {}",
                 self.revision
             ));
         }

@@ -42,7 +42,7 @@ pub struct RawWatch {
     pub picture: Picture,
     /// The length of the longest message, in bytes.
     pub longest: usize,
-    /// Records that a snapshot took back because they were gone by then.
+    /// Records that a snapshot retracted because they were removed meanwhile.
     pub gone: usize,
     parts: Option<Records>,
     portions: Option<(Revision, Vec<Event>)>,
@@ -105,7 +105,7 @@ impl RawWatch {
         )
     }
 
-    /// Reads on until a message is one of those wanted.
+    /// Reads until a wanted kind of message arrives.
     ///
     /// # Errors
     /// As for [`RawWatch::next`].
@@ -118,7 +118,7 @@ impl RawWatch {
         }
     }
 
-    /// Reads on until the picture is that of a revision or a later one.
+    /// Reads until the picture has reached a revision.
     ///
     /// # Errors
     /// As for [`RawWatch::next`].
@@ -200,9 +200,7 @@ impl RawWatch {
         }
         let (begun, mut events) = self.portions.take().unwrap_or((revision, vec![]));
         if begun != revision {
-            return Err(format!(
-                "more of revision {begun} was to come, not {revision}"
-            ));
+            return Err(format!("expected more of revision {begun}, got {revision}"));
         }
         for event in changes.events {
             events.push(parsed(event)?);

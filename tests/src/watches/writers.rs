@@ -1,4 +1,4 @@
-//! Writers that note which of their writes were acknowledged, for watchers to be compared with.
+//! Writers that record their acknowledged writes, for comparison with watchers.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -55,7 +55,7 @@ pub enum What {
     Late(usize, Duration),
     /// An operator transfers the leadership.
     HandOver,
-    /// An operator has every server write a checkpoint.
+    /// An operator makes every server write a checkpoint.
     Checkpoint,
 }
 

@@ -106,13 +106,11 @@ impl Told {
             match fate {
                 Fate::Made if !names.contains(name) => {
                     return Err(format!(
-                        "node {name} was added by word of the cluster, and is missing"
+                        "node {name} was acknowledged as added, but is missing"
                     ));
                 }
                 Fate::Nothing if names.contains(name) => {
-                    return Err(format!(
-                        "node {name} was not added by word of the cluster, and is there"
-                    ));
+                    return Err(format!("node {name} was reported as not added, but exists"));
                 }
                 Fate::Made | Fate::Unknown | Fate::Nothing => {}
             }
@@ -148,7 +146,7 @@ async fn change(told: Arc<Told>, pause: Duration) -> turmoil::Result {
     Ok(())
 }
 
-/// Changes and watches until it is told to stop. Gives the nodes that are there at the end.
+/// Changes and watches until it is told to stop. Returns the final nodes.
 pub async fn use_it(told: Arc<Told>, pause: Duration) -> turmoil::Result<Records> {
     choose().await?;
     let watching = tokio::task::spawn_local(watch(told.clone()));

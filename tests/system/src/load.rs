@@ -154,7 +154,7 @@ async fn register(servers: &[Calls], service: &ServiceName, attempt: u64) -> Opt
     Some(register)
 }
 
-/// A client at work until it is told to stop.
+/// Runs a client until it is told to stop.
 pub async fn work(shared: Arc<Shared>, client: u64, seed: u64, pause: Duration) {
     let mut chance = Chance::new(seed ^ (client << 40));
     let servers = calls();

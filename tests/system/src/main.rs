@@ -46,23 +46,23 @@ struct Arguments {
     /// How many seeds run at a time; 0 means one per core.
     #[arg(long, default_value_t = 0)]
     jobs: usize,
-    /// Shows what happens in each run.
+    /// Show what happens in each run.
     #[arg(long)]
     trace: bool,
-    /// Shows what the servers log, too.
+    /// Also show the servers' logs.
     #[arg(long)]
     log: bool,
-    /// Runs each seed twice, and fails when the runs differ in what was sent, or when.
+    /// Run each seed twice, and fail if the messages or their times differ.
     #[arg(long)]
     twice: bool,
-    /// Makes disks forget synced data, to test the checks. This run must fail.
+    /// Make disks forget synced data, to test the checks. This run must fail.
     #[arg(long)]
     lying_disk: bool,
 }
 
 static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
-/// The panic of any thread, once there was one.
+/// The panic message, if any thread has panicked.
 pub fn panicked() -> Option<String> {
     PANIC.lock().unwrap_or_else(PoisonError::into_inner).clone()
 }

@@ -62,7 +62,7 @@ impl Network for Simulated {
     }
 }
 
-/// A connection whose bytes are noted.
+/// A connection whose bytes go into the digest.
 struct Traced(TcpStream);
 
 impl AsyncRead for Traced {

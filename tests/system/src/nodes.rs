@@ -19,7 +19,7 @@ const ACTS_WITHIN: Duration = Duration::from_millis(2);
 
 /// The service that the nodes keep.
 pub fn service() -> ServiceName {
-    ServiceName::new("store").expect("a name that is right")
+    ServiceName::new("store").expect("a valid name")
 }
 
 /// Its policy: no acknowledged write may be lost.
@@ -51,7 +51,7 @@ pub fn config(node: usize, folder: &Path) -> Config {
          [[services]]\nname = \"store\"\ndriver = \"embedded\"\nendpoint = \"{host}:{STORE}\"\n",
         servers.join(", ")
     );
-    Config::parse(Path::new("simulated.toml"), &text).expect("a configuration that is right")
+    Config::parse(Path::new("simulated.toml"), &text).expect("a valid configuration")
 }
 
 /// Runs an agent. It is an error if the agent exits by itself.
@@ -60,7 +60,7 @@ pub async fn attend(config: Config, stores: Stores, node: usize) -> turmoil::Res
     let launch = Launch::new(config).with_driver(service(), Box::new(driver));
     let mut agent = launch.start().await?;
     agent.ended().await?;
-    Err("an agent ended, and nobody had asked it to".into())
+    Err("an agent exited unexpectedly".into())
 }
 
 /// The driver of a store that is a model.

@@ -69,7 +69,7 @@ pub struct Run<'a> {
     tally: Tally,
 }
 
-/// A sentence that says which promise was broken.
+/// The description of a broken promise.
 pub type Failure = String;
 
 /// Runs a plan.
@@ -254,13 +254,13 @@ impl<'a> Run<'a> {
 
     fn heal(&mut self) -> Result<(), Failure> {
         self.let_go(true)?;
-        self.say("all faults are over");
+        self.say("all faults have ended");
         self.until("in agreement on a leader", HEAL_WITHIN, |run| {
             servers::leader(&run.probes)
                 .map(drop)
                 .ok_or_else(|| "nobody leads".to_owned())
         })?;
-        self.until("whole", HEAL_WITHIN, |run| {
+        self.until("recovered", HEAL_WITHIN, |run| {
             nodes::lock(&run.stores).is_whole()
         })?;
         let acked = nodes::lock(&self.stores).acked;
@@ -289,7 +289,7 @@ impl<'a> Run<'a> {
         let until = self.sim.elapsed() + END_WITHIN;
         while !self.step()? {
             if self.sim.elapsed() > until {
-                return Err(format!("the clients do not end within {END_WITHIN:?}"));
+                return Err(format!("the clients did not stop within {END_WITHIN:?}"));
             }
         }
         self.until("equal", HEAL_WITHIN, |run| servers::agree(&run.probes))?;

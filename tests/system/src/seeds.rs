@@ -18,7 +18,7 @@ const LOOK: Duration = Duration::from_millis(20);
 /// With at least this many seeds, every expected event must occur.
 const MANY: u64 = 20;
 
-/// Runs all seeds, and says what happened in them.
+/// Runs all seeds, and prints their tally.
 pub fn all(arguments: &Arguments) -> ExitCode {
     let began = Instant::now();
     let (next, failed) = (AtomicU64::new(0), AtomicBool::new(false));
@@ -87,7 +87,7 @@ fn checked(arguments: &Arguments, seed: u64) -> Result<Tally, String> {
     if arguments.twice {
         let second = one(arguments, seed)?;
         if first.line() != second.line() {
-            return Err(format!("run again it is another: {first}; {second}"));
+            return Err(format!("two runs of the seed differ: {first}; {second}"));
         }
     }
     Ok(first)
@@ -115,13 +115,14 @@ fn one(arguments: &Arguments, seed: u64) -> Result<Tally, String> {
             .spawn()?;
         Ok((child, place))
     };
-    let (child, _place) = started().map_err(|why| format!("it cannot be run: {why}"))?;
+    let (child, _place) = started().map_err(|why| format!("cannot start the run: {why}"))?;
     let shows = arguments.trace || arguments.log;
-    let (status, said) = watched(child, shows).map_err(|why| format!("it was lost: {why}"))?;
+    let (status, said) =
+        watched(child, shows).map_err(|why| format!("cannot wait for the run: {why}"))?;
     let last = said.lines().last().unwrap_or_default();
     match Tally::parse(last) {
         Some(tally) if status => Ok(tally),
-        Some(_) | None if last.is_empty() => Err("it ended without a word".to_owned()),
+        Some(_) | None if last.is_empty() => Err("the run exited without output".to_owned()),
         Some(_) | None => Err(said),
     }
 }
@@ -160,9 +161,11 @@ fn watched(mut child: Child, shows: bool) -> io::Result<(bool, String)> {
     };
     let said = reading
         .join()
-        .map_err(|_| io::Error::other("its reader panicked"))??;
+        .map_err(|_| io::Error::other("the reader of the run's output panicked"))??;
     match ended {
         Some(status) => Ok((status.success(), said.trim_end().to_owned())),
-        None => Err(io::Error::other(format!("it hung for {REAL_TIME_MOST:?}"))),
+        None => Err(io::Error::other(format!(
+            "the run hung for {REAL_TIME_MOST:?}"
+        ))),
     }
 }

@@ -49,7 +49,7 @@ pub fn config(server: usize, folder: &Path, keeping: Keeping) -> Config {
         server + 1,
         listed.collect::<String>()
     );
-    Config::parse(Path::new("simulated.toml"), &text).expect("a configuration that is right")
+    Config::parse(Path::new("simulated.toml"), &text).expect("a valid configuration")
 }
 
 /// A server as it is seen from outside; empty while it does not run.
@@ -91,7 +91,7 @@ pub async fn serve(config: Config, probe: Probe, after: Duration) -> turmoil::Re
     let running = Server::start(config).await?;
     *probe.0.borrow_mut() = Some(running.consensus().clone());
     running.wait().await?;
-    Err("it ended, and nobody had asked it to".into())
+    Err("the server exited unexpectedly".into())
 }
 
 /// The leader of each term.
@@ -101,7 +101,7 @@ pub struct Elections {
 }
 
 impl Elections {
-    /// Looks at all servers.
+    /// Observes all servers.
     ///
     /// # Errors
     /// When two lead in the same term.

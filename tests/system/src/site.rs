@@ -11,7 +11,7 @@ use crate::hosts::{Apart, NODES, host, node_at};
 use crate::kernel;
 
 // The same model as in the core's simulation.
-#[allow(dead_code, reason = "what only that simulation does with it")]
+#[allow(dead_code, reason = "only that simulation uses some parts")]
 #[path = "../../../core/tests/failover/store.rs"]
 mod store;
 
@@ -25,7 +25,7 @@ struct Ack {
     epoch: Epoch,
 }
 
-/// The stores, and what became of them.
+/// The stores, and their history.
 pub struct Site {
     stores: Vec<Store>,
     tellers: Vec<Option<PresenceSender>>,
@@ -45,7 +45,7 @@ fn now() -> Moment {
     Moment(kernel::elapsed().unwrap_or_default().as_micros() as u64)
 }
 
-/// The model calls nodes by numbers of its own.
+/// The model's own id for a node.
 fn id(node: usize) -> NodeId {
     NodeId(node as u64 + 1)
 }

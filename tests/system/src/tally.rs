@@ -108,7 +108,7 @@ impl Tally {
         let wanted = [
             (self.downs, "no server was taken down"),
             (self.lossy, "no power cut lost anything"),
-            (self.elections, "nobody was elected"),
+            (self.elections, "no leader was elected"),
             (self.reads, "no read was answered"),
             (self.writes, "no write was acknowledged"),
             (self.refused, "no write was refused"),

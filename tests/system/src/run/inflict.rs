@@ -92,7 +92,7 @@ impl Run<'_> {
             return Ok(());
         };
         let mut stores = nodes::lock(&self.stores);
-        // Kill a store only while all are well. Losing every copy of a write would need an
+        // Kill a store only while all are healthy. Losing every copy of a write would need an
         // operator's decision.
         if stores.is_whole().is_err() {
             return Ok(());

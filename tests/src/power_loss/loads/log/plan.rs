@@ -41,7 +41,7 @@ impl Call {
     }
 }
 
-/// The `length` calls that belong to `seed`.
+/// The `length` calls for `seed`.
 #[must_use]
 pub fn plan(seed: u64, length: usize) -> Vec<Call> {
     let mut author = Author::new(seed);

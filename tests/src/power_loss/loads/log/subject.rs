@@ -95,7 +95,7 @@ impl Subject for Log {
                 committed: _,
             } = found;
             return Err(format!(
-                "found {contents}; acknowledged was {last_promised}; asked for was {last_asked}"
+                "found {contents}; last acknowledged: {last_promised}; last requested: {last_asked}"
             ));
         }
         let saved = self
@@ -105,7 +105,7 @@ impl Subject for Log {
             .map(|(_, id)| *id);
         match found.committed {
             Some(committed) if !saved.clone().any(|id| id == committed) => Err(format!(
-                "found {committed} as committed, which nobody had saved"
+                "found {committed} as committed, which was never saved"
             )),
             Some(_) | None => Ok(()),
         }
@@ -127,7 +127,7 @@ impl Subject for Log {
             false => {
                 let (again, expected) = (again.contents, expected.contents);
                 Err(format!(
-                    "opened once more after two appends it has {again} instead of {expected}"
+                    "after two appends and a reopen, the log has {again} instead of {expected}"
                 ))
             }
         }

@@ -52,7 +52,7 @@ impl Weight {
     pub const ALL: [(&str, Self); 2] = [("light", Self::Light), ("heavy", Self::Heavy)];
 }
 
-/// The plan of `length` calls that belongs to `seed`.
+/// The plan of `length` calls for `seed`.
 #[must_use]
 pub fn plan(seed: u64, length: usize, weight: Weight) -> Plan {
     let mut author = Author::new(seed, weight);

@@ -142,7 +142,7 @@ impl Subject for Store {
         let log = found.log.contents.fingerprint();
         if !possible.iter().any(|(possible, _)| *possible == log) {
             return Err(format!(
-                "the log has {}, which it never had since then",
+                "the log has {}, which matches no step since the last acknowledged one",
                 found.log.contents
             ));
         }
@@ -152,7 +152,7 @@ impl Subject for Store {
         {
             let possible: Vec<_> = possible.iter().map(|(_, image)| image).collect();
             return Err(format!(
-                "the image stands at {:?}, possible were {possible:?}",
+                "the image is at {:?}; expected one of {possible:?}",
                 found.image
             ));
         }
@@ -189,7 +189,7 @@ impl Subject for Store {
         if again.image != last || again.loaded != found.replayed || again.rebuilt {
             let (found, again) = (found.image, again.image);
             return Err(format!(
-                "from {found:?} it went on to a checkpoint at {last:?}, and then stood at {again:?}"
+                "the store went from {found:?} to a checkpoint at {last:?}, but then reopened at {again:?}"
             ));
         }
         Ok(())
@@ -238,7 +238,7 @@ impl Store {
         let (image, last) = (found.image, found.last());
         if self.digest(image) != Some(found.loaded) {
             return Err(format!(
-                "the image says that it stands at {image:?}, but holds another state"
+                "the image claims to be at {image:?}, but holds another state"
             ));
         }
         match self.digest(last) == Some(found.replayed) {
