@@ -40,6 +40,7 @@ mod records;
 mod refusal;
 pub mod repair;
 mod row;
+mod salvage;
 mod slots;
 mod stores;
 mod tidy;

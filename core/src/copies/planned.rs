@@ -107,6 +107,8 @@ pub struct Plan {
     pub assign: Vec<Assign>,
     /// Transfers to order.
     pub transfer: Vec<Transfer>,
+    /// Copies that may have the data of an item without a fresh copy. Each node reads its own copy.
+    pub salvage: Vec<Transfer>,
     /// Copies to drop, with [`Ledger::drop_copy`](super::Ledger::drop_copy).
     pub drop: Vec<Assign>,
     /// Dropped copies that their nodes must delete. [`Ledger::dropped`](super::Ledger::dropped) comes

@@ -50,6 +50,7 @@ pub fn plan_on(
         let from = cursor.endangered.map_or(reached, |at| at.max(reached));
         planner.restore_from(Some(from), limits.look, &mut looked)
     });
+    cursor.salvage = planner.salvage_from(cursor.salvage);
     planner.plan.waiting.no_source = hopeless;
     let seen = hopeless.saturating_add(looked.into());
     planner.plan.waiting.later = summary.under_replicated.saturating_sub(seen);
@@ -72,6 +73,7 @@ pub fn plan_on(
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Cursor {
     endangered: Option<(Danger, u32)>,
+    salvage: Option<(Danger, u32)>,
     spare: u32,
 }
 

@@ -28,7 +28,8 @@ use crate::copies::{
     rebalance::rebalance,
 };
 use crate::{
-    Command, CopiesPolicy, CopyOrder, Millis, Moment, NodeId, Outcome, Scope, ServiceName,
+    Command, CopiesPolicy, CopyOrder, Millis, Moment, NodeId, OrderKind, Outcome, Scope,
+    ServiceName,
 };
 use deferred::Deferred;
 use orders::Orders;
@@ -52,6 +53,8 @@ const MOVES_MAX: u64 = 512;
 const PER_ENTRY: usize = 1_024;
 /// Most orders to delete copies that one node has at a time.
 const DELETES_PER_NODE: usize = 128;
+/// A node with this many fetches gets no order to search for lost data.
+const SALVAGES_PER_NODE: usize = 64;
 
 /// The machines of all services that store copies.
 #[derive(Debug, Clone, Default)]
@@ -249,6 +252,14 @@ impl CopiesState {
                 self.attempts.started(transfer);
                 self.orders.fetch(ctx.now, name, transfer, source);
                 self.news.insert(transfer.to);
+            }
+        }
+        for copy in &plan.salvage {
+            if self.orders.count(copy.to, OrderKind::Fetch) < SALVAGES_PER_NODE
+                && let Some(name) = ledger.name(copy.item)
+                && self.orders.salvage(ctx.now, name, copy)
+            {
+                self.news.insert(copy.to);
             }
         }
         for gone in &plan.delete {

@@ -4,7 +4,7 @@ use crate::controller::effects::OrderKey;
 use crate::copies::repair::{Assign, Transfer};
 use crate::copies::{ItemId, ItemName};
 use crate::limits::ORDERS_PER_GRANT_MAX;
-use crate::{CopyOrder, Endpoint, Millis, Moment, NodeId, OrderKind, Source};
+use crate::{CopyOrder, Endpoint, Millis, Moment, NodeId, OrderKind, OrderReport, Source};
 use std::collections::BTreeMap;
 
 /// An order without progress for this long counts as failed.
@@ -45,6 +45,24 @@ impl Orders {
         let told = of_node.filter(|it| !matches!(it.stage, Stage::Resting(_)));
         let told = told.map(|ordered| ordered.order.clone());
         told.take(ORDERS_PER_GRANT_MAX).collect()
+    }
+
+    /// The order that a node's report answers.
+    pub(super) fn answered(
+        &self,
+        node: NodeId,
+        report: &OrderReport,
+    ) -> Option<(OrderKey, Ordered)> {
+        [report.kind, OrderKind::Fetch]
+            .into_iter()
+            .find_map(|kind| {
+                let item = report.item.clone();
+                let key = OrderKey { kind, item };
+                let ordered = self.0.get(&node)?.get(&key)?;
+                let is_same =
+                    (ordered.order.kind, ordered.order.version) == (report.kind, report.version);
+                is_same.then(|| (key, ordered.clone()))
+            })
     }
 
     pub(super) fn get_mut(&mut self, node: NodeId, key: &OrderKey) -> Option<&mut Ordered> {
@@ -91,7 +109,17 @@ impl Orders {
                 endpoint: from,
             }),
         };
-        self.give(now, of.to, of.item, order);
+        self.give(now, of.to, of.item, OrderKind::Fetch, order);
+    }
+
+    /// Orders a node to read a copy that it may have. The leader treats the result as that of a fetch: the
+    /// copy becomes fresh if version and checksum match. Returns whether the order is new.
+    pub(super) fn salvage(&mut self, now: Moment, name: ItemName, of: &Transfer) -> bool {
+        let order = CopyOrder {
+            checksum: of.checksum,
+            ..bare(OrderKind::Verify, name, of.version)
+        };
+        self.give(now, of.to, of.item, OrderKind::Fetch, order)
     }
 
     /// Orders a node to delete a copy. Returns whether the order is new.
@@ -103,7 +131,7 @@ impl Orders {
         version: u64,
     ) -> bool {
         let order = bare(OrderKind::Drop, name, version);
-        self.give(now, of.to, of.item, order)
+        self.give(now, of.to, of.item, order.kind, order)
     }
 
     pub(super) fn verify(
@@ -114,15 +142,26 @@ impl Orders {
         name: ItemName,
         version: u64,
     ) -> bool {
-        self.give(now, node, id, bare(OrderKind::Verify, name, version))
+        let order = bare(OrderKind::Verify, name, version);
+        self.give(now, node, id, order.kind, order)
     }
 
-    fn give(&mut self, now: Moment, to: NodeId, id: ItemId, order: CopyOrder) -> bool {
-        let (kind, item) = (order.kind, order.item.clone());
+    /// Files the order under `kind`, which decides what the leader does with the result.
+    fn give(
+        &mut self,
+        now: Moment,
+        to: NodeId,
+        id: ItemId,
+        kind: OrderKind,
+        order: CopyOrder,
+    ) -> bool {
+        let item = order.item.clone();
         let of_node = self.0.entry(to).or_default();
         let key = OrderKey { kind, item };
         let known = of_node.get(&key);
-        if known.is_some_and(|known| known.order.version == order.version && known.id == id) {
+        if known.is_some_and(|known| {
+            (known.order.kind, known.order.version, known.id) == (order.kind, order.version, id)
+        }) {
             return false;
         }
         let ordered = Ordered {

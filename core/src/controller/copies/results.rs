@@ -66,24 +66,20 @@ impl CopiesState {
         effects: &mut Effects,
     ) {
         for report in &status.orders {
-            let (kind, item) = (report.kind, report.item.clone());
-            let key = OrderKey { kind, item };
-            let ordered = self.orders.get_mut(node, &key);
-            let Some(ordered) = ordered.filter(|it| it.order.version == report.version) else {
+            let Some((key, ordered)) = self.orders.answered(node, report) else {
                 self.claim(ctx, node, report, effects);
                 continue;
             };
             if ordered.stage != Stage::Open || !self.results.has_room() {
                 continue;
             }
-            let (ordered, moved_at) = (ordered.clone(), ctx.now);
             match &report.progress {
                 OrderProgress::Waiting => {}
                 OrderProgress::Moved(moved) => {
                     if let Some(open) = self.orders.get_mut(node, &key)
                         && open.moved != *moved
                     {
-                        (open.moved, open.moved_at) = (*moved, moved_at);
+                        (open.moved, open.moved_at) = (*moved, ctx.now);
                     }
                 }
                 OrderProgress::Held(held) => self.held(ctx, ledger, node, key, &ordered, held),
@@ -226,11 +222,15 @@ impl CopiesState {
 
     /// Removes the order of a failed transfer. A later plan retries the transfer.
     pub(super) fn fetch_failed(&mut self, ctx: Context<'_>, node: NodeId, key: &OrderKey) {
-        if let Some(ordered) = self.orders.remove(node, key) {
+        let Some(ordered) = self.orders.remove(node, key) else {
+            return;
+        };
+        self.news.insert(node);
+        // A search for lost data mostly finds nothing. That is no failed transfer.
+        if ordered.order.from.is_some() {
             let limits = crate::copies::repair::Limits::default();
             self.attempts.failed(ordered.id, node, ctx.now, &limits);
             self.tally.failed = self.tally.failed.saturating_add(1);
-            self.news.insert(node);
         }
     }
 

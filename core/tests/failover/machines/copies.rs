@@ -240,3 +240,32 @@ fn the_copies_on_a_replaced_disk_no_longer_count() {
     bench.pass(2_000, &[1]);
     assert_eq!(bench.lacking(), held);
 }
+
+#[test]
+fn an_item_without_a_fresh_copy_is_salvaged_from_a_holder_that_has_its_data() {
+    let all = [1, 2, 3, 4, 5];
+    let mut bench = Bench::new(1, 0);
+    bench.pass(2_000, &all);
+    bench.folder = 2;
+    bench.pass(3_000, &all);
+    let fresh = |bench: &Bench| -> Vec<u64> {
+        let ledger = bench.state.ledger(&service()).expect("the ledger exists");
+        let copies = ledger.stored(&item(0)).expect("the item exists").copies;
+        let fresh = copies.into_iter().filter(|it| it.1 == CopyState::InSync);
+        fresh.map(|it| it.0.0).collect()
+    };
+    assert_eq!(fresh(&bench), [0; 0], "every disk was replaced");
+
+    let ordered = |node| Some((node, bench.beat(node, Presence::Running, vec![]).pop()?));
+    let given: Vec<(u64, CopyOrder)> = all.into_iter().filter_map(ordered).collect();
+    assert_eq!(given.len(), 3);
+    let results = [OrderProgress::Missing, held(1, 9), held(1, 1)];
+    for ((node, order), result) in given.iter().zip(results) {
+        assert_eq!((order.kind, order.version), (OrderKind::Verify, 1));
+        bench.beat(*node, Presence::Running, vec![report(order, result)]);
+    }
+    bench.pass(2_000, &all);
+    assert_eq!(fresh(&bench), [given[2].0], "only the exact copy counts");
+    let repair = bench.beat(given[0].0, Presence::Running, vec![]);
+    assert_eq!(repair[0].kind, OrderKind::Fetch);
+}
