@@ -284,7 +284,7 @@ fn instances_that_cannot_be_placed_are_held() {
     assert_eq!(
         holds(&plan),
         [
-            "new on b: the node is maintenance",
+            "new on b: the node is in maintenance",
             "new on x: there is no such node",
         ]
     );

@@ -85,3 +85,12 @@ fn aside(remark: &crate::Note) -> String {
         remark => format!(" ({remark})"),
     }
 }
+
+/// A node's lifecycle, to follow "is".
+fn stage(lifecycle: crate::Lifecycle) -> String {
+    if lifecycle == crate::Lifecycle::Maintenance {
+        "in maintenance".to_owned()
+    } else {
+        lifecycle.to_string()
+    }
+}

@@ -22,7 +22,9 @@ impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoSuchNode => write!(f, "there is no such node"),
-            Self::NodeUnavailable { lifecycle } => write!(f, "the node is {lifecycle}"),
+            Self::NodeUnavailable { lifecycle } => {
+                write!(f, "the node is {}", super::stage(*lifecycle))
+            }
             Self::KindFixed { from, to } => write!(
                 f,
                 "it is of kind {from} and the kind is fixed; remove it first to make it {to}"

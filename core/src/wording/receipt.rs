@@ -81,7 +81,9 @@ impl Display for PassedOver {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown(unknown) => unknown.fmt(f),
-            Self::NodeNotActive { lifecycle } => write!(f, "its node is {lifecycle}"),
+            Self::NodeNotActive { lifecycle } => {
+                write!(f, "its node is {}", super::stage(*lifecycle))
+            }
             Self::PinnedDown { reason } => write!(f, "its node is pinned down: {reason}"),
             Self::PreferenceZero => write!(f, "its preference is 0, which means never"),
             Self::Paused { reason } => write!(f, "automation is paused for its node: {reason}"),

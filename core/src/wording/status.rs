@@ -32,8 +32,8 @@ impl fmt::Display for Problem {
             Self::InstancesFailing(count) => write!(f, "{count} instance(s) failing"),
             Self::InstanceWarns { node, warning } => write!(f, "{node}: {warning}"),
             Self::NotActive { lifecycle, reason } => match reason.as_str() {
-                "" => write!(f, "is {lifecycle}"),
-                reason => write!(f, "is {lifecycle} ({reason})"),
+                "" => write!(f, "is {}", super::stage(*lifecycle)),
+                reason => write!(f, "is {} ({reason})", super::stage(*lifecycle)),
             },
         }
     }
