@@ -1,11 +1,14 @@
 //! Spreads requests over the peers of a service.
 
-mod cache;
 mod choice;
 mod peer_stats;
+mod usable;
 
-use crate::{Error, lock, shared::Shared, watch::Pair};
-use cache::{Cache, Peer};
+use crate::{
+    Error, lock,
+    shared::Shared,
+    watch::{Pair, Records},
+};
 use peer_stats::{Ejection, PeerStats};
 use std::{
     sync::{Arc, Mutex},
@@ -13,6 +16,7 @@ use std::{
 };
 use tenure_core::{Endpoint, Filter, NodeId, RecordKind, ServiceName, Zone};
 use tokio::task::JoinHandle;
+use usable::{Peer, usable};
 
 /// How to choose peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -126,7 +130,7 @@ impl Balance {
             kinds: [RecordKind::Instance, RecordKind::Node, RecordKind::Pin].into(),
             services: [service].into(),
         };
-        let mut pair = Pair::<Cache>::new(shared.clone(), &filter);
+        let mut pair = Pair::new(shared.clone(), &filter);
         let peers = Arc::new(Mutex::new(Peers::default()));
         show(&peers, pair.first().await?);
         let shown = peers.clone();
@@ -182,7 +186,7 @@ impl Balance {
 
 /// Replaces the list of peers. A peer keeps its record of requests and failures as long as its address stays
 /// the same.
-fn show(shown: &Mutex<Peers>, cache: &Cache) {
+fn show(shown: &Mutex<Peers>, records: &Records) {
     let mut shown = lock(shown);
     let stats = |peer: &Peer| {
         let is_it = |(old, _): &&(Peer, Arc<PeerStats>)| {
@@ -191,7 +195,7 @@ fn show(shown: &Mutex<Peers>, cache: &Cache) {
         let known = shown.iter().find(is_it);
         known.map_or_else(Arc::default, |(_, stats)| stats.clone())
     };
-    let peers = cache.peers().into_iter();
+    let peers = usable(records).into_iter();
     let peers: Vec<(Peer, Arc<PeerStats>)> = peers
         .map(|peer| {
             let stats = stats(&peer);
@@ -201,7 +205,7 @@ fn show(shown: &Mutex<Peers>, cache: &Cache) {
     *shown = peers.into();
 }
 
-async fn follow(mut pair: Pair<Cache>, shown: &Mutex<Peers>) -> Error {
+async fn follow(mut pair: Pair, shown: &Mutex<Peers>) -> Error {
     loop {
         match pair.next().await {
             Ok(cache) => show(shown, cache),

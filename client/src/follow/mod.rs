@@ -1,9 +1,9 @@
 //! Follows the primary of one service.
 
-mod cache;
+mod primacy;
 
 use crate::{Error, shared::Shared, watch::Pair};
-use cache::Cache;
+use primacy::primacy_of;
 use std::sync::Arc;
 use tenure_core::{Endpoint, Epoch, Filter, Member, RecordKind, ServiceName};
 use tokio::{sync::watch, task::JoinHandle};
@@ -77,8 +77,8 @@ impl PrimaryWatcher {
             kinds: [RecordKind::Assignment, RecordKind::Instance].into(),
             services: [service].into(),
         };
-        let mut pair = Pair::<Cache>::new(shared, &filter);
-        let (tell, primacy) = watch::channel(pair.first().await?.primacy());
+        let mut pair = Pair::new(shared, &filter);
+        let (tell, primacy) = watch::channel(primacy_of(pair.first().await?));
         let (tell_end, ended) = watch::channel(None);
         let task = tokio::spawn(async move {
             let error = follow(pair, &tell).await;
@@ -146,10 +146,10 @@ impl PrimaryWatcher {
 }
 
 /// Reports every change until the watch ends.
-async fn follow(mut pair: Pair<Cache>, tell: &watch::Sender<Primacy>) -> Error {
+async fn follow(mut pair: Pair, tell: &watch::Sender<Primacy>) -> Error {
     loop {
         let primacy = match pair.next().await {
-            Ok(cache) => cache.primacy(),
+            Ok(records) => primacy_of(records),
             Err(error) => return error,
         };
         tell.send_if_modified(|told| {

@@ -1,14 +1,14 @@
 //! A local copy of some records.
 
-use super::pair::{Cache, Pair};
+use super::pair::Pair;
 use crate::{Error, shared::Shared};
 use std::{collections::BTreeMap, sync::Arc};
-use tenure_core::{Event, Filter, Key, Record};
+use tenure_core::{Filter, Key, Record};
 
 /// A local copy of the records that match a filter. [`Client::mirror`](crate::Client::mirror) returns it.
 ///
 /// It watches two servers, so a server that hangs delays no change. It never returns an older state than before.
-pub struct Mirror(Pair<BTreeMap<Key, Record>>);
+pub struct Mirror(Pair);
 
 impl Mirror {
     pub(crate) fn new(shared: Arc<Shared>, filter: &Filter) -> Self {
@@ -22,20 +22,5 @@ impl Mirror {
     /// As for [`Watch::next`](crate::Watch::next). A retry needs a new mirror.
     pub async fn next(&mut self) -> Result<&BTreeMap<Key, Record>, Error> {
         self.0.next().await
-    }
-}
-
-impl Cache for BTreeMap<Key, Record> {
-    fn replace(&mut self, records: Vec<Record>) {
-        *self = records.into_iter().map(|it| (it.key(), it)).collect();
-    }
-
-    fn change(&mut self, events: Vec<Event>) {
-        for Event { key, after } in events {
-            match after {
-                Some(record) => self.insert(key, record),
-                None => self.remove(&key),
-            };
-        }
     }
 }

@@ -9,5 +9,5 @@ mod stream;
 
 pub use event::WatchEvent;
 pub use mirror::Mirror;
-pub(crate) use pair::{Cache, Pair};
+pub(crate) use pair::{Pair, Records};
 pub use stream::Watch;

@@ -3,35 +3,30 @@
 
 use super::{event::WatchEvent, slot::PairSlot, stream::Watch};
 use crate::{Error, shared::Shared};
-use std::sync::Arc;
-use tenure_core::{Event, Filter, Record, Revision};
+use std::{collections::BTreeMap, sync::Arc};
+use tenure_core::{Event, Filter, Key, Record, Revision};
 
-/// A view that is built from the records of a watch.
-pub(crate) trait Cache: Default {
-    /// Replaces the whole view by these records.
-    fn replace(&mut self, records: Vec<Record>);
-    /// Applies these changes.
-    fn change(&mut self, events: Vec<Event>);
-}
+/// The records that a watch has reported so far.
+pub(crate) type Records = BTreeMap<Key, Record>;
 
 /// One of the two watches, with its view.
-struct CachedWatch<P> {
+struct CachedWatch {
     watch: Watch,
-    cache: P,
+    cache: Records,
     revision: Option<Revision>,
 }
 
-impl<P: Cache> CachedWatch<P> {
+impl CachedWatch {
     /// Applies an event. Returns whether the view has changed.
     fn take(&mut self, event: WatchEvent) -> bool {
         match event {
             WatchEvent::Snapshot { revision, records } => {
-                self.cache.replace(records);
+                self.cache = records.into_iter().map(|it| (it.key(), it)).collect();
                 self.revision = Some(revision);
                 true
             }
             WatchEvent::Changes { revision, events } => {
-                self.cache.change(events);
+                change(&mut self.cache, events);
                 self.revision = Some(revision);
                 true
             }
@@ -43,20 +38,20 @@ impl<P: Cache> CachedWatch<P> {
 }
 
 /// Two watches of the same records. Together they never return an older state than before.
-pub(crate) struct Pair<P> {
+pub(crate) struct Pair {
     shared: Arc<Shared>,
-    sides: [Option<CachedWatch<P>>; 2],
+    sides: [Option<CachedWatch>; 2],
     shown: Option<Revision>,
     /// The last problem, for the error after a timeout.
     last: String,
 }
 
-impl<P: Cache> Pair<P> {
+impl Pair {
     pub(crate) fn new(shared: Arc<Shared>, filter: &Filter) -> Self {
         let side = |watch| {
             Some(CachedWatch {
                 watch,
-                cache: P::default(),
+                cache: Records::new(),
                 revision: None,
             })
         };
@@ -75,7 +70,7 @@ impl<P: Cache> Pair<P> {
     }
 
     /// Waits for the first view, for at most the deadline of a call.
-    pub(crate) async fn first(&mut self) -> Result<&P, Error> {
+    pub(crate) async fn first(&mut self) -> Result<&Records, Error> {
         let deadline = self.shared.until(self.shared.options.deadline);
         match tokio::time::timeout_at(deadline, self.step()).await {
             Ok(at) => self.cache(at?),
@@ -88,12 +83,12 @@ impl<P: Cache> Pair<P> {
     }
 
     /// Waits for the next view.
-    pub(crate) async fn next(&mut self) -> Result<&P, Error> {
+    pub(crate) async fn next(&mut self) -> Result<&Records, Error> {
         let at = self.step().await?;
         self.cache(at)
     }
 
-    fn cache(&self, at: usize) -> Result<&P, Error> {
+    fn cache(&self, at: usize) -> Result<&Records, Error> {
         let side = self.sides.get(at).and_then(Option::as_ref);
         let side = side.ok_or_else(|| Error::Invalid("there is no such watch".to_owned()))?;
         Ok(&side.cache)
@@ -125,9 +120,44 @@ impl<P: Cache> Pair<P> {
     }
 }
 
-async fn next<P>(side: Option<&mut CachedWatch<P>>) -> Result<WatchEvent, Error> {
+async fn next(side: Option<&mut CachedWatch>) -> Result<WatchEvent, Error> {
     match side {
         Some(side) => side.watch.next().await,
         None => std::future::pending().await,
+    }
+}
+
+fn change(records: &mut Records, events: Vec<Event>) {
+    for Event { key, after } in events {
+        match after {
+            Some(record) => records.insert(key, record),
+            None => records.remove(&key),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tenure_core::{Assignment, ServiceName};
+
+    #[test]
+    fn events_add_replace_and_remove_records() {
+        let name = ServiceName::new("redis").unwrap();
+        let at = |revision| {
+            Record::Assignment(Arc::new(Assignment::vacant(
+                name.clone(),
+                Revision(revision),
+            )))
+        };
+        let (key, mut records) = (at(1).key(), Records::new());
+        for after in [Some(at(1)), Some(at(2)), None] {
+            let event = Event {
+                key: key.clone(),
+                after: after.clone(),
+            };
+            change(&mut records, vec![event]);
+            assert_eq!(records.get(&key), after.as_ref());
+        }
     }
 }
