@@ -82,8 +82,11 @@ fn converge(world: &mut World, wanted: &Topology, remove: bool) -> Plan {
     first
 }
 
-fn steps(plan: &Plan) -> Vec<&str> {
-    plan.steps.iter().map(|step| step.what.as_str()).collect()
+fn steps(plan: &Plan) -> Vec<String> {
+    plan.steps
+        .iter()
+        .map(|step| step.what.to_string())
+        .collect()
 }
 
 fn set_up() -> World {

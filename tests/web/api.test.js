@@ -53,7 +53,7 @@ test('actions take effect', async () => {
   await act('/v1/pause', { service: 'git-server', for: '1h', reason: '--cluster' });
   await act('/v1/resume', { cluster: true });
   assert.deepEqual((await dev.ask('automation', 'show')).pauses.map((it) => [it.service, it.reason]), [['git-server', '--cluster']]);
-  assert.deepEqual((await act('/v1/plan', { topology: '[nodes.db-9]' })).steps, ['add node db-9']);
+  assert.deepEqual((await act('/v1/plan', { topology: '[nodes.db-9]' })).steps.map(it => it.sentence), ['add node db-9']);
 });
 
 test('every read fits its schema', async () => {

@@ -13,7 +13,11 @@ use std::{
     io::{self, IsTerminal},
     path::PathBuf,
 };
-use tenure_core::{Plan, Revision, decision::PlanHold, wording::Worded};
+use tenure_core::{
+    Plan, Revision,
+    decision::{PlanHold, PlanStep},
+    wording::Worded,
+};
 
 /// A topology file, and whether to remove what it does not name.
 #[derive(Debug, Args)]
@@ -65,7 +69,8 @@ pub struct ApplyArgs {
 /// What `plan`, `diff` and `apply` print with `--json`.
 #[derive(Serialize)]
 struct PlanShape {
-    steps: Vec<String>,
+    /// The changes, in order.
+    steps: Vec<Worded<PlanStep>>,
     /// The differences that remain, each with its reason.
     holds: Vec<Worded<PlanHold>>,
     /// Whether the steps were carried out.
@@ -77,7 +82,11 @@ struct PlanShape {
 impl PlanShape {
     fn new(plan: &Plan, revision: Option<Revision>) -> Self {
         Self {
-            steps: plan.steps.iter().map(|step| step.what.clone()).collect(),
+            steps: plan
+                .steps
+                .iter()
+                .map(|step| Worded::new(step.what.clone()))
+                .collect(),
             holds: plan.holds.iter().cloned().map(Worded::new).collect(),
             applied: revision.is_some(),
             revision: revision.map(|revision| revision.0),
@@ -135,7 +144,7 @@ fn describe(plan: &Plan) -> String {
         .steps
         .iter()
         .enumerate()
-        .map(|(at, step)| format!("{:>4}. {}", at + 1, escape(&step.what)));
+        .map(|(at, step)| format!("{:>4}. {}", at + 1, escape(&step.what.to_string())));
     let holds = plan
         .holds
         .iter()
@@ -211,8 +220,11 @@ mod tests {
 
     #[test]
     fn a_plan_reads_as_a_list() {
-        let step = |what: &str| Step {
-            what: what.to_owned(),
+        let step = |sentence: &str| Step {
+            what: PlanStep::Unknown(tenure_core::wording::Unknown {
+                code: "new".into(),
+                sentence: sentence.into(),
+            }),
             command: Command::OpenClient,
         };
         let plan = Plan {

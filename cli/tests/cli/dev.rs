@@ -289,7 +289,8 @@ fn a_topology_file_is_compared_and_applied() {
         (Some(0), &true.into()),
         "{plan:#}"
     );
-    assert_eq!(plan["steps"], serde_json::json!(["remove node db-4"]));
+    let step = serde_json::json!({"code": "remove_node", "values": {"node": "db-4"}, "sentence": "remove node db-4"});
+    assert_eq!(plan["steps"], serde_json::json!([step]));
 }
 
 #[test]

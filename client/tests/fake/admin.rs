@@ -124,7 +124,7 @@ impl Admin for Server {
                 reason: tenure_core::Note::default(),
             };
             v1::plan_response::Step {
-                what: format!("remove {}", node.name),
+                what: None,
                 command: Some((&command).try_into().unwrap()),
             }
         };

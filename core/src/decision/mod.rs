@@ -11,7 +11,7 @@ mod trouble;
 pub use evidence::{Evidence, PassedOver};
 pub use explanation::{Activity, Fact, LeaseLimit, Pledge, SwitchoverStep};
 pub use hold::{Excluded, Gap, Hold, HoldCode, Missing};
-pub use plan::{Obstacle, PlanHold};
+pub use plan::{Obstacle, PlanHold, PlanStep};
 pub use trouble::NodeTrouble;
 
 use crate::{Cause, NodeId, ServiceName, copies::ItemName};

@@ -1,7 +1,42 @@
-//! Why a plan cannot make the cluster match the topology.
+//! What a plan does to make the cluster match the topology, and what it cannot do.
 
-use crate::{Kind, Lifecycle, NodeName, Note, ServiceName, Subject, wording::Unknown};
+use crate::{Kind, Lifecycle, NodeId, NodeName, Note, ServiceName, Subject, wording::Unknown};
 use serde::{Deserialize, Serialize};
+
+/// What one step of a plan does.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "code", content = "values", rename_all = "snake_case")]
+#[rustfmt::skip]
+pub enum PlanStep {
+    /// A step that only a newer server knows.
+    Unknown(Unknown),
+    /// Adds a node.
+    AddNode { node: NodeName },
+    /// Changes the zone, the labels or the weight of a node.
+    ChangeNode { node: NodeName },
+    /// Removes a node.
+    RemoveNode { node: NodeName },
+    /// Adds a service.
+    AddService { service: ServiceName, kind: Kind },
+    /// Changes the policy of a service.
+    ChangePolicy { service: ServiceName },
+    /// Removes a service.
+    RemoveService { service: ServiceName },
+    /// Adds an instance.
+    AddInstance { service: ServiceName, node: NodeName },
+    /// Changes the endpoint or the preference of an instance.
+    ChangeInstance { service: ServiceName, node: NodeName },
+    /// Removes an instance.
+    RemoveInstance { service: ServiceName, node: NodeId },
+    /// Names the first primary of a service.
+    FirstPrimary { service: ServiceName, node: NodeName },
+}
+
+impl From<Unknown> for PlanStep {
+    fn from(unknown: Unknown) -> Self {
+        Self::Unknown(unknown)
+    }
+}
 
 /// A difference between cluster and topology that remains after the plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

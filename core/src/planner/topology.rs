@@ -8,7 +8,7 @@ mod surplus;
 use crate::{
     Attributes, Command, Endpoint, Epoch, Kind, Node, NodeName, NodeRef, Note, PinKind, Policy,
     Service, ServiceName, State, Subject, Zone,
-    decision::{Obstacle, PlanHold},
+    decision::{Obstacle, PlanHold, PlanStep},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -56,8 +56,8 @@ pub struct Topology {
 /// One command of a plan, and its purpose.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// What it does, as a sentence.
-    pub what: String,
+    /// What the command does.
+    pub what: PlanStep,
     /// The command. It is rejected if what the plan saw has changed since.
     pub command: Command,
 }
@@ -73,7 +73,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    fn step(&mut self, what: String, command: Command) {
+    fn step(&mut self, what: PlanStep, command: Command) {
         self.steps.push(Step { what, command });
     }
 
@@ -109,7 +109,7 @@ fn plan_node(plan: &mut Plan, state: &State, name: &NodeName, wanted: &TopologyN
             labels,
             weight,
         };
-        plan.step(format!("add node {name}"), command);
+        plan.step(PlanStep::AddNode { node: name.clone() }, command);
         return;
     };
     if (&now.zone, &now.labels, now.weight) != (&zone, &labels, weight) {
@@ -122,7 +122,7 @@ fn plan_node(plan: &mut Plan, state: &State, name: &NodeName, wanted: &TopologyN
             labels,
             weight,
         };
-        plan.step(format!("change node {name}"), command);
+        plan.step(PlanStep::ChangeNode { node: name.clone() }, command);
     }
 }
 
@@ -139,10 +139,8 @@ fn plan_service(
                 name: name.clone(),
                 policy: wanted.policy,
             };
-            plan.step(
-                format!("add service {name} ({})", wanted.policy.kind()),
-                command,
-            );
+            let (service, kind) = (name.clone(), wanted.policy.kind());
+            plan.step(PlanStep::AddService { service, kind }, command);
         }
         Some(now) => plan_policy(plan, now, wanted.policy),
     }
@@ -166,7 +164,8 @@ fn plan_policy(plan: &mut Plan, now: &Service, policy: Policy) {
             expected: now.modified,
             policy,
         };
-        plan.step(format!("change policy of {}", now.name), command);
+        let service = now.name.clone();
+        plan.step(PlanStep::ChangePolicy { service }, command);
     }
 }
 
@@ -191,7 +190,10 @@ fn plan_instance(
             );
             return;
         }
-        let what = format!("add {service} on {node}");
+        let what = PlanStep::AddInstance {
+            service: service.clone(),
+            node: node.clone(),
+        };
         let node = NodeRef::Name(node.clone());
         plan.step(
             what,
@@ -205,7 +207,10 @@ fn plan_instance(
         return;
     };
     if (&now.endpoint, now.preference) != (&endpoint, preference) {
-        let what = format!("change {service} on {node}");
+        let what = PlanStep::ChangeInstance {
+            service: service.clone(),
+            node: node.clone(),
+        };
         let (node, expected) = (NodeRef::Id(now.node), now.modified);
         let command = Command::UpdateInstance {
             service,
@@ -243,9 +248,10 @@ fn plan_first_primary(
         to: NodeRef::Name(first.clone()),
         succeeds: known.map_or(Epoch(0), |now| now.epoch),
         accept_loss: false,
-        reason: Note::new("first primary, by the topology").unwrap_or_default(),
+        reason: Note::default(),
     };
-    plan.step(format!("make {first} the first primary of {name}"), command);
+    let (service, node) = (name.clone(), first.clone());
+    plan.step(PlanStep::FirstPrimary { service, node }, command);
 }
 
 /// Why `apply` would reject `first` as the first primary. The plan then says so and does not try.

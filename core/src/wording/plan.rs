@@ -1,7 +1,29 @@
-//! The sentences for the holds of a topology's plan.
+//! The sentences for the steps and the holds of a topology's plan.
 
-use crate::decision::{Obstacle, PlanHold};
+use crate::decision::{Obstacle, PlanHold, PlanStep};
 use std::fmt;
+
+impl fmt::Display for PlanStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unknown(unknown) => write!(f, "{unknown}"),
+            Self::AddNode { node } => write!(f, "add node {node}"),
+            Self::ChangeNode { node } => write!(f, "change node {node}"),
+            Self::RemoveNode { node } => write!(f, "remove node {node}"),
+            Self::AddService { service, kind } => write!(f, "add service {service} ({kind})"),
+            Self::ChangePolicy { service } => write!(f, "change policy of {service}"),
+            Self::RemoveService { service } => write!(f, "remove service {service}"),
+            Self::AddInstance { service, node } => write!(f, "add {service} on {node}"),
+            Self::ChangeInstance { service, node } => write!(f, "change {service} on {node}"),
+            Self::RemoveInstance { service, node } => {
+                write!(f, "remove instance of {service} on node {node}")
+            }
+            Self::FirstPrimary { service, node } => {
+                write!(f, "make {node} the first primary of {service}")
+            }
+        }
+    }
+}
 
 impl fmt::Display for PlanHold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -7,7 +7,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use std::fmt::{Debug, Display};
 use tenure_core::access::{Concern, Denied};
 use tenure_core::decision::{
-    Activity, Evidence, Fact, Gap, Hold, NodeTrouble, Obstacle, PassedOver, PlanHold,
+    Activity, Evidence, Fact, Gap, Hold, NodeTrouble, Obstacle, PassedOver, PlanHold, PlanStep,
 };
 use tenure_core::{Detail, HistoryEvent, PolicyError, Problem, Reject, Subject, copies::Refusal};
 
@@ -65,6 +65,7 @@ fn every_reason_keeps_its_json_and_its_bytes() {
     check::<PassedOver>("passed-over", stored);
     check::<Hold>("hold", |_| String::new());
     check::<NodeTrouble>("node-trouble", |_| String::new());
+    check::<PlanStep>("plan-step", |_| String::new());
     check::<PlanHold>("plan-hold", |_| String::new());
     check::<Obstacle>("obstacle", |_| String::new());
     check::<Gap>("gap", |_| String::new());

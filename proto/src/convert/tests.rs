@@ -84,7 +84,9 @@ fn every_command_comes_back_as_it_was() {
             Ok(&command)
         );
         let step = Step {
-            what: "do it".to_owned(),
+            what: tenure_core::decision::PlanStep::RemoveService {
+                service: tenure_core::ServiceName::new("web").unwrap(),
+            },
             command,
         };
         assert_eq!(

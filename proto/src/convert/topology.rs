@@ -105,7 +105,7 @@ impl TryFrom<v1::plan_response::Step> for Step {
 
     fn try_from(wire: v1::plan_response::Step) -> Result<Self, ParseError> {
         Ok(Self {
-            what: wire.what,
+            what: wire.what.unwrap_or_default().read(),
             command: field::message("command", wire.command)?,
         })
     }
@@ -116,7 +116,7 @@ impl TryFrom<&Step> for v1::plan_response::Step {
 
     fn try_from(step: &Step) -> Result<Self, NotOnWire> {
         Ok(Self {
-            what: step.what.clone(),
+            what: Some(v1::Reason::of(&step.what)),
             command: Some((&step.command).try_into()?),
         })
     }

@@ -559,7 +559,7 @@ pub mod raft_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.raft.v1.Raft", "Relay"));
             self.inner.streaming(req, path, codec).await
         }
-        /// Hands out private keys of authorities. Only a server whose own key stands in the state gets an answer.
+        /// Returns private keys of authorities. Only a server whose own key is in the state gets an answer.
         pub async fn keys(
             &mut self,
             request: impl tonic::IntoRequest<super::KeysRequest>,
@@ -629,7 +629,7 @@ pub mod raft_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::RelayUp>>,
         ) -> std::result::Result<tonic::Response<Self::RelayStream>, tonic::Status>;
-        /// Hands out private keys of authorities. Only a server whose own key stands in the state gets an answer.
+        /// Returns private keys of authorities. Only a server whose own key is in the state gets an answer.
         async fn keys(
             &self,
             request: tonic::Request<super::KeysRequest>,

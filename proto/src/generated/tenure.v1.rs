@@ -585,7 +585,7 @@ pub mod refusal {
         Held = 13,
         /// The caller may not do this; `reject` says why. The call had no effect.
         NotAllowed = 14,
-        /// The caller has no identity that counts; `reject` says why. The call had no effect.
+        /// The caller has no valid identity; `reject` says why. The call had no effect.
         UnknownCaller = 15,
     }
     impl Reason {
@@ -994,7 +994,7 @@ pub struct CallAnswer {
     /// The message of the status.
     #[prost(string, tag = "4")]
     pub message: ::prost::alloc::string::String,
-    /// This message answers no call, and ends the stream. The server has begun none of the unanswered calls.
+    /// This message answers no call, and ends the stream. The server has started none of the unanswered calls.
     #[prost(bool, tag = "5")]
     pub last: bool,
 }
@@ -1092,7 +1092,7 @@ pub mod calls_client {
         /// Carries calls of Admin.Execute, Discovery.Resolve and Discovery.GetInstance. The server authorises, counts
         /// and answers each one like a separate call with the metadata of the stream.
         ///
-        /// Calls run side by side, and answers come in any order. The server runs at most 256 calls of one connection
+        /// Calls run concurrently, and answers come in any order. The server runs at most 256 calls of one connection
         /// at a time. If the stream breaks, the outcome of each unanswered call is unknown.
         pub async fn exchange(
             &mut self,
@@ -1139,7 +1139,7 @@ pub mod calls_server {
         /// Carries calls of Admin.Execute, Discovery.Resolve and Discovery.GetInstance. The server authorises, counts
         /// and answers each one like a separate call with the metadata of the stream.
         ///
-        /// Calls run side by side, and answers come in any order. The server runs at most 256 calls of one connection
+        /// Calls run concurrently, and answers come in any order. The server runs at most 256 calls of one connection
         /// at a time. If the stream breaks, the outcome of each unanswered call is unknown.
         async fn exchange(
             &self,
@@ -2618,8 +2618,9 @@ pub struct PlanResponse {
 pub mod plan_response {
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Step {
-        #[prost(string, tag = "1")]
-        pub what: ::prost::alloc::string::String,
+        /// What the command does: a `PlanStep`.
+        #[prost(message, optional, tag = "1")]
+        pub what: ::core::option::Option<super::Reason>,
         #[prost(message, optional, tag = "2")]
         pub command: ::core::option::Option<super::Command>,
     }
@@ -4397,8 +4398,8 @@ pub struct Directive {
     pub survey: ::core::option::Option<u64>,
     #[prost(bool, tag = "9")]
     pub probe: bool,
-    /// Only for a holder of copies: its orders. This is always the complete list. The holder gives up orders
-    /// that are no longer in it.
+    /// Only for a holder of copies: its orders. This is always the complete list. The holder cancels orders that are
+    /// no longer in it.
     #[prost(message, repeated, tag = "10")]
     pub orders: ::prost::alloc::vec::Vec<CopyOrder>,
     /// The primary of this epoch. The instance pledges to no other member. Absent when there is no primary.
@@ -6911,7 +6912,7 @@ pub struct SetRightsRequest {
     /// Empty keeps the role.
     #[prost(string, tag = "2")]
     pub role: ::prost::alloc::string::String,
-    /// Services to add, and services to take away.
+    /// Services to add, and services to remove.
     #[prost(string, repeated, tag = "3")]
     pub allow: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "4")]
@@ -6943,7 +6944,7 @@ pub mod who_response {
         /// "valid", "old-authority", "revoked" or "ended".
         #[prost(string, tag = "5")]
         pub standing: ::prost::alloc::string::String,
-        /// When the key was accepted, and when a login or invite ends: milliseconds since 1970.
+        /// When the key was accepted, and when a login or invite expires: milliseconds since 1970.
         #[prost(uint64, optional, tag = "6")]
         pub key_since_ms: ::core::option::Option<u64>,
         #[prost(uint64, optional, tag = "7")]
@@ -7074,7 +7075,7 @@ pub mod access_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Access", "Enrol"));
             self.inner.unary(req, path, codec).await
         }
-        /// Tells the caller whether its key is due, and whom to trust.
+        /// Tells the caller whether to renew its key, and which authorities to trust.
         pub async fn standing(
             &mut self,
             request: impl tonic::IntoRequest<super::StandingRequest>,
@@ -7098,7 +7099,7 @@ pub mod access_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Access", "Standing"));
             self.inner.unary(req, path, codec).await
         }
-        /// Adds the caller's next key. The old key still counts. A retry with the same key is safe.
+        /// Adds the caller's next key. The old key stays valid. A retry with the same key is safe.
         pub async fn renew(
             &mut self,
             request: impl tonic::IntoRequest<super::RenewRequest>,
@@ -7117,7 +7118,7 @@ pub mod access_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Access", "Renew"));
             self.inner.unary(req, path, codec).await
         }
-        /// Strikes the caller's old key. The caller must connect with its next key. A retry is safe.
+        /// Removes the caller's old key. The caller must connect with its next key. A retry is safe.
         pub async fn confirm(
             &mut self,
             request: impl tonic::IntoRequest<super::ConfirmRequest>,
@@ -7155,7 +7156,7 @@ pub mod access_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Access", "Invite"));
             self.inner.unary(req, path, codec).await
         }
-        /// Ends an identity or an invite. A retry is safe.
+        /// Revokes an identity or an invite. A retry is safe.
         pub async fn revoke(
             &mut self,
             request: impl tonic::IntoRequest<super::RevokeRequest>,
@@ -7257,7 +7258,7 @@ pub mod access_server {
             &self,
             request: tonic::Request<super::EnrolRequest>,
         ) -> std::result::Result<tonic::Response<super::Issued>, tonic::Status>;
-        /// Tells the caller whether its key is due, and whom to trust.
+        /// Tells the caller whether to renew its key, and which authorities to trust.
         async fn standing(
             &self,
             request: tonic::Request<super::StandingRequest>,
@@ -7265,12 +7266,12 @@ pub mod access_server {
             tonic::Response<super::StandingResponse>,
             tonic::Status,
         >;
-        /// Adds the caller's next key. The old key still counts. A retry with the same key is safe.
+        /// Adds the caller's next key. The old key stays valid. A retry with the same key is safe.
         async fn renew(
             &self,
             request: tonic::Request<super::RenewRequest>,
         ) -> std::result::Result<tonic::Response<super::Issued>, tonic::Status>;
-        /// Strikes the caller's old key. The caller must connect with its next key. A retry is safe.
+        /// Removes the caller's old key. The caller must connect with its next key. A retry is safe.
         async fn confirm(
             &self,
             request: tonic::Request<super::ConfirmRequest>,
@@ -7280,7 +7281,7 @@ pub mod access_server {
             &self,
             request: tonic::Request<super::InviteRequest>,
         ) -> std::result::Result<tonic::Response<super::InviteResponse>, tonic::Status>;
-        /// Ends an identity or an invite. A retry is safe.
+        /// Revokes an identity or an invite. A retry is safe.
         async fn revoke(
             &self,
             request: tonic::Request<super::RevokeRequest>,

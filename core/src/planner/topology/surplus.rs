@@ -2,8 +2,9 @@
 
 use super::Plan;
 use crate::{
-    Command, Instance, Key, Lifecycle, Node, NodeId, NodeName, NodeRef, Note, Service, ServiceName,
-    State, Subject, Topology, decision::Obstacle,
+    Command, Instance, Lifecycle, Node, NodeId, NodeName, NodeRef, Note, Service, ServiceName,
+    State, Subject, Topology,
+    decision::{Obstacle, PlanStep},
 };
 use std::collections::BTreeSet;
 
@@ -99,14 +100,17 @@ fn surplus_instance(plan: &mut Plan, instance: &Instance, stays: Option<Obstacle
     } else if let Some(why) = stays {
         plan.hold(subject, why);
     } else {
-        let key = Key::Instance(service.clone(), *node);
+        let what = PlanStep::RemoveInstance {
+            service: service.clone(),
+            node: *node,
+        };
         let (service, node) = (service.clone(), NodeRef::Id(*node));
         let command = Command::RemoveInstance {
             service,
             node,
             expected: *modified,
         };
-        plan.step(format!("remove {key}"), command);
+        plan.step(what, command);
     }
 }
 
@@ -119,7 +123,8 @@ fn surplus_service(plan: &mut Plan, service: &Service, stays: Option<Obstacle>, 
             name: name.clone(),
             expected: *modified,
         };
-        plan.step(format!("remove service {name}"), command);
+        let service = name.clone();
+        plan.step(PlanStep::RemoveService { service }, command);
     } else {
         plan.hold(Subject::from(name), Obstacle::RemovalNotAsked);
     }
@@ -143,8 +148,8 @@ fn surplus_node(plan: &mut Plan, node: &Node, stays: Option<Obstacle>, remove: b
         let command = Command::RemoveNode {
             node: NodeRef::Id(*id),
             expected: *modified,
-            reason: Note::new("not in the topology").unwrap_or_default(),
+            reason: Note::default(),
         };
-        plan.step(format!("remove node {name}"), command);
+        plan.step(PlanStep::RemoveNode { node: name.clone() }, command);
     }
 }

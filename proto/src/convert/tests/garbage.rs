@@ -71,7 +71,9 @@ fn rejects() -> Vec<Reject> {
 
 fn steps() -> Vec<Step> {
     let step = |command| Step {
-        what: "do it".to_owned(),
+        what: tenure_core::decision::PlanStep::RemoveService {
+            service: tenure_core::ServiceName::new("web").unwrap(),
+        },
         command,
     };
     commands().into_iter().map(step).collect()
