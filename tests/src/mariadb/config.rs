@@ -120,8 +120,9 @@ fn common(files: &Files, address: SocketAddr, number: u64) -> String {
     } else {
         ""
     };
+    // A starting server deletes all temporary tables in its `tmpdir`. Another MariaDB with the same one would crash.
     format!(
-        "{user}datadir = {data}\nsocket = {folder}/s\npid-file = {folder}/pid\n\
+        "{user}datadir = {data}\ntmpdir = {folder}\nsocket = {folder}/s\npid-file = {folder}/pid\n\
          bind-address = {ip}\nport = {port}\nserver-id = {number}\nskip-name-resolve\n"
     )
 }

@@ -216,12 +216,19 @@ impl Store for Mariadb {
 }
 
 impl Drop for Mariadb {
+    #[expect(
+        clippy::print_stderr,
+        reason = "a crash of the server may be why the test fails"
+    )]
     fn drop(&mut self) {
         self.shared.is_over.store(true, Ordering::Relaxed);
         if let Some(starter) = self.starter.take() {
             starter.thread().unpark();
             // A second panic during unwinding would abort the test, so ignore the result.
             let _over = starter.join();
+        }
+        if let (true, Err(exited)) = (std::thread::panicking(), self.check()) {
+            eprintln!("{exited}");
         }
         // An error means that the server has exited already.
         let _gone_already = self.kill();

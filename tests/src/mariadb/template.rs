@@ -153,8 +153,9 @@ fn run(program: &'static str, ran: io::Result<Output>) -> Result<(), TemplateErr
 
 fn make(data: &Path, accounts: &str) -> Result<(), TemplateError> {
     let datadir = format!("--datadir={}", data.display());
+    let tmpdir = format!("--tmpdir={}", data.parent().unwrap_or(data).display());
     let own = || {
-        let mut own = vec!["--no-defaults", datadir.as_str()];
+        let mut own = vec!["--no-defaults", datadir.as_str(), tmpdir.as_str()];
         own.extend(SIZES);
         // The server refuses to run as root without this option.
         if rustix::process::geteuid().is_root() {
@@ -192,9 +193,10 @@ fn make_mysql(data: &Path, accounts: &str) -> Result<(), TemplateError> {
     let (config, init) = (folder.join("my.cnf"), folder.join("accounts.sql"));
     fs::write(&init, accounts).map_err(failed(&init))?;
     let text = format!(
-        "[mysqld]\n{}datadir = {}\ninit-file = {}\n",
+        "[mysqld]\n{}datadir = {}\ntmpdir = {}\ninit-file = {}\n",
         Dialect::MySql.places(),
         data.display(),
+        folder.display(),
         init.display()
     );
     fs::write(&config, text).map_err(failed(&config))?;

@@ -113,10 +113,12 @@ impl Site<'_> {
         let user = as_root().map_or_else(String::new, |user| format!("user = {user}\n"));
         let data = quoted(&data(&self.folder));
         let log = quoted(&self.folder.join("mariadbd.log"));
+        // A starting server deletes all temporary tables in its `tmpdir`. Another server with the same one would crash.
+        let own = quoted(&self.folder);
         // The path of a socket has a length limit. A relative path, in the data folder, always fits.
         format!(
             "# Written by `tenure dev` for {}; what the agent sets at run time is not here.\n\
-             [mariadbd]\n{user}datadir = {data}\nlog-error = {log}\nsocket = socket\npid-file = pid\n\
+             [mariadbd]\n{user}datadir = {data}\ntmpdir = {own}\nlog-error = {log}\nsocket = socket\npid-file = pid\n\
              bind-address = 127.0.0.1\nport = {}\nserver-id = {number}\nskip-name-resolve\n\
              log-bin = binlog\nbinlog-format = ROW\ngtid-strict-mode = 1\nlog-slave-updates = 1\nsync-binlog = 1\n\
              innodb-flush-log-at-trx-commit = 1\nread-only = 1\nskip-slave-start = 1\nslave-parallel-threads = 4\n\
@@ -157,6 +159,7 @@ impl FirstData {
         let mut options = vec![
             "--no-defaults".to_owned(),
             format!("--datadir={}", data(place.path()).display()),
+            format!("--tmpdir={}", place.path().display()),
             "--innodb-log-file-size=8M".to_owned(),
             "--innodb-autoextend-increment=1".to_owned(),
         ];
