@@ -50,6 +50,11 @@ pub async fn a_primary_stopped_while_its_replicas_are_away_confirms_nothing(dial
     })
     .await;
     site.stores[&primary].terminate().expect("told to stop");
+    // A replica that attaches while MySQL stops is a known gap: see "Stopping MySQL" in docs/mysql.md.
+    eventually("the port is closed", || async {
+        tokio::net::TcpStream::connect(address).await.err()
+    })
+    .await;
     for replica in replicas {
         site.thaw(replica);
     }
