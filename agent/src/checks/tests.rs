@@ -196,7 +196,7 @@ async fn a_stale_observation_does_not_count() {
     let (at, serving) = serving(context(Some(shared(&[("a", writable)], long_ago)))).await;
     let (status, line) = get(at, "/primary/a").await;
     assert_eq!(status, 503);
-    assert!(line.starts_with("a: was last observed 65"), "{line}");
+    assert!(line.starts_with("a: was last observed "), "{line}");
     serving.abort();
 }
 

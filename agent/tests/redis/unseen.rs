@@ -121,8 +121,9 @@ async fn a_long_command_is_named_and_does_not_count_as_a_stall() {
     let mut client = server.client();
     let never = ["CONFIG", "SET", "busy-reply-threshold", "1000000"];
     assert!(client.ask(&never).is("OK"));
-    // Some seconds of work. A shorter command is not named afterwards.
-    client.send(&["EVAL", "for i = 1, 1000000000 do end", "0"]);
+    // Two to three seconds of work, however fast the machine is. A command under one second is not named afterwards.
+    let work = "local began = redis.call('TIME')[1] while redis.call('TIME')[1] - began < 3 do end";
+    client.send(&["EVAL", work, "0"]);
     let busy = |seen: &Observation| seen.note.as_str().contains("a long command");
     let seen = see(&mut *driver, "a long command", busy).await;
     assert_eq!(
