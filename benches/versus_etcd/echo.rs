@@ -14,7 +14,7 @@ use crate::error::{BenchError, CallError};
 use crate::system::{VALUE_BYTES, connect};
 
 mod wire {
-    tonic::include_proto!("tenure.bench.echo");
+    include!("generated/tenure.bench.echo.rs");
 }
 
 use wire::EchoMessage;

@@ -18,7 +18,7 @@ use crate::system::{VALUE_BYTES, connect_lazily, number_of};
 use crate::tls::Tls;
 
 mod wire {
-    tonic::include_proto!("etcdserverpb");
+    include!("generated/etcdserverpb.rs");
 }
 
 use wire::kv_client::KvClient;

@@ -1,4 +1,4 @@
-//! Generates `proto/src/generated` from the `.proto` files: `cargo run -p tenure-generate`.
+//! Generates the wire code of the protocol and of the benches from the `.proto` files: `cargo run -p tenure-generate`.
 //!
 //! The generated code is in the repository, because generating it took a tenth of the first build. A test here
 //! checks that it is current.
@@ -21,18 +21,43 @@ const API: [&str; 8] = [
 ];
 const RAFT: [&str; 1] = ["tenure/raft/v1/raft.proto"];
 
+/// Writes generated code into a folder.
+type Generate = fn(&Path) -> Result<(), Box<dyn Error>>;
+
+/// Each folder with generated code, and the function that fills it.
+const FOLDERS: [(&str, Generate); 2] = [
+    ("proto/src/generated", protocol),
+    ("benches/versus_etcd/generated", bench),
+];
+
 fn main() -> Result<(), Box<dyn Error>> {
-    generate(&of_proto("src/generated"))
+    FOLDERS
+        .iter()
+        .try_for_each(|(folder, generate)| generate(&in_root(folder)))
 }
 
-/// A path in the folder `proto`.
-fn of_proto(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
+/// A path in the repository.
+fn in_root(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../..")
+        .join(path)
+}
+
+/// Writes the bench's own protocols: the part of etcd's API that it calls, and the echo.
+fn bench(into: &Path) -> Result<(), Box<dyn Error>> {
+    for (file, with_server) in [("etcd.proto", false), ("echo.proto", true)] {
+        tonic_prost_build::configure()
+            .build_server(with_server)
+            .bytes(".")
+            .out_dir(into)
+            .compile_fds(protox::compile([file], [in_root("benches/proto")])?)?;
+    }
+    Ok(())
 }
 
 /// Writes the code, and the descriptors for gRPC reflection.
-fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
-    let sources = [of_proto("proto")];
+fn protocol(into: &Path) -> Result<(), Box<dyn Error>> {
+    let sources = [in_root("proto/proto")];
     let api = protox::compile(API, &sources)?;
     fs::write(into.join("tenure.v1.fds.bin"), api.encode_to_vec())?;
     let raft = protox::compile(RAFT, &sources)?;
@@ -56,17 +81,19 @@ mod tests {
 
     #[test]
     fn the_generated_code_is_current() {
-        let temp = tempfile::tempdir().expect("temp");
-        generate(temp.path()).expect("generated");
-        for entry in fs::read_dir(temp.path()).expect("list") {
-            let name = entry.expect("entry").file_name();
-            let new = fs::read(temp.path().join(&name)).expect("new");
-            let kept = fs::read(of_proto("src/generated").join(&name)).unwrap_or_default();
-            assert!(
-                new == kept,
-                "{} is out of date: run `cargo run -p tenure-generate`",
-                name.display()
-            );
+        for (folder, generate) in FOLDERS {
+            let temp = tempfile::tempdir().expect("temp");
+            generate(temp.path()).expect("generated");
+            for entry in fs::read_dir(temp.path()).expect("list") {
+                let name = entry.expect("entry").file_name();
+                let new = fs::read(temp.path().join(&name)).expect("new");
+                let kept = fs::read(in_root(folder).join(&name)).unwrap_or_default();
+                assert!(
+                    new == kept,
+                    "{} is out of date: run `cargo run -p tenure-generate`",
+                    name.display()
+                );
+            }
         }
     }
 }
