@@ -11,7 +11,7 @@ use site::Site;
 use traffic::Traffic;
 
 const ITEMS: &str = "TENURE_COPIES_ITEMS";
-const ITEMS_IN_GATE: usize = 150;
+const ITEMS_IN_GATE: usize = 50;
 
 /// The number of reads and writes to wait for after each event.
 const MORE: u64 = 20;

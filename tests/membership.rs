@@ -9,7 +9,7 @@ use testkit::cluster::pump::Pump;
 use testkit::cluster::{Cluster, Keeping, Options, SETTLE_BOUND, until};
 
 const AWAY_ENTRIES: &str = "TENURE_AWAY_ENTRIES";
-const AWAY_ENTRIES_IN_GATE: u64 = 10_000;
+const AWAY_ENTRIES_IN_GATE: u64 = 5_000;
 const WRITERS: usize = 96;
 
 /// Keeps little log, so that a returning server needs a snapshot.

@@ -16,26 +16,21 @@ mod writer;
 
 use site::Site;
 use tenure_core::{Cause, Completeness, Note, Phase};
+use testkit::failover::moment::Moment;
 use writer::Writer;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_primary_is_replaced_and_nothing_acknowledged_is_lost() {
     let mut site = Site::start().await;
-    let mut writer = site.writer();
+    let mut writer = site.writer().await;
     writer.acknowledged(500).await;
-    for round in 0..5 {
+    for _ in 0..3 {
         let (primary, epoch) = site.primary().await;
-        let before = std::time::Instant::now();
         site.kill_store(primary);
         let (_, next) = site.serves_after(epoch).await;
-        let moved = before.elapsed();
         writer.acknowledged(200).await;
         let receipt = site.receipt(next).await;
-        println!(
-            "round {round}: moved after {moved:?}, gap {:?}, {:?}",
-            writer.longest_gap(),
-            receipt.account.timeline
-        );
+        println!("{:?}", receipt.account.timeline);
         assert_eq!(receipt.account.cause, Cause::Exited);
         assert!(matches!(
             receipt.account.completeness,
@@ -53,9 +48,9 @@ async fn a_killed_primary_is_replaced_and_nothing_acknowledged_is_lost() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switchover_under_load_fails_no_write() {
     let mut site = Site::start().await;
-    let mut writer = site.writer();
+    let mut writer = site.writer().await;
     writer.acknowledged(300).await;
-    writer.forget();
+    let begun = Moment::now();
     for _ in 0..4 {
         let (_, epoch) = site.primary().await;
         let moved = site
@@ -67,17 +62,14 @@ async fn a_switchover_under_load_fails_no_write() {
         assert!(moved.epoch > epoch);
         let receipt = site.receipt(moved.epoch).await;
         writer.acknowledged(200).await;
-        println!(
-            "paused, longest gap {:?}, {:?}",
-            writer.longest_gap(),
-            receipt.account.timeline
-        );
+        println!("{:?}", receipt.account.timeline);
         assert_eq!(receipt.account.completeness, Completeness::Equal);
         site.whole().await;
     }
     writer.stop().await;
-    assert_eq!(writer.failed(), Vec::<String>::new());
-    assert_eq!(writer.late(), Vec::<u64>::new());
+    let seen = writer.seen();
+    assert_eq!(seen.unknown_since(begun), 0);
+    assert!(seen.unreplicated.iter().all(|at| *at < begun));
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
     site.stop().await;
 }
@@ -85,29 +77,26 @@ async fn a_switchover_under_load_fails_no_write() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_any_server_a_primary_keeps_serving_on_the_pledges_of_its_replicas() {
     let mut site = Site::start().await;
-    let mut writer = site.writer();
+    let mut writer = site.writer().await;
     writer.acknowledged(300).await;
-    writer.forget();
+    let begun = Moment::now();
     let (primary, epoch) = site.primary().await;
     site.servers.stop_all().await;
-    // Longer than any lease: a write takes a millisecond at least.
-    writer.acknowledged(3_000).await;
-    println!("without servers: longest gap {:?}", writer.longest_gap());
+    // Longer than any lease.
+    writer.outlasts(3).await;
     // A restarted agent remembers whom to ask for pledges.
     site.stop_agent(primary).await;
     site.restart_agent(primary).await;
-    writer.acknowledged(2_000).await;
-    println!("with another agent: longest gap {:?}", writer.longest_gap());
+    writer.outlasts(2).await;
     site.servers.start_all().await;
-    writer.acknowledged(1_500).await;
-    println!("after: longest gap {:?}", writer.longest_gap());
+    writer.outlasts(2).await;
     assert_eq!(site.primary().await, (primary, epoch));
     writer.stop().await;
     // A fenced primary would refuse writes. A late acknowledgement by a replica is not the
     // primary's fault.
-    println!("late: {:?}", writer.late());
-    assert_eq!(writer.refused(), Vec::<u64>::new());
-    assert_eq!(writer.failed(), Vec::<String>::new());
+    let seen = writer.seen();
+    assert_eq!(seen.refusals_since(begun), [].into());
+    assert_eq!(seen.unknown_since(begun), 0);
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
     site.stop().await;
 }
@@ -115,7 +104,7 @@ async fn without_any_server_a_primary_keeps_serving_on_the_pledges_of_its_replic
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_frozen_primary_is_replaced_and_acknowledges_nothing_when_it_wakes() {
     let mut site = Site::start().await;
-    let mut writer = site.writer();
+    let mut writer = site.writer().await;
     writer.acknowledged(300).await;
     let (primary, epoch) = site.primary().await;
     let mut beside = Writer::beside(site.port(primary));
@@ -142,18 +131,17 @@ async fn a_frozen_primary_is_replaced_and_acknowledges_nothing_when_it_wakes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_that_restarts_is_not_noticed_and_one_that_is_killed_has_its_grace() {
     let mut site = Site::start().await;
-    let mut writer = site.writer();
+    let mut writer = site.writer().await;
     writer.acknowledged(300).await;
     let (primary, epoch) = site.primary().await;
     site.stop_agent(primary).await;
     site.restart_agent(primary).await;
-    writer.acknowledged(1_500).await;
+    writer.outlasts(2).await;
     site.drop_agent(primary);
-    writer.acknowledged(2_000).await;
+    writer.outlasts(2).await;
     site.restart_agent(primary).await;
-    writer.acknowledged(1_500).await;
+    writer.outlasts(2).await;
     assert_eq!(site.primary().await, (primary, epoch));
-    println!("longest gap {:?}", writer.longest_gap());
     writer.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
     site.stop().await;

@@ -49,10 +49,8 @@ impl Site {
 
     /// Waits for a replica that lacks what the primary has purged.
     async fn comes_too_late(&mut self) {
-        let others = super::site::ALL.into_iter().filter(|node| *node != LATE);
-        let others: Vec<u64> = others.collect();
         self.kill(LATE);
-        self.in_sync(&others).await;
+        self.left_out(LATE).await;
         self.purge(PRIMARY).await;
         self.start_store(LATE);
     }

@@ -1,6 +1,6 @@
 //! A primary is killed or frozen, or its agent is killed.
 
-use tenure_core::{Cause, Completeness, Phase};
+use tenure_core::{Cause, Completeness, Millis, Phase};
 use testkit::failover::moment::Moment;
 
 use super::site::{Site, rounds};
@@ -101,6 +101,7 @@ pub async fn an_agent_that_is_killed_costs_nothing_when_it_is_back_within_its_gr
 /// No agent can fence this primary. It still commits nothing once its replicas have detached.
 pub async fn a_primary_whose_agent_is_gone_for_good_is_replaced_after_its_grace(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;
+    site.decide_by(|it| it.agent_grace = Millis(3_000)).await;
     let mut tally = Tally::of("the primary's agent is killed for good");
     let load = site.load().await;
     load.acknowledged(300).await;

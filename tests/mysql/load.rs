@@ -12,7 +12,7 @@ use testkit::failover::writer::Protocol as _;
 use testkit::failover::writers::Writers;
 use testkit::mariadb::writer::Insert;
 
-use super::site::{WAIT, service};
+use super::site::{WAIT, rounds, service};
 
 const PACE: Duration = Duration::from_millis(1);
 
@@ -26,29 +26,28 @@ impl Load {
     /// Starts writers that follow the primary.
     pub async fn start(client: &Client) -> Load {
         let follower = Follower::of(client, &service()).await.expect("follows");
-        Load(Writers::start(Insert, follower, NAMES, PACE))
+        Self::of(follower)
     }
 
     /// Starts writers that never leave one server.
     pub fn at(address: SocketAddr) -> Load {
-        Load(Writers::start(
-            Insert,
-            Follower::fixed(address),
-            NAMES,
-            PACE,
-        ))
+        Self::of(Follower::fixed(address))
     }
 
-    /// The number of acknowledged commits so far.
-    pub fn count(&self) -> u64 {
-        self.0.count()
+    fn of(follower: Follower) -> Load {
+        let writers = Writers::start(Insert, follower, NAMES, PACE);
+        // A run with many rounds reports the writers' gaps, so it keeps the full pace.
+        Load(if rounds(1) > 1 {
+            writers
+        } else {
+            writers.resting()
+        })
     }
 
     /// Waits for `more` acknowledged commits.
     pub async fn acknowledged(&self, more: u64) {
-        let wanted = self.count() + more;
-        let enough = async || (self.count() >= wanted).then_some(());
-        WAIT.eventually("commits acknowledged", enough).await;
+        let enough = self.0.acknowledged(more, WAIT.bound).await;
+        enough.expect("commits go on");
     }
 
     pub fn seen(&self) -> Vec<Trace> {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use tenure_client::Error;
 use tenure_core::controller::HoldCode;
-use tenure_core::{Epoch, NodeId, Note, Role};
+use tenure_core::{Automation, Epoch, Millis, NodeId, Note, Role};
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 
@@ -63,6 +63,15 @@ impl Site {
                 .await
                 .expect("killed");
         }
+    }
+
+    /// Waits until a replica that is away or broken has left the in-sync set. Its grace is short meanwhile.
+    pub async fn left_out(&self, replica: u64) {
+        let others: Vec<u64> = ALL.into_iter().filter(|node| *node != replica).collect();
+        let usual = Automation::default().replica_grace;
+        self.decide_by(|it| it.replica_grace = Millis(1_500)).await;
+        self.in_sync(&others).await;
+        self.decide_by(|it| it.replica_grace = usual).await;
     }
 
     pub async fn switchover(&self, to: Option<u64>) -> Result<Epoch, Error> {

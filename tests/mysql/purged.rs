@@ -55,11 +55,11 @@ async fn a_replica_that_needs_purged_logs_is_resynced_automatically() {
     load.acknowledged(300).await;
     for _ in 0..rounds(1) {
         let (primary, epoch) = site.primary().await;
-        let (late, other) = (primary % 3 + 1, (primary + 1) % 3 + 1);
+        let late = primary % 3 + 1;
         let data = site.data_of(late);
         let before = Moment::now();
         site.kill(late);
-        site.in_sync(&[primary, other]).await;
+        site.left_out(late).await;
         load.acknowledged(300).await;
         site.purge(primary).await;
         load.acknowledged(100).await;

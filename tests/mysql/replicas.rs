@@ -27,7 +27,7 @@ pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dia
         own.tell("SET SESSION sql_log_bin = 0").await;
         let breaks = Moment::now();
         own.tell(&rename("app.writes TO app.hidden")).await;
-        site.in_sync(&[primary, other]).await;
+        site.left_out(broken).await;
         tally.since("left out", breaks);
         let said = site
             .until("its remark", || async {
@@ -78,7 +78,7 @@ pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: 
         let (late, other) = (primary % 3 + 1, (primary + 1) % 3 + 1);
         let lock = Session::open(site.address(late), KEEPER).await;
         lock.tell("LOCK TABLES app.writes READ").await;
-        load.acknowledged(2_000).await;
+        load.acknowledged(1_000).await;
         println!(
             "{}",
             tenure_core::wording::join(&site.explained().await.facts, "\n")

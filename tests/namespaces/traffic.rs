@@ -27,8 +27,8 @@ impl Traffic {
     pub async fn start(trial: &Trial, service: &ServiceName) -> Self {
         let follower = Follower::of(&trial.client, service).await.expect("follows");
         let name = format!("far-{service}");
-        let traffic = Self(Writers::start(WRITE, follower, [name], PACE));
-        traffic.acknowledged(200).await;
+        let traffic = Self(Writers::start(WRITE, follower, [name], PACE).resting());
+        traffic.acknowledged(100).await;
         traffic
     }
 
@@ -71,7 +71,7 @@ impl Beside {
     pub async fn start(trial: &Trial, node: usize, service: &ServiceName) -> Self {
         let host = &trial.network.hosts[SERVERS + node];
         let (address, name) = (trial.address(node, service), format!("near-{service}"));
-        let traffic = Traffic(Writers::pinned(WRITE, host, address, name, PACE));
+        let traffic = Traffic(Writers::pinned(WRITE, host, address, name, PACE).resting());
         traffic.acknowledged(51).await;
         Self(traffic)
     }

@@ -4,7 +4,7 @@ use std::ops::{Deref, DerefMut};
 use std::path::Path;
 
 use tempfile::TempDir;
-use tenure_core::{Automation, Epoch, Receipt, ServiceName};
+use tenure_core::{Automation, Epoch, Millis, Receipt, ServiceName};
 use testkit::Error;
 use testkit::cluster::binary;
 use testkit::failover::network::{Network, Place, enter_new, permitted};
@@ -26,6 +26,23 @@ pub struct Wanted {
     pub services: usize,
     /// The automation settings.
     pub automation: Automation,
+}
+
+impl Wanted {
+    /// The agent's grace of [`Wanted::short_grace`].
+    pub const GRACE: Millis = Millis(3_000);
+
+    /// A site that waits only briefly for a silent agent whose primary still serves its replicas.
+    pub fn short_grace() -> Self {
+        let automation = Automation {
+            agent_grace: Self::GRACE,
+            ..Automation::default()
+        };
+        Self {
+            automation,
+            ..Self::default()
+        }
+    }
 }
 
 impl Default for Wanted {

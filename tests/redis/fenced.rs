@@ -30,8 +30,8 @@ async fn clients_of_a_primary_whose_lease_expired_are_told_that_nothing_was_done
     let mut site = Site::start().await;
     site.decide_by(|it| it.control_loss = ControlLoss::Fence)
         .await;
-    let mut writer = site.writer();
-    writer.acknowledged(1_000).await;
+    let mut writer = site.writer().await;
+    writer.outlasts(1).await;
     let (primary, epoch) = site.primary().await;
     let port = site.port(primary);
     ask(port, &["SET", "read", "me"]).await.expect("written");

@@ -4,8 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use redis::{RedisResult, Value};
-use tenure_client::Consistency;
-use tenure_core::{Assignment, Automation, Command, LossPolicy, Policy};
+use tenure_core::{Assignment, Command, LossPolicy, Policy};
 pub use testkit::site::in_process::node;
 
 use super::site::{Site, eventually};
@@ -16,17 +15,6 @@ impl Site {
             self.resolved().await?.assignment
         })
         .await
-    }
-
-    pub async fn decide_by(&self, change: impl Fn(&mut Automation)) {
-        let admin = self.client.admin();
-        let mut automation = admin
-            .automation(Consistency::Linearizable)
-            .await
-            .expect("automation");
-        change(&mut automation);
-        let set = admin.set_automation(automation.modified, automation).await;
-        set.expect("set");
     }
 
     pub async fn allow_loss(&self, loss: LossPolicy) {

@@ -184,7 +184,7 @@ async fn ordinary_acts_of_operators_lose_nothing_and_move_nothing_without_need()
     );
     let mut chance = Chance::new(run.seed);
     let mut site = Site::of(DURABLE).await;
-    let mut writer = site.writer();
+    let mut writer = site.writer().await;
     writer.acknowledged(200).await;
     for step in 1..=run.steps {
         let act = ACTS[chance.up_to(ACTS.len() - 1)];

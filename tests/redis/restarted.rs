@@ -10,7 +10,7 @@ use super::site::{Site, eventually};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_primary_that_restarts_empty_without_its_agent_wipes_no_replica() {
     let mut site = Site::start().await;
-    let mut writer = site.writer();
+    let mut writer = site.writer().await;
     writer.acknowledged(300).await;
     let (primary, epoch) = site.primary().await;
     let replicas: Vec<u64> = (1..=3).filter(|node| *node != primary).collect();

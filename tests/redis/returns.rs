@@ -72,7 +72,7 @@ async fn all_there(port: u16) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut_off() {
     let mut site = Site::start().await;
-    let mut writer = site.writer();
+    let mut writer = site.writer().await;
     writer.acknowledged(300).await;
     let (first, _) = site.primary().await;
     let (second, third) = (first % 3 + 1, (first + 1) % 3 + 1);
@@ -123,7 +123,7 @@ async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_primary_is_behind_when_it_lost_its_memory_or_diverged_when_it_was_cut_off() {
     let mut site = Site::start().await;
-    let mut writer = site.writer();
+    let mut writer = site.writer().await;
     writer.acknowledged(300).await;
     let (first, epoch) = site.primary().await;
     site.kill_store(first);
@@ -168,7 +168,7 @@ async fn an_old_primary_that_was_killed_and_kept_its_data_has_all_of_it_saved() 
         ..Plan::default()
     })
     .await;
-    let mut writer = site.writer();
+    let mut writer = site.writer().await;
     writer.acknowledged(300).await;
     let (primary, epoch) = site.primary().await;
     let others = [primary % 3 + 1, (primary + 1) % 3 + 1];

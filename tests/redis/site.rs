@@ -77,8 +77,8 @@ impl Site {
         self.launch_agent(node, agent.parse(&table)).await;
     }
 
-    pub fn writer(&self) -> Writer {
-        Writer::start(self.client.clone())
+    pub async fn writer(&self) -> Writer {
+        Writer::start(&self.client).await
     }
 
     /// Waits until all nodes are in sync.

@@ -17,23 +17,19 @@ async fn a_primary_that_sleeps_is_replaced_and_acknowledges_nothing_when_it_wake
         ..Plan::default()
     })
     .await;
-    let mut writer = site.writer();
+    let mut writer = site.writer().await;
     writer.acknowledged(300).await;
     let (primary, epoch) = site.primary().await;
     let port = site.port(primary);
     let mut beside = Writer::beside(port);
     beside.acknowledged(50).await;
-    let asleep = tokio::spawn(async move { ask(port, &["DEBUG", "SLEEP", "12"]).await });
+    let asleep = tokio::spawn(async move { ask(port, &["DEBUG", "SLEEP", "9"]).await });
     let (successor, next) = site.serves_after(epoch).await;
     assert!(!asleep.is_finished(), "it moved while the primary slept");
     assert_ne!(successor, primary);
     let before = beside.count();
     let receipt = site.receipt(next).await;
-    println!(
-        "{:?}, gap {:?}",
-        receipt.account.timeline,
-        writer.longest_gap()
-    );
+    println!("{:?}", receipt.account.timeline);
     assert_eq!(receipt.account.cause, Cause::Stuck);
     let proven = matches!(receipt.account.completeness, Completeness::Proven { .. });
     assert!(proven, "{receipt:?}");
@@ -64,16 +60,14 @@ async fn a_primary_whose_disk_is_full_is_replaced_and_follows_when_there_is_room
     .await;
     let (primary, epoch) = site.primary().await;
     assert_eq!(primary, 1, "the node with the small disk");
-    let mut writer = site.writer();
+    let mut writer = site.writer().await;
     writer.acknowledged(300).await;
+    // The last block of the append-only file has room for a while. A slow writer would take long to fill it.
+    writer.hurry();
     let filler = disk.fill(0);
     let (_, next) = site.serves_after(epoch).await;
     let receipt = site.receipt(next).await;
-    println!(
-        "{:?}, gap {:?}",
-        receipt.account.timeline,
-        writer.longest_gap()
-    );
+    println!("{:?}", receipt.account.timeline);
     assert_eq!(receipt.account.cause, Cause::Stuck);
     assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
     writer.acknowledged(300).await;

@@ -23,12 +23,11 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switchover_is_aborted_if_the_candidate_stalls_and_refused_if_it_lags() {
     let mut site = Site::start().await;
-    let mut writer = site.writer();
+    let mut writer = site.writer().await;
     writer.acknowledged(300).await;
     let (primary, epoch) = site.primary().await;
     let candidate = primary % 3 + 1;
     let name = format!("db-{candidate}");
-    writer.forget();
     // The agent has not noticed the freeze yet, and reports its last observation.
     site.freeze_store(candidate, true);
     let (code, why) = site.switchover_refused(candidate).await;
@@ -40,7 +39,6 @@ async fn a_switchover_is_aborted_if_the_candidate_stalls_and_refused_if_it_lags(
         "{why}"
     );
     writer.acknowledged(200).await;
-    println!("longest gap {:?}", writer.longest_gap());
     assert_eq!(site.primary().await, (primary, epoch));
 
     // Now the candidate does not follow. After its grace it leaves the in-sync set.

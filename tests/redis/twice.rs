@@ -17,7 +17,7 @@ const DURABLE: Plan = Plan {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_of_three_takes_over_when_it_was_in_sync_and_waits_for_another() {
     let mut site = Site::of(DURABLE).await;
-    let mut writer = site.writer();
+    let mut writer = site.writer().await;
     writer.acknowledged(300).await;
     let (first, epoch) = site.primary().await;
     site.kill_store(first);
@@ -38,10 +38,9 @@ async fn the_last_of_three_takes_over_when_it_was_in_sync_and_waits_for_another(
     let refused = ask(site.port(third), &["SET", "alone", "1"]).await;
     let refused = refused.expect_err("a write without a replica");
     assert_eq!(refused.code(), Some("NOREPLICAS"), "{refused}");
-    let before = writer.count();
     site.start_store(first);
     site.in_sync_at_least(&[first, third]).await;
-    assert!(before < writer.acknowledged(200).await);
+    writer.acknowledged(200).await;
     site.start_store(second);
     site.whole().await;
     writer.stop().await;
@@ -54,7 +53,7 @@ async fn the_last_of_three_takes_over_when_it_was_in_sync_and_waits_for_another(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_successor_that_is_killed_as_soon_as_it_serves_is_replaced_without_loss_or_held() {
     let mut site = Site::of(DURABLE).await;
-    let mut writer = site.writer();
+    let mut writer = site.writer().await;
     writer.acknowledged(300).await;
     let (first, epoch) = site.primary().await;
     site.kill_store(first);
@@ -94,7 +93,7 @@ async fn a_successor_that_is_killed_as_soon_as_it_serves_is_replaced_without_los
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_waits_for_both_acknowledging_replicas() {
     let mut site = Site::start().await;
-    let mut writer = site.writer();
+    let mut writer = site.writer().await;
     writer.acknowledged(300).await;
     let (first, epoch) = site.primary().await;
     let away = first % 3 + 1;
@@ -126,7 +125,7 @@ async fn a_failover_waits_for_both_acknowledging_replicas() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_primary_that_returned_in_time_counts_again() {
     let mut site = Site::start().await;
-    let mut writer = site.writer();
+    let mut writer = site.writer().await;
     writer.acknowledged(300).await;
     for _ in 0..2 {
         let (first, epoch) = site.primary().await;

@@ -9,7 +9,7 @@ use crate::Error;
 pub struct Wait {
     /// The time limit. It must be enough on a busy machine.
     pub bound: Duration,
-    /// The pause between two checks.
+    /// The first pause between two checks. Later pauses grow.
     pub poll: Duration,
 }
 
@@ -54,7 +54,9 @@ impl Wait {
                 let what = what.into();
                 return Err(Error::TooLate { what, bound, last });
             }
-            tokio::time::sleep(self.poll).await;
+            // Fast polling through a long wait would take the processor from the tests beside this one.
+            let grown = (began.elapsed() / 5).min(POLL_MAX);
+            tokio::time::sleep(self.poll.max(grown)).await;
         }
     }
 
@@ -72,6 +74,7 @@ impl Wait {
 }
 
 const POLL: Duration = Duration::from_millis(10);
+const POLL_MAX: Duration = Duration::from_millis(100);
 
 /// [`Wait::until`], polling every 10 ms.
 pub async fn until<T>(

@@ -7,12 +7,12 @@ use testkit::failover::moment::Moment;
 use testkit::power_loss::chance::Chance;
 use testkit::process::Process;
 
-use super::traffic::{Traffic, from_env};
-use super::trial::{NODES, Trial, Wanted, run};
+use crate::namespaces::traffic::{Traffic, from_env};
+use crate::namespaces::trial::{NODES, Trial, Wanted, run};
 
 /// The duration in seconds; the long form is 600.
 const STRESS: &str = "TENURE_STRESS_S";
-const STRESS_IN_GATE_S: u64 = 15;
+const STRESS_S: u64 = 15;
 /// Repeats the order of a run that printed this seed.
 const SEED: &str = "TENURE_STRESS_SEED";
 const STALL: Duration = Duration::from_millis(500);
@@ -27,7 +27,7 @@ fn busy_cores_and_stalls_of_leader_and_agents_move_nothing() {
         let seed = from_env(SEED).unwrap_or_else(any_seed);
         println!("{SEED}={seed}");
         let mut chance = Chance::new(seed);
-        let length = Duration::from_secs(from_env(STRESS).unwrap_or(STRESS_IN_GATE_S));
+        let length = Duration::from_secs(from_env(STRESS).unwrap_or(STRESS_S));
         let dir = tempfile::tempdir().expect("a folder");
         let busy = occupy(dir.path());
         let begun = Moment::now();

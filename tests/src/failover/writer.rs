@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
@@ -14,6 +15,8 @@ use crate::Error;
 
 /// The pause after a refusal or a failed connection.
 const RETRY: Duration = Duration::from_millis(1);
+/// The pause of a resting writer, between two writes and before a retry.
+const REST: Duration = Duration::from_millis(25);
 
 /// How a writer talks to one kind of store. The writer's name and a number identify each write.
 pub trait Protocol: Copy + Send + 'static {
@@ -49,6 +52,8 @@ pub(super) struct Writer<P: Protocol> {
     pub doubt: Arc<Notify>,
     /// The pause after an acknowledged write.
     pub pace: Duration,
+    /// How many more attempts the group makes at that pace. After them, the writers pause for [`REST`].
+    pub busy_for: Arc<AtomicU64>,
     pub trace: Shared,
     pub connection: Option<(SocketAddr, P::Connection)>,
 }
@@ -58,8 +63,17 @@ impl<P: Protocol> Writer<P> {
     pub async fn run(mut self) {
         for number in 0.. {
             while self.attempt(number).await != Some(Outcome::Acknowledged) {}
-            tokio::time::sleep(self.pace).await;
+            let pause = if self.take_turn() { self.pace } else { REST };
+            tokio::time::sleep(pause).await;
         }
+    }
+
+    /// Whether the group is still busy. Each call uses up one of its turns.
+    fn take_turn(&self) -> bool {
+        let one_less = |left: u64| left.checked_sub(1);
+        self.busy_for
+            .fetch_update(Relaxed, Relaxed, one_less)
+            .is_ok()
     }
 
     /// Tries a write once. Returns `None` if the writer could not connect, or the primary moved.
@@ -112,9 +126,10 @@ impl<P: Protocol> Writer<P> {
     /// Asks the follower for the primary, and waits for a change or for the next retry.
     async fn pause(&mut self) {
         self.doubt.notify_one();
+        let pause = if self.take_turn() { RETRY } else { REST };
         tokio::select! {
             Ok(()) = self.named.changed() => {}
-            () = tokio::time::sleep(RETRY) => {}
+            () = tokio::time::sleep(pause) => {}
         }
     }
 }

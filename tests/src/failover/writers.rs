@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -15,6 +16,9 @@ use super::trace::{Ack, Shared, Trace};
 use super::writer::{Protocol, Writer};
 use crate::Error;
 
+/// Resting writers stay busy for this many attempts after a wait. So the fault that follows the wait hits a full load.
+const BUSY_AFTER: u64 = 100;
+
 /// Running writers, each with one write in flight. Dropping the group ends them.
 #[derive(Debug)]
 pub struct Writers {
@@ -22,6 +26,7 @@ pub struct Writers {
     pub follower: Follower,
     traces: Vec<(String, Shared)>,
     count: Arc<watch::Sender<u64>>,
+    busy_for: Arc<AtomicU64>,
     tasks: JoinSet<()>,
     /// The thread of a pinned writer ends when the sender is dropped.
     thread: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
@@ -70,11 +75,20 @@ impl Writers {
         writers
     }
 
+    /// Lets the writers slow down to 40 writes a second, except during and just after [`Writers::acknowledged`].
+    /// Tests use this, because writers at full pace take a whole core. Benches do not.
+    #[must_use]
+    pub fn resting(self) -> Self {
+        self.busy_for.store(0, Relaxed);
+        self
+    }
+
     fn empty(follower: Follower) -> Self {
         Self {
             follower,
             traces: Vec::new(),
             count: Arc::new(watch::Sender::new(0)),
+            busy_for: Arc::new(AtomicU64::new(u64::MAX)),
             tasks: JoinSet::new(),
             thread: None,
         }
@@ -89,6 +103,7 @@ impl Writers {
             named: self.follower.named.clone(),
             doubt: self.follower.doubt.clone(),
             pace,
+            busy_for: self.busy_for.clone(),
             trace,
             connection: None,
         }
@@ -104,8 +119,26 @@ impl Writers {
     pub async fn acknowledged(&self, more: u64, bound: Duration) -> Result<(), Error> {
         let wanted = self.count() + more;
         let what = format!("{more} acknowledged writes");
-        self.until(what, bound, || (self.count() >= wanted).then_some(()))
+        let enough = || {
+            self.busy_for.fetch_max(BUSY_AFTER, Relaxed);
+            (self.count() >= wanted).then_some(())
+        };
+        self.until(what, bound, enough).await
+    }
+
+    /// Waits until a write is acknowledged later than `span` from now. Resting writers stay at rest.
+    pub async fn outlast(&self, span: Duration, bound: Duration) -> Result<(), Error> {
+        let end = Moment::now().plus(span);
+        let late = || (Moment::now() > end).then(|| self.count());
+        let what = format!("writes after {span:?}");
+        let before = self.until(what.clone(), span + bound, late).await?;
+        self.until(what, bound, || (self.count() > before).then_some(()))
             .await
+    }
+
+    /// Makes resting writers keep their full pace from now on.
+    pub fn hurry(&self) {
+        self.busy_for.store(u64::MAX, Relaxed);
     }
 
     /// Waits for the first acknowledgement after `since` that does not come from `old`.

@@ -9,15 +9,15 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tenure_agent::{Handle, Launch};
-use tenure_client::{Client, PrimaryWatcher, Resolved};
+use tenure_client::{Client, Consistency, PrimaryWatcher, Resolved};
 use tenure_core::controller::{Explanation, Hold};
-use tenure_core::{Attributes, Command, Epoch, NodeId, NodeRef, Receipt, ServiceName};
+use tenure_core::{Attributes, Automation, Command, Epoch, NodeId, NodeRef, Receipt, ServiceName};
 use tenure_server::{Config, Running, Server};
 use tokio::time::timeout;
 use tracing_subscriber::filter::LevelFilter;
 
 use super::config::{self, AgentConfig, node_name};
-use super::{SERVERS, operator};
+use super::operator;
 use crate::failover::network::Host;
 use crate::store::Store;
 use crate::wait::Wait;
@@ -92,7 +92,9 @@ impl Servers {
     }
 }
 
-/// Servers, agents and the stores of one service.
+/// A server, three agents and the stores of one service.
+///
+/// The tests of such a site are about the stores. Three servers would only double their processor time.
 pub struct Site<S> {
     agents: BTreeMap<u64, Handle>,
     /// The servers.
@@ -109,7 +111,7 @@ pub struct Site<S> {
 }
 
 impl<S: Store> Site<S> {
-    /// Starts the stores and the servers, and adds the service and the nodes. Starts no agent.
+    /// Starts the stores and the server, and adds the service and the nodes. Starts no agent.
     ///
     /// `store` prepares a node's store, given the site's folder. `TENURE_LOG=debug` shows more of the log.
     pub async fn new(wait: Wait, store: impl Fn(&Path, u64) -> S) -> Self {
@@ -120,13 +122,13 @@ impl<S: Store> Site<S> {
             .with_test_writer()
             .try_init();
         let folder = tempfile::tempdir().expect("a folder");
-        // The stores come first, so that they boot while the servers elect a leader.
+        // The stores come first, so that they boot while the server starts.
         let mut stores = BTreeMap::new();
         for node in ALL {
             let store = stores.entry(node).or_insert(store(folder.path(), node));
             store.start().expect("the store starts");
         }
-        let servers = Servers::new(SERVERS, folder.path()).await;
+        let servers = Servers::new(1, folder.path()).await;
         for store in stores.values_mut() {
             store.wait_until_up(wait).await.expect("the store answers");
         }
@@ -147,6 +149,16 @@ impl<S: Store> Site<S> {
         };
         site.declare().await;
         site
+    }
+
+    /// Changes the automation settings, such as a grace that the test would wait for.
+    pub async fn decide_by(&self, change: impl Fn(&mut Automation)) {
+        let admin = self.client.admin();
+        let now = admin.automation(Consistency::Linearizable).await;
+        let mut automation = now.expect("the settings");
+        change(&mut automation);
+        let set = admin.set_automation(automation.modified, automation).await;
+        set.expect("the settings are changed");
     }
 
     async fn declare(&self) {
