@@ -1,50 +1,72 @@
 //! The gate: what must pass before a commit, cheapest first.
 
+use clap::Args;
+
 use crate::namespaces;
 use crate::stage::{Cargo, Failure, timed};
 use crate::stores;
 use crate::tools::{self, Need};
 
-/// The packages whose tests start whole clusters. `.config/nextest.toml` names them too.
-const CLUSTERS: &[&str] = &["tenure-tests", "tenure-system"];
+/// The gate leaves out each test with these words in its path. `cargo xtask trials` runs them.
+const BEYOND_THE_GATE: &str = "beyond_the_gate";
+
+/// The tests that `--quick` runs. `.config/nextest.toml` defines the groups.
+const QUICK: &str = "not (group(clusters) | group(simulations))";
+
+/// Which tests to run.
+#[derive(Debug, Default, Args)]
+pub struct Gate {
+    /// Run only the tests whose paths contain this text, such as `redis::` or `layering`.
+    name: Option<String>,
+    /// Leave out the tests that start whole clusters. This needs cargo-nextest.
+    #[arg(long)]
+    quick: bool,
+}
 
 /// Runs every stage and stops at the first that fails. The tests come last, so that the
 /// last lines of a run that passed are the test runner's own summary.
 ///
 /// # Errors
 /// The first stage that failed, with the command to repeat it.
-pub fn test() -> Result<(), Failure> {
-    tools::ensure(Need::Tests)?;
-    timed("format", || {
-        Cargo::new(&["fmt", "--all", "--check"])
-            .stage("format")
-            .map_err(|failure| Failure {
-                repeat: format!("{} (cargo xtask fix repairs it)", failure.repeat),
-                ..failure
-            })
-    })?;
-    timed("lints", || lints().stage("lints"))?;
-    timed("build", || build().stage("build"))?;
-    timed("doc tests", || doc_tests().stage("doc tests"))?;
-    let permitted = namespaces::permitted();
-    if let Err(why) = &permitted {
-        println!(
-            "==> less is checked: no network namespaces, so the partition tests are skipped: {why}"
-        );
+pub fn test(gate: &Gate) -> Result<(), Failure> {
+    let only = gate.name.as_deref();
+    if only.is_none() {
+        timed("format", format)?;
     }
-    let mysql = stores::mysql();
-    match &mysql {
+    // Downloads mostly wait, so they run beside the build.
+    let installing = std::thread::spawn(|| tools::ensure(Need::Tests).map(|()| stores::mysql()));
+    let built = timed("build and lints", || build().stage("build and lints"));
+    let installed = installing.join();
+    built?;
+    let mysql = installed.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+    if only.is_none() {
+        timed("doc tests", || doc_tests().stage("doc tests"))?;
+    }
+    let mut left_out = Vec::from_iter(only.is_none().then_some(BEYOND_THE_GATE));
+    if let Err(why) = namespaces::permitted() {
+        println!("==> less is checked: no network namespaces, so their tests are left out: {why}");
+        left_out.push(namespaces::TESTS);
+    }
+    match mysql {
         Ok(version) => println!("==> MySQL for the tests: {version}"),
-        Err(why) => println!("==> less is checked: no MySQL, so its tests are skipped: {why}"),
+        Err(why) => {
+            println!("==> less is checked: no MySQL, so its tests are left out: {why}");
+            left_out.push(stores::TESTS);
+        }
     }
-    let tests = tests(nextest_is_there(), permitted.is_ok(), mysql.is_ok());
+    let repeat = "cargo xtask test NAME".to_owned();
+    let tests = tests(gate.quick || nextest_is_there(), gate, &left_out);
     // Without this variable, each test of a cluster asks cargo for the programs.
-    let run = |command: Cargo| {
-        let repeat = command.to_string();
-        let result = command.env("TENURE_BUILT", "1").stage("tests");
-        result.map_err(|failure| Failure { repeat, ..failure })
-    };
-    tests.into_iter().try_for_each(run)
+    let passed = tests.env("TENURE_BUILT", "1").stage("tests");
+    passed.map_err(|failure| Failure { repeat, ..failure })
+}
+
+fn format() -> Result<(), Failure> {
+    let checked = Cargo::new(&["fmt", "--all", "--check"]).stage("format");
+    checked.map_err(|failure| Failure {
+        repeat: format!("{} (cargo xtask fix repairs it)", failure.repeat),
+        ..failure
+    })
 }
 
 /// Formats every crate.
@@ -56,112 +78,75 @@ pub fn fix() -> Result<(), Failure> {
 }
 
 /// True when the faster test runner is installed; without it everything still runs.
-pub fn nextest_is_there() -> bool {
+fn nextest_is_there() -> bool {
     Cargo::new(&["nextest", "--version"]).succeeds()
 }
 
-fn lints() -> Cargo {
-    Cargo::new(&["clippy", "--workspace", "--all-targets", "--locked"])
-        .arg("--")
-        .arg("-D")
-        .arg("warnings")
-}
-
-/// Builds the tests and the programs that they start. The later stages compile no crate again.
+/// Builds every target, and so lints it. The later stages compile no crate again.
 fn build() -> Cargo {
-    Cargo::new(&["build", "--workspace", "--locked", "--tests", "--examples"])
-        .arg("--bin=tenure")
+    let all = Cargo::linted(&[
+        "build",
+        "--workspace",
+        "--locked",
+        "--lib",
+        "--tests",
+        "--examples",
+    ]);
+    all.arg("--bin=tenure")
         .arg("--bin=blobstore")
+        .arg("--bin=xtask")
 }
 
 fn doc_tests() -> Cargo {
-    Cargo::new(&["test", "--doc", "--workspace", "--locked", "--quiet"])
+    Cargo::linted(&["test", "--doc", "--workspace", "--locked", "--quiet"])
 }
 
-/// The test commands. With nextest, tests that lack namespaces or MySQL are skipped. Without it,
-/// those tests report the skip themselves.
-fn tests(nextest: bool, namespaces: bool, mysql: bool) -> Vec<Cargo> {
-    if !nextest {
-        return one_cluster_at_a_time();
+/// The command that runs the tests, except those whose paths contain one of `left_out`.
+fn tests(nextest: bool, gate: &Gate, left_out: &[&str]) -> Cargo {
+    let select = |command: Cargo| {
+        let skips = left_out.iter().flat_map(|name| ["--skip", name]);
+        gate.name
+            .as_deref()
+            .into_iter()
+            .chain(skips)
+            .fold(command.arg("--"), Cargo::arg)
+    };
+    if nextest {
+        let run = Cargo::linted(&["nextest", "run", "--workspace", "--locked"]);
+        return select(if gate.quick {
+            run.arg("--filterset").arg(QUICK)
+        } else {
+            run
+        });
     }
-    let all = Cargo::new(&["nextest", "run", "--workspace", "--locked"]);
-    let mut left_out = vec![match mysql {
-        true => stores::BEYOND_THE_GATE,
-        false => stores::FILTER,
-    }];
-    if !namespaces {
-        left_out.push(namespaces::FILTER);
-    }
-    let left_out: Vec<String> = left_out.iter().map(|it| format!("not ({it})")).collect();
-    vec![all.arg("--filterset").arg(left_out.join(" & "))]
-}
-
-/// Parallel clusters mistake each other's load for faults. `cargo test` has no test groups, so the
-/// clusters get a run of their own.
-fn one_cluster_at_a_time() -> Vec<Cargo> {
-    let test = Cargo::new(&["test", "--locked", "--tests"]);
-    let others = test.clone().arg("--workspace");
-    let others = CLUSTERS.iter().fold(others, |command, package| {
-        command.arg("--exclude").arg(*package)
-    });
-    let clusters = CLUSTERS.iter().fold(test, |command, package| {
-        command.arg("--package").arg(*package)
-    });
-    vec![others, clusters.arg("--").arg("--test-threads=1")]
+    // Too many clusters in parallel take each other's load for faults, and `cargo test` knows no groups of tests.
+    let all = Cargo::linted(&["test", "--workspace", "--locked", "--tests"]);
+    select(all).arg("--test-threads=2")
 }
 
 #[cfg(test)]
 mod unit {
     use super::*;
-    use crate::stage::root;
 
     #[test]
-    fn every_stage_refuses_a_stale_lock_file() {
-        let tests = [
-            tests(true, true, true),
-            tests(true, false, false),
-            tests(false, true, true),
-        ];
-        let tests = tests.into_iter().flatten();
-        for command in [lints(), build(), doc_tests()].into_iter().chain(tests) {
-            assert!(command.to_string().contains(" --locked"), "{command}");
+    fn every_stage_refuses_a_stale_lock_file_and_shares_the_linted_build() {
+        let tests = [true, false].map(|nextest| tests(nextest, &Gate::default(), &[]));
+        for command in [build(), doc_tests()].into_iter().chain(tests) {
+            let line = command.to_string();
+            assert!(line.contains(" --locked"), "{line}");
+            assert!(line.contains("CLIPPY_ARGS=-Dwarnings"), "{line}");
         }
     }
 
     #[test]
-    fn namespace_tests_are_skipped_without_namespaces() {
-        let line = |namespaces| tests(true, namespaces, true)[0].to_string();
-        assert!(!line(true).contains("namespaces"));
-        assert!(line(false).contains("test(/^namespaces::/)"));
-    }
-
-    #[test]
-    fn without_mysql_all_its_rows_are_left_out() {
-        let line = |mysql| tests(true, true, mysql)[0].to_string();
-        assert!(line(true).contains("test(on_mysql_beyond_the_gate)"));
-        assert!(line(false).contains("test(on_mysql)"));
-    }
-
-    #[test]
-    fn without_nextest_clusters_run_one_at_a_time_too() {
-        let lines = tests(false, true, true);
-        let [others, clusters] = [lines[0].to_string(), lines[1].to_string()];
-        assert!(clusters.ends_with(" -- --test-threads=1"), "{clusters}");
-        for package in CLUSTERS {
-            assert!(others.contains(&format!("--exclude {package}")), "{others}");
-            assert!(
-                clusters.contains(&format!("--package {package}")),
-                "{clusters}"
-            );
+    fn both_runners_select_the_same_tests() {
+        for nextest in [true, false] {
+            let gate = Gate {
+                name: Some("redis".to_owned()),
+                quick: false,
+            };
+            let line = tests(nextest, &gate, &["a", "b"]).to_string();
+            assert!(line.contains(" -- redis --skip a --skip b"), "{line}");
         }
-        let config = std::fs::read_to_string(root().join(".config/nextest.toml")).unwrap();
-        let named = config.split("package(").skip(1);
-        let named: Vec<&str> = named.filter_map(|it| it.split(')').next()).collect();
-        assert_eq!(named, CLUSTERS);
-    }
-
-    #[test]
-    fn a_warning_fails_the_gate() {
-        assert!(lints().to_string().ends_with("-- -D warnings"));
     }
 }

@@ -143,7 +143,7 @@ impl PowerLoss {
 /// Also repeat every fault of MariaDB and MySQL.
 #[derive(Debug, Args)]
 pub struct Trials {
-    /// Keep all servers down for this many seconds; the gate uses a few.
+    /// Keep all servers down for this many seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     away_s: u64,
     /// For how many seconds cores are kept busy while processes stall.
@@ -209,7 +209,7 @@ impl Trials {
 /// Lose, drain, remove and join nodes of the example store under load.
 #[derive(Debug, Args)]
 pub struct Copies {
-    /// Items in the store; the gate has 150.
+    /// Items in the store; the gate has 50.
     #[arg(long, default_value_t = 3_000)]
     items: u32,
     /// Run only the tests whose names begin with this, such as `operators` or `a_zone`.
@@ -240,7 +240,7 @@ pub(crate) fn tests_of(module: &str) -> Cargo {
 
 fn tests_named(start: &str) -> Cargo {
     // `--package` would select other features than the gate, and cargo would compile everything again.
-    Cargo::new(&["test", "--locked", "--workspace", "--test", "e2e"])
+    Cargo::linted(&["test", "--locked", "--workspace", "--test", "e2e"])
         .arg(start)
         .arg("--")
         .arg("--nocapture")
@@ -259,7 +259,7 @@ mod tests {
         };
         let line = chaos.command().to_string();
         assert!(
-            line.starts_with("TENURE_CHAOS_ROUNDS=7 TENURE_CHAOS_SEED=42 cargo test"),
+            line.contains("TENURE_CHAOS_ROUNDS=7 TENURE_CHAOS_SEED=42 cargo test"),
             "{line}"
         );
     }
@@ -271,10 +271,7 @@ mod tests {
             only: Some("a_zone".to_owned()),
         };
         let line = copies.command().to_string();
-        assert!(
-            line.starts_with("TENURE_COPIES_ITEMS=7 cargo test"),
-            "{line}"
-        );
+        assert!(line.contains("TENURE_COPIES_ITEMS=7 cargo test"), "{line}");
         assert!(line.contains("--test e2e copies::a_zone --"), "{line}");
     }
 
@@ -287,7 +284,7 @@ mod tests {
         };
         let line = operators.command(Store::Redis).to_string();
         let expected = "TENURE_OPERATORS_STEPS=7 TENURE_OPERATORS_SEED=42 cargo test";
-        assert!(line.starts_with(expected), "{line}");
+        assert!(line.contains(expected), "{line}");
         assert!(line.contains("redis::operators::"), "{line}");
     }
 
@@ -302,11 +299,8 @@ mod tests {
         };
         let line = trials.command().to_string();
         let named = "TENURE_AWAY_S=300 TENURE_STRESS_S=600 cargo test";
-        assert!(line.starts_with(named), "{line}");
+        assert!(line.contains(named), "{line}");
         let line = trials.mysql().to_string();
-        assert!(
-            line.starts_with("TENURE_MYSQL_ROUNDS=20 cargo test"),
-            "{line}"
-        );
+        assert!(line.contains("TENURE_MYSQL_ROUNDS=20 cargo test"), "{line}");
     }
 }

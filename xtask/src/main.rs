@@ -22,7 +22,7 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Chore {
     /// Run the gate: format, lints, doc tests, tests. It must pass before a commit.
-    Test,
+    Test(gate::Gate),
     /// Install the outside programs that the gate's tests need.
     Tools,
     /// Format every crate, and write the schemas of the HTTP API.
@@ -79,7 +79,7 @@ fn main() -> ExitCode {
 
 fn run(chore: Chore) -> Result<(), Failure> {
     match chore {
-        Chore::Test => gate::test(),
+        Chore::Test(which) => gate::test(&which),
         Chore::Tools => tools::ensure(Need::Tests),
         Chore::Fix => gate::fix().and_then(|()| xtask::schemas::write()),
         Chore::Chaos(chaos) => chaos.run(),

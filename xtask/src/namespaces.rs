@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 const TRIAL: &str =
     "ip link set lo up && ip link add b0 type bridge && ip link add v0 type veth peer name v1";
 
-/// The tests that need network namespaces, for `cargo nextest`.
-pub const FILTER: &str = "package(tenure-tests) & test(/^namespaces::/)";
+/// The paths of the tests that need network namespaces contain this.
+pub const TESTS: &str = "namespaces::";
 
 /// Tries to make a network namespace with a bridge in it.
 ///

@@ -48,6 +48,16 @@ impl Cargo {
         }
     }
 
+    /// `cargo` with clippy as the compiler of our crates. A warning fails the build.
+    ///
+    /// A separate `cargo clippy` would check every dependency a second time. Cargo keeps these builds apart from
+    /// plain ones, so all checks of the test profile use this.
+    pub fn linted(arguments: &[&str]) -> Self {
+        Self::new(arguments)
+            .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
+            .env("CLIPPY_ARGS", "-Dwarnings")
+    }
+
     /// The same with one more argument.
     #[must_use]
     pub fn arg(mut self, argument: impl Into<String>) -> Self {

@@ -19,10 +19,8 @@ const RELEASE: &str = "unstable";
 /// What the tests run.
 const PROGRAMS: [&str; 3] = ["mysqld", "mysql", "mysqlbinlog"];
 
-/// Rows for MySQL that take too long for the gate, for `cargo nextest`.
-pub const BEYOND_THE_GATE: &str = "package(tenure-tests) & test(on_mysql_beyond_the_gate)";
-/// All rows for MySQL.
-pub const FILTER: &str = "package(tenure-tests) & test(on_mysql)";
+/// The paths of the tests that need MySQL contain this.
+pub const TESTS: &str = "::on_mysql";
 
 /// Makes MySQL available to the tests, and returns its version.
 ///

@@ -48,7 +48,9 @@ impl Page {
     }
 
     fn add(&mut self, Metric(name, keys, help): Metric, labels: Labels<'_>, sample: Sample) {
-        debug_assert_eq!(keys.len(), labels.len(), "labels of {name}");
+        // Only test builds unwind. In a release, a missing label must not abort the server.
+        #[cfg(panic = "unwind")]
+        assert_eq!(keys.len(), labels.len(), "labels of {name}");
         let labels = keys
             .iter()
             .copied()
