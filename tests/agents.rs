@@ -263,7 +263,7 @@ async fn an_agent_of_another_cluster_or_with_a_taken_name_is_refused() {
     let checks = site.agents[2].as_ref().expect("it runs").checks();
     let status = ask(checks.expect("it listens"), "/status").await;
     assert!(!status.contains("another agent has joined"), "{status}");
-    double.stop().await.expect("it ends as it was told to");
+    double.stop().await.expect("the agent stops");
     site.stop().await;
 }
 
@@ -288,7 +288,7 @@ async fn the_agent_sets_the_endpoint_of_its_instance() {
         (own.endpoint == elsewhere).then_some(())
     })
     .await;
-    agent.stop().await.expect("it ends as it was told to");
+    agent.stop().await.expect("the agent stops");
     site.stop().await;
 }
 

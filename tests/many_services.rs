@@ -76,7 +76,7 @@ async fn many_services_are_registered_once_each() {
     let most = i128::try_from(SERVICES / 10).expect("small");
     assert!(more < most, "{more} entries of the log changed nothing");
     for agent in agents {
-        agent.stop().await.expect("it ends as it was told to");
+        agent.stop().await.expect("the agent stops");
     }
     servers.stop_all().await;
 }

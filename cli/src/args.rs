@@ -52,7 +52,7 @@ impl Global {
         Ok(self.login.as_ref().map(Login::load).transpose()?)
     }
 
-    /// How long a command tries, and how long it waits when it was told to.
+    /// The time limit of a command, which includes its `--wait`.
     pub fn deadline(&self) -> Duration {
         self.deadline.unwrap_or(DEADLINE_DEFAULT)
     }

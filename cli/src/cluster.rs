@@ -25,7 +25,7 @@ pub struct Cluster {
 
 /// The status of a cluster.
 #[derive(Debug, Clone)]
-pub struct Known {
+pub struct StatusAnswer {
     /// The leader, the servers and the problems.
     pub status: ClusterStatus,
     /// Whether a leader with a quorum confirmed the status. If not, it comes from one server and may be old.
@@ -34,7 +34,7 @@ pub struct Known {
 
 /// The status that one server reports, or why it did not answer.
 #[derive(Debug, Clone)]
-pub struct Look {
+pub struct ServerReport {
     /// The address of the server.
     pub api: Endpoint,
     /// Its answer, or the reason why there is none.
@@ -136,29 +136,29 @@ impl Cluster {
     ///
     /// # Errors
     /// When no server answers; a retry is safe.
-    pub async fn status(&self) -> Result<Known, Failure> {
+    pub async fn status(&self) -> Result<StatusAnswer, Failure> {
         let admin = self.client.admin();
         let current = admin.status(Consistency::Linearizable);
         if let Ok(Ok(status)) = tokio::time::timeout(LEADER_WITHIN, current).await {
-            return Ok(Known {
+            return Ok(StatusAnswer {
                 status,
                 is_current: true,
             });
         }
         let status = admin.status(Consistency::ANY_AGE).await?;
-        Ok(Known {
+        Ok(StatusAnswer {
             status,
             is_current: false,
         })
     }
 
     /// Asks all of these servers for their status at the same time.
-    pub async fn look(&self, servers: &[Endpoint]) -> Vec<Look> {
+    pub async fn look(&self, servers: &[Endpoint]) -> Vec<ServerReport> {
         let ask = |api: &Endpoint| {
             let (admin, api) = (self.client.admin(), api.clone());
             async move {
                 let said = within(admin.raft_status(Target::At(api.clone()))).await;
-                Look { api, said }
+                ServerReport { api, said }
             }
         };
         futures::future::join_all(servers.iter().map(ask)).await

@@ -88,7 +88,7 @@ impl Site {
 
     pub async fn stop_agent(&mut self, at: usize) {
         let agent = self.agents[at].take().expect("it runs");
-        agent.stop().await.expect("it ends as it was told to");
+        agent.stop().await.expect("the agent stops");
     }
 
     /// Follows the primary, once it serves and has enough replicas.
@@ -142,7 +142,7 @@ impl Site {
     /// Stops all agents and servers.
     pub async fn stop(mut self) {
         for agent in self.agents.iter_mut().filter_map(Option::take) {
-            agent.stop().await.expect("it ends as it was told to");
+            agent.stop().await.expect("the agent stops");
         }
         self.servers.stop_all().await;
     }

@@ -36,9 +36,7 @@ pub async fn a_killed_primary_is_replaced_and_nothing_committed_is_lost(dialect:
     site.stop().await;
 }
 
-pub async fn a_primary_that_stands_still_is_replaced_and_commits_nothing_when_it_goes_on(
-    dialect: Dialect,
-) {
+pub async fn a_frozen_primary_is_replaced_and_commits_nothing_after_the_thaw(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;
     let mut tally = Tally::of("the primary hangs");
     let load = site.load().await;

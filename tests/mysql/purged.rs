@@ -82,7 +82,7 @@ async fn a_replica_that_needs_purged_logs_is_resynced_automatically() {
         assert_eq!(site.primary().await, (primary, epoch));
         assert_eq!(load.unknown_since(before), 0, "no commit fails");
         tally.gap_while("it is copied", &load, returns);
-        tally.decided("copied anew");
+        tally.decided("resynced");
     }
     site.nothing_lost(load).await;
     site.all_alike().await;

@@ -103,7 +103,7 @@ pub async fn a_read_lock_in_the_way_is_ended(dialect: Dialect) {
     site.stop().await;
 }
 
-pub async fn one_whose_candidate_does_not_catch_up_is_taken_back(dialect: Dialect) {
+pub async fn a_switchover_is_cancelled_if_the_candidate_does_not_catch_up(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;
     let mut tally = Tally::of("the candidate of a switchover does not catch up");
     let load = site.load().await;

@@ -69,7 +69,7 @@ table! {
         terms::a_primary_that_lacks_one_acknowledgement_keeps_its_role,
         setup::three_empty_servers_become_a_primary_and_two_replicas_that_acknowledge,
         adopt::a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_nothing,
-        kills::a_primary_that_stands_still_is_replaced_and_commits_nothing_when_it_goes_on,
+        kills::a_frozen_primary_is_replaced_and_commits_nothing_after_the_thaw,
         kills::an_agent_that_is_killed_costs_nothing_when_it_is_back_within_its_grace,
         kills::a_primary_whose_agent_is_gone_for_good_is_replaced_after_its_grace,
         alone::two_replicas_are_copied_from_a_primary_whose_commits_wait_for_them,
@@ -77,7 +77,7 @@ table! {
         switching::a_switchover_under_load_fails_no_commit,
         switching::a_long_transaction_in_the_way_is_ended,
         switching::a_read_lock_in_the_way_is_ended,
-        switching::one_whose_candidate_does_not_catch_up_is_taken_back,
+        switching::a_switchover_is_cancelled_if_the_candidate_does_not_catch_up,
         replicas::a_replica_whose_replication_has_broken_is_left_out_and_says_why,
         replicas::a_replica_that_is_far_behind_is_passed_over_or_waited_for,
     }

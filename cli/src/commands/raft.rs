@@ -5,7 +5,7 @@ mod digest;
 use super::{Context, stray};
 use crate::{
     args,
-    cluster::{Cluster, Look},
+    cluster::{Cluster, ServerReport},
     exit::{Exit, Failure},
     output::{Out, escape},
 };
@@ -149,8 +149,8 @@ struct LogShape {
     wrong: Option<String>,
 }
 
-impl From<&Look> for LogShape {
-    fn from(look: &Look) -> Self {
+impl From<&ServerReport> for LogShape {
+    fn from(look: &ServerReport) -> Self {
         let said = look.said.as_ref();
         let error = said.err().cloned();
         let said = said.ok();

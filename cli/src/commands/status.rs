@@ -7,7 +7,7 @@ mod weak;
 
 use super::{Context, stray};
 use crate::{
-    cluster::{Cluster, Known, Look},
+    cluster::{Cluster, ServerReport, StatusAnswer},
     exit::{Exit, Failure},
     output::{Out, escape},
 };
@@ -100,7 +100,7 @@ pub(super) async fn run(_: StatusArgs, context: &Context) -> Result<Exit, Failur
 
 /// Asks the leader and every server, and judges the answers.
 pub(super) async fn read(cluster: &Cluster) -> Result<StatusShape, Failure> {
-    let Known {
+    let StatusAnswer {
         status: known,
         is_current,
     } = cluster.status().await?;
@@ -125,7 +125,7 @@ pub(super) async fn read(cluster: &Cluster) -> Result<StatusShape, Failure> {
 
 fn shape(
     known: ClusterStatus,
-    looks: &[Look],
+    looks: &[ServerReport],
     more: Vec<FindingShape>,
     has_quorum: bool,
 ) -> StatusShape {

@@ -1,6 +1,6 @@
 //! Finds servers whose log differs from the leader's, or that do not catch up.
 
-use crate::cluster::{Cluster, Look};
+use crate::cluster::{Cluster, ServerReport};
 use serde::Serialize;
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -73,7 +73,7 @@ impl fmt::Display for Lag {
 
 /// Finds these servers. A healthy server always lags for a moment, so the servers are asked again for up to
 /// [`PATIENCE`].
-pub(super) async fn find(cluster: &Cluster, first: &[Look]) -> Vec<Stray> {
+pub(super) async fn find(cluster: &Cluster, first: &[ServerReport]) -> Vec<Stray> {
     let until = Instant::now() + PATIENCE;
     let mut before = first.to_vec();
     let Some(committed) = leader(first).map(|leader| leader.committed.0) else {
@@ -94,16 +94,16 @@ pub(super) async fn find(cluster: &Cluster, first: &[Look]) -> Vec<Stray> {
     }
 }
 
-fn said(looks: &[Look]) -> impl Iterator<Item = &RaftStatus> {
+fn said(looks: &[ServerReport]) -> impl Iterator<Item = &RaftStatus> {
     looks.iter().filter_map(|look| look.said.as_ref().ok())
 }
 
-fn leader(looks: &[Look]) -> Option<&RaftStatus> {
+fn leader(looks: &[ServerReport]) -> Option<&RaftStatus> {
     let leading = said(looks).filter(|said| said.role == RaftRole::Leader);
     leading.max_by_key(|said| said.term)
 }
 
-fn is_level(looks: &[Look], committed: u64) -> bool {
+fn is_level(looks: &[ServerReport], committed: u64) -> bool {
     leader(looks).is_none_or(|leader| {
         said(looks).all(|said| {
             said.term == leader.term
@@ -115,7 +115,7 @@ fn is_level(looks: &[Look], committed: u64) -> bool {
 
 /// If the leader answers before its followers, its log can look shorter than theirs. So this compares the
 /// earlier answers of the followers with the latest answer of the leader.
-fn compare(before: &[Look], now: &[Look], committed: u64) -> Vec<Stray> {
+fn compare(before: &[ServerReport], now: &[ServerReport], committed: u64) -> Vec<Stray> {
     let Some(leader) = leader(now) else {
         return Vec::new();
     };
@@ -158,8 +158,8 @@ mod tests {
     use super::*;
     use tenure_core::LogIndex;
 
-    fn look(id: u64, role: RaftRole, term: u64, last: u64, applied: u64) -> Look {
-        Look {
+    fn look(id: u64, role: RaftRole, term: u64, last: u64, applied: u64) -> ServerReport {
+        ServerReport {
             api: Endpoint::new(&format!("h:{id}")).unwrap(),
             said: Ok(RaftStatus {
                 server: ServerId(id),
@@ -184,7 +184,7 @@ mod tests {
     fn a_longer_log_and_one_that_is_behind_are_named() {
         let leader = look(1, RaftRole::Leader, 4, 21, 21);
         let follower = |last, applied| look(2, RaftRole::Follower, 4, last, applied);
-        let strays = |follower: Look| {
+        let strays = |follower: ServerReport| {
             let looks = [leader.clone(), follower];
             let strays = compare(&looks, &looks, 21);
             assert_eq!(is_level(&looks, 21), strays.is_empty());

@@ -67,7 +67,7 @@ impl NamedRecord {
 }
 
 /// The state as the watch has reported it so far.
-struct Picture {
+struct WatchedState {
     state: State,
     is_first: bool,
     services: Vec<ServiceName>,
@@ -77,7 +77,7 @@ struct Picture {
 pub(super) async fn run(args: WatchArgs, context: &Context) -> Result<Exit, Failure> {
     let cluster = context.cluster().await?;
     let mut watch = cluster.client().watch(&filter(&args.services));
-    let mut picture = Picture {
+    let mut picture = WatchedState {
         state: State::default(),
         is_first: true,
         services: args.services,
@@ -122,7 +122,7 @@ fn filter(services: &[ServiceName]) -> Filter {
     }
 }
 
-impl Picture {
+impl WatchedState {
     /// Prints the differences between the old state and a new snapshot.
     fn replace(&mut self, revision: Revision, records: Vec<Record>) -> Result<(), Failure> {
         let what = match std::mem::take(&mut self.is_first) {

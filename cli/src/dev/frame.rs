@@ -8,7 +8,7 @@ use super::{
     try_next::{Invocation, suggestions},
     view::{Life, Row, View},
 };
-use crate::output::{Line, Look, shape};
+use crate::output::{Line, Style, shape};
 use std::time::Duration;
 use tenure_core::{Assignment, Severity, State};
 
@@ -72,9 +72,9 @@ impl Frame<'_> {
         let mut bottom = vec![Line::plain("")];
         let (width, _) = self.size;
         for (what, commands) in suggestions(self.invocation, view, state) {
-            bottom.push(Line::new(Look::Bold, what));
+            bottom.push(Line::new(Style::Bold, what));
             let rows = commands.iter().flat_map(|command| broken(command, width));
-            bottom.extend(rows.map(|row| Line::new(Look::Command, row)));
+            bottom.extend(rows.map(|row| Line::new(Style::Command, row)));
         }
         bottom
     }
@@ -86,7 +86,7 @@ impl Frame<'_> {
             clock(now),
             self.data
         );
-        Line::new(Look::Bold, text)
+        Line::new(Style::Bold, text)
     }
 }
 
@@ -100,7 +100,7 @@ fn servers(view: &View, now: Duration) -> Vec<Line> {
         "  {:<8}{:<17}{:<9}{:<11}{:>6}{:>10}",
         "SERVER", "API", "PID", "ROLE", "TERM", "APPLIED"
     );
-    let mut lines = vec![Line::new(Look::Dim, header)];
+    let mut lines = vec![Line::new(Style::Dim, header)];
     lines.extend(
         view.servers
             .iter()
@@ -121,12 +121,12 @@ fn server(row: &Row, leads: bool, now: Duration) -> Line {
         ) => {
             let left = restart_at.saturating_sub(now).as_secs_f32().ceil();
             Line::new(
-                Look::Bad,
+                Style::Bad,
                 format!("{head}{:<9}dead: {how}; restarts in {left} s", "-"),
             )
         }
         (Some(Life::Running(pid)), Some(said)) => {
-            let look = if leads { Look::Good } else { Look::Plain };
+            let look = if leads { Style::Good } else { Style::Plain };
             let text = format!(
                 "{head}{pid:<9}{:<11}{:>6}{:>10}",
                 said.role, said.term, said.applied
@@ -134,7 +134,7 @@ fn server(row: &Row, leads: bool, now: Duration) -> Line {
             Line::new(look, text)
         }
         (Some(Life::Running(pid)), None) => {
-            Line::new(Look::Bad, format!("{head}{pid:<9}does not answer"))
+            Line::new(Style::Bad, format!("{head}{pid:<9}does not answer"))
         }
         (None, _) => Line::plain(format!("{head}{:<9}starting", "-")),
     }
@@ -160,12 +160,12 @@ fn summary(state: &State) -> Line {
     let (services, instances) = (state.services().len(), state.instance_count());
     let findings = state.findings();
     let (look, word) = match findings.first() {
-        None => (Look::Plain, "no problems".to_owned()),
+        None => (Style::Plain, "no problems".to_owned()),
         Some(worst) => {
             let look = if worst.severity == Severity::Critical {
-                Look::Bad
+                Style::Bad
             } else {
-                Look::Plain
+                Style::Plain
             };
             (
                 look,
@@ -186,7 +186,7 @@ fn summary(state: &State) -> Line {
 
 fn service(state: &State, now: &Assignment) -> Line {
     let Some(primary) = now.primary else {
-        return Line::new(Look::Bad, format!("  {:<14} no primary", now.service));
+        return Line::new(Style::Bad, format!("  {:<14} no primary", now.service));
     };
     let node = shape::node_name(state, primary.node);
     let text = format!(
@@ -201,11 +201,11 @@ fn service(state: &State, now: &Assignment) -> Line {
 fn writes(seen: &Seen) -> Line {
     let written = &seen.written;
     if let Some(lost) = &written.lost {
-        return Line::new(Look::Bad, format!("  servers: LOST: {lost}"));
+        return Line::new(Style::Bad, format!("  servers: LOST: {lost}"));
     }
     if let Some(trouble) = &written.trouble {
         return Line::new(
-            Look::Bad,
+            Style::Bad,
             format!(
                 "  servers: {} writes acknowledged; {trouble}",
                 written.acknowledged
@@ -243,9 +243,9 @@ impl Frame<'_> {
     fn events(&self, view: &View, room: usize) -> Vec<Line> {
         let (width, _) = self.size;
         let beginning = vec![beginning(view.kind).to_owned()];
-        let beginning = (Look::Dim, Duration::ZERO, beginning);
+        let beginning = (Style::Dim, Duration::ZERO, beginning);
         let told = view.events.iter();
-        let told = told.map(|(at, event)| (Look::Plain, *at, event.rows()));
+        let told = told.map(|(at, event)| (Style::Plain, *at, event.rows()));
         let all: Vec<_> = std::iter::once(beginning).chain(told).collect();
         let mut lines: Vec<Line> = Vec::new();
         for (look, at, texts) in all.iter().rev() {
@@ -346,6 +346,6 @@ mod tests {
         let lines = frame.lines(&view, &Seen::default(), Duration::from_secs(60));
         assert_eq!(lines.len(), 24);
         let last = "    tenure apply -f /tmp/tenure-dev-abcdef/topology.toml --yes";
-        assert_eq!(lines.last(), Some(&Line::new(Look::Command, last)));
+        assert_eq!(lines.last(), Some(&Line::new(Style::Command, last)));
     }
 }

@@ -132,7 +132,7 @@ impl Primaries {
     }
 
     fn trouble(&mut self, traffic: &Traffic, now: Duration) -> Option<Event> {
-        let still = traffic.stands_still(now).and(traffic.trouble.as_ref());
+        let still = traffic.stalled_for(now).and(traffic.trouble.as_ref());
         let trouble = traffic.lost.as_ref().or(still).cloned();
         if trouble == self.trouble {
             return None;

@@ -10,7 +10,7 @@ mod table;
 
 pub use bar::Bar;
 pub use escape::escape;
-pub use screen::{Line, Look, Screen};
+pub use screen::{Line, Screen, Style};
 pub use table::Grid;
 
 use crate::exit::{Exit, Failure, Why};
@@ -152,7 +152,7 @@ fn write_line(text: &str) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
     match writeln!(stdout, "{text}").and_then(|()| stdout.flush()) {
         Ok(()) => Ok(()),
-        // The reader has closed the pipe, as `head` does after its last line. That is no error.
+        // The reader has closed the pipe, as `head` does after its last line. That is not an error.
         Err(why) if why.kind() == io::ErrorKind::BrokenPipe => {
             Err(Failure::local("the reader has closed the output").with_exit(Exit::Ok))
         }

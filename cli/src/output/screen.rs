@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal, Write};
 
 /// The style of a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Look {
+pub enum Style {
     /// Normal text.
     Plain,
     /// Important text.
@@ -23,22 +23,22 @@ pub enum Look {
 /// One line of the view.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
-    look: Look,
+    style: Style,
     text: String,
 }
 
 impl Line {
     /// A line in this style.
-    pub fn new(look: Look, text: impl Into<String>) -> Self {
+    pub fn new(style: Style, text: impl Into<String>) -> Self {
         Self {
-            look,
+            style,
             text: text.into(),
         }
     }
 
     /// A line in the normal style.
     pub fn plain(text: impl Into<String>) -> Self {
-        Self::new(Look::Plain, text)
+        Self::new(Style::Plain, text)
     }
 
     /// Whether the line is empty.
@@ -48,13 +48,13 @@ impl Line {
 
     fn drawn(&self, width: usize, coloured: bool) -> String {
         let text: String = escape(&self.text).chars().take(width).collect();
-        let code = match self.look {
-            Look::Plain => None,
-            Look::Bold => Some("1"),
-            Look::Dim => Some("2"),
-            Look::Good => Some("32"),
-            Look::Bad => Some("31"),
-            Look::Command => Some("36"),
+        let code = match self.style {
+            Style::Plain => None,
+            Style::Bold => Some("1"),
+            Style::Dim => Some("2"),
+            Style::Good => Some("32"),
+            Style::Bad => Some("31"),
+            Style::Command => Some("36"),
         };
         match code.filter(|_| coloured) {
             Some(code) => format!("\x1b[{code}m{text}\x1b[0m"),
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn lines_are_cut_and_escaped() {
-        let line = Line::new(Look::Bad, "dead\u{7} and gone");
+        let line = Line::new(Style::Bad, "dead\u{7} and gone");
         assert_eq!(line.drawn(8, false), "dead\\u{7");
         assert_eq!(line.drawn(4, true), "\u{1b}[31mdead\u{1b}[0m");
     }

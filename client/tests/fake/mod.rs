@@ -59,7 +59,7 @@ pub struct Inner {
     pub elect: Option<(usize, usize)>,
     /// The faults for the next commands, in order. Registrations are exempt.
     pub mishaps: VecDeque<Mishap>,
-    /// Whether every command that is no registration loses its answer.
+    /// Whether the answers to all commands are lost, except those to registrations.
     pub lose_every_answer: bool,
     /// The requests that reached a leader, except registrations.
     pub requests: Vec<Option<RequestId>>,

@@ -67,7 +67,7 @@ impl Mysql {
             return Err(DriverError::Held(filtered(filter)));
         }
         let why = format!("its filter {lacks} left transactions out");
-        self.copied_anew(dialect, primary, &why).await
+        self.resynced(dialect, primary, &why).await
     }
 
     /// Notes that all data was copied.

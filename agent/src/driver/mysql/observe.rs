@@ -19,14 +19,14 @@ use super::{AssignedRole, DriverError, Last, Mysql, StoreError, ask};
 const NO_TABLE: [u16; 2] = [1049, 1146];
 
 /// What the instance reports, and which run of the server reports it.
-pub(super) struct Look {
+pub(super) struct Readings {
     dialect: Dialect,
     run: String,
     pub(super) seen: Status,
     lineage: Lineage,
 }
 
-impl Look {
+impl Readings {
     pub(super) fn role(&self, assigned: Option<AssignedRole>) -> Observed {
         let was_primary = assigned.is_some_and(AssignedRole::is_primary);
         match &self.seen.replication.replica {
@@ -57,7 +57,7 @@ impl Mysql {
     }
 
     /// Takes one round trip, or two if the agent's tables are missing.
-    async fn looked(&mut self) -> Result<Result<Look, DriverError>, StoreError> {
+    async fn looked(&mut self) -> Result<Result<Readings, DriverError>, StoreError> {
         let within = self.settings.answer_within;
         if self.watching.is_none() {
             self.watching = Some(self.connector.open().await?);
@@ -88,7 +88,7 @@ impl Mysql {
         let (run, version) = (conn.run.clone(), conn.version.clone());
         self.version = version;
         self.dialect = Some(dialect);
-        Ok(Status::read(dialect, &answers).map(|seen| Look {
+        Ok(Status::read(dialect, &answers).map(|seen| Readings {
             dialect,
             run,
             seen,
@@ -111,7 +111,7 @@ impl Mysql {
         self.supervisor.exited()
     }
 
-    async fn answered(&mut self, mut look: Look) -> Observation {
+    async fn answered(&mut self, mut look: Readings) -> Observation {
         self.supervisor.note_running();
         self.is_run(&look);
         if self.supervisor.fence_due && self.fence(false).await.is_ok() {
@@ -158,7 +158,7 @@ impl Mysql {
 
     /// Records which run of the server answers. A restarted primary that keeps its commits is the same store.
     /// A restarted replica may have lost transactions that it had received but not applied.
-    fn is_run(&mut self, look: &Look) {
+    fn is_run(&mut self, look: &Readings) {
         let known = self.process.as_deref();
         if known.is_some_and(|known| is_same(known, &look.run)) && self.sought {
             return;
@@ -195,7 +195,7 @@ impl Mysql {
 
     /// Makes the primary read-only if commits do not wait for replicas, because they could be lost with this
     /// instance. It takes writes again only after a new promotion.
-    async fn hold_to_policy(&mut self, look: &mut Look) {
+    async fn hold_to_policy(&mut self, look: &mut Readings) {
         let acks = match self.assigned {
             Some(AssignedRole::Primary { acks }) => acks,
             Some(AssignedRole::Replica) | None => return,
@@ -221,7 +221,7 @@ impl Mysql {
 
     /// Makes a primary forget the primary that it followed before. Otherwise somebody could start that
     /// replication again.
-    async fn forget_primary(&mut self, look: &Look) {
+    async fn forget_primary(&mut self, look: &Readings) {
         let stale = look.seen.replication.replica.is_some() && self.was_primary();
         if stale && !self.upkeep.can_wait(&look.seen) {
             let text = look.dialect.forget_primary();
@@ -231,7 +231,7 @@ impl Mysql {
     }
 
     /// Turns the probe's writes on or off, and finds out what an overdue one waits for.
-    async fn keep_probing(&mut self, look: &Look) {
+    async fn keep_probing(&mut self, look: &Readings) {
         let writable = look.role(self.assigned) == Observed::Writable;
         let writes = writable && self.has_tables && self.prepared;
         self.supervisor.keep_probing(writes.then_some(self.epoch));

@@ -73,7 +73,7 @@ impl Mysql {
     /// # Errors
     /// [`DriverError::UnderWay`] while the copy runs, and between two attempts; a retry continues.
     /// [`DriverError::Held`] if the operator must first say how to copy. Otherwise the error of the copy.
-    pub(super) async fn copied_anew(
+    pub(super) async fn resynced(
         &mut self,
         dialect: Dialect,
         primary: &Endpoint,

@@ -71,7 +71,7 @@ impl Mysql {
         // The agent reports this when the instance follows again, with its new data.
         self.verdict = Some((rejoin, said.clone()));
         self.save_role();
-        self.copied_anew(dialect, primary, &said).await?;
+        self.resynced(dialect, primary, &said).await?;
         Ok((rejoin, said))
     }
 
@@ -88,7 +88,7 @@ impl Mysql {
                 "{why}, and on_diverged is \"hold\": copy all data from {primary}"
             )));
         }
-        self.copied_anew(dialect, primary, why).await
+        self.resynced(dialect, primary, why).await
     }
 
     /// Saves the transactions beyond the fork, or only counts them.

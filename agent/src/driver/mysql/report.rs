@@ -7,7 +7,7 @@ use tenure_core::agent::{Observation, Observed};
 use tenure_core::{Attributes, Health, Note, Position, Presence};
 
 use super::Mysql;
-use super::observe::Look;
+use super::observe::Readings;
 use super::status::{Replica, Replication};
 use super::stuck::Stuck;
 
@@ -17,7 +17,7 @@ const GAP_TOLD_FOR: Duration = Duration::from_secs(60);
 const VALUE_MAX: usize = 1_000;
 
 impl Mysql {
-    pub(super) fn observation(&mut self, look: &Look, stranger: Option<String>) -> Observation {
+    pub(super) fn observation(&mut self, look: &Readings, stranger: Option<String>) -> Observation {
         let verdict = self.supervisor.probe().verdict();
         let own = &look.seen.replication;
         let replica = own.replica.as_ref().filter(|_| !self.was_primary());

@@ -15,7 +15,7 @@ impl Canary for Connector {
 
     async fn ended(conn: &mut TcpStream) {
         let mut said = [0; 512];
-        // Redis may send an error here, for example that it has too many clients. That is no sign of an exit.
+        // Redis may send an error here, for example that it has too many clients. Such an error does not mean an exit.
         while matches!(conn.read(&mut said).await, Ok(1..)) {}
     }
 }

@@ -73,7 +73,7 @@ pub(crate) async fn connect(endpoint: &Endpoint, until: Instant) -> Result<TcpSt
     connected.map_err(|why| why.to_string())
 }
 
-/// Why the connection failed. If this machine lacks something, that is no fault of the store.
+/// Why the connection failed. If this machine lacks something, the store is not at fault.
 pub(in super::super) fn unconnected(error: &Error) -> StoreError {
     const OWN: [Errno; 5] = [
         Errno::MFILE,

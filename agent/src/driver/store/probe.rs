@@ -26,7 +26,7 @@ const SEEN_FOR: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in super::super) enum Outcome {
     Written,
-    /// The store refused it, for a reason that is no fault of the store.
+    /// The store refused the write, but the store is not at fault.
     HeldBack(String),
     /// No write makes progress, and why.
     Stuck(String),

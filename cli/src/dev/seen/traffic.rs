@@ -74,7 +74,7 @@ impl Traffic {
     }
 
     /// The time since the last acknowledged write. None while it is short.
-    pub fn stands_still(&self, now: Duration) -> Option<Duration> {
+    pub fn stalled_for(&self, now: Duration) -> Option<Duration> {
         let since = now.saturating_sub(self.last?);
         (since >= RATE_OVER).then_some(since)
     }
@@ -116,8 +116,8 @@ mod tests {
             found: Some(2),
         };
         assert_eq!(traffic.moves, [moved]);
-        assert_eq!(traffic.stands_still(ms(6_000)), None);
-        assert_eq!(traffic.stands_still(ms(7_314)), Some(ms(2_000)));
+        assert_eq!(traffic.stalled_for(ms(6_000)), None);
+        assert_eq!(traffic.stalled_for(ms(7_314)), Some(ms(2_000)));
         assert_eq!(rate(400, ms(1_000)), 400);
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     dev::{event::millis, seen::Seen, view::View},
-    output::{Line, Look, shape},
+    output::{Line, Style, shape},
 };
 use std::time::Duration;
 use tenure_core::{Assignment, NodeId, Role, State};
@@ -29,7 +29,7 @@ pub fn lines(view: &View, seen: &Seen, now: Duration) -> Vec<Line> {
 fn instances(view: &View, state: &State, now: &Assignment) -> Line {
     let name = view.kind.service();
     let Some((node, pid)) = primary(view, state) else {
-        return Line::new(Look::Bad, format!("  {name:<14} no primary"));
+        return Line::new(Style::Bad, format!("  {name:<14} no primary"));
     };
     let serves = |member: tenure_core::Member| {
         let role = state.instance(&name, member.node)?.report.role?;
@@ -37,9 +37,9 @@ fn instances(view: &View, state: &State, now: &Assignment) -> Line {
     };
     let serves = now.primary.and_then(serves).unwrap_or(false);
     let (look, word) = if serves && pid.is_some() {
-        (Look::Good, "primary")
+        (Style::Good, "primary")
     } else {
-        (Look::Bad, "moving to")
+        (Style::Bad, "moving to")
     };
     let pid = pid.map_or_else(|| "not running".to_owned(), |pid| format!("pid {pid}"));
     let text = format!(
@@ -78,16 +78,16 @@ fn replicas(state: &State, now: &Assignment) -> String {
 fn writes(seen: &Seen, now: Duration) -> Line {
     let traffic = &seen.traffic;
     if let Some(lost) = &traffic.lost {
-        return Line::new(Look::Bad, format!("    writer: LOST: {lost}"));
+        return Line::new(Style::Bad, format!("    writer: LOST: {lost}"));
     }
     let count = traffic.acknowledged;
-    if let Some(still) = traffic.stands_still(now) {
+    if let Some(still) = traffic.stalled_for(now) {
         let why = traffic.trouble.as_deref().unwrap_or("no answer");
         let text = format!(
             "    writer: {count} acknowledged, none for {} s: {why}",
             still.as_secs()
         );
-        return Line::new(Look::Bad, text);
+        return Line::new(Style::Bad, text);
     }
     let last = traffic.moves.last();
     let last = last.map_or_else(String::new, |last| {

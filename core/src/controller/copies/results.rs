@@ -226,7 +226,7 @@ impl CopiesState {
             return;
         };
         self.news.insert(node);
-        // A search for lost data mostly finds nothing. That is no failed transfer.
+        // A search for lost data mostly finds nothing. It must not count as a failed transfer.
         if ordered.order.from.is_some() {
             let limits = crate::copies::repair::Limits::default();
             self.attempts.failed(ordered.id, node, ctx.now, &limits);

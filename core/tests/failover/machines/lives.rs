@@ -29,7 +29,7 @@ fn surveyed() -> (Bench, u64) {
     (bench, survey_id)
 }
 
-fn begins_anew(bench: &mut Bench, node: u64) {
+fn restarts(bench: &mut Bench, node: u64) {
     bench.commit(Command::JoinNode {
         node: NodeRef::Id(NodeId(node)),
         last: Incarnation(1),
@@ -41,7 +41,7 @@ fn begins_anew(bench: &mut Bench, node: u64) {
 fn an_answer_of_an_earlier_incarnation_proves_nothing() {
     let (mut bench, survey_id) = surveyed();
     bench.beat(2, beat(7, 3, (5, 2), answering(survey_id, 0)));
-    begins_anew(&mut bench, 2);
+    restarts(&mut bench, 2);
     bench.beat(3, beat(7, 2, (5, 2), answering(survey_id, 0)));
     assert_eq!(
         bench.promotions(),
@@ -53,7 +53,7 @@ fn an_answer_of_an_earlier_incarnation_proves_nothing() {
 #[test]
 fn a_heartbeat_of_an_earlier_incarnation_is_ignored() {
     let (mut bench, survey_id) = surveyed();
-    begins_anew(&mut bench, 2);
+    restarts(&mut bench, 2);
     let late = beat(7, 3, (5, 2), answering(survey_id, 0));
     assert_eq!(bench.beat(2, late), None);
     bench.beat(3, beat(7, 2, (5, 2), answering(survey_id, 0)));
