@@ -50,7 +50,7 @@ impl Fuzz {
         let test = Cargo::new(&["test", "--locked", "--quiet"])
             .env("PROPTEST_CASES", self.cases.to_string());
         let named = |test: Cargo, package: &&str| test.arg("--package").arg(*package);
-        PACKAGES.iter().fold(test, named).arg("garbage")
+        PACKAGES.iter().fold(test, named).only("garbage")
     }
 }
 
@@ -66,7 +66,7 @@ mod unit {
         };
         let line = fuzz.command().to_string();
         assert!(line.starts_with("PROPTEST_CASES=7 cargo test"), "{line}");
-        assert!(line.ends_with("--package tenure garbage"), "{line}");
+        assert!(line.ends_with("--package tenure garbage --"), "{line}");
         for package in PACKAGES {
             let folder = match *package {
                 "tenure" => "cli",

@@ -241,8 +241,7 @@ pub(crate) fn tests_of(module: &str) -> Cargo {
 fn tests_named(start: &str) -> Cargo {
     // `--package` would select other features than the gate, and cargo would compile everything again.
     Cargo::linted(&["test", "--locked", "--workspace", "--test", "e2e"])
-        .arg(start)
-        .arg("--")
+        .only(start)
         .arg("--nocapture")
         .arg("--test-threads=1")
 }

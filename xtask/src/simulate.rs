@@ -54,7 +54,7 @@ impl Simulate {
         if let Some(length) = self.exhaustive {
             return test("failover::exhaustive").env("TENURE_EXHAUSTIVE", length.to_string());
         }
-        let mut command = test("failover::faults::whatever").env("TENURE_FAULTS_SHRINK", "1");
+        let mut command = test("failover::faults::random_faults").env("TENURE_FAULTS_SHRINK", "1");
         let usual = if self.seed.is_some() { 1 } else { SEEDS };
         let seeds = self.seeds.unwrap_or(usual);
         let numbers = [
@@ -89,8 +89,7 @@ fn test(named: &str) -> Cargo {
         .arg("tenure-core")
         .arg("--test")
         .arg("integration")
-        .arg(named)
-        .arg("--")
+        .only(named)
         .arg("--nocapture")
 }
 

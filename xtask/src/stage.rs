@@ -37,6 +37,8 @@ pub fn root() -> PathBuf {
 pub struct Cargo {
     arguments: Vec<String>,
     variables: Vec<(String, String)>,
+    /// The text that selects the tests, if the command runs only some.
+    filter: Option<String>,
 }
 
 impl Cargo {
@@ -44,7 +46,7 @@ impl Cargo {
     pub fn new(arguments: &[&str]) -> Self {
         Self {
             arguments: arguments.iter().map(|a| (*a).to_owned()).collect(),
-            variables: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -65,6 +67,15 @@ impl Cargo {
         self
     }
 
+    /// The same `cargo test`, for the tests whose paths contain `filter`. Later arguments go to the tests.
+    ///
+    /// Cargo reports success when no test matches, for example after a rename. [`Self::stage`] fails then.
+    #[must_use]
+    pub fn only(mut self, filter: &str) -> Self {
+        self.filter = Some(filter.to_owned());
+        self.arg(filter).arg("--")
+    }
+
     /// The same with an environment variable.
     #[must_use]
     pub fn env(mut self, name: &str, value: impl Into<String>) -> Self {
@@ -76,15 +87,27 @@ impl Cargo {
     /// `name` before it.
     ///
     /// # Errors
-    /// When cargo cannot be started or fails.
+    /// When cargo cannot be started or fails, or when no test matches the filter.
     pub fn stage(&self, name: &str) -> Result<(), Failure> {
         println!("==> {name}: {self}");
-        let status = self.command().status();
-        match status {
-            Ok(status) if status.success() => Ok(()),
+        match self.command().status() {
+            Ok(status) if status.success() => self.check_filter(name),
             Ok(status) => Err(self.failure(format!("{name} ({status})"))),
             Err(error) => Err(self.failure(format!("{name}: cargo cannot be started: {error}"))),
         }
+    }
+
+    fn check_filter(&self, name: &str) -> Result<(), Failure> {
+        let Some(filter) = &self.filter else {
+            return Ok(());
+        };
+        let listed = self.command().arg("--list").output();
+        if listed.is_ok_and(|listed| lists_a_test(&String::from_utf8_lossy(&listed.stdout))) {
+            return Ok(());
+        }
+        Err(self.failure(format!(
+            "{name}: no test has `{filter}` in its path, so nothing was checked; correct the name"
+        )))
     }
 
     /// Runs the command without output. Returns whether it succeeded.
@@ -147,6 +170,10 @@ pub fn timed(name: &str, check: impl FnOnce() -> Result<(), Failure>) -> Result<
     result
 }
 
+fn lists_a_test(list: &str) -> bool {
+    list.lines().any(|line| line.ends_with(": test"))
+}
+
 fn is_about_this_package(name: &str) -> bool {
     [
         "CARGO_PKG_",
@@ -178,6 +205,17 @@ mod tests {
             command.to_string(),
             r"SEED='it'\''s' cargo test -E 'test(a b)'"
         );
+    }
+
+    #[test]
+    fn a_list_of_tests_is_told_from_an_empty_one() {
+        let listed = |filter| {
+            let this = std::env::current_exe().unwrap();
+            let output = Command::new(this).args([filter, "--list"]).output();
+            lists_a_test(&String::from_utf8(output.unwrap().stdout).unwrap())
+        };
+        assert!(listed("stage::"));
+        assert!(!listed("no test has this name"));
     }
 
     #[test]
