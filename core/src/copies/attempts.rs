@@ -2,7 +2,7 @@
 
 use super::ItemId;
 use super::planned::{Limits, Transfer};
-use crate::{Millis, Moment, NodeId};
+use crate::{Moment, NodeId};
 use std::collections::BTreeMap;
 
 /// A transfer that is running, or that failed and waits for its retry.
@@ -53,16 +53,10 @@ impl Attempts {
             .0
             .get(&(item, to))
             .map_or(0, |attempt| attempt.failures);
-        let factor = 1_u64.checked_shl(failures).unwrap_or(u64::MAX);
-        let wait = limits
-            .backoff
-            .0
-            .saturating_mul(factor)
-            .min(limits.backoff_max.0);
         let attempt = Attempt {
             from: None,
             failures: failures.saturating_add(1),
-            not_before: now.after(Millis(wait)),
+            not_before: now.after(limits.pause_after(failures)),
         };
         self.0.insert((item, to), attempt);
     }

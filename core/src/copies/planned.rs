@@ -37,6 +37,14 @@ pub struct Limits {
     pub bytes_per_second: u64,
 }
 
+impl Limits {
+    /// The pause after a failure that follows `earlier` failures.
+    pub(super) fn pause_after(&self, earlier: u32) -> Millis {
+        let factor = 1_u64.checked_shl(earlier).unwrap_or(u64::MAX);
+        Millis(self.backoff.0.saturating_mul(factor)).min(self.backoff_max)
+    }
+}
+
 impl Default for Limits {
     /// Four transfers a node each way, 64 in all; a grace of 10 minutes; failures wait from 1 s to 5 minutes.
     fn default() -> Self {

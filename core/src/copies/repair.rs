@@ -5,6 +5,7 @@ use super::attempts::Attempts;
 use super::counts::Danger;
 use super::placement::{self, Chooser};
 use super::row::{Cell, Row};
+use super::salvage::Search;
 use super::{CopyState, ItemId, Ledger};
 use crate::{Moment, NodeId};
 use std::collections::BTreeMap;
@@ -50,7 +51,7 @@ pub fn plan_on(
         let from = cursor.endangered.map_or(reached, |at| at.max(reached));
         planner.restore_from(Some(from), limits.look, &mut looked)
     });
-    cursor.salvage = planner.salvage_from(cursor.salvage);
+    cursor.salvage.plan(&mut planner, hopeless, now, limits);
     planner.plan.waiting.no_source = hopeless;
     let seen = hopeless.saturating_add(looked.into());
     planner.plan.waiting.later = summary.under_replicated.saturating_sub(seen);
@@ -73,7 +74,7 @@ pub fn plan_on(
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Cursor {
     endangered: Option<(Danger, u32)>,
-    salvage: Option<(Danger, u32)>,
+    salvage: Search,
     spare: u32,
 }
 

@@ -269,3 +269,24 @@ fn an_item_without_a_fresh_copy_is_salvaged_from_a_holder_that_has_its_data() {
     let repair = bench.beat(given[0].0, Presence::Running, vec![]);
     assert_eq!(repair[0].kind, OrderKind::Fetch);
 }
+
+#[test]
+fn a_search_that_finds_nothing_is_repeated_with_a_backoff() {
+    let all = [1, 2, 3, 4, 5];
+    let mut bench = Bench::new(1, 0);
+    bench.pass(2_000, &all);
+    bench.folder = 2;
+    let mut searches = 0;
+    for _second in 0..70 {
+        bench.pass(1_000, &all);
+        for node in all {
+            for order in bench.beat(node, Presence::Running, vec![]) {
+                let nothing = report(&order, OrderProgress::Missing);
+                bench.beat(node, Presence::Running, vec![nothing]);
+                searches += 1;
+            }
+        }
+    }
+    // Three holders, with pauses of 1, 2, 4, 8, 16 and 32 s.
+    assert!((3 * 5..=3 * 7).contains(&searches), "{searches}");
+}
