@@ -1,6 +1,7 @@
-//! Running and failed transfers, and how long a failed one waits.
+//! Running and failed transfers and searches, and how long a failed one waits.
 
 use super::ItemId;
+use super::counts::Danger;
 use super::planned::{Limits, Transfer};
 use crate::{Moment, NodeId};
 use std::collections::BTreeMap;
@@ -85,5 +86,39 @@ impl Attempts {
             .values()
             .filter(|attempt| attempt.from.is_some())
             .count()
+    }
+}
+
+/// The progress of the search for lost data. One round tries every item that has no fresh copy.
+///
+/// Without a pause, holders would read the data of a lost item again at every plan. The pause after a round
+/// doubles, until the number of such items changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct Search {
+    /// Where the round continues.
+    pub(super) next: Option<(Danger, u32)>,
+    /// The number of items without a fresh copy, at the latest plan.
+    items: u64,
+    /// The rounds since that number changed.
+    rounds: u32,
+    not_before: Moment,
+}
+
+impl Search {
+    /// Notes that `items` have no fresh copy. Returns whether this plan searches.
+    pub(super) fn is_due(&mut self, items: u64, now: Moment) -> bool {
+        if items != self.items {
+            (self.items, self.rounds, self.not_before) = (items, 0, now);
+        }
+        now >= self.not_before
+    }
+
+    /// Notes where a plan stopped. None ends the round.
+    pub(super) fn reached(&mut self, next: Option<(Danger, u32)>, now: Moment, limits: &Limits) {
+        self.next = next;
+        if next.is_none() {
+            self.not_before = now.after(limits.pause_after(self.rounds));
+            self.rounds = self.rounds.saturating_add(1);
+        }
     }
 }

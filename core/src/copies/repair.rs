@@ -1,11 +1,10 @@
 //! Plans the repair of items: which nodes get copies, which node fetches from which, and which copies to
 //! drop. A plan is a pure function of the ledger, the leader's knowledge of the nodes, and the time.
 
-use super::attempts::Attempts;
+use super::attempts::{Attempts, Search};
 use super::counts::Danger;
 use super::placement::{self, Chooser};
 use super::row::{Cell, Row};
-use super::salvage::Search;
 use super::{CopyState, ItemId, Ledger};
 use crate::{Moment, NodeId};
 use std::collections::BTreeMap;
@@ -51,7 +50,10 @@ pub fn plan_on(
         let from = cursor.endangered.map_or(reached, |at| at.max(reached));
         planner.restore_from(Some(from), limits.look, &mut looked)
     });
-    cursor.salvage.plan(&mut planner, hopeless, now, limits);
+    if cursor.salvage.is_due(hopeless, now) {
+        let next = planner.salvage_from(cursor.salvage.next);
+        cursor.salvage.reached(next, now, limits);
+    }
     planner.plan.waiting.no_source = hopeless;
     let seen = hopeless.saturating_add(looked.into());
     planner.plan.waiting.later = summary.under_replicated.saturating_sub(seen);

@@ -4,55 +4,16 @@
 //! disk before the leader heard of it. Without this search, an item whose only copy is there would stay unreadable.
 
 use super::counts::Danger;
-use super::planned::{Limits, Transfer};
+use super::planned::Transfer;
 use super::repair::Planner;
 use super::{CopyState, ItemId};
-use crate::Moment;
 
 /// The most items that one plan looks for.
 const PER_PLAN: usize = 32;
 
-/// The progress of the search. One round tries every item that has no fresh copy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Search {
-    /// Where the round continues.
-    next: Option<(Danger, u32)>,
-    /// The number of items without a fresh copy, at the latest plan.
-    items: u64,
-    /// The rounds since that number changed.
-    rounds: u32,
-    not_before: Moment,
-}
-
-impl Search {
-    /// Plans the next part of a round, if one is due. `items` have no fresh copy now.
-    ///
-    /// Holders would read the data of a lost item again at every plan. So the pause after a round doubles,
-    /// until the number of such items changes.
-    pub(super) fn plan(
-        &mut self,
-        planner: &mut Planner<'_>,
-        items: u64,
-        now: Moment,
-        limits: &Limits,
-    ) {
-        if items != self.items {
-            (self.items, self.rounds, self.not_before) = (items, 0, now);
-        }
-        if now < self.not_before {
-            return;
-        }
-        self.next = planner.salvage_from(self.next);
-        if self.next.is_none() {
-            self.not_before = now.after(limits.pause_after(self.rounds));
-            self.rounds = self.rounds.saturating_add(1);
-        }
-    }
-}
-
 impl Planner<'_> {
     /// Plans the search for some items, starting at `from`. Returns where the next plan continues.
-    fn salvage_from(&mut self, from: Option<(Danger, u32)>) -> Option<(Danger, u32)> {
+    pub(super) fn salvage_from(&mut self, from: Option<(Danger, u32)>) -> Option<(Danger, u32)> {
         let classes = self.ledger.counts.endangered.iter();
         let mut items = classes
             .take_while(|(danger, _)| danger.usable == 0)
