@@ -6,10 +6,14 @@ import * as say from './words.js';
 
 // The open dialog lives outside the views. Its button often vanishes with the action's success.
 let open = null;
-export const Action = () => open;
+// Counts the dialogs. Without this key, a dialog would inherit the state of the one before it.
+let shown = 0;
+const Open = () => open;
+export const Action = () => html`<${Open} key=${shown} />`;
 
 export function show(dialog) {
   open = dialog;
+  shown++;
   redraw();
 }
 
@@ -33,6 +37,9 @@ export function pauseOrResume(scope, name) {
 function Dialog({ title, verb, path, body, line, obstacle, effects, told = (it) => html`<${Mark} level="ok">${it.what}<//>`, children }) {
   const dialog = useRef();
   const [run, setRun] = useState({});
+  // The browser reports a close late. The next dialog may be open by then, and must stay.
+  const [number] = useState(shown);
+  const closed = () => number === shown && show(null);
   useLayoutEffect(() => dialog.current.showModal(), []);
   const blocked = !site.caller.may_act ? 'You may only read here. An operator can run the command.'
     : isStale() ? 'This page is not live, so it cannot say what would happen.' : obstacle;
@@ -42,7 +49,7 @@ function Dialog({ title, verb, path, body, line, obstacle, effects, told = (it) 
     post(path, body).then((done) => setRun({ done }), (error) => setRun({ error }));
   };
   return html`
-    <dialog ref=${dialog} aria-label=${title} onClose=${() => show(null)}>
+    <dialog ref=${dialog} aria-label=${title} onClose=${closed}>
       <form onSubmit=${submit}>
         <h2>${title}</h2>
         ${run.done ? html`<p role="status">${told(run.done)}</p>` : html`

@@ -93,6 +93,19 @@ test('a pause names its author, and ends', async () => {
   await sees('heading', 'All is well');
 });
 
+test('a dialog that opens in the moment when another closes stays open', async () => {
+  await press('button', 'Pause automation…');
+  await page.getByRole('textbox').fill('first');
+  await page.evaluate(() => new Promise((closed) => {
+    const dialog = document.querySelector('dialog');
+    dialog.addEventListener('close', () => requestAnimationFrame(closed));
+    dialog.close();
+    [...document.querySelectorAll('button')].find((it) => it.textContent === 'Pause automation…').click();
+  }));
+  assert.equal(await page.getByRole('textbox').inputValue(), '');
+  await press('button', 'Cancel');
+});
+
 test('the console shows no error', () => assert.deepEqual(browser.errors, []));
 
 test('a page that is cut off goes grey, says its age, and recovers', async () => {
