@@ -2,14 +2,19 @@
 
 use std::time::Duration;
 
+use mysql_async::prelude::Queryable as _;
 use testkit::mariadb::config::{OPERATOR, WRITER};
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 use tokio::task::JoinSet;
 
+use super::setup::shown;
 use super::site::{Site, eventually};
 
 const WAITING: u64 = 10;
+/// The agent needs longer to end this many connections than MariaDB needs to answer them.
+const GROUP: u64 = 80;
+const FENCED_WITHIN: Duration = Duration::from_secs(60);
 
 impl Site {
     /// Waits until a commit at a primary waits for a replica.
@@ -23,6 +28,65 @@ impl Site {
         })
         .await;
     }
+}
+
+/// In MariaDB one connection waits for the replica on behalf of its whole commit group. If a fence ends that
+/// connection first, the other clients of the group are told that their commits succeeded.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fence_confirms_no_commit_of_a_waiting_group() {
+    let mut site = Site::start().await;
+    let (primary, _) = site.primary().await;
+    let address = site.address(primary);
+    let ids = async |which: &str| -> Vec<u64> {
+        let query = format!("SELECT ID FROM information_schema.PROCESSLIST WHERE {which}");
+        link::ask(address, OPERATOR, &query).await.expect("answers")
+    };
+    let mut sessions = Vec::new();
+    for number in 0..GROUP {
+        let connect = async || link::connect(address, WRITER).await.ok();
+        sessions.push((number, eventually("a writer connects", connect).await));
+    }
+    // MariaDB lists the newest connection first. The probe, which waits first, must be the newest.
+    let probe = async || ids("USER = 'tenure-probe'").await.into_iter().max();
+    let old = eventually("the probe is connected", probe).await;
+    let killed = link::tell(address, OPERATOR, &[&format!("KILL {old}")]).await;
+    killed.expect("killed");
+    let is_new = async || probe().await.filter(|id| *id > old);
+    eventually("the probe has connected again", is_new).await;
+
+    let replicas = [primary % 3 + 1, (primary + 1) % 3 + 1];
+    for replica in replicas {
+        site.freeze(replica);
+    }
+    site.waits_for_replicas(primary).await;
+    let mut waiting = JoinSet::new();
+    for (number, mut session) in sessions.into_iter().rev() {
+        let write = format!("INSERT INTO app.writes (writer, number) VALUES ('waits', {number})");
+        waiting.spawn(async move {
+            link::within(FENCED_WITHIN, session.query_drop(write))
+                .await
+                .is_ok()
+        });
+    }
+    eventually("all writers commit", async || {
+        let committing = ids("INFO LIKE 'INSERT INTO app%' AND STATE = 'Commit'").await;
+        (committing.len() as u64 == GROUP).then_some(())
+    })
+    .await;
+    // Without servers and pledges, the lease expires and the agent fences the primary.
+    for replica in replicas {
+        site.drop_agent(replica);
+    }
+    site.servers.stop_all().await;
+    let answers = waiting.join_all().await;
+    let is_fenced =
+        async || (shown(&site, primary, "VARIABLES LIKE 'read_only'").await == "ON").then_some(());
+    eventually("the primary is fenced", is_fenced).await;
+    assert_eq!(answers.into_iter().filter(|ok| *ok).count(), 0, "confirmed");
+    for replica in replicas {
+        site.thaw(replica);
+    }
+    site.stop().await;
 }
 
 /// A graceful stop, as by `systemctl stop`. By itself, MySQL would report success for all waiting

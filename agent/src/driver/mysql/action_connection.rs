@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::commit_group;
 use super::connection::{Answers, Connection, Connector, StoreError};
 
 /// More than can be open at once, because the next statement that is answered ends them all.
@@ -115,7 +116,15 @@ impl ActionConnection {
             return Ok(());
         }
         let left = || until.saturating_duration_since(Instant::now());
-        for (_, id) in &self.abandoned {
+        let abandoned = || self.abandoned.iter().map(|(_, id)| u64::from(*id));
+        let ids: Vec<String> = abandoned().map(|id| id.to_string()).collect();
+        let ids = ids.join(",");
+        // An abandoned statement may wait for replicas on behalf of clients. These clients must be ended first.
+        let group = conn.ask(&commit_group::behind(&ids), left()).await?;
+        for id in commit_group::waiting_last(&group)
+            .into_iter()
+            .chain(abandoned())
+        {
             match conn.ask(&format!("KILL CONNECTION {id}"), left()).await {
                 Ok(_)
                 | Err(StoreError::Server {
@@ -124,14 +133,8 @@ impl ActionConnection {
                 Err(trouble) => return Err(trouble),
             }
         }
-        let ids: Vec<String> = self
-            .abandoned
-            .iter()
-            .map(|(_, id)| id.to_string())
-            .collect();
         let there = format!(
-            "SELECT COUNT(*) AS count FROM information_schema.PROCESSLIST WHERE ID IN ({})",
-            ids.join(",")
+            "SELECT COUNT(*) AS count FROM information_schema.PROCESSLIST WHERE ID IN ({ids})"
         );
         loop {
             let answers = conn.ask(&there, left()).await?;

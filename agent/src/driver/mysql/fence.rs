@@ -3,7 +3,7 @@
 //! To become read-only, an instance waits for running commits and blocks new ones. A running commit may wait
 //! forever for a replica, and another session may hold a lock. So the agent ends the connections of writers,
 //! and later those of all clients. A client that loses its connection during a commit has not been told that
-//! the commit succeeded.
+//! the commit succeeded. The order of the connections matters: see [`super::commit_group`].
 //!
 //! MySQL keeps a commit waiting for replicas after the client's connection has ended. The agent ends that
 //! wait by switching it off. First it disconnects all clients, because a connected client would be told that
@@ -15,6 +15,7 @@ use tenure_core::agent::ActionResult;
 use tokio::time::{Instant, sleep};
 
 use super::super::store::FenceFailure;
+use super::commit_group::{outside_groups, waiting_last};
 use super::connection::{Answers, Connection, StoreError};
 use super::dialect::Dialect;
 use super::status::Replication;
@@ -52,20 +53,32 @@ fn listing(whose: Whose, agent: &str) -> String {
         Whose::Clients => format!("AND (USER <> '{agent}' OR COMMAND = 'Sleep')"),
     };
     format!(
-        "SELECT ID AS id FROM information_schema.PROCESSLIST WHERE COMMAND NOT LIKE 'Binlog Dump%' \
+        "SELECT ID AS id, STATE AS state FROM information_schema.PROCESSLIST \
+         WHERE COMMAND NOT LIKE 'Binlog Dump%' \
          AND COMMAND NOT IN ('Daemon', 'Slave_IO', 'Slave_SQL', 'Slave_worker') \
          AND USER NOT IN ('system user', 'event_scheduler', 'unauthenticated user') \
          AND ID <> CONNECTION_ID() {which}"
     )
 }
 
-fn ids(answers: &Answers) -> Vec<u64> {
-    let rows = answers.iter().flatten();
-    rows.filter_map(|row| row.number("id")).collect()
+/// Ends these connections in order. Stops if the server does not answer, because the order must hold.
+async fn end_in_order(
+    conn: &mut Connection,
+    ids: Vec<u64>,
+    within: Duration,
+) -> Result<(), StoreError> {
+    for id in ids {
+        match conn.ask(&format!("KILL CONNECTION {id}"), within).await {
+            // An error of the server mostly means that the connection is already gone.
+            Ok(_) | Err(StoreError::Server { .. }) => {}
+            Err(trouble) => return Err(trouble),
+        }
+    }
+    Ok(())
 }
 
 /// Ends connections repeatedly until the caller drops the future: writers first, and all clients after
-/// `patience`. After `ends_waits_after` it also ends the commits' wait for replicas.
+/// `patience`. Commits may finish until `ends_waits_after`. Then this ends their wait for replicas.
 async fn end_again_and_again(
     mut conn: Connection,
     agent: String,
@@ -74,21 +87,24 @@ async fn end_again_and_again(
 ) {
     let began = Instant::now();
     loop {
-        let whose = if began.elapsed() < patience {
-            Whose::Writers
-        } else {
+        let elapsed = began.elapsed();
+        let whose = if elapsed >= patience {
             Whose::Clients
+        } else if elapsed >= ends_waits_after {
+            // An idle client with an open transaction could still join a group of commits.
+            Whose::Applications
+        } else {
+            Whose::Writers
         };
         let Ok(answers) = conn.ask(&listing(whose, &agent), ENDED_WITHIN).await else {
             return std::future::pending().await;
         };
-        for id in ids(&answers) {
-            // An error mostly means that the connection is already gone.
-            let _ = conn
-                .ask(&format!("KILL CONNECTION {id}"), ENDED_WITHIN)
-                .await;
-        }
-        if began.elapsed() >= ends_waits_after {
+        let ids = match whose {
+            Whose::Writers => outside_groups(&answers),
+            Whose::Applications | Whose::Clients => waiting_last(&answers),
+        };
+        let ended = end_in_order(&mut conn, ids, ENDED_WITHIN).await;
+        if ended.is_ok() && elapsed >= ends_waits_after {
             end_waits(&mut conn, &agent).await;
         }
         sleep(LOOK_EVERY).await;
@@ -112,13 +128,9 @@ async fn end_waits(conn: &mut Connection, agent: &str) {
     else {
         return;
     };
-    for id in ids(&answers) {
-        let ended = conn
-            .ask(&format!("KILL CONNECTION {id}"), ENDED_WITHIN)
-            .await;
-        if !matches!(ended, Ok(_) | Err(StoreError::Server { .. })) {
-            return;
-        }
+    let ended = end_in_order(conn, waiting_last(&answers), ENDED_WITHIN).await;
+    if ended.is_err() {
+        return;
     }
     // If this fails, the fence does not complete, and the caller sees that.
     let _ = conn.ask(end, ENDED_WITHIN).await;
@@ -264,14 +276,8 @@ impl Mysql {
             |trouble: StoreError| trouble.about(&self.connector.endpoint, "ending connections");
         let mut conn = self.connector.open().await.map_err(about)?;
         let answers = conn.ask(&text, within).await.map_err(about)?;
-        for id in ids(&answers) {
-            match conn.ask(&format!("KILL CONNECTION {id}"), within).await {
-                // The connection is already gone.
-                Ok(_) | Err(StoreError::Server { .. }) => {}
-                Err(trouble) => return Err(about(trouble)),
-            }
-        }
-        Ok(())
+        let ended = end_in_order(&mut conn, waiting_last(&answers), within).await;
+        ended.map_err(about)
     }
 
     /// Ends the clients' connections at a former primary, twice for each successor. A pool would otherwise keep its
@@ -287,7 +293,7 @@ impl Mysql {
             return Ok(());
         }
         let text = listing(Whose::Applications, &self.settings.login.username);
-        for id in ids(&self.send("listing old connections", &text).await?) {
+        for id in waiting_last(&self.send("listing old connections", &text).await?) {
             self.end_connection(id).await?;
         }
         if let Some((_, times)) = &mut self.successor {
@@ -317,7 +323,7 @@ impl Mysql {
         let answers = self
             .send("listing connections", &format!("{writers}; {replicas}"))
             .await?;
-        for id in ids(&answers) {
+        for id in waiting_last(&answers) {
             self.end_connection(id).await?;
         }
         Ok(())

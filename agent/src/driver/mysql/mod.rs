@@ -29,6 +29,7 @@ mod ack_waits;
 mod action_connection;
 mod adopt;
 mod binlog;
+mod commit_group;
 mod comparison;
 mod connection;
 mod connection_limit;

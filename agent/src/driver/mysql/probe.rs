@@ -8,6 +8,7 @@ use std::time::Duration;
 use tenure_core::Epoch;
 
 use super::super::store::{Outcome, Wait, Writer};
+use super::commit_group::waits_for_replicas;
 use super::connection::{Connection, Connector, StoreError};
 
 /// How long a commit may wait for attached replicas that do not acknowledge, because they may only be slow.
@@ -17,7 +18,7 @@ const REPLICAS_MAY_TAKE: Duration = Duration::from_secs(10);
 /// What a commit waits for. `state` is the state of its thread. `attached` says whether enough replicas are
 /// attached to acknowledge it.
 pub(super) fn wait(state: &str, attached: bool) -> Wait {
-    let (why, excused) = match (is_for_replicas(state), attached) {
+    let (why, excused) = match (waits_for_replicas(state), attached) {
         (true, true) => (
             "commits wait: no attached replica acknowledges".to_owned(),
             REPLICAS_MAY_TAKE,
@@ -30,11 +31,6 @@ pub(super) fn wait(state: &str, attached: bool) -> Wait {
         (false, _) => (format!("a commit is not answered: {state}"), Duration::ZERO),
     };
     Wait { why, excused }
-}
-
-/// Whether a thread waits for replicas to acknowledge.
-fn is_for_replicas(state: &str) -> bool {
-    state.to_lowercase().contains("semi-sync ack")
 }
 
 /// Writes the probe's row. Its connections use the probe's account.
