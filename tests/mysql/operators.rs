@@ -83,7 +83,11 @@ impl Act {
             Self::ChangeSettings => site.change_settings(primary, replica).await,
             Self::StopReplication => site.tell(replica, &["STOP REPLICA"]).await,
             Self::OpenReplica => site.tell(replica, &["SET GLOBAL read_only = 0"]).await,
-            Self::DropProgress => site.tell(primary, &["DROP TABLE tenure.progress"]).await,
+            Self::DropProgress => {
+                site.tell(primary, &["DROP TABLE tenure.progress"]).await;
+                let restored = "SELECT COUNT(*) FROM tenure.progress";
+                site.shows(primary, restored, "1").await;
+            }
             Self::KillSessions => site.kill_sessions(primary).await,
             Self::RestartReplica => {
                 site.kill(replica);
