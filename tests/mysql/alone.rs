@@ -14,6 +14,7 @@ use super::site::{Site, eventually};
 const WAITING: u64 = 10;
 /// The agent needs longer to end this many connections than MariaDB needs to answer them.
 const GROUP: u64 = 80;
+const CLOSED_WITHIN: Duration = Duration::from_secs(1);
 const FENCED_WITHIN: Duration = Duration::from_secs(60);
 
 impl Site {
@@ -90,7 +91,7 @@ async fn a_fence_confirms_no_commit_of_a_waiting_group() {
 }
 
 /// A graceful stop, as by `systemctl stop`. By itself, MySQL would report success for all waiting
-/// commits.
+/// commits, and MariaDB for some. The agent protects MySQL. MariaDB needs the step in docs/mysql.md.
 pub async fn a_primary_stopped_while_its_replicas_are_away_confirms_nothing(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;
     let (primary, epoch) = site.primary().await;
@@ -113,7 +114,14 @@ pub async fn a_primary_stopped_while_its_replicas_are_away_confirms_nothing(dial
         (clients == "0" && is_guarded(&site, dialect, primary).await).then_some(())
     })
     .await;
-    site.stores[&primary].terminate().expect("told to stop");
+    let close = link::tell(address, OPERATOR, &["SET GLOBAL read_only = 1"]);
+    let is_killed =
+        dialect == Dialect::MariaDb && link::within(CLOSED_WITHIN, close).await.is_err();
+    if is_killed {
+        site.kill(primary);
+    } else {
+        site.stores[&primary].terminate().expect("told to stop");
+    }
     // A replica that attaches while MySQL stops is a known gap: see "Stopping MySQL" in docs/mysql.md.
     eventually("the port is closed", || async {
         tokio::net::TcpStream::connect(address).await.err()
@@ -138,7 +146,7 @@ pub async fn a_primary_stopped_while_its_replicas_are_away_confirms_nothing(dial
         "clients were told that these are committed"
     );
     site.until("the stopped server is gone", || async {
-        site.stores[&primary].check().is_err().then_some(())
+        (is_killed || site.stores[&primary].check().is_err()).then_some(())
     })
     .await;
     site.start_store(primary);

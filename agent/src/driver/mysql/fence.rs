@@ -155,9 +155,9 @@ impl Mysql {
             }
             Err(FenceFailure::Error(error)) => error,
         };
-        // An orderly stop of MySQL may report success for commits that no replica has. A killed process reports
-        // nothing, so the agent kills MySQL first. `stop` then keeps a service manager from restarting it.
-        let kill_first = self.dialect != Some(Dialect::MariaDb);
+        // An orderly stop may report success for commits that no replica has. A killed process reports
+        // nothing, so the agent kills it first. `stop` then keeps a service manager from restarting it.
+        let kill_first = true;
         self.supervisor.last_resort(failed, kill_first).await?;
         Ok(ActionResult::At(None))
     }
