@@ -110,42 +110,47 @@ impl ActionConnection {
         conn: &mut Connection,
         until: Instant,
     ) -> Result<(), StoreError> {
-        let run = conn.run.clone();
-        self.abandoned.retain(|(of, _)| *of == run);
-        if self.abandoned.is_empty() {
+        self.abandoned.retain(|(run, _)| *run == conn.run);
+        let ids: Vec<u64> = self.abandoned.iter().map(|(_, id)| (*id).into()).collect();
+        if !ids.is_empty() {
+            end_connections(conn, &ids, until).await?;
+            self.abandoned.clear();
+        }
+        Ok(())
+    }
+}
+
+/// Ends the connections `ids`, and waits until they are gone.
+pub(super) async fn end_connections(
+    conn: &mut Connection,
+    ids: &[u64],
+    until: Instant,
+) -> Result<(), StoreError> {
+    let left = || until.saturating_duration_since(Instant::now());
+    let list: Vec<String> = ids.iter().map(u64::to_string).collect();
+    let list = list.join(",");
+    // One of these connections may wait for replicas on behalf of clients. These clients must be ended first.
+    let clients = conn.ask(&commit_group::behind(&list), left()).await?;
+    for id in commit_group::waiting_last(&clients).iter().chain(ids) {
+        match conn.ask(&format!("KILL CONNECTION {id}"), left()).await {
+            Ok(_)
+            | Err(StoreError::Server {
+                code: NO_THREAD, ..
+            }) => {}
+            Err(trouble) => return Err(trouble),
+        }
+    }
+    let there = format!(
+        "SELECT COUNT(*) AS count FROM information_schema.PROCESSLIST WHERE ID IN ({list})"
+    );
+    loop {
+        let answers = conn.ask(&there, left()).await?;
+        let count = answers
+            .first()
+            .and_then(|rows| rows.first()?.number("count"));
+        if count == Some(0) {
             return Ok(());
         }
-        let left = || until.saturating_duration_since(Instant::now());
-        let abandoned = || self.abandoned.iter().map(|(_, id)| u64::from(*id));
-        let ids: Vec<String> = abandoned().map(|id| id.to_string()).collect();
-        let ids = ids.join(",");
-        // An abandoned statement may wait for replicas on behalf of clients. These clients must be ended first.
-        let group = conn.ask(&commit_group::behind(&ids), left()).await?;
-        for id in commit_group::waiting_last(&group)
-            .into_iter()
-            .chain(abandoned())
-        {
-            match conn.ask(&format!("KILL CONNECTION {id}"), left()).await {
-                Ok(_)
-                | Err(StoreError::Server {
-                    code: NO_THREAD, ..
-                }) => {}
-                Err(trouble) => return Err(trouble),
-            }
-        }
-        let there = format!(
-            "SELECT COUNT(*) AS count FROM information_schema.PROCESSLIST WHERE ID IN ({ids})"
-        );
-        loop {
-            let answers = conn.ask(&there, left()).await?;
-            let count = answers
-                .first()
-                .and_then(|rows| rows.first()?.number("count"));
-            if count == Some(0) {
-                self.abandoned.clear();
-                return Ok(());
-            }
-            sleep(LOOK_EVERY).await;
-        }
+        sleep(LOOK_EVERY).await;
     }
 }

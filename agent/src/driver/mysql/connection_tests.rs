@@ -1,4 +1,4 @@
-//! Tests how the answers to several statements are read, with a server that answers from a script.
+//! Tests what the agent sends and how it reads the answers, with a server that answers from a script.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,8 +7,10 @@ use mysql_async::{Conn, OptsBuilder};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
-use super::{StoreError, ask_on};
+use super::super::action_connection::end_connections;
+use super::{Connection, Dialect, StoreError, ask_on};
 
 const WITHIN: Duration = Duration::from_secs(5);
 /// States of a server: autocommit, and that another answer follows.
@@ -19,8 +21,8 @@ const MORE: u8 = 2 + 8;
 #[derive(Clone, Copy)]
 enum Answer {
     Done,
-    /// One row with one column.
-    Row(&'static str),
+    /// One row with one column: the column's name, and the value.
+    Row(&'static str, &'static str),
     Failed(u16, &'static str),
 }
 
@@ -63,14 +65,18 @@ fn packets(answer: Answer, state: u8) -> Vec<Vec<u8>> {
             body.extend(message.as_bytes());
             vec![body]
         }
-        Answer::Row(text) => {
-            let mut column = b"\x03def\0\0\0\x01a\0\x0c".to_vec();
-            column.extend([33, 0, 255, 0, 0, 0, 253, 0, 0, 0, 0, 0]);
-            let mut row = vec![u8::try_from(text.len()).expect("short")];
-            row.extend(text.as_bytes());
-            vec![vec![1], column, end.clone(), row, end]
+        Answer::Row(name, value) => {
+            let mut column = b"\x03def\0\0\0".to_vec();
+            column.extend(with_length(name));
+            column.extend([0, 12, 33, 0, 255, 0, 0, 0, 253, 0, 0, 0, 0, 0]);
+            vec![vec![1], column, end.clone(), with_length(value), end]
         }
     }
+}
+
+fn with_length(text: &str) -> Vec<u8> {
+    let length = u8::try_from(text.len()).expect("short");
+    [&[length], text.as_bytes()].concat()
 }
 
 /// Serves one connection: each request gets its answers from the script. Returns the requests.
@@ -114,8 +120,8 @@ async fn connected(script: Vec<Vec<Answer>>) -> (Conn, JoinHandle<Vec<String>>) 
 #[tokio::test]
 async fn an_error_of_a_later_statement_fails_its_own_request() {
     let failed = Answer::Failed(1396, "ALTER USER failed");
-    for before in [Answer::Done, Answer::Row("a")] {
-        let script = vec![vec![before, failed], vec![Answer::Row("next")]];
+    for before in [Answer::Done, Answer::Row("a", "a")] {
+        let script = vec![vec![before, failed], vec![Answer::Row("a", "next")]];
         let (mut conn, _server) = connected(script).await;
         let answered = ask_on(&mut conn, "DO 1; ALTER USER x; DO 2", WITHIN).await;
         let Err(StoreError::Server { code, .. }) = answered else {
@@ -129,7 +135,7 @@ async fn an_error_of_a_later_statement_fails_its_own_request() {
 
 #[tokio::test]
 async fn each_statement_has_a_result_even_without_rows() {
-    let script = vec![vec![Answer::Done, Answer::Row("a"), Answer::Done]];
+    let script = vec![vec![Answer::Done, Answer::Row("a", "a"), Answer::Done]];
     let (mut conn, _server) = connected(script).await;
     let answers = ask_on(&mut conn, "DO 1; SELECT 'a' AS a; DO 2", WITHIN).await;
     let counts: Vec<usize> = answers.expect("done").iter().map(Vec::len).collect();
@@ -165,4 +171,29 @@ async fn a_connection_has_no_open_transaction_after_a_statement_failed() {
     );
     let questions = server.await.expect("a server");
     assert_eq!(questions, [text, "ROLLBACK"]);
+}
+
+/// Otherwise MariaDB would tell client 7 that its commit succeeded, although no replica has it.
+#[tokio::test]
+async fn clients_that_commit_behind_an_abandoned_statement_are_ended_before_it() {
+    let script = [
+        Answer::Row("id", "7"),
+        Answer::Done,
+        Answer::Done,
+        Answer::Row("count", "0"),
+    ];
+    let (conn, server) = connected(script.map(|answer| vec![answer]).to_vec()).await;
+    let mut conn = Connection {
+        conn,
+        dialect: Dialect::MariaDb,
+        version: String::new(),
+        run: String::new(),
+        pid_file: String::new(),
+        process: None,
+        id: None,
+    };
+    let ended = end_connections(&mut conn, &[5], Instant::now() + WITHIN).await;
+    ended.expect("both are ended");
+    let questions = server.await.expect("a server");
+    assert_eq!(questions[1..3], ["KILL CONNECTION 7", "KILL CONNECTION 5"]);
 }
