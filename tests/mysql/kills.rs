@@ -3,7 +3,7 @@
 use tenure_core::{Cause, Completeness, Millis, Phase};
 use testkit::failover::moment::Moment;
 
-use super::site::{Site, rounds};
+use super::site::{ALL, Plan, Site, eventually, rounds};
 use super::tally::Tally;
 use testkit::mariadb::dialect::Dialect;
 
@@ -62,6 +62,32 @@ pub async fn a_frozen_primary_is_replaced_and_commits_nothing_after_the_thaw(dia
     }
     site.nothing_lost(load).await;
     site.all_alike().await;
+    site.stop().await;
+}
+
+/// The `stop` program stops a server in order. MariaDB would then report success for commits that no replica has.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_primary_whose_fence_fails_is_killed_before_its_stop_program_runs() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let record = |node: u64| folder.path().join(node.to_string());
+    let mut site = Site::unattended(Plan::default()).await;
+    for node in ALL {
+        let pid = site.stores[&node].pid().expect("the server runs");
+        let record = record(node).display().to_string();
+        let script = format!("echo $(grep State: /proc/{pid}/status) > {record}");
+        site.plan.agent = format!("stop = ['sh', '-c', '{script}']\n");
+        site.start_agent(node).await;
+    }
+    site.serving().await;
+    let (primary, _) = site.primary().await;
+    site.freeze(primary);
+    let state = eventually("the stop program has run", async || {
+        let text = std::fs::read_to_string(record(primary)).ok();
+        text.filter(|text| text.ends_with('\n'))
+    })
+    .await;
+    // The server is this test's child. It is a zombie until the test has seen its exit.
+    assert!(state == "\n" || state.contains("zombie"), "{state}");
     site.stop().await;
 }
 
