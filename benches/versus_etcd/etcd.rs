@@ -66,7 +66,7 @@ struct Member {
 #[derive(Debug)]
 pub struct Cluster {
     pub tls: Option<Tls>,
-    // Before `data`: fields are dropped in this order, and processes must be gone before their files.
+    // The processes must exit before their files are deleted. So this field stands before `data`, and is dropped first.
     members: Vec<Member>,
     data: TempDir,
 }

@@ -68,7 +68,7 @@ async fn all_there(port: u16) -> bool {
     there > 0
 }
 
-/// With two instances left, so that the successor can write nothing before the old primary follows.
+/// The test kills the third instance first. So the new primary can write nothing until the old primary follows it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut_off() {
     let mut site = Site::start().await;

@@ -82,7 +82,7 @@ impl Sum for u64 {
 fn the_first_finding_is_the_same_with_any_number_of_threads() {
     let one = |seed: u64| match seed {
         17 => {
-            // Let the later seeds fail first.
+            // Seed 17 yields, so that seeds 18 to 20 can fail before it does.
             (0..10).for_each(|_| thread::yield_now());
             Err(seed)
         }
