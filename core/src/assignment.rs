@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Assignment {
-    /// The service.
+    /// The service that this assignment belongs to.
     #[n(0)] pub service: ServiceName,
     /// The primary, in the incarnation that was assigned. None before the first assignment.
     #[n(1)] pub primary: Option<Member>,
-    /// The fencing token: one more at each change.
+    /// The fencing token. It grows by one at each change of primary.
     #[n(2)] pub epoch: Epoch,
-    /// One more whenever a change was allowed to drop acknowledged writes.
+    /// The loss number. It grows by one at each change that was allowed to lose acknowledged writes.
     #[n(3)] pub loss: Loss,
     /// The instances that hold every write that was acknowledged before this set was committed. The
     /// primary is one of them. Every later write is on `write_acks` of the other instances, in sync or
@@ -23,9 +23,9 @@ pub struct Assignment {
     #[n(4)] pub in_sync: BTreeSet<NodeId>,
     /// The instances that follow the primary and may acknowledge writes, but may lack older ones.
     #[n(5)] pub syncing: BTreeSet<NodeId>,
-    /// Why it was last changed.
+    /// Why the assignment was last changed.
     #[n(6)] pub reason: Note,
-    /// When it was last changed.
+    /// The revision that last changed the assignment.
     #[n(7)] pub modified: Revision,
 }
 

@@ -38,13 +38,13 @@ pub struct Automation {
     /// The heartbeat interval of members that are primary or can become primary; 10 to 10,000.
     #[serde(rename = "fast_heartbeat_ms")]
     #[n(0)] pub fast_heartbeat: Millis,
-    /// The lease of such a member; at least three heartbeats, at most 60,000.
+    /// The lease of members that are or can become primary; at least three heartbeats, at most 60,000.
     #[serde(rename = "fast_lease_ms")]
     #[n(1)] pub fast_lease: Millis,
     /// The heartbeat interval of every other member; 100 to 60,000.
     #[serde(rename = "slow_heartbeat_ms")]
     #[n(2)] pub slow_heartbeat: Millis,
-    /// How long such a member may be silent before it counts as lost; at least three heartbeats.
+    /// How long every other member may be silent before it counts as lost; at least three heartbeats.
     #[serde(rename = "slow_lease_ms")]
     #[n(3)] pub slow_lease: Millis,
     /// By how many thousandths two clocks may differ in rate; 0 to 100.
@@ -70,14 +70,14 @@ pub struct Automation {
     /// Members that are lost within this time count as one storm.
     #[serde(rename = "storm_window_ms")]
     #[n(11)] pub storm_window: Millis,
-    /// How many members of one zone may be lost within the window before only services with a provably
-    /// complete candidate move; 1 to 10,000.
+    /// How many members of one zone may be lost within the storm window; 1 to 10,000. Beyond that, a service fails over
+    /// only to a candidate that is proven complete.
     #[n(12)] pub storm_budget: u32,
     /// The longest fast lease that was ever set, if it is longer than the present one; else 0. The
     /// cluster maintains this value and ignores the one in a command.
     #[serde(skip)]
     #[n(13)] pub earlier_lease: Millis,
-    /// When these were last changed.
+    /// The revision that last changed these settings.
     #[n(14)] pub modified: Revision,
 }
 

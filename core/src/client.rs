@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct RequestId {
-    /// The registration.
+    /// The id of the client's registration.
     #[n(0)] pub client: ClientId,
     /// The number of the request. The client counts from 1.
     #[n(1)] pub sequence: u64,
@@ -24,15 +24,15 @@ pub struct RequestId {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Client {
-    /// Its id: the index of the entry that registered it.
+    /// The client's id: the index of the entry that registered the client.
     #[n(0)] pub id: ClientId,
     /// The last entry in which the client was active. Over the limit, the least recently active client is dropped.
     #[n(1)] pub last_active: LogIndex,
-    /// Requests below this one are settled and not answered again.
+    /// The client has received the answers to all requests below this number. They are not answered again.
     #[n(2)] pub first_incomplete: u64,
-    /// Answers by sequence.
+    /// The kept answers, by the number of their request.
     #[n(3)] pub answers: BTreeMap<u64, Outcome>,
-    /// The only caller that may use it. None in an open cluster.
+    /// The only caller that may use this registration. None in an open cluster.
     #[n(4)] pub owner: Option<Principal>,
 }
 

@@ -13,8 +13,8 @@ use crate::{
 use minicbor::{Decode, Encode};
 use std::collections::BTreeSet;
 
-/// The change that a log entry asks for. `expected` is the `modified` revision of the record that it was
-/// decided on.
+/// The change that a log entry asks for. `expected` is the record's `modified` revision when the caller read it. The
+/// command is rejected if the record has changed since.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub enum Command {
@@ -22,28 +22,28 @@ pub enum Command {
     #[n(0)] OpenClient,
     /// Forgets a client's registration.
     #[n(1)] CloseClient {
-        /// The registration.
+        /// The id of the registration to remove.
         #[n(0)] client: ClientId,
     },
     /// Changes the cluster's settings (all but the feature level).
     #[n(2)] SetSettings {
-        /// Revision of the settings it was decided on.
+        /// The revision of the settings that the caller read.
         #[n(0)] expected: Revision,
         /// How many entries of history to keep.
         #[n(1)] history_max: u32,
         /// How many clients' registrations to keep.
         #[n(2)] clients_max: u32,
     },
-    /// Allows newer kinds of command. Never lowered.
+    /// Allows newer kinds of command. The level is never lowered.
     #[n(3)] RaiseFeatureLevel {
-        /// The level it was decided on.
+        /// The current level, as the caller read it.
         #[n(0)] from: u32,
         /// The new level.
         #[n(1)] to: u32,
     },
     /// Lets a server take part. Repeating it with the same addresses changes nothing.
     #[n(4)] AdmitServer {
-        /// Its id, never used before.
+        /// The new server's id. It must never have been used.
         #[n(0)] id: ServerId,
         /// Where other servers reach it.
         #[n(1)] raft: Endpoint,
@@ -52,186 +52,186 @@ pub enum Command {
     },
     /// Binds a server to its data folder.
     #[n(5)] BindServer {
-        /// The server.
+        /// The server to bind.
         #[n(0)] id: ServerId,
         /// The random id of its data folder.
         #[cbor(with = "crate::stored::folder_id")]
         #[n(1)] store: u128,
     },
-    /// Remembers that a server was removed.
+    /// Records that a server was removed.
     #[n(6)] RetireServer {
-        /// The server.
+        /// The removed server.
         #[n(0)] id: ServerId,
     },
     /// Adds a node. Answers with its id.
     #[n(7)] AddNode {
-        /// Its name, which no present node may have.
+        /// The new node's name. No present node may have it.
         #[n(0)] name: NodeName,
-        /// Its failure domain.
+        /// The node's failure domain.
         #[n(1)] zone: Option<Zone>,
-        /// Its labels.
+        /// The node's labels, for people and for placement.
         #[n(2)] labels: Attributes,
-        /// Its relative share; 0 to 100,000.
+        /// The node's relative share of load and copies; 0 to 100,000.
         #[n(3)] weight: u32,
     },
     /// Changes a node's zone, labels and weight.
     #[n(8)] UpdateNode {
-        /// The node.
+        /// The node to change.
         #[n(0)] node: NodeRef,
-        /// Revision of the node it was decided on.
+        /// The revision of the node that the caller read.
         #[n(1)] expected: Revision,
-        /// Its failure domain.
+        /// The node's new failure domain.
         #[n(2)] zone: Option<Zone>,
-        /// Its labels.
+        /// The node's new labels.
         #[n(3)] labels: Attributes,
-        /// Its relative share.
+        /// The node's new relative share of load and copies.
         #[n(4)] weight: u32,
     },
     /// Begins a new incarnation of a node, because its process restarted.
     #[n(9)] JoinNode {
-        /// The node.
+        /// The node that joins.
         #[n(0)] node: NodeRef,
-        /// The incarnation it had.
+        /// The node's incarnation before this join.
         #[n(1)] last: crate::Incarnation,
     },
     /// Moves a node along its lifecycle; removal has a command of its own.
     #[n(10)] SetLifecycle {
-        /// The node.
+        /// The node to move to another stage.
         #[n(0)] node: NodeRef,
-        /// Revision of the node it was decided on.
+        /// The revision of the node that the caller read.
         #[n(1)] expected: Revision,
         /// The new stage of the lifecycle.
         #[n(2)] to: Lifecycle,
-        /// Why.
+        /// The caller's reason, for the history.
         #[n(3)] reason: Note,
         /// Whether to drain even if items would be left with fewer fresh copies than wanted.
         #[n(4)] accept_loss: bool,
     },
     /// Removes a node for good. Rejected while it has instances.
     #[n(11)] RemoveNode {
-        /// The node.
+        /// The node to remove.
         #[n(0)] node: NodeRef,
-        /// Revision of the node it was decided on.
+        /// The revision of the node that the caller read.
         #[n(1)] expected: Revision,
-        /// Why.
+        /// The caller's reason, for the history.
         #[n(2)] reason: Note,
     },
     /// Adds a service.
     #[n(12)] AddService {
-        /// Its name, not in use.
+        /// The new service's name. No other service may have it.
         #[n(0)] name: ServiceName,
-        /// Its policy, which also sets its kind.
+        /// The service's policy, which also sets its kind.
         #[n(1)] policy: Policy,
     },
     /// Changes a service's policy; the kind stays.
     #[n(13)] UpdateService {
-        /// The service.
+        /// The service to change.
         #[n(0)] name: ServiceName,
-        /// Revision of the service it was decided on.
+        /// The revision of the service that the caller read.
         #[n(1)] expected: Revision,
         /// The new policy.
         #[n(2)] policy: Policy,
     },
     /// Removes a service. Rejected while it has instances.
     #[n(14)] RemoveService {
-        /// The service.
+        /// The service to remove.
         #[n(0)] name: ServiceName,
-        /// Revision of the service it was decided on.
+        /// The revision of the service that the caller read.
         #[n(1)] expected: Revision,
     },
     /// Adds an instance of a service on a node.
     #[n(15)] AddInstance {
-        /// The service.
+        /// The service that gets the instance.
         #[n(0)] service: ServiceName,
-        /// The node.
+        /// The node that runs the instance.
         #[n(1)] node: NodeRef,
-        /// Where it is reached.
+        /// The address of the instance.
         #[n(2)] endpoint: Endpoint,
-        /// Its preference as primary: higher first, 0 never, 100 is usual.
+        /// The instance's preference as primary. Higher comes first, 0 means never, and 100 is usual.
         #[n(3)] preference: u32,
     },
     /// Changes an instance.
     #[n(16)] UpdateInstance {
-        /// The service.
+        /// The service of the instance.
         #[n(0)] service: ServiceName,
-        /// The node.
+        /// The node of the instance.
         #[n(1)] node: NodeRef,
-        /// Revision of the instance it was decided on.
+        /// The revision of the instance that the caller read.
         #[n(2)] expected: Revision,
-        /// Where it is reached.
+        /// The new address of the instance.
         #[n(3)] endpoint: Endpoint,
-        /// Its preference as primary.
+        /// The instance's new preference as primary.
         #[n(4)] preference: u32,
     },
     /// Removes an instance. Rejected while it is the primary.
     #[n(17)] RemoveInstance {
-        /// The service.
+        /// The service of the instance.
         #[n(0)] service: ServiceName,
-        /// The node.
+        /// The node of the instance.
         #[n(1)] node: NodeRef,
-        /// Revision of the instance it was decided on.
+        /// The revision of the instance that the caller read.
         #[n(2)] expected: Revision,
     },
     /// Stores the report of an instance.
     #[n(18)] ReportInstance {
-        /// The service.
+        /// The service of the reporting instance.
         #[n(0)] service: ServiceName,
         /// The node, in the incarnation that sends the report.
         #[n(1)] member: Member,
         /// Revision of the instance that the report follows. With None, the report replaces any earlier one.
         #[n(2)] expected: Option<Revision>,
-        /// The report.
+        /// The instance's health, role and position.
         #[n(3)] report: Report,
     },
-    /// A manual change of primary, or the first assignment (which succeeds epoch 0).
+    /// Changes the primary by hand, or assigns the first primary. For the first primary, `succeeds` is 0.
     #[n(19)] SetPrimary {
-        /// The service.
+        /// The service whose primary changes.
         #[n(0)] service: ServiceName,
         /// The node of the new primary.
         #[n(1)] to: NodeRef,
-        /// The epoch it was decided on.
+        /// The current epoch, as the caller read it.
         #[n(2)] succeeds: Epoch,
         /// Whether the change may lose acknowledged writes. It counts as a loss unless the candidate is
         /// in sync.
         #[n(3)] accept_loss: bool,
-        /// Why.
+        /// The caller's reason, for the history.
         #[n(4)] reason: Note,
     },
     /// States which instances hold every acknowledged write. Commit this before the primary acknowledges
     /// with fewer replicas.
     #[n(20)] SetInSync {
-        /// The service.
+        /// The service whose in-sync set changes.
         #[n(0)] service: ServiceName,
-        /// The epoch in which it holds.
+        /// The epoch for which the set is valid.
         #[n(1)] epoch: Epoch,
-        /// Revision of the assignment it was decided on.
+        /// The revision of the assignment that the caller read.
         #[n(2)] expected: Revision,
-        /// The instances, including the primary.
+        /// The new in-sync set, including the primary.
         #[n(3)] in_sync: BTreeSet<NodeId>,
     },
     /// Sets or replaces a node's pin.
     #[n(21)] SetPin {
-        /// The node.
+        /// The node to pin.
         #[n(0)] node: NodeRef,
         /// Revision of the pin to replace; None when there is none.
         #[n(1)] expected: Option<Revision>,
         /// Whether the node keeps its roles or gets none.
         #[n(2)] kind: PinKind,
-        /// Until when.
+        /// When the pin expires. None means never.
         #[n(3)] until: Option<Timestamp>,
-        /// Why.
+        /// The operator's reason for the pin.
         #[n(4)] reason: Note,
     },
     /// Removes a node's pin.
     #[n(22)] RemovePin {
-        /// The node.
+        /// The pinned node.
         #[n(0)] node: NodeRef,
         /// Revision of the pin.
         #[n(1)] expected: Revision,
     },
     /// Changes the automation settings.
     #[n(23)] SetAutomation {
-        /// Revision of the settings it was decided on. 0 if they were never set.
+        /// The revision of the settings that the caller read. 0 if they were never set.
         #[n(0)] expected: Revision,
         /// The new settings.
         #[n(1)] automation: Automation,
@@ -242,9 +242,9 @@ pub enum Command {
         #[n(0)] scope: Scope,
         /// Revision of the pause to replace; None when there is none.
         #[n(1)] expected: Option<Revision>,
-        /// Until when.
+        /// When the pause expires. None means never.
         #[n(2)] until: Option<Timestamp>,
-        /// Why.
+        /// The operator's reason for the pause.
         #[n(3)] reason: Note,
     },
     /// Removes a pause.
@@ -256,11 +256,11 @@ pub enum Command {
     },
     /// Changes the primary on evidence and a fence proof, and keeps a receipt.
     #[n(26)] Promote {
-        /// The service.
+        /// The service whose primary changes.
         #[n(0)] service: ServiceName,
         /// The new primary, in the incarnation that the leader chose.
         #[n(1)] to: Member,
-        /// The epoch it was decided on.
+        /// The current epoch, as the leader read it.
         #[n(2)] succeeds: Epoch,
         /// The instances that are known to hold what the new primary holds, including the new primary.
         #[n(3)] in_sync: BTreeSet<NodeId>,
@@ -268,18 +268,18 @@ pub enum Command {
         #[n(4)] syncing: BTreeSet<NodeId>,
         /// The evidence for the change.
         #[n(5)] account: Account,
-        /// Why, in a sentence.
+        /// The reason for the change, in one sentence.
         #[n(6)] reason: Note,
     },
     /// States which instances hold every acknowledged write, and which others may acknowledge. Commit
     /// this before an instance follows the primary. To leave an instance out, the primary must detach it
     /// first.
     #[n(27)] SetMembers {
-        /// The service.
+        /// The service whose members change.
         #[n(0)] service: ServiceName,
-        /// The epoch in which it holds.
+        /// The epoch for which the sets are valid.
         #[n(1)] epoch: Epoch,
-        /// Revision of the assignment it was decided on.
+        /// The revision of the assignment that the caller read.
         #[n(2)] expected: Revision,
         /// The in-sync set, including the primary.
         #[n(3)] in_sync: BTreeSet<NodeId>,
@@ -288,42 +288,42 @@ pub enum Command {
     },
     /// Adds the later steps to a receipt. Repeating it changes nothing.
     #[n(28)] CompleteReceipt {
-        /// The service.
+        /// The service of the receipt.
         #[n(0)] service: ServiceName,
         /// The receipt's epoch.
         #[n(1)] epoch: Epoch,
-        /// When the steps were done; those that the receipt has already stay as they are.
+        /// When each step was done. Steps that the receipt already has are not changed.
         #[n(2)] timeline: Timeline,
     },
     /// Notes in a receipt what became of the old primary when it returned.
     #[n(29)] NoteReturn {
-        /// The service.
+        /// The service of the receipt.
         #[n(0)] service: ServiceName,
         /// How the old primary returned. Its epoch names the receipt.
         #[n(1)] returned: Returned,
     },
     /// Notes that an operator has seen a change of primary. This allows automatic failovers again.
     #[n(30)] Acknowledge {
-        /// The service.
+        /// The service whose primary changed.
         #[n(0)] service: ServiceName,
         /// The epoch that the operator has seen.
         #[n(1)] epoch: Epoch,
     },
     /// Advances a hook's cursor in the history.
     #[n(60)] NoteDelivered {
-        /// The hook.
+        /// The hook whose cursor advances.
         #[n(0)] hook: crate::HookName,
         /// The last entry that the hook has delivered or does not want.
         #[n(1)] upto: Revision,
     },
     /// A command on the copies of a service's items.
     #[n(31)] Copies {
-        /// The service.
+        /// The service that stores the items.
         #[n(0)] service: ServiceName,
         /// The command on the copies.
         #[n(1)] what: CopiesCommand,
     },
-    /// Several commands, all or none. They do not nest.
+    /// Applies several commands atomically. Batches cannot be nested.
     #[n(32)] Batch(#[cbor(n(0), with = "batch")] Vec<Command>),
     /// A command on identities, invites or authorities.
     #[n(33)] Access(#[n(0)] Box<AccessCommand>),
@@ -385,7 +385,7 @@ pub struct Envelope {
     #[n(1)] pub actor: Note,
     /// The proposer's wall clock: for the history, and for the expiry of invites and logins.
     #[n(2)] pub stamp: Timestamp,
-    /// The command.
+    /// The change that the entry asks for.
     #[n(3)] pub command: Command,
     /// The caller, whose rights `apply` checks. None for the leader itself, and in an open cluster.
     #[n(4)] pub by: Option<Principal>,

@@ -7,9 +7,9 @@ use minicbor::{Decode, Encode};
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Delivery {
-    /// The hook.
+    /// The name of the hook that the cursor belongs to.
     #[n(0)] pub hook: HookName,
-    /// The hook needs no entry up to this revision any more.
+    /// The hook has delivered or skipped every entry up to this revision.
     #[n(1)] pub upto: Revision,
     /// How many entries left the history before the hook reached them.
     #[n(2)] pub dropped: u64,

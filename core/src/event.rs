@@ -5,8 +5,8 @@ use crate::{Key, Record};
 /// One record that has changed. An event holds the new state, so only the latest event of a key matters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// Which record.
+    /// The key of the changed record.
     pub key: Key,
-    /// Its value now; None when it is gone.
+    /// The record's new value. None if the record was deleted.
     pub after: Option<Record>,
 }

@@ -1,4 +1,4 @@
-//! History: what was changed, when and by whom, bounded.
+//! History: a bounded list of what was changed, when, and by whom.
 
 use crate::{
     Cause, Endpoint, Epoch, Lifecycle, LoginName, NodeRef, Note, PinKind, Revision, ServerId,
@@ -18,10 +18,10 @@ pub struct HistoryEntry {
     #[n(1)] pub stamp: Timestamp,
     /// The caller's name and address. In an open cluster, nothing verifies the name.
     #[n(2)] pub actor: Note,
-    /// What was done. Of a batch, this is the first change.
+    /// What was done. For a batch, this is its first change.
     #[serde(serialize_with = "crate::wording::worded")]
     #[n(3)] pub what: HistoryEvent,
-    /// Why, as the caller said. May be empty.
+    /// The reason that the caller gave. May be empty.
     #[n(4)] pub reason: Note,
     /// How many more changes the same batch made.
     #[n(5)] pub more: u64,
@@ -74,7 +74,7 @@ pub enum HistoryEvent {
     #[n(16)] Enrolled(#[n(0)] Subject),
     /// An admin revoked an identity or an invite.
     #[n(17)] Revoked(#[n(0)] Subject),
-    /// An admin changed the rights of an identity. These are its role and the first of its services now.
+    /// An admin changed the rights of an identity. The values are its new role and its first few services.
     #[n(18)] RightsSet { #[n(0)] of: Subject, #[n(1)] role: Role, #[n(2)] services: Vec<ServiceName> },
     /// A node or login replaced its key.
     #[n(19)] KeyRenewed(#[n(0)] Subject),

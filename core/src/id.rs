@@ -74,7 +74,7 @@ number!(
 pub struct Member {
     /// The machine.
     #[n(0)] pub node: NodeId,
-    /// The incarnation.
+    /// The incarnation of the node. It grows with each join.
     #[n(1)] pub incarnation: Incarnation,
 }
 

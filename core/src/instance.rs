@@ -51,7 +51,7 @@ pub enum Health {
 }
 
 impl Health {
-    /// Whether requests may be sent to it.
+    /// Whether clients may send requests to an instance with this health.
     #[must_use]
     pub fn serves(self) -> bool {
         matches!(self, Self::Healthy | Self::Degraded)
@@ -74,7 +74,7 @@ impl fmt::Display for Health {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Position {
-    /// The history it belongs to, such as a replication id.
+    /// The history that the offset belongs to, such as a replication id.
     #[n(0)] pub history: Note,
     /// The offset in that history.
     #[n(1)] pub offset: u64,
@@ -92,13 +92,13 @@ impl Position {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Report {
-    /// Its health.
+    /// The health of the instance.
     #[n(0)] pub health: Health,
-    /// Its role, and the epoch of that role.
+    /// The role of the instance, and the epoch of that role.
     #[n(1)] pub role: Option<(Role, Epoch)>,
-    /// Its position.
+    /// The position of the instance in its history of writes.
     #[n(2)] pub position: Option<Position>,
-    /// A remark, such as the error that makes it failing.
+    /// A remark, such as the error that makes the instance fail.
     #[n(3)] pub note: Note,
     /// Small facts for clients that resolve the service, such as a version.
     #[n(4)] pub attributes: Attributes,
@@ -108,20 +108,20 @@ pub struct Report {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Instance {
-    /// The service.
+    /// The service that the instance belongs to.
     #[n(0)] pub service: ServiceName,
-    /// The node.
+    /// The node that runs the instance.
     #[n(1)] pub node: NodeId,
-    /// Where it is reached.
+    /// The address of the instance.
     #[n(2)] pub endpoint: Endpoint,
     /// The preference as primary among equally complete instances: higher first, 0 never. 100 is usual.
     #[n(3)] pub preference: u32,
-    /// Its latest report.
+    /// The latest report of the instance.
     #[n(4)] pub report: Report,
     /// The incarnation of the node that sent the report.
     #[n(5)] pub reported_in: Incarnation,
-    /// When it was added.
+    /// The revision that added the instance.
     #[n(6)] pub created: Revision,
-    /// When it was last changed, reports included.
+    /// The revision that last changed the instance, reports included.
     #[n(7)] pub modified: Revision,
 }

@@ -17,7 +17,7 @@ pub const ATTRIBUTES_BYTES_MAX: usize = 8 * 1024;
 pub const HOST_BYTES_MAX: usize = 253;
 /// Most nodes, removed ones included (a removed node's id stays known).
 pub const NODES_MAX: usize = 100_000;
-/// Most services. It also limits the names of all past services with a primary, whose epochs stay known.
+/// Most services. The same limit applies to assignments, which stay after their services are removed.
 pub const SERVICES_MAX: usize = 10_000;
 /// Most instances over all services.
 pub const INSTANCES_MAX: usize = 4_000_000;

@@ -16,16 +16,16 @@ pub enum Lifecycle {
     #[n(0)] Joining,
     /// In use.
     #[n(1)] Active,
-    /// Its roles and copies move to other nodes. It still serves what it has.
+    /// The node's roles and copies move to other nodes. The node still serves what it has.
     #[n(2)] Draining,
-    /// An operator works on it. It gets no roles or copies, and its silence raises no alarm.
+    /// An operator works on the node. The node gets no roles or copies, and its silence raises no alarm.
     #[n(3)] Maintenance,
     /// Gone for good. Its id is never used again.
     #[n(4)] Removed,
 }
 
 impl Lifecycle {
-    /// All of them, in order.
+    /// Every stage, in order.
     pub const ALL: [Self; 5] = [
         Self::Joining,
         Self::Active,
@@ -68,25 +68,25 @@ impl fmt::Display for Lifecycle {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Node {
-    /// Its id, never reused.
+    /// The node's id, never reused.
     #[n(0)] pub id: NodeId,
-    /// Its name, unique among nodes that are not removed.
+    /// The node's name, unique among nodes that are not removed.
     #[n(1)] pub name: NodeName,
-    /// Its failure domain.
+    /// The node's failure domain.
     #[n(2)] pub zone: Option<Zone>,
     /// Labels for people and for placement.
     #[n(3)] pub labels: Attributes,
-    /// Its share relative to others when load or copies are spread; 0 takes none, 100 is usual.
+    /// The node's relative share of load and copies. With 0 the node gets none; 100 is usual.
     #[n(4)] pub weight: u32,
-    /// How often it has joined.
+    /// How often the node has joined.
     #[n(5)] pub incarnation: Incarnation,
-    /// Its stage.
+    /// The node's stage in its lifecycle.
     #[n(6)] pub lifecycle: Lifecycle,
-    /// Why it is in that stage, as the operator said.
+    /// The operator's reason for the current stage.
     #[n(7)] pub reason: Note,
-    /// When it was added.
+    /// The revision that added the node.
     #[n(8)] pub created: Revision,
-    /// When it was last changed.
+    /// The revision that last changed the node.
     #[n(9)] pub modified: Revision,
 }
 
@@ -100,7 +100,7 @@ impl Node {
         }
     }
 
-    /// Whether it still belongs to the cluster.
+    /// Whether the node still belongs to the cluster.
     #[must_use]
     pub fn is_present(&self) -> bool {
         self.lifecycle != Lifecycle::Removed

@@ -19,19 +19,19 @@ pub enum OrderKind {
     Verify,
 }
 
-/// An order.
+/// The leader's order to a holder: fetch, delete or verify one copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyOrder {
     /// What to do.
     pub kind: OrderKind,
-    /// The item.
+    /// The item to fetch, delete or verify.
     pub item: ItemName,
     /// Fetch: the version to get. Drop: a copy of a later version is kept. Verify: the version expected.
     pub version: u64,
     /// The checksum of the fetched data. The holder discards data with another one. None if the service
     /// reports none.
     pub checksum: Option<Checksum>,
-    /// Bytes of that version, if known.
+    /// The size of that version in bytes, if known.
     pub size: u64,
     /// The node to fetch from. None for the other kinds.
     pub from: Option<Source>,
@@ -40,7 +40,7 @@ pub struct CopyOrder {
 /// The node that an item is fetched from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Source {
-    /// The node.
+    /// The id of the sending node.
     pub node: NodeId,
     /// Where its instance of the service is reached.
     pub endpoint: Endpoint,
@@ -49,7 +49,7 @@ pub struct Source {
 /// A holder's report on an order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OrderReport {
-    /// The kind, the item and the version identify the order.
+    /// The kind of the order. Together with the item and the version, it identifies the order.
     pub kind: OrderKind,
     /// The item of the order.
     pub item: ItemName,
@@ -62,40 +62,40 @@ pub struct OrderReport {
 /// The progress of an order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OrderProgress {
-    /// It has not begun.
+    /// The holder has not started the order.
     Waiting,
-    /// It is running, and has moved this many bytes so far.
+    /// The order is running, and has moved this many bytes so far.
     Moved(u64),
-    /// It is done. This is the copy that the node now has durably.
+    /// The order is done. The value describes the copy that the node has stored durably.
     Held(Held),
     /// After a drop: the node has no copy any more. After a verification: the node should have a copy,
     /// but has none.
     Missing,
-    /// It failed, for this reason. The node does not retry by itself.
+    /// The order failed, for this reason. The node does not retry by itself.
     Failed(String),
 }
 
 /// The copy of an item on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Held {
-    /// The version.
+    /// The version of the copy's data.
     pub version: u64,
-    /// The checksum of what was read from its disk.
+    /// The checksum of the data that the node read from its disk.
     pub checksum: Option<Checksum>,
-    /// Its size in bytes.
+    /// The size of the copy, in bytes.
     pub size: u64,
 }
 
 /// The report of a holder of copies on itself.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HolderStatus {
-    /// The id of its data. A new id means that all old data are gone. 0 if unknown.
+    /// The id of the holder's data. A new id means that all old data are gone. 0 if unknown.
     pub folder: u64,
     /// Bytes free for copies.
     pub free: Option<u64>,
     /// Bytes for copies in total, free or not.
     pub total: Option<u64>,
-    /// Its load, in thousandths of its capacity.
+    /// The holder's load, in thousandths of its capacity.
     pub load: u32,
     /// The reports on its orders.
     pub orders: Vec<OrderReport>,

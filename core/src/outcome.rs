@@ -33,22 +33,22 @@ pub struct Done {
 #[must_use]
 #[rustfmt::skip]
 pub enum Outcome {
-    /// It was carried out.
+    /// The command was carried out.
     #[n(0)] Done(#[n(0)] Done),
     /// A batch of items was handled. This outcome is never kept for a client.
     #[serde(skip)]
     #[n(1)] Answered {
-        /// The state's revision after it.
+        /// The state's revision after the batch.
         #[n(0)] revision: Revision,
         /// The answer for each item, in order.
         #[cbor(skip)] answers: Vec<Result<Accepted, Refusal>>,
     },
-    /// It changed nothing, for this reason.
+    /// The command changed nothing, for this reason.
     #[n(2)] Rejected(#[n(0)] Reject),
 }
 
 impl Outcome {
-    /// How much text it holds, in bytes.
+    /// The size of the outcome's text, in bytes.
     pub(crate) fn text_bytes(&self) -> usize {
         match self {
             Self::Done(_) | Self::Answered { .. } => 0,

@@ -37,8 +37,8 @@ pub struct Pause {
     /// When the pause ends. None if it lasts until an operator removes it. The leader proposes the
     /// removal when its own clock has passed this time, because `apply` compares no clocks.
     #[n(1)] pub until: Option<Timestamp>,
-    /// Why.
+    /// The operator's reason for the pause.
     #[n(2)] pub reason: Note,
-    /// When it was set.
+    /// The revision that set the pause.
     #[n(3)] pub modified: Revision,
 }

@@ -31,18 +31,18 @@ impl fmt::Display for PinKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Pin {
-    /// The node.
+    /// The pinned node.
     #[serde(rename = "node_id")]
     #[n(0)] pub node: NodeId,
-    /// Its effect.
+    /// Whether the node keeps its roles or gets none.
     #[serde(rename = "pin")]
     #[n(1)] pub kind: PinKind,
     /// When the pin ends. None if it lasts until an operator removes it. The leader proposes the removal
     /// when its own clock has passed this time, because `apply` compares no clocks.
     #[serde(rename = "until_ms")]
     #[n(2)] pub until: Option<Timestamp>,
-    /// Why.
+    /// The operator's reason for the pin.
     #[n(3)] pub reason: Note,
-    /// When it was set.
+    /// The revision that set the pin.
     #[n(4)] pub modified: Revision,
 }

@@ -34,7 +34,7 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// All of them, in order.
+    /// Every cause, in order.
     pub const ALL: [Self; 9] = [
         Self::First,
         Self::Exited,
@@ -63,7 +63,7 @@ impl Cause {
         }
     }
 
-    /// Whether the change is automatic. The leader holds such a change for some time after another one.
+    /// Whether the change is automatic. The anti-flap window delays an automatic change that follows another one.
     #[must_use]
     pub fn is_failover(self) -> bool {
         match self {
@@ -84,9 +84,9 @@ pub enum FenceProof {
     #[n(1)] Confirmed,
     /// The old primary's agent saw the process exit, and does not let the instance return as primary.
     #[n(2)] Exited,
-    /// Its lease has expired, with the clock drift added, and no member can have pledged to it.
+    /// The old primary's lease has expired, with the clock drift added. No member can have pledged to it.
     #[n(3)] LeaseOver {
-        /// How long it had been silent by then.
+        /// How long the old primary had been silent when the leader had this proof.
         #[n(0)] silent: Millis,
     },
     /// An operator vouched that the old primary no longer serves.
@@ -98,19 +98,19 @@ pub enum FenceProof {
 #[serde(rename_all = "lowercase")]
 #[rustfmt::skip]
 pub enum Completeness {
-    /// There was no earlier primary, so it lacks nothing.
+    /// There was no earlier primary, so the new primary lacks nothing.
     #[n(0)] First,
-    /// Its position was that of the old primary, whose writes were paused.
+    /// The new primary reached the position of the old primary, whose writes were paused.
     #[n(1)] Equal,
-    /// It is the most advanced of the surveyed instances. Each acknowledged write is on at least one of
+    /// The new primary is the most advanced of the surveyed instances. Each acknowledged write is on at least one of
     /// them.
     #[n(2)] Proven {
         /// The nodes that reported their positions after the old primary was fenced.
         #[n(0)] heard: BTreeSet<NodeId>,
     },
-    /// It lacks a bounded part of what the old primary last reported.
+    /// The new primary lacks a bounded part of what the old primary last reported.
     #[n(3)] Bounded {
-        /// The most that it lacks, in units of position: bytes or transactions.
+        /// The most that the new primary lacks, in units of position: bytes or transactions.
         #[n(0)] lacks: u64,
     },
     /// Nothing is proven.
@@ -128,15 +128,15 @@ impl Completeness {
     }
 }
 
-/// One instance that was considered.
+/// An instance that the leader considered as the new primary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Considered {
-    /// Its node.
+    /// The candidate's node.
     #[n(0)] pub node: NodeId,
-    /// Its position, if it reported one.
+    /// The candidate's position, if it reported one.
     #[n(1)] pub position: Option<Position>,
-    /// Why it was passed over. None for the chosen one.
+    /// Why the candidate was not chosen. None for the chosen one.
     #[n(2)] pub passed_over: Option<PassedOver>,
 }
 
@@ -160,7 +160,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// All of them, in order.
+    /// Every phase, in order.
     pub const ALL: [Self; 5] = [
         Self::Detected,
         Self::Fenced,
@@ -200,7 +200,7 @@ pub type Timeline = BTreeMap<Phase, Millis>;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Account {
-    /// Why.
+    /// Why the primary was changed.
     #[n(0)] pub cause: Cause,
     /// The proof that the old primary no longer serves.
     #[n(1)] pub fence: FenceProof,
@@ -218,9 +218,9 @@ pub struct Account {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Receipt {
-    /// The service.
+    /// The service whose primary changed.
     #[n(0)] pub service: ServiceName,
-    /// The epoch that began with it.
+    /// The epoch that began with this change.
     #[n(1)] pub epoch: Epoch,
     /// The old primary.
     #[n(2)] pub from: Option<Member>,

@@ -110,7 +110,7 @@ codes! {
 #[must_use]
 #[rustfmt::skip]
 pub struct Reject {
-    /// Why.
+    /// The kind of reason, for programs to match on.
     #[n(0)] pub code: RejectCode,
     /// The facts. They are boxed to keep every `Result` small.
     #[n(1)] pub values: Box<RejectValues>,

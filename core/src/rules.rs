@@ -85,7 +85,7 @@ impl State {
     pub fn invite(&self, id: &Fingerprint, now: Timestamp) -> Result<&Invite, Denied> {
         let invite = self.access.invites.get(id).ok_or(Denied::UnknownInvite)?;
         let until = invite.until;
-        // A leader whose clock was far ahead would leave an invite that is valid for years.
+        // A leader whose clock was far ahead could leave an invite that is valid for years. So refuse such an invite.
         require(
             until.0.saturating_sub(now.0) <= INVITE_LASTS_MAX.plus(DAY).0,
             Denied::UnknownInvite,
@@ -232,7 +232,8 @@ impl Rules<'_> {
         self.at_least(Role::Operator)
     }
 
-    /// An attacker with a victim's registration could plant the answers to the victim's next requests.
+    /// Checks that the caller owns a registration. Otherwise an attacker could plant the answers to a victim's next
+    /// requests.
     fn own_client(&self, id: ClientId) -> Result<(), Denied> {
         self.writes()?;
         let owner = self.state.clients.get(&id).and_then(|it| it.owner.as_ref());

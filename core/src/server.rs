@@ -32,7 +32,7 @@ impl fmt::Display for ServerStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct ServerRecord {
-    /// Its id, never reused.
+    /// The server's id, never reused.
     #[n(0)] pub id: ServerId,
     /// Where other servers reach it.
     #[n(1)] pub raft: Endpoint,
@@ -43,8 +43,8 @@ pub struct ServerRecord {
     #[serde(skip)]
     #[cbor(with = "crate::stored::optional_folder_id")]
     #[n(3)] pub store: Option<u128>,
-    /// Whether it may take part.
+    /// Whether the server may take part in consensus.
     #[n(4)] pub status: ServerStatus,
-    /// When it was last changed.
+    /// The revision that last changed this record.
     #[n(5)] pub modified: Revision,
 }

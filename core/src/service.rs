@@ -9,18 +9,18 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Service {
-    /// Its name.
+    /// The service's name, unique in the cluster.
     #[n(0)] pub name: ServiceName,
-    /// Its policy. The kind never changes.
+    /// The service's policy. Its kind never changes.
     #[n(1)] pub policy: Policy,
-    /// When it was added.
+    /// The revision that added the service.
     #[n(2)] pub created: Revision,
-    /// When it was last changed.
+    /// The revision that last changed the service.
     #[n(3)] pub modified: Revision,
 }
 
 impl Service {
-    /// Its kind.
+    /// The kind of the service, which its policy sets.
     #[must_use]
     pub fn kind(&self) -> Kind {
         self.policy.kind()

@@ -43,11 +43,11 @@ impl Heartbeat {
 /// A member's report on one of its instances.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InstanceStatus {
-    /// The service.
+    /// The service that the instance belongs to.
     pub service: ServiceName,
-    /// Its health, its role and its position.
+    /// The health, the role and the position of the instance.
     pub report: Report,
-    /// Whether its process exists.
+    /// Whether the instance's process exists.
     pub presence: Presence,
     /// Whether the member may be taking writes.
     pub primary_state: PrimaryState,
@@ -55,8 +55,8 @@ pub struct InstanceStatus {
     pub permits: Vec<NodeId>,
     /// As replica: whether the link to its assigned primary is up.
     pub linked: bool,
-    /// Whether it still has everything that it ever acknowledged as replica. After a restart of its
-    /// process this is false until it is linked again.
+    /// Whether the instance still has every write that it acknowledged as replica. After a restart of its process, this
+    /// is false until the instance is linked again.
     pub data_intact: bool,
     /// As primary: how long a real write has made no progress. 0 while writes make progress.
     pub stalled: Millis,
@@ -74,10 +74,10 @@ pub struct InstanceStatus {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Presence {
-    /// It answers, or its connection is open.
+    /// The process answers, or its connection is open.
     Running,
-    /// The agent saw it exit, or it restarted and may have lost acknowledged writes. The agent does not
-    /// let the instance return as primary.
+    /// The agent saw the process exit, or the process restarted and may have lost acknowledged writes. The agent does
+    /// not let the instance return as primary.
     Exited,
     /// The agent cannot tell.
     Unknown,
@@ -87,12 +87,12 @@ pub enum Presence {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum PrimaryState {
-    /// It takes no writes. In this epoch or an earlier one, only a grant that answers this heartbeat or a
-    /// later one can change that.
+    /// The member takes no writes. In this epoch or an earlier one, only a grant that answers this heartbeat or a later
+    /// one can change that.
     Idle(Epoch),
-    /// It may be taking writes in this epoch.
+    /// The member may be taking writes in this epoch.
     Primary(Epoch),
-    /// It is the primary of this epoch and holds writes back for a switchover.
+    /// The member is the primary of this epoch, and holds writes back for a switchover.
     Quiesced(Epoch),
 }
 
@@ -122,11 +122,11 @@ pub struct Surveyed {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Returned {
-    /// The epoch of the primary that it follows now.
+    /// The epoch of the primary that the former primary follows now.
     #[n(0)] pub epoch: Epoch,
-    /// How its history compares.
+    /// How the former primary's history compares with its successor's.
     #[n(1)] pub rejoin: Rejoin,
-    /// Where the writes that only it had were saved, or why they were not.
+    /// Where the writes that only the former primary had were saved, or why they were not saved.
     #[n(2)] pub tail: Note,
 }
 
@@ -136,11 +136,11 @@ pub struct Returned {
 #[cbor(index_only)]
 #[rustfmt::skip]
 pub enum Rejoin {
-    /// They are the same.
+    /// The two histories are the same.
     #[n(0)] Identical,
-    /// It lacks the latest part.
+    /// The former primary lacks the successor's latest writes.
     #[n(1)] Behind,
-    /// It has more than its successor began with, and the successor has written nothing yet.
+    /// The former primary has more than its successor began with, and the successor has written nothing yet.
     #[n(2)] Ahead,
     /// Each has writes that the other lacks.
     #[n(3)] Diverged,
@@ -149,9 +149,9 @@ pub enum Rejoin {
 /// The leader's answer to a heartbeat: a lease, and what each instance should be.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
-    /// The leader.
+    /// The leader that sends the grant.
     pub server: ServerId,
-    /// Its term. An agent ignores a grant of an earlier term than the latest one that it knows.
+    /// The leader's term. An agent ignores a grant of an earlier term than the latest one that it knows.
     pub term: u64,
     /// The number of the grant among all grants of the term. An agent ignores a grant that is not newer
     /// than the latest one that it has handled.
@@ -180,7 +180,7 @@ pub struct Grant {
 /// What one instance should be.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Directive {
-    /// The service.
+    /// The service of the instance that the directive is for.
     pub service: ServiceName,
     /// The epoch of this decision. An agent ignores a directive with an earlier epoch than it has seen.
     pub epoch: Epoch,
@@ -207,19 +207,18 @@ pub enum Wanted {
     Primary {
         /// How many replicas must have a write before it is acknowledged.
         write_acks: u32,
-        /// Whether the primary must refuse to acknowledge a write that fewer replicas have.
+        /// Whether the primary must refuse to acknowledge a write that fewer than `write_acks` replicas have.
         strict: bool,
-        /// The members that may acknowledge according to the log. They could be promoted in its place.
+        /// The members that may acknowledge writes according to the log. Each could replace this primary.
         members: BTreeMap<NodeId, Pledger>,
-        /// The members among them that the primary must detach. The log may leave them out only after
-        /// that.
+        /// The members that the primary must detach. The log may drop a member only after it was detached.
         detached: BTreeSet<NodeId>,
     },
     /// Follow the primary.
     Replica {
-        /// Its node.
+        /// The primary's node.
         primary: NodeId,
-        /// Where its instance is reached.
+        /// The address of the primary's instance.
         endpoint: Endpoint,
     },
     /// Take no writes and follow no primary, for now.
@@ -243,11 +242,11 @@ pub struct Pledger {
 /// leader's latest directive names this holder and this epoch, and for `fast_lease` at most.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PledgeRequest {
-    /// The service.
+    /// The service of the primary that asks.
     pub service: ServiceName,
     /// The node that is asked. If another node gets the request under the same address, it refuses.
     pub of: NodeId,
-    /// The primary.
+    /// The primary that asks for the pledge.
     pub holder: Member,
     /// The epoch of the primary.
     pub epoch: Epoch,

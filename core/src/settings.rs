@@ -15,7 +15,7 @@ pub struct Settings {
     #[n(1)] pub clients_max: u32,
     /// Which kinds of command may be used: the lowest level that every server understands.
     #[n(2)] pub feature_level: u32,
-    /// When these were last changed.
+    /// The revision that last changed these settings.
     #[n(3)] pub modified: Revision,
 }
 

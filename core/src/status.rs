@@ -35,7 +35,7 @@ impl fmt::Display for Severity {
 /// Something that is wrong.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// How bad.
+    /// How serious the problem is.
     pub severity: Severity,
     /// The service or node that has the problem.
     pub subject: Subject,

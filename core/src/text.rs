@@ -58,7 +58,7 @@ fn check(text: &str, max: usize) -> Result<(), TextError> {
             max,
         });
     }
-    // Most texts are printable ASCII. Without an early exit, the compiler checks many bytes at once.
+    // Fast path for printable ASCII. `fold` has no early exit, so the compiler can check many bytes at once.
     if text
         .bytes()
         .fold(true, |all, byte| all & matches!(byte, b' '..=b'~'))
@@ -178,7 +178,7 @@ impl Attributes {
         self.0.get(key).map(String::as_str)
     }
 
-    /// Whether there are none.
+    /// Whether there are no attributes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

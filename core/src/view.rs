@@ -31,7 +31,7 @@ pub enum RecordKind {
 }
 
 impl RecordKind {
-    /// All of them, in key order.
+    /// Every kind of record, in key order.
     pub const ALL: [Self; 9] = [
         Self::Settings,
         Self::Server,
@@ -74,7 +74,7 @@ impl RecordKind {
 pub struct Filter {
     /// Only these kinds; all when empty.
     pub kinds: BTreeSet<RecordKind>,
-    /// Of services, assignments and instances, only those of these services; all when empty.
+    /// Selects only the services, assignments and instances of these services; all when empty.
     pub services: BTreeSet<ServiceName>,
 }
 

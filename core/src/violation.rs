@@ -5,9 +5,9 @@ use std::fmt;
 /// An invariant that does not hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Its number in the table of the module that checks it.
+    /// The invariant's number in the table of the module that checks it.
     pub number: u32,
-    /// The values that break it.
+    /// The values that break the invariant.
     pub what: String,
 }
 

@@ -7,7 +7,7 @@ use std::{collections::VecDeque, fmt, sync::Arc};
 /// The events of one revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
-    /// The revision.
+    /// The revision that produced the events.
     pub revision: Revision,
     /// How the visible state differs from the one before, in key order.
     pub events: Arc<[Event]>,

@@ -41,7 +41,7 @@ fn serving(mut world: World) -> World {
     world
 }
 
-/// Agents report roles and hold leases that only the leader knows of.
+/// An old primary may still hold a lease that only the leader knows of.
 #[test]
 fn commands_without_a_proof_are_rejected_once_agents_report_roles() {
     let commands = |world: &World| {
@@ -277,8 +277,7 @@ fn setting_the_in_sync_set() {
     ]);
 }
 
-/// Removing an instance also removes it from the set. So a set from before then names an unknown
-/// instance.
+/// A late in-sync set belongs to the old epoch, and must not overwrite the set of the new primary.
 #[test]
 fn a_set_decided_before_a_change_of_primary_is_rejected() {
     let mut world = World::small();

@@ -15,7 +15,7 @@ use tenure_core::{
 const LENGTH: usize = 3;
 /// The length of the sequences when each distinct state is explored once.
 const DEPTH: usize = 9;
-/// The same for decisions. Each makes a new epoch, so few states are equal.
+/// Like `DEPTH`, for the commands in `DECISIONS`. Each decision makes a new epoch, so few states are equal.
 const DECISIONS_DEPTH: usize = 6;
 
 /// Builds a command from the current state. A stale command acts on an earlier state.

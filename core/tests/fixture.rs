@@ -162,7 +162,7 @@ impl World {
     }
 }
 
-/// Settings of a feature level that allows no command but the one that raises it.
+/// Settings with feature level 0. That level allows only the command that raises the level.
 pub fn level_0() -> tenure_core::Record {
     let settings = tenure_core::Settings {
         feature_level: 0,

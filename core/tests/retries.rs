@@ -23,7 +23,7 @@ fn rejected(outcome: Outcome) -> Reject {
     }
 }
 
-/// Applies one request twice: the same answer, and nothing but the applied index moves.
+/// Applies one request twice. Checks that the retry gets the same answer and changes only the applied index.
 fn twice(world: &mut World, id: Option<RequestId>, command: &Command) -> Outcome {
     let first = world.apply_as(id, command.clone()).outcome;
     let mut before = world.state.clone();
@@ -145,7 +145,7 @@ fn the_window_of_a_client_is_bounded() {
     assert_eq!(world.state.find_node(&named("f")), None);
     let known = world.apply_as(request(client, most, 1), join(9, 0));
     assert_eq!(rejected(known.outcome).code, RejectCode::NotFound);
-    // Later requests never shut out the oldest one, without which the window cannot move on.
+    // A full window still accepts the oldest request. Otherwise the window could never advance.
     let oldest = world.apply_as(request(client, 1, 1), join(9, 0));
     assert_eq!(rejected(oldest.outcome).code, RejectCode::NotFound);
     let settled = world.apply_as(request(client, most + 1, 3), add_node("f"));

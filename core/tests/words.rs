@@ -86,7 +86,7 @@ fn a_name_that_is_refused_says_why() {
     assert_eq!(String::from(name), "db-1");
 }
 
-/// One of every kind of record that can be listed, and more of those that have many.
+/// A state with every kind of record that can be listed. Most kinds have several records.
 fn full() -> State {
     let mut world = World::small();
     for scope in [

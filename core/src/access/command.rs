@@ -1,4 +1,4 @@
-//! Commands on identities, invites and authorities. Repeating one is harmless, so none carries a request id.
+//! Commands on identities, invites and authorities. A retry is harmless, so these commands have no request id.
 
 use super::{Authority, Fingerprint, Invite, KeyEntry, Principal, Rights};
 use crate::{Endpoint, NodeName, Revision, ServerId};
@@ -9,7 +9,7 @@ use minicbor::{Decode, Encode};
 #[allow(missing_docs, reason = "the comment of a variant explains its values")]
 #[rustfmt::skip]
 pub enum AccessCommand {
-    /// Adds the authority that signs from now on. `succeeds` is the newest one so far.
+    /// Adds the authority that signs from now on. `succeeds` must be the key of the newest authority so far.
     #[n(0)] AddAuthority { #[n(0)] succeeds: Option<Fingerprint>, #[n(1)] authority: Authority },
     /// Retires all authorities but the newest, `keep`. Without `force`, every node must have renewed.
     #[n(1)] RetireAuthorities { #[n(0)] keep: Fingerprint, #[n(1)] force: bool },
@@ -28,9 +28,9 @@ pub enum AccessCommand {
     },
     /// Adds the next key of an identity that is still at the revision `expected`.
     #[n(6)] Renew { #[n(0)] of: Principal, #[n(1)] expected: Revision, #[n(2)] key: KeyEntry },
-    /// Removes the old key, because the owner has used the next one.
+    /// Replaces the old key by the next key, because the owner has used the next key.
     #[n(7)] Confirm { #[n(0)] of: Principal, #[n(1)] key: Fingerprint },
-    /// Revokes an identity. Without `now`, a node must not be a primary.
+    /// Revokes an identity. A node that runs a primary is revoked only if `now` is true.
     #[n(8)] Revoke { #[n(0)] of: Principal, #[n(1)] now: bool },
     /// Changes the rights of an identity that is still at the revision `expected`.
     #[n(9)] SetRights { #[n(0)] of: Principal, #[n(1)] expected: Revision, #[n(2)] rights: Rights },

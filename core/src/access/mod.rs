@@ -22,11 +22,11 @@ use crate::Millis;
 pub const DAY: Millis = Millis(86_400_000);
 /// The longest time for which an invite is valid.
 pub const INVITE_LASTS_MAX: Millis = Millis(7 * DAY.0);
-/// Most authorities that the state keeps. A longer chain of endorsements cannot be verified.
+/// The maximum number of authorities in the state. A longer chain of endorsements cannot be verified.
 pub const AUTHORITIES_MAX: usize = 6;
-/// Most invites that have not expired.
+/// The maximum number of invites that have not expired.
 pub const INVITES_MAX: usize = 10_000;
-/// Most identities, revoked ones included.
+/// The maximum number of identities, revoked ones included.
 pub const IDENTITIES_MAX: usize = 200_000;
-/// Most services in the rights of one identity. They fit into one stored row.
+/// The maximum number of services in the rights of one identity. This many fit into one stored row.
 pub const RIGHTS_SERVICES_MAX: usize = 512;

@@ -17,7 +17,7 @@ pub enum Denied {
     #[n(1)] Foreign,
     /// The state has no identity of the caller's name.
     #[n(2)] UnknownIdentity,
-    /// The identity has another key.
+    /// The caller's key is not a key of its identity.
     #[n(3)] UnknownKey,
     /// An admin revoked the identity.
     #[n(4)] Revoked,
@@ -29,13 +29,13 @@ pub enum Denied {
     #[n(7)] NeedsRole { #[n(0)] has: Role, #[n(1)] needs: Role },
     /// The caller tried to act as another identity.
     #[n(8)] NotOwn,
-    /// The service is not among the caller's.
+    /// The caller has no rights for this service.
     #[n(9)] OtherService(#[n(0)] ServiceName),
     /// Only the leader itself proposes this command.
     #[n(10)] LeaderOnly,
     /// The invite never existed, was withdrawn, or has expired.
     #[n(11)] UnknownInvite,
-    /// Other keys have used the invite up.
+    /// The invite has no uses left.
     #[n(12)] InviteUsed,
     /// The invite does not cover this name, or this kind of identity.
     #[n(13)] NotInvited,
@@ -60,7 +60,7 @@ pub enum Concern {
     RotationUnfinished,
     /// The server has refused many calls lately, most of them from this address.
     Refusals { count: u64, from: String },
-    /// A caller at this address came with a key that was replaced. So the key had two owners.
+    /// A caller at this address used a key that was already replaced. So somebody has a copy of the key.
     ReplacedKeyUsed { from: String },
     /// The node is connected from several addresses at once.
     SeveralPlaces(Vec<String>),

@@ -6,7 +6,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
-/// What an identity is for. The first four are roles of logins.
+/// The role of an identity, which decides what it may do. The first four roles are for logins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
 #[cbor(index_only)]
@@ -20,14 +20,14 @@ pub enum Role {
     #[n(2)] Operator,
     /// Also changes identities, servers and the cluster's settings.
     #[n(3)] Admin,
-    /// Speaks for one node.
+    /// Acts for one node, as its agent.
     #[n(4)] Node,
     /// Takes part in consensus, and is an admin.
     #[n(5)] Server,
 }
 
 impl Role {
-    /// All of them.
+    /// Every role.
     pub const ALL: [Self; 6] = [
         Self::Reader,
         Self::Service,
@@ -43,7 +43,7 @@ impl Role {
         !matches!(self, Self::Node | Self::Server)
     }
 
-    /// The role of this name.
+    /// The role with this name, if there is one.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|role| role.to_string() == text)
@@ -67,7 +67,7 @@ impl fmt::Display for Role {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Rights {
-    /// Its role.
+    /// The role, which decides the commands that the identity may use.
     #[n(0)] pub role: Role,
     /// The services that a node may run, or whose items a login of the role `service` may write.
     #[n(1)] pub services: BTreeSet<ServiceName>,
@@ -77,7 +77,7 @@ pub struct Rights {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct KeyEntry {
-    /// The key.
+    /// The fingerprint of the public key.
     #[n(0)] pub key: Fingerprint,
     /// The authority that signed its certificate.
     #[n(1)] pub authority: Fingerprint,
@@ -103,11 +103,11 @@ impl KeyEntry {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Identity {
-    /// Its name.
+    /// The name in the identity's certificate.
     #[n(0)] pub principal: Principal,
-    /// What it may do.
+    /// What the identity may do.
     #[n(1)] pub rights: Rights,
-    /// Its key.
+    /// The identity's current key.
     #[n(2)] pub key: KeyEntry,
     /// The key that will replace `key`. Both are valid until the owner has confirmed this one.
     #[n(3)] pub next: Option<KeyEntry>,
@@ -115,14 +115,14 @@ pub struct Identity {
     #[n(4)] pub until: Option<Timestamp>,
     /// The record of a revoked identity stays, so that its owner learns why it is refused.
     #[n(5)] pub revoked: bool,
-    /// The invite by which it joined. None for a server that had the authority's file.
+    /// The invite with which the identity joined. None for a server that had the authority's file.
     #[n(6)] pub invite: Option<Fingerprint>,
-    /// When it was last changed.
+    /// The revision that last changed the identity.
     #[n(7)] pub modified: Revision,
 }
 
 impl Identity {
-    /// Whether this is one of its keys.
+    /// Whether the given key is the identity's current key or its next key.
     #[must_use]
     pub fn has_key(&self, key: &Fingerprint) -> bool {
         self.key.key == *key || self.next.is_some_and(|next| next.key == *key)
@@ -133,7 +133,7 @@ impl Identity {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Invite {
-    /// The hash of its secret.
+    /// The hash of the invite's secret.
     #[n(0)] pub id: Fingerprint,
     /// The name of the login or node. None for servers, and for nodes that name themselves.
     #[n(1)] pub name: Option<LoginName>,
@@ -141,11 +141,11 @@ pub struct Invite {
     #[n(2)] pub rights: Rights,
     /// How long a login lasts after it has joined. None means for ever.
     #[n(3)] pub lasts: Option<Millis>,
-    /// How many more keys may join.
+    /// How many more identities may join with this invite.
     #[n(4)] pub uses: u32,
     /// When the invite expires.
     #[n(5)] pub until: Timestamp,
-    /// Its author. The invite is void once the author may not invite any more.
+    /// The author of the invite. The invite becomes invalid when its author loses the right to invite.
     #[n(6)] pub by: Principal,
 }
 
@@ -153,14 +153,14 @@ pub struct Invite {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Authority {
-    /// Its key.
+    /// The fingerprint of the authority's public key.
     #[n(0)] pub key: Fingerprint,
     /// Its self-signed certificate, as DER.
     #[cbor(n(1), with = "minicbor::bytes")] pub certificate: Vec<u8>,
     /// A certificate of the same key, signed by the authority before it. So a machine that missed the rotation
     /// can verify the servers. The first authority signs its own.
     #[cbor(n(2), with = "minicbor::bytes")] pub endorsement: Vec<u8>,
-    /// False once a rotation has retired it.
+    /// False once a rotation has retired this authority.
     #[n(3)] pub trusted: bool,
 }
 

@@ -19,13 +19,13 @@ pub enum Action {
         epoch: Epoch,
         /// How many replicas must have a write before it is acknowledged.
         write_acks: u32,
-        /// Whether the instance must refuse to acknowledge a write that fewer replicas have.
+        /// Whether the instance must refuse to acknowledge a write that fewer than `write_acks` replicas have.
         strict: bool,
     },
     /// Follow a primary. A former primary first compares the histories, and saves the writes that only it
     /// has.
     Follow {
-        /// The epoch of that primary.
+        /// The epoch of the primary to follow.
         epoch: Epoch,
         /// Where the primary is reached.
         primary: Endpoint,
@@ -108,15 +108,15 @@ pub struct Observation {
     /// Identifies the process; 0 while unknown. If acknowledged writes survive a restart, it identifies
     /// the stored data instead.
     pub run: u64,
-    /// Its health.
+    /// The health of the instance.
     pub health: Health,
-    /// The role that its own state shows.
+    /// The role that the instance's own state shows.
     pub role: Observed,
-    /// Its position.
+    /// The position of the instance in its history of writes.
     pub position: Option<Position>,
     /// As primary: how long a real write has made no progress. 0 while writes make progress.
     pub stalled: Millis,
-    /// A remark, such as the error that makes it failing.
+    /// A remark, such as the error that makes the instance fail.
     pub note: Note,
     /// Small facts for clients that resolve the service, such as the version or the load.
     pub attributes: Attributes,

@@ -21,7 +21,7 @@ impl Input {
     }
 }
 
-/// The instance of one service, or all.
+/// The instance of the given service, or all instances if no service is given.
 pub(super) fn within<'a>(
     instances: &'a mut BTreeMap<ServiceName, Instance>,
     scope: Option<&ServiceName>,

@@ -13,9 +13,9 @@ const FIRST: Epoch = Epoch(1);
 /// The lease of a grant, and the heartbeat that the grant answers.
 #[derive(Clone, Copy)]
 struct Allowed {
-    /// When the agent sent that heartbeat. None if the agent no longer knows.
+    /// When the agent sent the answered heartbeat. None if the agent no longer knows.
     sent: Option<Moment>,
-    /// The number of that heartbeat.
+    /// The number of the answered heartbeat.
     answers: u64,
     lease: Millis,
 }
@@ -26,8 +26,8 @@ impl Agent {
         if !meant || (grant.term, grant.number) <= self.heard {
             return;
         }
-        // A new leader trusts an "idle" only from a member that has heard of that leader. Such a member
-        // ignores the grants of earlier leaders. So the agent sends a heartbeat at once.
+        // A new leader trusts an "idle" report only after the member has heard of that leader. Only then does the
+        // member ignore the grants of earlier leaders. So the agent sends a heartbeat at once.
         if grant.term > self.heard.0 {
             self.next_beat = Moment(0);
         }
@@ -49,7 +49,7 @@ impl Agent {
             answers: grant.answers,
             lease: grant.lease,
         };
-        // Without a lease, the leader may only have checked that the agent is alive.
+        // A grant without a lease may only check that the agent is alive. Its list of directives may be empty.
         if grant.lease > Millis(0) {
             self.forget_left_out(&grant.directives, done);
         }
@@ -123,7 +123,7 @@ impl Instance {
         self.directive = Some(directive);
     }
 
-    /// The members that could be promoted in its place, and where their agents are asked for pledges.
+    /// The members that could replace this primary, with the addresses of their agents for pledge requests.
     ///
     /// A new leader cannot name the agents that it has not heard yet. If all servers died at that moment, the
     /// primary could get no pledges, and would stop. So the primary keeps the last known address of each agent. A

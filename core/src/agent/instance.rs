@@ -20,7 +20,7 @@ const PROBE_EVERY: Millis = Millis(100);
 /// How long a primary may stay in an orderly fence while it waits for its successor.
 const HARDEN_AFTER: Millis = Millis(1_000);
 
-/// One instance.
+/// The agent's state for one instance.
 #[derive(Debug, Clone)]
 pub(super) struct Instance {
     /// The latest epoch that the agent has heard of.
@@ -29,18 +29,18 @@ pub(super) struct Instance {
     pub(super) directive: Option<Directive>,
     pub(super) seen: Observation,
     pub(super) primary_state: PrimaryState,
-    /// The latest heartbeat that reports the instance as idle, or the next one if it will. A grant that
-    /// answers an earlier heartbeat is void: the leader may have promoted another instance since.
+    /// The number of the latest heartbeat that reports the instance as idle. That heartbeat may not be sent yet. A
+    /// grant that answers an earlier heartbeat is void: the leader may have promoted another instance since.
     pub(super) idle_since: u64,
     /// Until when grants allow the instance to take writes.
     pub(super) leased_until: Moment,
     /// Until when the first primary of a service may take writes before its promotion. It took writes
     /// already before a leader knew of it.
     pub(super) adopted_until: Moment,
-    /// The members that could be promoted in its place, and where their agents are asked for pledges.
-    /// None if they are unknown, or if one of them cannot be asked.
+    /// The members that could replace this primary, with the addresses of their agents for pledge requests. None if the
+    /// members are unknown, or if one of them cannot be asked.
     pub(super) pledgers: Option<BTreeMap<NodeId, Endpoint>>,
-    /// Where the agents of those members were reached last.
+    /// The last known agent address of each member that could replace this primary.
     pub(super) agents: BTreeMap<Member, Endpoint>,
     /// The pledges of other members, which also allow the instance to take writes.
     pub(super) pledges: Pledges,
@@ -59,7 +59,7 @@ pub(super) struct Instance {
     pub(super) taken_over: bool,
     /// The primary that the instance follows, and its epoch.
     pub(super) follows: Option<(Epoch, NodeId)>,
-    /// The endpoint of that primary, as the driver received it.
+    /// The endpoint of the followed primary, as the driver received it.
     pub(super) upstream: Option<Endpoint>,
     followed_at: Moment,
     /// The members that may acknowledge, with their endpoints. A replica that moved needs a new
@@ -155,8 +155,8 @@ impl Instance {
         self.leased_until.max(self.pledges.until)
     }
 
-    /// The epoch in which the instance may take writes now. Promise 1: no two agents may believe this at
-    /// once.
+    /// The epoch in which the instance may take writes now. Promise 1: for each service, at most one agent may have
+    /// such an epoch at a time.
     pub(super) fn primary_by(&self, now: Moment) -> Option<Epoch> {
         let epoch = self.primary_state.holds()?;
         (now < self.authority_until() && self.is_wanted_primary()).then_some(epoch)
@@ -219,8 +219,8 @@ impl Instance {
         }
     }
 
-    /// Whether the instance may be taking writes without authority. An instance that no leader ever named
-    /// is not fenced.
+    /// Whether the instance may be taking writes without permission. An instance that no leader ever named is not
+    /// fenced.
     fn must_fence(&self, now: Moment) -> bool {
         match self.primary_state {
             PrimaryState::Primary(_) | PrimaryState::Quiesced(_) => self.primary_by(now).is_none(),

@@ -16,7 +16,7 @@ pub enum Input {
     /// A driver observed its instance. After you pass an action's result, never pass an observation from before
     /// that action ended.
     Observed {
-        /// The service.
+        /// The service of the observed instance.
         service: ServiceName,
         /// What the driver observed.
         seen: Observation,
@@ -24,25 +24,25 @@ pub enum Input {
     /// A holder of copies reports on itself and on its orders. The report must contain only the orders
     /// that the holder has now.
     Stored {
-        /// The service.
+        /// The service whose copies the holder stores.
         service: ServiceName,
-        /// The report.
+        /// The holder's report on itself and on its orders.
         store: HolderStatus,
     },
     /// A driver finished an action.
     Acted {
-        /// The service.
+        /// The service of the instance on which the driver acted.
         service: ServiceName,
         /// The number of the action in [`Output::Act`].
         action: u64,
-        /// The result, or the driver's sentence on why the action failed.
+        /// The result, or the driver's error message.
         result: Result<ActionResult, String>,
     },
     /// Another agent asks for a pledge.
     PledgeAsked {
         /// Identifies the request in [`Output::AnswerPledge`].
         ask: u64,
-        /// The request.
+        /// The pledge that the other agent asks for.
         request: PledgeRequest,
     },
     /// Another agent answered a request for a pledge.
@@ -68,17 +68,17 @@ pub enum Output {
     /// Start an action of a driver. It replaces an action for the same instance that has not begun. A
     /// fence also replaces an action that is running.
     Act {
-        /// The service.
+        /// The service of the instance to act on.
         service: ServiceName,
         /// Identifies the action in [`Input::Acted`].
         action: u64,
-        /// The action.
+        /// What the driver must do.
         what: Action,
     },
     /// Give a holder of copies its orders. They replace all earlier ones. Late orders are harmless,
     /// because the log has decided each of them.
     Orders {
-        /// The service.
+        /// The service whose copies the orders concern.
         service: ServiceName,
         /// The complete list of orders.
         orders: Vec<CopyOrder>,
@@ -91,7 +91,7 @@ pub enum Output {
         node: NodeId,
         /// Where the agent of that node is reached.
         agent: Endpoint,
-        /// The request.
+        /// The pledge to ask for.
         what: PledgeRequest,
     },
     /// Answer another agent that asked for a pledge.
@@ -108,14 +108,14 @@ pub enum Output {
     Left,
 }
 
-/// The state that outlives the agent's process. It is valid within one boot of the machine, because all
-/// its moments are of one clock.
+/// The state that survives a restart of the agent. A reboot invalidates it, because its moments come from the clock of
+/// one boot.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PersistentState {
     /// The state of each service.
     pub services: BTreeMap<ServiceName, PersistentService>,
-    /// For each service whose primary is here: the members that could be promoted in its place, and where
-    /// their agents are asked for pledges. Missing if one of them cannot be asked.
+    /// For each service whose primary is here: the members that could replace the primary, with their agents'
+    /// addresses. A service is missing if one of its members cannot be asked.
     pub pledgers: BTreeMap<ServiceName, BTreeMap<NodeId, Endpoint>>,
     /// The rules of the latest grant. None if there was no grant.
     pub rules: Option<PersistentRules>,
@@ -169,9 +169,9 @@ pub struct PersistentService {
 /// What an agent is started with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Start {
-    /// The member.
+    /// The node and the incarnation for which the agent acts.
     pub member: Member,
-    /// Larger than the session of every earlier agent of the member. The time of the start will do.
+    /// Larger than the session of every earlier agent of the member. The agent's start time is a suitable value.
     pub session: u64,
     /// Where other agents reach this one.
     pub agent: Option<Endpoint>,

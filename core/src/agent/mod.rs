@@ -141,7 +141,7 @@ impl Agent {
             scopes.push(scope);
         }
         if self.beat(now, &mut done) {
-            // A heartbeat ends the leases of all instances that it reports as idle.
+            // A heartbeat ends the lease of each instance that it reports as idle. So check all instances below.
             scopes = vec![None];
         }
         self.leave(&mut done);
@@ -236,8 +236,8 @@ impl Agent {
         may
     }
 
-    /// Asks for pledges once no leader has granted anything for half a lease. Each primary asks all
-    /// members that could be promoted in its place.
+    /// Asks for pledges once no leader has granted anything for half a lease. Each primary asks all members that could
+    /// replace it.
     fn ask_pledges(&mut self, now: Moment, scope: Option<&ServiceName>, done: &mut Vec<Output>) {
         if self.control_loss == ControlLoss::Fence {
             return;

@@ -16,7 +16,7 @@ pub(super) struct Pledges {
     rounds: VecDeque<Round>,
     /// Until when each node has pledged.
     given: BTreeMap<NodeId, Moment>,
-    /// The nodes that must pledge: those asked in the latest round.
+    /// The nodes that must pledge. These are the nodes that the latest round asked.
     pledgers: BTreeSet<NodeId>,
     asked_at: Option<Moment>,
 }

@@ -40,7 +40,7 @@ pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessComma
                 .next
                 .is_none_or(|next| (next.key, next.authority) != (key.key, key.authority))
             {
-                // A late renewal would replace the key that the owner has already saved in its file.
+                // A late renewal would replace the key that the owner has already saved. So check the revision.
                 unchanged(&subject, *expected, identity.modified)?;
                 identity.next = Some(*key);
             }
@@ -104,7 +104,7 @@ fn put(change: &mut Change<'_>, identity: Identity) -> Verdict {
     Ok(None)
 }
 
-/// The authorities, if `newest` is still the newest one.
+/// Returns all authorities. Rejects the command if `newest` is no longer the key of the newest authority.
 fn authorities(change: &Change<'_>, newest: Option<Fingerprint>) -> Result<Vec<Authority>, Reject> {
     let all = &change.state.access.authorities;
     if all.last().map(|it| it.key) != newest {
@@ -128,7 +128,8 @@ fn add_authority(
     Ok(None)
 }
 
-/// Other agents would refuse the pledges of a node that has not renewed. A login loses nothing.
+/// Retires all authorities but `keep`. Other agents would refuse the pledges of a node that has not renewed its
+/// certificate. So such a node blocks the command, unless `force` is set. A login never blocks it.
 fn retire(change: &mut Change<'_>, now: Timestamp, keep: Fingerprint, force: bool) -> Verdict {
     let mut all = authorities(change, Some(keep))?;
     let state = &*change.state;
@@ -223,7 +224,7 @@ fn redeem(
 ) -> Verdict {
     let refused = |why| Reject::denied(Subject::Invite, why);
     let mut invite = change.state.invite(id, now).map_err(refused)?.clone();
-    // The answer to an earlier attempt was lost.
+    // A retry succeeds without another use of the invite. The answer to the first attempt may have been lost.
     if change.state.access.redeemed(id, &key.key).is_some() {
         return Ok(None);
     }
@@ -237,7 +238,7 @@ fn redeem(
         (role, Some(name), None) if role.is_of_logins() => Principal::Login(name.clone()),
         (_, _, _) => return Err(Reject::new(RejectCode::Invalid, Subject::Invite)),
     };
-    // The owner of the replaced key may be a thief, and may have made invites.
+    // A thief may have made invites with the key that is replaced here. So withdraw this identity's invites.
     withdraw(change, |it| it.by == principal);
     let identity = Identity {
         principal,
@@ -270,7 +271,7 @@ fn new_server(
             Subject::Server(there.id),
         ));
     }
-    // Removed servers stay known, so a free id was never used.
+    // An id must never be reused. Removed servers stay in the state, so an id that is missing there is new.
     let mut id = ServerId(1);
     while servers.contains_key(&id) {
         id = id.next();
@@ -292,7 +293,7 @@ fn invited_node(
     let name = asked.or(invited.as_ref()).ok_or_else(nameless)?;
     let state = &*change.state;
     let known = state.find_node(&NodeRef::from(name)).map(|it| it.id);
-    // A machine that names itself must not take over another node, nor get the data of other services.
+    // A machine that chooses its own name must not take over another node, or get the data of other services.
     let is_free = |id| {
         !state.access.identities.contains_key(&Principal::Node(id))
             && state

@@ -89,9 +89,9 @@ fn set_primary(
     Ok(Some(Created::Epoch(epoch)))
 }
 
-/// Rejects a manual change of a service that agents manage, because it rests on no proof. Promises 1 and
-/// 3: until their agents receive new directives, the old primary keeps its lease and the members
-/// acknowledge its writes.
+/// Rejects a manual change of a service that agents manage, because the change has no fence proof. Promises 1 and 3:
+/// the old primary would keep its lease, and the members would acknowledge its writes. That would last until their
+/// agents receive new directives.
 fn beside_agents(change: &Change<'_>, name: &ServiceName, what: Detail) -> Result<(), Reject> {
     if change.state.is_kept_by_agents(name) {
         return Err(Reject::new(RejectCode::KeptByAgents, name).detail(what));

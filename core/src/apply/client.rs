@@ -70,8 +70,8 @@ impl State {
                 .detail(Detail::RequestTooOld);
             return Some(Outcome::Rejected(reject));
         }
-        // If later requests took the last place, the oldest request would be refused and the window could
-        // never move on. So the last place is reserved for the oldest request.
+        // If later requests filled the window, the oldest request would be refused, and the window could never advance.
+        // So the last place in the window is reserved for the oldest request.
         let oldest = request.sequence == request.first_incomplete;
         let places = if oldest { 1 } else { 2 };
         let under_way = client.answers.range(request.first_incomplete..).count();

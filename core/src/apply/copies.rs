@@ -12,7 +12,7 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// How many items a reject names. Its detail has no room for more.
+/// The maximum number of items that a reject names. The reject's detail has no room for more.
 const NAMED: usize = 8;
 
 type Answer = Result<Accepted, Refusal>;

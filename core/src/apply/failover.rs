@@ -268,7 +268,8 @@ fn set_members(
     Ok(None)
 }
 
-/// The history records only visible changes, and a receipt is hidden. So the assignment gets a new revision.
+/// Marks a receipt as acknowledged. The history would miss this, because it records only visible changes and receipts
+/// are hidden. So the assignment also gets a new revision.
 fn acknowledge(change: &mut Change<'_>, name: &ServiceName, epoch: Epoch) -> Verdict {
     let is_new = change
         .state

@@ -27,7 +27,7 @@ pub(super) fn entry(state: &State, envelope: &Envelope) -> Option<HistoryEntry> 
     })
 }
 
-/// None for frequent commands, which would hide all others.
+/// The history event for a command. None for frequent commands, which would flood the history.
 #[rustfmt::skip]
 fn event(state: &State, command: &Command) -> Option<Event> {
     let named = |node: &NodeRef| match node {

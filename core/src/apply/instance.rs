@@ -158,9 +158,8 @@ fn take_report(
     Ok(None)
 }
 
-/// Takes an instance out of the members. A write that it acknowledged may exist only there and on the
-/// primary. So where agents manage the service, only the primary stays in sync. The others count again
-/// once they have caught up.
+/// Removes an instance from the members. A write that it acknowledged may exist only there and on the primary. So where
+/// agents manage the service, only the primary stays in sync. The replicas are in sync again once they have caught up.
 fn leave_members(change: &mut Change<'_>, now: &Assignment, node: NodeId) {
     let mut next = if change.state.is_kept_by_agents(&now.service) {
         now.restated()

@@ -32,7 +32,7 @@ fn add(change: &mut Change<'_>, name: &ServiceName, policy: Policy) -> Verdict {
     check(name, &policy)?;
     let vacant = policy.kind() == Kind::Primary && !change.state.assignments.contains_key(name);
     if vacant {
-        // Assignments outlive their services, so the bound on services does not bound them.
+        // The assignments of removed services stay in the state, and could pile up. So they need their own limit.
         let known = change.state.assignments.len();
         within_limit(Subject::Assignments, known, SERVICES_MAX)?;
     }
@@ -91,8 +91,8 @@ fn acks_of(policy: &Policy) -> u32 {
     }
 }
 
-/// Handles a higher `write_acks`. Promise 3: older writes may be on fewer replicas than the new number
-/// says. So only the primary stays in sync, and the others count again once they have caught up.
+/// Handles a higher `write_acks`. Promise 3: older writes may be on fewer replicas than the new number says. So only
+/// the primary stays in sync. The replicas are in sync again once they have caught up.
 fn restate_members(change: &mut Change<'_>, name: &ServiceName) {
     let Some(now) = change.state.assignment(name).cloned() else {
         return;
@@ -108,8 +108,8 @@ fn restate_members(change: &mut Change<'_>, name: &ServiceName) {
 
 /// Removes a service, together with its primary as the last instance.
 ///
-/// A later service of the same name could otherwise accept a fencing token of this one. So the assignment
-/// stays, vacant but with its epoch, and the later service continues from that epoch.
+/// A later service of the same name must not accept this service's fencing tokens. So the assignment stays, with its
+/// epoch but without a primary. The later service continues from that epoch.
 fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> Verdict {
     let now = known_service(change.state, name)?;
     unchanged(&Subject::Service(name.clone()), expected, now.modified)?;

@@ -6,9 +6,9 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
-/// The short heartbeat interval is at least 1 ms for this many services with a primary.
+/// The minimum of the short heartbeat interval grows by 1 ms for every this many services with a primary.
 const SERVICES_PER_MS: u64 = 8;
-/// The long heartbeat interval is at least 1 ms for this many nodes.
+/// The minimum of the long heartbeat interval grows by 1 ms for every this many nodes.
 const NODES_PER_MS: u64 = 3;
 
 /// What the controller knows about this server, besides the state and the time.
@@ -63,7 +63,7 @@ impl<'a> Context<'a> {
         services.any(|service| service.kind() == Kind::Primary)
     }
 
-    /// The configured lease and the heartbeat interval, the short ones or the long ones.
+    /// The configured lease and the heartbeat interval. `is_fast` selects the short pair, otherwise the long pair.
     ///
     /// Heartbeats would saturate the leader of a large site. So their interval grows with the site, up to a part of
     /// the lease. No failover gets slower: an agent sends news at once, and the lease stays the same.
@@ -71,7 +71,7 @@ impl<'a> Context<'a> {
         let automation = self.automation();
         let (lease, configured, stretched) = if is_fast {
             let by_size = self.state.assignments.len() as u64 / SERVICES_PER_MS;
-            // A primary asks for pledges after half its lease.
+            // A primary asks for pledges after half its lease. So heartbeats must come well before that.
             let longest = automation.fast_lease.0 / 4;
             (
                 automation.fast_lease,

@@ -5,10 +5,10 @@ use crate::decision::{Hold, Notice};
 use crate::{Command, Grant, NodeId, OrderKind, ServerId, ServiceName, copies::ItemName};
 use std::collections::BTreeMap;
 
-/// More numbers than a leader uses in one term.
+/// An upper bound on the grant, proposal and survey numbers that a leader uses in one term.
 const NUMBERS_PER_TERM: u64 = 1 << 32;
 
-/// The purpose of a proposal. It says which machine gets the outcome.
+/// The purpose of a proposal. It decides which state machine gets the outcome.
 #[derive(Debug, Clone)]
 pub(super) enum Proposal {
     /// A change of primary.
@@ -30,7 +30,7 @@ pub(super) enum CopiesProposal {
     Plan,
     /// The results of nodes' orders, in the order of the batch.
     Results(Vec<(NodeId, OrderKey)>),
-    /// Holders that were lost, that are back, or that have other data.
+    /// Holders that were lost, that are back, or whose data were replaced.
     Holders(Vec<NodeId>),
 }
 

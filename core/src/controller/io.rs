@@ -26,16 +26,16 @@ pub enum Input {
     RelayAlive(ServerId),
     /// A member's heartbeat, relayed by the server that heard it.
     Heartbeat {
-        /// The server that heard it. The grant goes back through the same server.
+        /// The server that received the heartbeat. The grant goes back through the same server.
         via: ServerId,
-        /// The member that sent it.
+        /// The member that sent the heartbeat.
         member: Member,
-        /// The heartbeat.
+        /// The heartbeat, with the reports of the member's instances.
         beat: Heartbeat,
     },
     /// A member's session has lost its connection with this server.
     SessionEnded {
-        /// The member.
+        /// The member whose session has ended.
         member: Member,
         /// The session's number.
         session: u64,
@@ -55,7 +55,7 @@ pub enum Input {
     Ask {
         /// The request's number. [`Output::Answer`] repeats it.
         ask: u64,
-        /// The request.
+        /// The change that the operator asks for.
         request: OperatorRequest,
     },
     /// Time has passed.
@@ -67,7 +67,7 @@ pub enum Input {
 pub enum OperatorRequest {
     /// Move a primary that works, without losing a write.
     Switchover {
-        /// The service.
+        /// The service whose primary should move.
         service: ServiceName,
         /// The node to move to. The controller chooses when this is None.
         to: Option<NodeRef>,
@@ -76,7 +76,7 @@ pub enum OperatorRequest {
     },
     /// Replace a primary that does not work.
     Failover {
-        /// The service.
+        /// The service whose primary should be replaced.
         service: ServiceName,
         /// The node to move to. The controller chooses when this is None.
         to: Option<NodeRef>,
@@ -104,7 +104,7 @@ impl OperatorRequest {
 pub enum Output {
     /// Send a grant to a member.
     Grant {
-        /// The server through which to send it.
+        /// The server that forwards the grant to the member.
         via: ServerId,
         /// The grant, which names the member.
         grant: Grant,
@@ -113,7 +113,7 @@ pub enum Output {
     Propose {
         /// The proposal's number.
         proposal: u64,
-        /// The command.
+        /// The command to append to the log.
         command: Command,
     },
     /// Answer an operator's request.
@@ -148,7 +148,7 @@ pub struct Explanation {
 /// What the leader would decide about one service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Forecast {
-    /// The service.
+    /// The service that the forecast is for.
     pub service: ServiceName,
     /// The node that would take over, or why none would.
     pub decision: Result<NodeId, Hold>,
@@ -166,6 +166,7 @@ pub struct Outlook {
     pub successor: Result<NodeId, Hold>,
     /// Why the leader does not act although something is wrong now.
     pub held: Option<Hold>,
-    /// How far each heard replica in the primary's history is behind, in units of position.
+    /// How far each replica is behind the primary, in units of position. Silent replicas and replicas with another
+    /// history are omitted.
     pub behind: Vec<(crate::NodeName, u64)>,
 }

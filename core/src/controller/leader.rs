@@ -1,4 +1,4 @@
-//! Routes each input to the machines that it concerns, and assembles their directives into grants.
+//! Routes each input to the state machines that it concerns, and assembles their directives into grants.
 
 use super::{
     Context, Input, OperatorRequest, Output, TICK,
@@ -76,8 +76,7 @@ impl LeaderState {
         self.effects.flush(out);
     }
 
-    /// Steps the machines. Other commands may have changed a service, and some conditions change only with
-    /// time.
+    /// Runs the state machines. Other commands may have changed a service, and some conditions change only with time.
     fn on_tick(&mut self, ctx: Context<'_>) {
         self.cluster.lease.relay_alive(ctx.site.server, ctx.now);
         if ctx.now.since(self.ticked_at) < TICK && self.ticked_at <= ctx.now {

@@ -304,7 +304,7 @@ impl Controller {
     }
 }
 
-/// Puts a question to a service's machine. None if the service's kind has no primary.
+/// Queries a service's state machine. None if the service's kind has no primary.
 fn read<T>(
     leader: &LeaderState,
     ctx: Context<'_>,

@@ -52,7 +52,8 @@ impl Reports {
             let differs = is_transition(now, member, &status.report)
                 || (now.report.attributes != status.report.attributes
                     && self.proposed_at.get(&key).is_none_or(rested));
-            // The log would reject a larger batch each time. The next heartbeat brings the rest.
+            // The log would reject an oversized batch at every retry. So the remaining reports wait for the next
+            // heartbeat.
             let fits = due.len() < BATCH_COMMANDS_MAX;
             if differs && fits && !self.proposed.contains(&key) {
                 self.proposed_at.insert(key.clone(), ctx.now);
@@ -161,9 +162,8 @@ fn key_of(instance: &Instance) -> InstanceKey {
     (instance.service.clone(), instance.node)
 }
 
-/// Whether an instance still has a known health although its node has been silent for its lease. With
-/// `overdue`, for one heartbeat longer. An operator's report about a node without an agent stays as it
-/// is.
+/// Whether an instance still has a known health although its node has been silent for its lease. With `overdue`, the
+/// silence must last one heartbeat longer. Always false for a node without an agent.
 fn is_silent(
     ctx: Context<'_>,
     cluster: &Cluster,
@@ -190,8 +190,8 @@ fn is_silent(
     over(lease) && (!answers_replicas(ctx, cluster, instance) || over(automation.agent_grace))
 }
 
-/// Whether this is the primary, and it still answers its replicas. Then only its agent is silent, and the
-/// leader sends no client away from it within the agent's grace.
+/// Whether this instance is the primary and still answers its replicas. Then only its agent is silent. So the leader
+/// keeps sending clients to the instance during the agent's grace.
 fn answers_replicas(ctx: Context<'_>, cluster: &Cluster, instance: &Instance) -> bool {
     View::of(ctx, cluster, &instance.service).is_some_and(|view| {
         view.primary_node() == Some(instance.node) && !view.witnesses(true).is_empty()

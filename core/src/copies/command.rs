@@ -11,7 +11,7 @@ use minicbor::{Decode, Encode};
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Placing {
-    /// The item.
+    /// The name of the new item.
     #[n(0)] pub item: ItemName,
     /// How many copies are wanted, 1 to 16. With 0 the number follows the policy, also when the policy
     /// changes.
@@ -24,9 +24,9 @@ pub struct Placing {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct OneCopy {
-    /// The item.
+    /// The item that the copy belongs to.
     #[n(0)] pub item: ItemName,
-    /// The node.
+    /// The node that holds the copy.
     #[n(1)] pub node: NodeId,
 }
 
@@ -34,7 +34,7 @@ pub struct OneCopy {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Removing {
-    /// The item.
+    /// The name of the item to remove.
     #[n(0)] pub item: ItemName,
     /// The version that the item must be at.
     #[n(1)] pub version: u64,
@@ -47,11 +47,11 @@ pub struct Removing {
 pub enum RebalanceStep {
     /// Start a rebalance. A running or paused one stays as it is.
     #[n(0)] Start,
-    /// Pause it: no more copies are moved.
+    /// Pause the rebalance: no more copies are moved.
     #[n(1)] Pause,
-    /// Resume it.
+    /// Resume the paused rebalance.
     #[n(2)] Resume,
-    /// End it: an operator cancelled it, or every copy is where it belongs.
+    /// End the rebalance: an operator cancelled it, or every copy is where it belongs.
     #[n(3)] Stop,
 }
 
@@ -76,14 +76,14 @@ pub enum CopiesCommand {
     #[n(6)] Remove(#[n(0)] Vec<Removing>),
     /// Forget all copies on a node, so that its instance can be removed.
     #[n(7)] Empty {
-        /// The node.
+        /// The node whose copies are forgotten.
         #[n(0)] node: NodeId,
         /// Whether items may be left with too few fresh copies, or with none.
         #[n(1)] accept_loss: bool,
     },
     /// Mark a node as lost. Its copies are neither read nor counted.
     #[n(8)] Lose {
-        /// The node, in the incarnation that was judged.
+        /// The lost node, in the incarnation that the leader judged to be lost.
         #[n(0)] member: Member,
     },
     /// Mark a lost node as back.
@@ -95,7 +95,7 @@ pub enum CopiesCommand {
     #[n(10)] Renew {
         /// The node, in the incarnation that reported the id.
         #[n(0)] member: Member,
-        /// The id of its data; not 0.
+        /// The id of the node's data; not 0.
         #[n(1)] folder: u64,
     },
     /// Start, pause, resume or end a rebalance.
@@ -140,7 +140,7 @@ impl CopiesCommand {
 }
 
 impl Command {
-    /// How many items the command names. The cost to apply the command grows with them.
+    /// How many items the command names. The cost of applying the command grows with this number.
     #[must_use]
     pub fn items(&self) -> usize {
         if let Self::Copies { what, .. } = self {

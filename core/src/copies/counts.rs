@@ -11,7 +11,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 pub struct Danger {
     /// Fresh copies on nodes that are not lost.
     pub usable: u8,
-    /// How many more copies are wanted than fresh ones count.
+    /// How many copies the item lacks: the wanted number minus the fresh copies that count.
     pub missing: Reverse<u8>,
 }
 

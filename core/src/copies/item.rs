@@ -41,7 +41,7 @@ impl From<ItemName> for String {
 }
 
 impl ItemName {
-    /// Takes a name.
+    /// Checks that a text is a valid item name.
     ///
     /// # Errors
     /// [`Refusal::BadName`] says which rule was broken; a retry cannot help.
@@ -102,7 +102,7 @@ impl Checksum {
         Ok(Self { length, bytes })
     }
 
-    /// Its bytes.
+    /// The bytes of the checksum.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         self.bytes.get(..usize::from(self.length)).unwrap_or(&[])
@@ -130,15 +130,15 @@ impl fmt::Display for Checksum {
 #[cbor(index_only)]
 #[rustfmt::skip]
 pub enum CopyState {
-    /// It holds the item's version, and counts.
+    /// The copy has the item's current version, and counts towards the wanted number.
     #[n(0)] InSync,
-    /// It was assigned and has not yet held any version.
+    /// The copy was assigned, and has no data yet.
     #[n(1)] Syncing,
-    /// It held an earlier version and missed a write, or its checksum differs.
+    /// The copy has an earlier version because it missed a write, or its checksum differs.
     #[n(2)] Stale,
-    /// It holds the item's version and is still read from, but no longer counts: its node drains.
+    /// The copy's node drains. The copy has the current version and is still read, but no longer counts.
     #[n(3)] Leaving,
-    /// It is being dropped: it is neither read nor written. The ledger forgets it when its node reports
+    /// The copy is being dropped, and is neither read nor written. The ledger forgets the copy when its node reports
     /// the deletion.
     #[n(4)] Dropping,
 }
@@ -162,13 +162,13 @@ impl fmt::Display for CopyState {
 #[cbor(index_only)]
 #[rustfmt::skip]
 pub enum Stage {
-    /// It was placed and has no data yet. Its version is 0, or the last version of a removed item of the
-    /// same name. Otherwise a node could take the removed item's data for new data.
+    /// The item was placed and has no data yet. Its version is 0, or the last version of a removed item of the same
+    /// name. Otherwise a node could mistake the removed item's data for new data.
     #[default]
     #[n(0)] Vacant,
-    /// It has data.
+    /// The item has data.
     #[n(1)] Written,
-    /// It was removed, and is forgotten once its nodes have deleted their copies.
+    /// The item was removed. The ledger forgets it once its nodes have deleted their copies.
     #[n(2)] Removed,
 }
 

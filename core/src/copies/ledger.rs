@@ -23,17 +23,17 @@ pub struct Ledger {
 /// The totals of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Summary {
-    /// Items known.
+    /// The number of items.
     pub items: u64,
-    /// Of these, items that have no data yet.
+    /// The number of items that have no data yet.
     pub unwritten: u64,
     /// Bytes of all written items, each counted once.
     pub bytes: u64,
-    /// Written items by their fresh copies on nodes that are not lost.
+    /// The number of written items for each count of fresh copies. Copies on lost nodes do not count.
     pub by_usable: BTreeMap<u8, u64>,
-    /// Items with fewer fresh copies that count than are wanted.
+    /// The number of items that have fewer fresh copies than wanted. Copies on lost or draining nodes do not count.
     pub under_replicated: u64,
-    /// Bytes of the copies that these items lack.
+    /// The total size of the missing copies, in bytes.
     pub missing_bytes: u64,
     /// Items with a copy that could be dropped.
     pub spare: u64,

@@ -18,11 +18,11 @@ pub struct Reader<'a> {
 /// Where an item is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Located {
-    /// Its version; 0 before the first write.
+    /// The item's current version; 0 before the first write.
     pub version: u64,
     /// The checksum of that version, if known.
     pub checksum: Option<Checksum>,
-    /// Its size in bytes, if the service reports sizes.
+    /// The item's size in bytes, if the service reports sizes.
     pub size: u64,
     /// Nodes to read the item from, the best first. Nodes in the reader's zone come first, then nodes
     /// that do not drain, then less busy ones. Among equal nodes the order differs from item to item,

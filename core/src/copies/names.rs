@@ -1,8 +1,8 @@
 //! An index of items by name, in order. It is a tree of two levels that contains only slots, because the
 //! names are in the items.
 //!
-//! Reading an item's name costs a cache miss. So a block also has one byte of each name's key. A search
-//! for an exact name reads only the names whose byte matches.
+//! Reading an item's name costs a cache miss. So a block also has one byte of each name's hash. A search for an exact
+//! name reads only the names whose byte matches.
 
 use super::placement::key_of;
 use super::row::Slab;
@@ -12,12 +12,12 @@ const BLOCK: usize = 512;
 
 #[derive(Debug, Clone, Default)]
 struct Block {
-    /// No name in the block is smaller, except in the first block. Every name in the previous block is
-    /// smaller.
+    /// The lower bound of the block's names. Only the first block may hold smaller names. All names in the previous
+    /// block are smaller.
     least: Box<[u8]>,
-    /// In the order of their names.
+    /// The slots of the block's items, sorted by name.
     slots: Vec<u32>,
-    /// A byte of each name's key, in the same order.
+    /// One byte of each name's hash, in the order of `slots`.
     prints: Vec<u8>,
 }
 
@@ -182,7 +182,7 @@ mod tests {
             seed = seed
                 .wrapping_mul(6_364_136_223_846_793_005)
                 .wrapping_add(1_442_695_040_888_963_407);
-            // First in order, then out of it, then mostly removals.
+            // The test adds names in order, then in random order, and then mostly removes names.
             let of = if step < 3_000 {
                 10_000 + step
             } else {

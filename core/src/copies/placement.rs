@@ -19,7 +19,7 @@ use super::{ItemName, Ledger};
 use crate::{NodeId, Zone};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Steps of the table between two powers of two.
+/// The number of intervals in the logarithm table, which covers the range from 1 to 2.
 const STEPS: usize = 256;
 /// Fractional bits of a logarithm.
 const POINT: u32 = 40;
@@ -275,6 +275,6 @@ mod tests {
         assert_eq!(places, PLACES);
     }
 
-    /// If these change, every copy of every cluster moves.
+    /// The expected nodes of the test's items. If a change alters them, it moves copies in every existing cluster.
     const PLACES: [[u64; 3]; 4] = [[5, 4, 6], [2, 1, 6], [2, 4, 6], [3, 2, 1]];
 }

@@ -25,7 +25,7 @@ pub struct Limits {
     pub look: u32,
     /// How long the leader waits for a lost node before it replaces the copies.
     pub grace: Millis,
-    /// Items with fewer fresh copies than this do not wait.
+    /// The leader repairs items with fewer fresh copies than this at once, without the grace.
     pub urgent_below: u8,
     /// The pause after a first failure. It doubles with each further one.
     pub backoff: Millis,
@@ -46,7 +46,8 @@ impl Limits {
 }
 
 impl Default for Limits {
-    /// Four transfers a node each way, 64 in all; a grace of 10 minutes; failures wait from 1 s to 5 minutes.
+    /// Four transfers per node in each direction, and 64 in all. The grace is 10 minutes. Retries wait from 1 s to 5
+    /// minutes.
     fn default() -> Self {
         Self {
             per_node: 4,
@@ -65,9 +66,9 @@ impl Default for Limits {
 /// An item and a node: a copy to assign, to drop or to delete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Assign {
-    /// The item.
+    /// The item that the copy belongs to.
     pub item: ItemId,
-    /// The node.
+    /// The node that has or gets the copy.
     pub to: NodeId,
 }
 
@@ -77,34 +78,34 @@ pub struct Assign {
 /// Then it reports the copy. Otherwise it discards the data, and the next plan orders the transfer again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Transfer {
-    /// The item.
+    /// The item to fetch.
     pub item: ItemId,
     /// A node that has a fresh copy.
     pub from: NodeId,
-    /// The node that fetches it.
+    /// The node that fetches the item.
     pub to: NodeId,
     /// The version to fetch.
     pub version: u64,
     /// The checksum of that version, if known.
     pub checksum: Option<Checksum>,
-    /// Its size in bytes, if the service reports sizes.
+    /// The item's size in bytes, if the service reports sizes.
     pub bytes: u64,
 }
 
 /// How many items that lack copies wait, by reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Waiting {
-    /// Their lost node may yet return.
+    /// Items whose lost node may still return.
     pub grace: u64,
-    /// As many transfers run as are allowed.
+    /// Items that wait because the limit on transfers is reached.
     pub limits: u64,
-    /// A transfer failed and waits for its retry.
+    /// Items whose transfer failed and waits for its retry.
     pub backoff: u64,
-    /// No fresh copy can be read: only lost nodes have one, or no node has one.
+    /// Items without a fresh copy to read: only lost nodes have one, or no node has one.
     pub no_source: u64,
-    /// No further node can take a copy.
+    /// Items for which no further node can take a copy.
     pub no_room: u64,
-    /// This plan did not check them.
+    /// Items that this plan did not check.
     pub later: u64,
 }
 
@@ -126,8 +127,8 @@ pub struct Plan {
     pub waiting: Waiting,
     /// Items that lack copies.
     pub items: u64,
-    /// Bytes of the copies that these items lack.
+    /// The total size of the missing copies, in bytes.
     pub bytes: u64,
-    /// The estimated time to move these bytes, in seconds. None if the limits have no rate.
+    /// The estimated time to make the missing copies, in seconds. None if the transfer rate is unknown.
     pub seconds: Option<u64>,
 }

@@ -1,5 +1,5 @@
-//! The stored records of a service's copies. Each item has one. A holder has one if the state knows more about it
-//! than its node's record says.
+//! The stored records of a service's copies. Each item has a record. A holder has one only for facts that its node's
+//! record lacks.
 
 use super::Item;
 use crate::{NodeId, Revision, ServiceName};
@@ -9,7 +9,7 @@ use minicbor::{Decode, Encode};
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct ItemRecord {
-    /// The service.
+    /// The service that the item belongs to.
     #[n(0)] pub service: ServiceName,
     /// The item, as it is stored.
     #[n(1)] pub item: Item,
@@ -19,9 +19,9 @@ pub struct ItemRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct StoreRecord {
-    /// The service.
+    /// The service whose copies the node holds.
     #[n(0)] pub service: ServiceName,
-    /// The node.
+    /// The node that holds the copies.
     #[n(1)] pub node: NodeId,
     /// Whether the node is lost. Its copies are then neither read nor counted.
     #[n(2)] pub lost: bool,
@@ -33,10 +33,10 @@ pub struct StoreRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Rebalance {
-    /// The service.
+    /// The service whose copies are rebalanced.
     #[n(0)] pub service: ServiceName,
-    /// Whether it is paused.
+    /// Whether the rebalance is paused.
     #[n(1)] pub paused: bool,
-    /// When it was last started, paused or resumed: the index of that entry.
+    /// The index of the log entry that last started, paused or resumed the rebalance.
     #[n(2)] pub since: Revision,
 }

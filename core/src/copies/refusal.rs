@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 /// Items that block a drain or a removal.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Obstacles {
-    /// How many there are.
+    /// The number of blocking items.
     pub count: u64,
-    /// The first of them by name, at most as many as were asked for.
+    /// The first blocking items in name order, at most as many as the caller asked for.
     pub first: Vec<ItemName>,
 }
 
@@ -32,66 +32,66 @@ pub enum Refusal {
     NodeTakesNone(NodeId),
     /// The node was never given a copy of the item: locate the item again.
     NotACopy {
-        /// The item.
+        /// The item that the request named.
         item: ItemName,
-        /// The node that was named as its holder.
+        /// The node that the request named as a holder of the item.
         node: NodeId,
     },
     /// The node has a copy of the item already.
     AlreadyACopy {
-        /// The item.
+        /// The item that the request named.
         item: ItemName,
-        /// The node.
+        /// The node that already has a copy.
         node: NodeId,
     },
     /// The item is at another version than the caller expected. Read it again before you retry.
     Changed {
-        /// The item.
+        /// The item that has changed.
         item: ItemName,
         /// The version that the caller expected.
         expected: u64,
-        /// The version that it is at.
+        /// The item's current version.
         actual: u64,
     },
-    /// The named version was overwritten, or it is the version before any data.
+    /// The request names an overwritten version, or the version before the first write.
     OldVersion {
-        /// The item.
+        /// The item that the request named.
         item: ItemName,
-        /// The named version.
+        /// The version that the request named.
         given: u64,
-        /// The version that it is at.
+        /// The item's current version.
         actual: u64,
     },
     /// The checksum is not the one of the first report of this version. So the data are not the same.
     ChecksumDiffers {
-        /// The item.
+        /// The item whose checksum differs.
         item: ItemName,
-        /// The version.
+        /// The version whose checksum differs.
         version: u64,
     },
     /// The checksum has the wrong length.
     ChecksumLength {
-        /// Bytes given.
+        /// The length of the given checksum, in bytes.
         given: usize,
-        /// Bytes of this item's checksums, or the most allowed.
+        /// The length of this item's checksums, or else the maximum length, in bytes.
         expected: usize,
     },
     /// No checksum was ever reported, so there is nothing to compare with.
     NothingToCompare(ItemName),
     /// The write reached fewer copies than it must: write to more nodes, or retry.
     TooFewCopies {
-        /// The item.
+        /// The item that was written.
         item: ItemName,
-        /// Copies on nodes that are not lost, reached by the write.
+        /// How many copies the write reached, without those on lost nodes.
         have: usize,
-        /// The minimum of the policy.
+        /// How many copies the policy requires.
         need: usize,
     },
     /// The request has or needs more of something than allowed.
     TooMany {
-        /// The things that are too many.
+        /// What the limit counts.
         what: Counted,
-        /// How many were given or would be.
+        /// The number that the request has, or would lead to.
         given: usize,
         /// How many are allowed.
         max: usize,
@@ -100,16 +100,16 @@ pub enum Refusal {
     BadWanted(u8),
     /// The copy is needed: without it the item would have fewer fresh copies than are wanted.
     CopyNeeded {
-        /// The item.
+        /// The item that needs the copy.
         item: ItemName,
         /// Where the copy is.
         node: NodeId,
     },
     /// The node cannot drain or be removed: these items would be left with too few fresh copies.
     WouldLeaveTooFew {
-        /// The node.
+        /// The node to drain or remove.
         node: NodeId,
-        /// The items that block it.
+        /// The items that block the drain or the removal.
         obstacles: Obstacles,
     },
 }

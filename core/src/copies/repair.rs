@@ -95,7 +95,7 @@ pub(super) struct Planner<'a> {
     pub(super) plan: Plan,
 }
 
-/// Whether a node still gets its copy.
+/// Whether the plan still tries to give a node its copy.
 #[derive(PartialEq, Eq)]
 pub(super) enum Step {
     UnderWay,

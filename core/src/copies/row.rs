@@ -3,7 +3,7 @@
 use super::item::COPIES_MAX;
 use super::{Checksum, CopyState, Stage};
 
-/// Copies kept in the item itself; more go to a block of their own.
+/// How many copies fit into the item's own memory. An item with more copies needs a separate allocation.
 const INLINE: usize = 6;
 /// Items in one block of the slab.
 const BLOCK: usize = 1_024;
@@ -23,7 +23,7 @@ impl Cell {
         self.0 >> 2
     }
 
-    /// Never [`CopyState::Leaving`]: that follows from the node.
+    /// The stored state of the copy. Never [`CopyState::Leaving`], which is derived from the node's status.
     pub(super) fn state(self) -> CopyState {
         match self.0 & 3 {
             0 => CopyState::InSync,

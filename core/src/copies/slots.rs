@@ -4,7 +4,7 @@
 
 /// Numbers in one block.
 const BLOCK: u32 = 4_096;
-/// A larger array would need more memory than the bitmap.
+/// The maximum length of a block's array. A longer array would need more memory than a bitmap.
 const ARRAY_MAX: usize = 256;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -21,7 +21,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// The node.
+    /// The id of the holder's node.
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.node
@@ -57,7 +57,7 @@ impl Store {
         self.folder
     }
 
-    /// Whether its fresh copies count.
+    /// Whether the node's fresh copies count towards the wanted number.
     #[must_use]
     pub fn counts(&self) -> bool {
         !self.lost && !self.draining
@@ -117,7 +117,7 @@ impl Stores {
         }
     }
 
-    /// In the order of their nodes' ids.
+    /// All stores with their numbers, in the order of their nodes' ids.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u16, &Store)> {
         let numbers = self.by_node.values();
         numbers.filter_map(|number| Some((*number, self.get(*number)?)))

@@ -1,5 +1,5 @@
-//! Finds the copies that an item does not need: those on draining nodes, and surplus ones. Of the surplus
-//! ones, those that are placed worst go first.
+//! Finds the copies that an item does not need: copies on draining nodes, and surplus copies. The worst placed surplus
+//! copies are dropped first.
 
 use super::repair::{Assign, Planner, Step};
 use super::{ItemId, placement};

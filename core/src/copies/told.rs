@@ -11,13 +11,13 @@ use minicbor::{Decode, Encode};
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Item {
-    /// Its name.
+    /// The item's name, unique in its service.
     #[n(0)] pub name: ItemName,
     /// The version of its data; 0 before the first write.
     #[n(1)] pub version: u64,
     /// The checksum of that version, if the service reports checksums.
     #[n(2)] pub checksum: Option<Checksum>,
-    /// Bytes of that version. 0 if the service does not report sizes.
+    /// The size of that version in bytes. 0 if the service does not report sizes.
     #[n(3)] pub size: u64,
     /// How many fresh copies are wanted. 0 in the stored form, if the policy decides.
     #[n(4)] pub wanted: u8,
@@ -25,7 +25,7 @@ pub struct Item {
     #[n(5)] pub follows: bool,
     /// The stage of the item.
     #[n(6)] pub stage: Stage,
-    /// Its copies by node.
+    /// The state of the item's copy on each node.
     #[n(7)] pub copies: Vec<(NodeId, CopyState)>,
 }
 

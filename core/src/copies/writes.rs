@@ -11,7 +11,7 @@ use minicbor::{Decode, Encode};
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Reported {
-    /// The item.
+    /// The item that was written.
     #[n(0)] pub item: ItemName,
     /// The version that the write replaced. Ignored if `version` is the current one.
     #[n(1)] pub replaces: u64,
@@ -22,7 +22,7 @@ pub struct Reported {
     #[n(3)] pub checksum: Option<Checksum>,
     /// Bytes of that version's data. 0 if unknown.
     #[n(4)] pub size: u64,
-    /// Nodes that hold all of it durably.
+    /// The nodes that have stored this version completely and durably.
     #[n(5)] pub holders: Vec<NodeId>,
 }
 
@@ -31,7 +31,7 @@ pub struct Reported {
 pub struct Accepted {
     /// Fresh copies on nodes that are not lost.
     pub usable: u8,
-    /// How many more copies are wanted than fresh ones count.
+    /// How many copies the item lacks: the wanted number minus the fresh copies that count.
     pub missing: u8,
 }
 
@@ -39,7 +39,7 @@ pub struct Accepted {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Checked {
-    /// The item.
+    /// The item whose copy was read.
     #[n(0)] pub item: ItemName,
     /// The node that read its copy.
     #[n(1)] pub node: NodeId,
@@ -89,8 +89,8 @@ impl Ledger {
                 row.set(number, CopyState::Syncing);
             }
         };
-        // A removed item of this name may still be here, because its copies are being deleted. Then it is
-        // used again.
+        // A removed item of this name may still exist while its copies are being deleted. Then the new item reuses its
+        // slot.
         if let Some(slot) = self.names.find(&self.slab, item.as_str().as_bytes()) {
             self.change(slot, begin);
             return Ok(ItemId(slot));
@@ -182,7 +182,7 @@ impl Ledger {
         })
     }
 
-    /// Checks a report. Returns whether it is of a new write. Otherwise it is of nodes that caught up.
+    /// Checks a report. Returns true for a new write, and false for nodes that caught up.
     fn check_report(&self, report: &Reported, row: &Row) -> Result<bool, Refusal> {
         check_copies(report.holders.len())?;
         let (item, actual) = (report.item.clone(), row.version);

@@ -56,41 +56,41 @@ impl From<Unknown> for Evidence {
 pub enum PassedOver {
     /// A variant that only a newer server knows.
     #[n(0)] Unknown(#[n(0)] Unknown),
-    /// Its node takes no new roles.
+    /// The instance's node takes no new roles.
     #[n(1)] NodeNotActive { #[n(0)] lifecycle: Lifecycle },
-    /// An operator has pinned its node down.
+    /// An operator has pinned the instance's node down.
     #[n(2)] PinnedDown { #[n(0)] reason: Note },
-    /// Its preference is 0.
+    /// The instance's preference is 0, which means never.
     #[n(3)] PreferenceZero,
-    /// An operator has paused automation for its node.
+    /// An operator has paused automation for the instance's node.
     #[n(4)] Paused { #[n(0)] reason: Note },
-    /// The leader does not hear its agent.
+    /// The leader does not hear the instance's agent.
     #[n(5)] Silent,
-    /// It has pledged to the old primary to refuse promotion.
+    /// The instance has pledged to the old primary to refuse promotion.
     #[n(6)] Pledged,
-    /// Its process has exited.
+    /// The instance's process has exited.
     #[n(7)] Exited,
-    /// Its agent cannot tell whether the process runs.
+    /// The agent cannot tell whether the instance's process runs.
     #[n(8)] Unobservable,
-    /// It does not serve.
+    /// The instance does not serve.
     #[n(9)] Unhealthy { #[n(0)] health: Health },
-    /// It is not in the in-sync set.
+    /// The instance is not in the in-sync set.
     #[n(10)] NotInSync,
-    /// Its link to the primary is down.
+    /// The instance's link to the primary is down.
     #[n(11)] NotLinked,
-    /// It has not answered the survey.
+    /// The instance has not answered the survey.
     #[n(12)] NoAnswer,
-    /// It was restarted, and may lack writes that it had acknowledged.
+    /// The instance was restarted, and may lack writes that it had acknowledged.
     #[n(13)] Restarted,
     /// The operator named another node.
     #[n(14)] NotNamed,
-    /// Its position is behind that of the chosen instance.
+    /// The instance's position is behind that of the chosen instance.
     #[n(15)] Behind { #[n(0)] by: u64 },
-    /// Its position is ahead, but the operator named another node.
+    /// The instance's position is ahead, but the operator named another node.
     #[n(16)] AheadButNotNamed { #[n(0)] by: u64 },
-    /// It has as much data, but comes later by zone, preference, load or name.
+    /// The instance has as much data as the chosen one, but ranks lower by zone, preference, load or name.
     #[n(17)] LessPreferred,
-    /// It has no position in the history of the chosen instance.
+    /// The instance has no position in the history of the chosen instance.
     #[n(18)] OtherHistory,
 }
 

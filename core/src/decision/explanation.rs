@@ -33,7 +33,8 @@ impl From<Unknown> for Activity {
     }
 }
 
-/// `node` has promised the old primary `to` that it refuses promotion, for `left` more.
+/// A pledge that still runs: `node` has promised the old primary `to` to refuse promotion. `left` is the remaining
+/// time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pledge {
     pub node: NodeName,
@@ -111,7 +112,7 @@ pub enum Fact {
 #[serde(tag = "code", content = "values", rename_all = "snake_case")]
 #[rustfmt::skip]
 pub enum LeaseLimit {
-    /// The leader must measure the node for `left` more.
+    /// The leader has not measured the node for long enough. `left` is the remaining time.
     Measuring { left: Millis },
     /// The election of a new leader may take this long.
     Election { took: Millis },
@@ -128,7 +129,8 @@ impl From<Unknown> for Fact {
 }
 
 impl Fact {
-    /// Whether the primary still has a longer lease than its objective gives it. The predicted outage falls meanwhile.
+    /// Whether the primary still has a longer lease than its objective gives it. The predicted outage shrinks as that
+    /// lease runs out.
     #[must_use]
     pub fn lease_is_shrinking(facts: &[Self]) -> bool {
         let (mut primary, mut left) = (None, Millis(0));

@@ -194,7 +194,7 @@ pub enum HoldCode {
     AntiFlap = 9,
     /// Automation is paused.
     Paused = 10,
-    /// A pin forbids it.
+    /// An operator's pin forbids the change.
     Pinned = 11,
     /// Too many nodes were lost at once, and no candidate is proven complete.
     Storm = 12,

@@ -19,8 +19,8 @@ pub(crate) struct Candidate {
     pub(crate) load: u32,
     /// Its position, by its survey answer or its latest heartbeat. None when it has none.
     pub(crate) position: Option<Position>,
-    /// Whether it has answered the survey, after the old primary was fenced. Without a survey: whether it
-    /// is heard.
+    /// Whether the instance has answered the survey, after the old primary was fenced. Without a survey, this says
+    /// whether the leader hears its agent.
     pub(crate) answered: bool,
     /// Whether it still has every write that it ever acknowledged.
     pub(crate) data_intact: bool,
@@ -101,9 +101,9 @@ pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Hold
 /// compare.
 ///
 /// This is the old primary's history, if a candidate has any of it. Otherwise, under the policy `never`,
-/// all candidates must agree on one history. That is safe, since they must still prove completeness. Then
-/// one of them has any write that was acknowledged in the old history. Where the policy allows loss, the
-/// history of the most advanced in-sync candidate counts.
+/// all candidates must agree on one history. That is safe, since they must still prove completeness. That proof shows
+/// that a candidate has every write acknowledged in the old history. Where the policy allows loss, the history of the
+/// most advanced in-sync candidate counts.
 fn history(input: &FailoverInput<'_>) -> Result<Option<Note>, Hold> {
     let answered = input.candidates.iter().filter(|it| it.answered);
     let positions = answered.filter_map(|it| Some((it, it.position.as_ref()?)));

@@ -16,18 +16,18 @@ use std::collections::BTreeMap;
 /// A wanted node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopologyNode {
-    /// Its failure domain.
+    /// The node's failure domain.
     pub zone: Option<Zone>,
-    /// Its labels.
+    /// The node's labels, for people and for placement.
     pub labels: Attributes,
-    /// Its relative share.
+    /// The node's relative share of load and copies.
     pub weight: u32,
 }
 
 /// A wanted instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopologyInstance {
-    /// Where it is reached.
+    /// The address of the instance.
     pub endpoint: Endpoint,
     /// Preference as primary. Higher comes first, and 0 means never.
     pub preference: u32,
@@ -36,9 +36,9 @@ pub struct TopologyInstance {
 /// A wanted service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopologyService {
-    /// Its kind and its policy.
+    /// The service's kind and policy.
     pub policy: Policy,
-    /// Its instances by node.
+    /// The service's instances, by node.
     pub instances: BTreeMap<NodeName, TopologyInstance>,
     /// The node of the first primary. Without effect once the service has a primary.
     pub first_primary: Option<NodeName>,
@@ -58,7 +58,7 @@ pub struct Topology {
 pub struct Step {
     /// What the command does.
     pub what: PlanStep,
-    /// The command. It is rejected if what the plan saw has changed since.
+    /// The command. It is rejected if the records that the plan read have changed since.
     pub command: Command,
 }
 

@@ -19,7 +19,7 @@ pub enum Detail {
     #[n(1)] Lifecycle(#[n(0)] Lifecycle),
     /// The step of the lifecycle that the command asked for.
     #[n(2)] Transition { #[n(0)] from: Lifecycle, #[n(1)] to: Lifecycle },
-    /// This node has the name.
+    /// This node already has the name.
     #[n(3)] NameOf(#[n(0)] NodeId),
     /// The pin that exists.
     #[n(4)] Pinned { #[n(0)] kind: PinKind, #[n(1)] since: Revision },
@@ -67,7 +67,7 @@ pub enum Detail {
     #[n(25)] LevelUnsupported,
     /// A command on items has a request id.
     #[n(26)] RequestIdOnItems,
-    /// The request is older than the first incomplete one that it names.
+    /// The request's number is below its own `first_incomplete`.
     #[n(27)] RequestTooOld,
     /// The id of a holder's data is 0.
     #[n(28)] FolderIdZero,

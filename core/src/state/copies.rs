@@ -25,8 +25,8 @@ impl State {
         self.rebalances.get(service)
     }
 
-    /// The ledger of a service, for changes. A server has no other reference to it, so this copies
-    /// nothing.
+    /// The ledger of a service, for changes. A server holds no other reference to the ledger, so `Arc::make_mut` does
+    /// not clone it.
     pub(crate) fn ledger_mut(&mut self, service: &ServiceName) -> Option<&mut Ledger> {
         self.ledgers.get_mut(service).map(Arc::make_mut)
     }
@@ -89,7 +89,7 @@ impl State {
         let Some(ledger) = self.ledger_mut(&record.service) else {
             return;
         };
-        // The node of such a record is always a store: `apply` and the image ensure that.
+        // These calls cannot fail: `apply` and the stored image ensure that the record's node is a store.
         drop(ledger.set_folder(record.node, record.folder));
         drop(if record.lost {
             ledger.lose(record.node)

@@ -1,4 +1,4 @@
-//! The sentences about access. Each follows its subject.
+//! The messages about refused callers and access findings. Each continues a sentence that starts with its subject.
 
 use crate::access::{Concern, Denied};
 use std::fmt;

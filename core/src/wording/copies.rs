@@ -1,4 +1,4 @@
-//! The sentences of refused requests about copies.
+//! The error messages for refused requests about copies.
 
 use crate::NodeId;
 use crate::copies::{Counted, ITEM_NAME_BYTES_MAX, NameFault, Obstacles, Refusal};

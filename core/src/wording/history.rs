@@ -1,4 +1,4 @@
-//! The sentences of the history.
+//! The line that an operator reads for each entry of the history.
 
 use crate::{HistoryEntry, HistoryEvent, Subject};
 use std::fmt;

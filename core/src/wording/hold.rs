@@ -1,4 +1,4 @@
-//! The sentences of holds.
+//! The messages that tell an operator why the leader does not act.
 
 use super::join;
 use crate::decision::{Excluded, Gap, Hold, HoldCode, Missing, PassedOver, SwitchoverStep};
@@ -152,7 +152,8 @@ impl Display for Why<'_> {
     }
 }
 
-/// Leaves out the advice to allow loss, which would be wrong while the primary serves.
+/// Writes the hold that a failover would end in. Omits the advice to allow loss, which is wrong while the primary
+/// serves.
 fn unguarded(hold: &Hold, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     if let Hold::NotProven { gap, .. } = hold {
         return write!(f, "{}: {gap}", hold.kind());

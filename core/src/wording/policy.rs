@@ -1,4 +1,4 @@
-//! The sentences of invalid settings.
+//! The error messages for invalid settings.
 
 use crate::PolicyError;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The sentences of receipts.
+//! The text of receipts: causes, evidence, fence proofs, and why candidates were not chosen.
 
 use super::{aside, join};
 use crate::decision::{Evidence, PassedOver};

@@ -1,4 +1,4 @@
-//! The sentences of findings. Each follows its subject.
+//! The messages of findings. Each continues a sentence that starts with the service or node.
 
 use crate::Problem;
 use std::fmt;

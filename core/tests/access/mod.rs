@@ -122,7 +122,7 @@ impl Secure {
         self.send(None, None, Command::Access(Box::new(what)))
     }
 
-    /// The key has the number of the invite.
+    /// Creates an invite and redeems it. The new key gets the same number as the invite.
     fn enrol(&mut self, invite: Invite) -> Done {
         let number = invite.id.0[0];
         self.lead(Access::Invite(invite)).expect("invited");

@@ -177,7 +177,7 @@ impl World {
             counts.see("let go");
         }
         for gone in &plan.delete {
-            // The node may not delete the copy before the next plan.
+            // Sometimes the node is slow, and still has the copy at the next plan.
             if self.dice.percent(30) {
                 continue;
             }

@@ -23,7 +23,7 @@ fn resident() -> u64 {
         * 1_024
 }
 
-/// Names of 24 bytes in no order.
+/// The name of an item: 24 bytes, hashed from the item's number so that names are not sorted.
 fn item(of: u64) -> ItemName {
     name(&format!("repo/{:019x}", key_of(&of.to_be_bytes())))
 }

@@ -32,7 +32,7 @@ pub(super) fn later(limits: &Limits) -> Moment {
     Moment(0).after(limits.grace.plus(Millis(1)))
 }
 
-/// Plans and carries out until nothing is left to do; says how many copies were made.
+/// Plans and runs repairs until none is left. Returns the number of copies made.
 pub(super) fn run(ledger: &mut Ledger, views: &Views, limits: &Limits, now: Moment) -> usize {
     let attempts = Attempts::default();
     let mut made = 0;

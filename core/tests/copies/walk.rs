@@ -60,7 +60,7 @@ impl World {
         }
     }
 
-    /// Does something to the ledger and checks every rule; `lossy` when it may report or accept a loss.
+    /// Runs `act` on the ledger and checks every rule. With `lossy`, the action may report or accept a loss.
     pub(super) fn step<R: std::fmt::Debug>(
         &mut self,
         lossy: bool,

@@ -92,7 +92,7 @@ const LETTERS: &[Letter] = &[
     }),
 ];
 
-/// How much is tried.
+/// The size of the search.
 struct Scope {
     /// How many faults there are in a row.
     length: usize,

@@ -191,7 +191,7 @@ impl Store {
         self.linked = true;
     }
 
-    /// Carries an action out; None when a frozen process answers nothing.
+    /// Runs an action. Returns None if the process is frozen and does not answer.
     pub fn act(
         &mut self,
         now: Moment,

@@ -150,7 +150,8 @@ impl Counts {
             .filter(|what| !self.happened.contains_key(*what));
         let missing: Vec<_> = missing.collect();
         assert!(missing.is_empty(), "never happened: {missing:?}");
-        // The leader alone knows which agents it hears. The walk has no callers; `access.rs` has.
+        // The walk cannot cause two rejects. `NodeIsHeard` needs a leader that hears agents. `NotAllowed` needs a
+        // caller; `access/` tests that.
         let met = |code: &&RejectCode| {
             matches!(code, RejectCode::NodeIsHeard | RejectCode::NotAllowed)
                 || self.rejects.contains_key(code)

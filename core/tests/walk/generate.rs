@@ -45,7 +45,8 @@ impl Generator<'_> {
         Command::Batch((0..count).map(|_| self.command()).collect())
     }
 
-    /// A name passes from a node to a new one, and back when the last command is rejected.
+    /// A batch that removes a node and adds a new one, perhaps under the same name. Half of the batches end with an
+    /// invalid command, and roll back.
     fn rename(&mut self) -> Command {
         let (node, name) = (self.node_id(), self.node_name());
         let expected = self.expected(&Key::Node(node));
@@ -64,7 +65,7 @@ impl Generator<'_> {
         service(self.dice.pick(SERVICES).expect("not empty"))
     }
 
-    /// Mostly a node that is there.
+    /// Picks a node id, usually of an existing node.
     pub(super) fn node_id(&mut self) -> NodeId {
         let present = self.state.nodes().values().filter(|n| n.is_present());
         let present = self.dice.pick(present.map(|n| n.id));
@@ -82,7 +83,7 @@ impl Generator<'_> {
         }
     }
 
-    /// Mostly an instance that is there.
+    /// Picks a service and a node, usually those of an existing instance.
     fn placed(&mut self) -> (ServiceName, NodeId) {
         let name = self.service_name();
         let of_service = self.state.instances(&name).map(|i| i.node);
@@ -92,7 +93,7 @@ impl Generator<'_> {
         }
     }
 
-    /// Mostly an instance of a service with a primary, and half the time one that is in sync.
+    /// Usually picks an instance of a service with a primary. Half the time, the instance is from the in-sync set.
     pub(super) fn placed_with_primary(&mut self) -> (ServiceName, NodeId) {
         let services = self.state.services().values();
         let services = services.filter(|s| s.kind() == Kind::Primary);
@@ -113,7 +114,7 @@ impl Generator<'_> {
         (name, node)
     }
 
-    /// The revision of a record, or now and then another one.
+    /// Usually the record's current revision, and sometimes a random revision.
     pub(super) fn expected(&mut self, key: &Key) -> Revision {
         let actual = self.state.get(key).and_then(|record| modified(&record));
         match actual {

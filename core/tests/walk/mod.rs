@@ -20,7 +20,7 @@ use tenure_core::{
     limits::CLIENT_WINDOW_MAX, topology,
 };
 
-/// Entries per seed: removed nodes stay known, so a longer walk only grows slower.
+/// The number of entries per seed. The state remembers removed nodes, so a longer walk would only get slower.
 const STEPS_PER_SEED: u64 = 1_500;
 const STEPS: u64 = 8 * STEPS_PER_SEED;
 
@@ -182,7 +182,7 @@ impl Walk {
         }
     }
 
-    /// A client that settles nothing, until its window is full.
+    /// Opens a client that sends requests and settles none, until its window is full.
     fn hoard(&mut self, counts: &mut Counts) {
         let _ = self.apply(None, Command::OpenClient, counts);
         let client = ClientId(self.state.applied().0);
@@ -219,7 +219,8 @@ impl Walk {
         assert!(outcome.into_result().is_err(), "{}", self.label);
     }
 
-    /// Plans to a random topology on a copy: every step is accepted, and then nothing is left.
+    /// Applies the plan for a random topology to a copy of the state. Every step must succeed, and a second plan must
+    /// have no steps.
     fn plan(&mut self, counts: &mut Counts) {
         let wanted = wish::topology(&mut self.dice);
         let remove = self.dice.percent(50);

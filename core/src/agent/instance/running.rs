@@ -14,8 +14,8 @@ pub(in crate::agent) struct Running {
 }
 
 impl Instance {
-    /// Whether a promotion is running. The driver may still finish one that the leader no longer wants,
-    /// so a fence must replace it.
+    /// Whether a promotion is running. The driver could finish a promotion that the leader no longer wants. So a fence
+    /// must replace the promotion.
     pub(super) fn is_promoting(&self) -> bool {
         let running = self.running.as_ref();
         running.is_some_and(|running| matches!(running.what, Action::Promote { .. }))
@@ -51,9 +51,9 @@ impl Instance {
                 self.data_intact = true;
                 self.fenced_softly = false;
                 self.follows = None;
-                // A promotion ends every permission at the driver. Without this line the agent would
-                // renew them only when the members change. Until then the driver would not maintain the
-                // replicas' accounts.
+                // The driver forgets the permitted replicas at a promotion, and stops maintaining their accounts. The
+                // agent sends `Permit` only when the members differ from this list. So clear the list to send `Permit`
+                // again.
                 self.permits.clear();
                 None
             }

@@ -11,13 +11,13 @@ use crate::controller::Context;
 use crate::decision::LeaseLimit;
 use crate::{Grant, Millis, Moment, NodeId, Policy};
 
-/// The part of an objective that is kept for the survey, the commit and the promotion.
+/// The part of an outage objective that is reserved for the survey, the commit and the promotion.
 pub(in crate::controller) const TAKEOVER: Millis = Millis(50);
 /// A lease is at least this many times the slowest renewal. A primary asks for pledges after half its lease.
 const MARGIN: u64 = 2;
 /// How long the leader measures a member before it shortens the member's lease.
 const MEASURE_FOR: Millis = Millis(10_000);
-/// A slow renewal counts for at least one such period, and for at most two.
+/// The length of one measuring period. The leader remembers a slow renewal for one to two periods.
 const PERIOD: Millis = Millis(3_600_000);
 /// Heartbeats within one fitted lease.
 const BEATS: u64 = 10;
@@ -27,7 +27,7 @@ const FIRST_GRANT: Millis = Millis(10);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Renewal {
     took: Millis,
-    /// Whether the leader was stalled, or had no quorum, for most of it.
+    /// Whether the leader was stalled, or had no quorum, for most of the renewal.
     by_leader: bool,
 }
 
@@ -35,12 +35,13 @@ struct Renewal {
 #[derive(Debug, Clone, Copy)]
 pub(in crate::controller) struct Renewals {
     since: Moment,
-    /// When the member last confirmed a grant, plus that grant's `stretch`, and `LeaderLease::deaf` at that time.
+    /// The start of the current renewal: when the member last confirmed a grant, plus that grant's `stretch`. The
+    /// second value is `LeaderLease::deaf` at that confirmation.
     confirmed: Option<(Moment, u64)>,
-    /// The first grant with a lease since then: its term and its number.
+    /// The term and the number of the first grant with a lease since the last confirmation.
     awaited: Option<(u64, u64)>,
-    /// How much the site's size has added to that grant's heartbeat interval. A fitted lease has no such addition,
-    /// so it must not count as a stall.
+    /// How much longer than configured the latest grant's heartbeat interval is, because the site is large. A fitted
+    /// lease has no such extra time, so this time must not count as a stall.
     stretch: Millis,
     period_began: Moment,
     slowest: Renewal,
@@ -65,7 +66,7 @@ impl Renewals {
         self.stretch = grant.heartbeat.minus(ctx.automation().fast_heartbeat);
     }
 
-    /// Leaves the running renewal out. Otherwise the restart of an agent would count as a stall.
+    /// Discards the current measurement. Otherwise the restart of an agent would count as a stall.
     pub fn interrupt(&mut self) {
         self.confirmed = None;
     }
@@ -85,7 +86,7 @@ impl Renewals {
             return;
         };
         let took = ctx.now.since(began);
-        // Even the longest lease would have expired. That was an outage, and says nothing about leases.
+        // Even the longest lease would have expired in this time. So this was an outage, and is not measured.
         if took >= ctx.automation().fast_lease {
             return;
         }

@@ -10,7 +10,7 @@ use crate::{
 /// How recently the leader heard one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hearing {
-    /// The node.
+    /// The node whose heartbeats this describes.
     pub node: NodeId,
     /// How long ago the leader last heard the node's agent. If it never did, how long ago the leader was
     /// elected.

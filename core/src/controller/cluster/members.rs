@@ -8,7 +8,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// A heartbeat with up to this many instances steps all their services.
+/// If a heartbeat has at most this many instances, the leader evaluates all their services at once.
 const STEPPED_MAX: usize = 8;
 
 /// What the leader knows about one member, by its latest heartbeat.
@@ -30,16 +30,17 @@ pub(in crate::controller) struct MemberState {
     pub deaf: u64,
     /// Whether the session has ended at this server. Then a new agent process may replace this one at once.
     ended: bool,
-    /// When this session replaced another one, if this leader saw that.
+    /// When this session replaced another one. None if this leader saw no replacement.
     pub succeeded: Option<Moment>,
     /// When a second agent process last tried to speak for the member while this one was heard.
     pub doubled_at: Option<Moment>,
-    /// The session that this one replaced.
+    /// The number of the session that this session replaced.
     before: Option<u64>,
-    /// The latest other session that sent a heartbeat while this one was heard. The flag is true once this session
-    /// was heard again afterwards. Then the other process did not replace this one.
+    /// The latest other session that sent a heartbeat while the known session was heard. The flag is true if the known
+    /// session was heard again afterwards. Then the two processes ran at the same time.
     other: Option<(u64, bool)>,
-    /// A session with a smaller number, and the grant that it must confirm before the leader accepts it.
+    /// A session with a smaller number than the known one, and a grant sent to it. The leader accepts that session only
+    /// after it confirms the grant.
     asked: Option<(u64, (u64, u64))>,
     pub renewals: Renewals,
     /// The member's lease, if an outage objective shortens it. It changes only at a heartbeat.
@@ -53,9 +54,9 @@ pub(in crate::controller) struct MemberState {
 struct Track {
     /// When the instance was last seen running.
     alive_at: Option<Moment>,
-    /// When its position last changed.
+    /// When the instance's position last changed.
     moved_at: Moment,
-    /// Whether it works, and has reported the same in the heartbeat before.
+    /// Whether the instance works, and reported the same state in the previous heartbeat.
     is_routine: bool,
 }
 
@@ -95,17 +96,17 @@ fn works(status: &InstanceStatus) -> bool {
 /// What the leader does with a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::controller) enum Taken {
-    /// It is new: the leader accepts it.
+    /// The heartbeat is new, and the leader accepts it.
     News,
-    /// It is a copy, is older than the latest one, or comes from an earlier incarnation.
+    /// The heartbeat is a duplicate, is older than the latest one, or comes from an earlier incarnation.
     Late,
-    /// It comes from a second agent process while the known one is heard.
+    /// The heartbeat comes from a second agent process while the known one is heard.
     Double,
-    /// It may be a late heartbeat of an earlier process. The sender must prove that it is alive now.
+    /// The heartbeat may be a late one of an earlier process. The sender must prove that it is alive now.
     Unproven,
 }
 
-/// All members.
+/// What the leader knows about each member, by node.
 #[derive(Debug, Clone, Default)]
 pub(in crate::controller) struct Members(BTreeMap<NodeId, MemberState>);
 
@@ -189,8 +190,8 @@ impl Members {
             .filter(|it| it.beat.session == session)
         {
             known.ended = true;
-            // After a restart, the leader may hear the new process before the old session ends. That is no
-            // second agent.
+            // A restarted agent must not be reported as a second agent. The leader may have heard the new process
+            // before the old session ended.
             known.doubled_at = None;
         }
     }
@@ -205,8 +206,7 @@ impl Members {
     /// Remembers the grant that a session must confirm to prove that its process is alive now.
     pub fn ask(&mut self, member: Member, session: u64, grant: (u64, u64)) {
         if let Some(known) = self.member_mut(member) {
-            // Keep the first question. If each heartbeat replaced it, the session's answer would always
-            // come too late.
+            // Keep the first grant. If each heartbeat replaced it, the session would always confirm an outdated grant.
             known.asked = known.asked.filter(|(asked, _)| *asked == session);
             known.asked.get_or_insert((session, grant));
         }
@@ -286,10 +286,10 @@ impl MemberState {
         Some(self.tracked(service)?.0)
     }
 
-    /// The services that the latest heartbeat steps, sorted.
+    /// The services that the leader evaluates at once after the latest heartbeat, sorted.
     ///
-    /// A step of every service at every heartbeat would saturate the leader of 2,000 services. So on a node with
-    /// many instances, services without news wait for the next sweep.
+    /// Evaluating every service at every heartbeat would saturate a leader with 2,000 services. So on a node with many
+    /// instances, unchanged services wait for the next sweep.
     pub fn urgent_services(&self) -> Vec<ServiceName> {
         let takes_all = self.tracks.len() <= STEPPED_MAX || self.beat.leaving;
         let all = self.beat.statuses.iter().zip(&self.tracks);
@@ -322,7 +322,7 @@ impl MemberState {
         self.silent(ctx.now) >= ctx.tempo(self.is_fast).0
     }
 
-    /// Whether a new agent process took over for the member less than the agent's grace ago.
+    /// Whether a new agent process replaced the member's previous one within the last `agent_grace`.
     pub fn is_new(&self, ctx: Context<'_>) -> bool {
         let since = self.succeeded.map(|at| ctx.now.since(at));
         since.is_some_and(|since| since < ctx.automation().agent_grace)

@@ -21,7 +21,7 @@ pub(super) struct Cluster {
     pub term: u64,
     pub lease: LeaderLease,
     pub members: Members,
-    /// The nodes that can hold a primary. A tick looks at them, and not at thousands of peers.
+    /// The nodes that can hold a primary. A tick checks only these nodes, so thousands of peers cost it nothing.
     fast: BTreeSet<NodeId>,
     /// The members that were lost within the storm window.
     losses: Vec<Lost>,

@@ -5,7 +5,7 @@
 
 use crate::{Millis, Moment};
 
-/// How long copies wait. After the verdict, a failover takes a fraction of this time.
+/// How long work on copies waits. A failover takes a fraction of this time once the primary counts as failed.
 const WAITS_FOR: Millis = Millis(1_000);
 /// Shortest time from the start of one wait to the start of the next.
 const AGAIN_AFTER: Millis = Millis(5_000);
@@ -56,7 +56,7 @@ mod tests {
     fn repeated_failovers_defer_copies_at_most_a_fifth_of_the_time() {
         let for_ever = looked_at(50_000, |_| true).len();
         assert_eq!(for_ever, 400);
-        // Services are tried in turn, with gaps between them.
+        // The leader retries the failovers of several services in turn, with gaps between them.
         let in_turns = looked_at(50_000, |at| at % 1_000 != 0).len();
         assert!(in_turns >= for_ever, "{in_turns}");
     }

@@ -1,5 +1,5 @@
-//! Finds out which holders of copies are lost, which are back, and which have other data than before. The
-//! leader proposes only changes.
+//! Finds out which holders of copies are lost, which are back, and whose data were replaced. The leader proposes only
+//! changes.
 
 use super::{CopiesState, propose};
 use crate::controller::{
@@ -12,7 +12,7 @@ use crate::{Command, Health, Lifecycle, NodeId, Presence, ServiceName};
 use std::collections::BTreeMap;
 
 impl CopiesState {
-    /// Proposes the changes of nodes as holders. All losses and returns go into one log entry.
+    /// Proposes the changes of all holders. All losses and returns go into one log entry.
     pub(super) fn update_holder_health(
         &mut self,
         ctx: Context<'_>,
@@ -62,8 +62,8 @@ impl CopiesState {
             let lost_at = store.is_lost().then(|| {
                 let since = *self.lost_at.entry(node).or_insert(ctx.now);
                 let record = ctx.state.nodes().get(&node);
-                // A node in maintenance will come back. So the grace before its copies are replaced does
-                // not run out.
+                // A node in maintenance will come back, so its copies need no replacement. Its repair grace never
+                // expires.
                 match record.map(|record| record.lifecycle) {
                     Some(Lifecycle::Maintenance) => ctx.now,
                     Some(
@@ -86,7 +86,7 @@ impl CopiesState {
     }
 }
 
-/// The change of one node as holder, if there is one.
+/// The command for a holder that is lost, is back, or has other data. None if nothing changed.
 fn change_of(
     ctx: Context<'_>,
     cluster: &Cluster,

@@ -44,8 +44,8 @@ const IDLE_EVERY: Millis = Millis(1_000);
 const LOOK: u32 = 2_048;
 /// Most transfers at a time in the whole cluster.
 const TRANSFERS_MAX: u32 = 1_024;
-/// Most copies that one plan assigns or has nodes fetch. A failover's promotion waits behind all that one
-/// plan puts into the log.
+/// The maximum number of copies that one plan assigns or orders nodes to fetch. A larger plan would delay a failover,
+/// whose promotion queues behind the plan's log entries.
 const PER_PLAN: u32 = 256;
 /// Most unfinished moves of a rebalance.
 const MOVES_MAX: u64 = 512;
@@ -56,7 +56,7 @@ const DELETES_PER_NODE: usize = 128;
 /// A node with this many fetches gets no order to search for lost data.
 const SALVAGES_PER_NODE: usize = 64;
 
-/// The machines of all services that store copies.
+/// The state machines of all services that store copies.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Copies {
     services: BTreeMap<ServiceName, CopiesState>,
@@ -72,7 +72,7 @@ pub(super) struct CopiesState {
     cursor: Cursor,
     /// Since when this leader has known that a node is lost.
     lost_at: BTreeMap<NodeId, Moment>,
-    /// Nodes with a proposed change as holders that has no outcome yet.
+    /// Holders for which the leader has proposed a change that has no outcome yet.
     turning: BTreeSet<NodeId>,
     /// How many proposals of plans have no outcome yet.
     outstanding: u32,
@@ -135,7 +135,7 @@ impl Copies {
 }
 
 impl CopiesState {
-    /// Does the work that is due, which is mostly none. Returns the nodes whose orders have changed.
+    /// Does the work that is due. Usually there is none. Returns the nodes whose orders have changed.
     pub fn step(
         &mut self,
         ctx: Context<'_>,

@@ -9,17 +9,17 @@ use std::collections::BTreeMap;
 
 /// An order without progress for this long counts as failed.
 const STUCK_AFTER: Millis = Millis(120_000);
-/// Pause before a node gets an order to delete a copy again after a failure.
+/// The delay before the leader retries a failed order to delete a copy.
 const REST: Millis = Millis(5_000);
 
 /// The state of an order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The node's grants carry it, and the leader waits for the result.
+    /// The node's grants carry the order, and the leader waits for the result.
     Open,
     /// The leader has proposed the result.
     Confirming,
-    /// It failed. The grants leave it out until this moment.
+    /// The order failed. Grants omit it until this moment.
     Resting(Moment),
 }
 

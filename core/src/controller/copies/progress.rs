@@ -26,17 +26,17 @@ pub struct CopiesProgress {
 pub struct RepairProgress {
     /// Items that lack copies.
     pub items: u64,
-    /// Bytes of the copies that they lack.
+    /// The total size of the missing copies, in bytes.
     pub bytes: u64,
     /// Transfers that run now.
     pub running: u64,
     /// Copies made since this leader was elected.
     pub done: u64,
-    /// Bytes of those copies.
+    /// The total size of the copies made since this leader was elected, in bytes.
     pub done_bytes: u64,
     /// Bytes per second, as measured last; 0 when nothing was copied lately.
     pub bytes_per_second: u64,
-    /// Seconds until no copies are missing, at that rate. None when the rate is 0.
+    /// The estimated seconds until no copies are missing, at the last measured rate. None when the rate is 0.
     pub seconds: Option<u64>,
     /// Transfers that have failed since this leader was elected.
     pub failed: u64,
@@ -49,22 +49,22 @@ pub struct RepairProgress {
 /// Progress of a rebalance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RebalanceProgress {
-    /// Whether an operator has paused it.
+    /// Whether an operator has paused the rebalance.
     pub paused: bool,
     /// Items looked at in this round.
     pub looked: u64,
-    /// All items of the service.
+    /// The number of items in the service.
     pub total: u64,
     /// Copies to move, as found so far.
     pub moves: u64,
-    /// Bytes of those copies.
+    /// The total size of the copies to move, in bytes.
     pub bytes: u64,
 }
 
 /// Progress of a verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VerifyProgress {
-    /// Whether it still runs.
+    /// Whether the verification is still running.
     pub running: bool,
     /// About how many copies there are to compare.
     pub copies: u64,

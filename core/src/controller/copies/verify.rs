@@ -21,7 +21,7 @@ pub(super) struct Verification {
     named: Option<VecDeque<ItemName>>,
     after: Option<ItemName>,
     pub(super) running: bool,
-    /// Whether nodes have the orders to read every copy.
+    /// Whether the leader has ordered a read of every copy.
     ordered: bool,
     pub(super) copies: u64,
     pub(super) compared: u64,
@@ -136,8 +136,7 @@ impl CopiesState {
 }
 
 impl Verification {
-    /// Orders nodes to read all fresh copies of an item. Returns false if one of them already has enough
-    /// copies to read.
+    /// Orders nodes to read all fresh copies of an item. Returns false if one of these nodes is at its limit of reads.
     fn read(
         &mut self,
         ctx: Context<'_>,

@@ -99,8 +99,9 @@ impl Change {
         effects.propose(Proposal::Promotion(view.name.clone()), command);
     }
 
-    /// Proposes the same command again after a failure. Consensus refuses proposals while its quorum is late, and the
-    /// service would stay without a primary for [`DECIDED_WITHIN`]. The epoch lets only one of the two take effect.
+    /// Proposes the same command again after a failure. Raft refuses proposals while its quorum is late. Without a
+    /// retry, the service would have no primary for [`DECIDED_WITHIN`]. The epoch check lets only one attempt take
+    /// effect.
     pub fn repeat(&mut self, view: &View<'_>, effects: &mut Effects) {
         let is_open = self
             .target
@@ -157,7 +158,7 @@ impl Change {
 pub(super) struct Unconfirmed {
     epoch: Epoch,
     timeline: Timeline,
-    /// A moment of this leader's clock, and its place in the timeline.
+    /// A moment of this leader's clock, and the same moment as an offset in the receipt's timeline.
     clock: (Moment, Millis),
     retry_at: Moment,
 }
@@ -179,7 +180,8 @@ impl Unconfirmed {
 
     /// Completes the receipt once the new primary says that it serves. Returns whether the wait is over.
     ///
-    /// An open receipt starts no anti-flap window. So the leader proposes until the state has the confirmation.
+    /// The anti-flap window starts only with a confirmed receipt. So the leader retries until the state has the
+    /// confirmation.
     pub fn complete(&mut self, view: &View<'_>, effects: &mut Effects) -> bool {
         if view.assignment.epoch != self.epoch {
             return view.assignment.epoch > self.epoch;

@@ -28,8 +28,7 @@ impl ServiceState {
     fn for_primary(&self, view: &View<'_>, member: Member, standby: Directive) -> Directive {
         let quiesce = match &self.stage {
             Stage::Steady => None,
-            // The first primary has no predecessor to fence. It is assigned, so the promotion is committed
-            // and it may serve.
+            // The first primary has no predecessor to fence. Its assignment is committed, so it may serve.
             Stage::Failover(failover) if failover.change.cause == Cause::First => None,
             Stage::Failover(_) => return standby,
             Stage::Switchover(switchover) => match switchover.step() {

@@ -1,4 +1,4 @@
-//! Answers `explain` and `what-if`, by the functions that decide. Nothing here changes any state.
+//! Answers `explain` and `what-if` with the same functions that make real decisions. Nothing here changes any state.
 
 use super::{
     RETRY_AFTER, ServiceState, Stage, View, candidates,
@@ -80,7 +80,7 @@ impl ServiceState {
     }
 
     pub fn outlook(&self, view: &View<'_>) -> Outlook {
-        // A held service retries twice a second. Its hold lasts through these retries.
+        // The leader retries a held change twice a second. Monitoring must keep showing the hold during a retry.
         let held = if self.is_changing() {
             self.held.as_ref().map(|(hold, _)| hold.clone())
         } else {
@@ -180,7 +180,7 @@ fn next_lease(view: &View<'_>, node: Option<NodeId>) -> Millis {
 fn objective_fact(view: &View<'_>, observed: &Observed) -> Fact {
     let (objective, automation) = (view.policy.outage_ms, view.ctx.automation());
     let next = next_lease(view, view.primary_node());
-    // A longer lease that was granted earlier runs to its end.
+    // A longer lease from an earlier grant still runs until it expires. The prediction must use that lease.
     let left = view
         .assignment
         .primary

@@ -11,7 +11,7 @@ use crate::decision::{Evidence, Hold};
 use crate::planner::failover::{FailoverDecision, FailoverInput, choose};
 use crate::{Cause, FenceProof, Millis, Moment, NodeId, Phase, Presence};
 
-/// How long a survey waits for an answer without which no instance can take over.
+/// How long a survey waits for a late answer if no instance can take over without that answer.
 const NEEDED_ANSWER_WITHIN: Millis = Millis(3_000);
 
 #[derive(Debug, Clone)]
@@ -132,7 +132,7 @@ impl Failover {
     fn may_be_storm(&self, view: &View<'_>) -> bool {
         let lost = matches!(self.change.cause, Cause::NodeLost | Cause::AgentLost);
         let noticed = view.ctx.tempo(true).1.plus(TICK).plus(TICK);
-        // Losses count after the configured lease, also if the primary had a shorter one.
+        // The leader counts other nodes as lost only after the configured lease. The primary's lease may be shorter.
         let noticed = noticed.plus(view.ctx.primary_lease().minus(view.primary_lease()));
         lost && view.now.since(self.since) < noticed
     }

@@ -27,8 +27,7 @@ pub(super) struct Membership {
     /// The revision that set the current membership, and the latest grant number when this leader first saw
     /// that revision.
     stated: Option<(Revision, u64)>,
-    /// The position that each member must reach to be in sync, and the membership revision that it belongs
-    /// to.
+    /// The position that each member must reach to be in sync, with the membership revision for which it was set.
     goals: BTreeMap<NodeId, (Revision, Position)>,
     /// When instances that did not link may become members again.
     retries: BTreeMap<NodeId, Retry>,
@@ -60,7 +59,7 @@ impl Membership {
         effects.propose(Proposal::Membership(view.name.clone()), command);
     }
 
-    /// A restarted member needs a new goal.
+    /// Discards a restarted member's goal: the position that it must reach to be in sync. It needs a new one.
     pub fn on_heartbeat(&mut self, view: &View<'_>, node: NodeId) {
         if view.status(node).is_some_and(|status| !status.data_intact) {
             self.goals.remove(&node);
@@ -95,8 +94,8 @@ impl Membership {
     /// Adds every running instance that is in neither set to `syncing`. The leader tells its agent to
     /// follow only after the commit.
     ///
-    /// An instance that reports `Failing`, or did not link the last time, would only be dropped again. So
-    /// the first waits until it is healthy, and the second waits for a pause.
+    /// An instance that reports `Failing`, or did not link the last time, would only be dropped again. So a failing
+    /// instance waits until it is healthy. An instance that did not link waits for its retry delay.
     fn with_newcomers(&self, view: &View<'_>) -> Option<Sets> {
         let known = |node: NodeId| {
             view.assignment.in_sync.contains(&node) || view.assignment.syncing.contains(&node)
@@ -284,8 +283,8 @@ pub(super) struct Retry {
 }
 
 impl Retry {
-    /// Doubles the pause each time, from 2 to 16 times the replica grace. While such an instance is a
-    /// member, no other instance can be proven complete.
+    /// Doubles the retry delay each time, from 2 to 16 times the replica grace. While an unlinked instance is a member,
+    /// no other instance can be proven complete.
     fn after(last: Option<&Self>, epoch: Epoch, now: Moment, grace: Millis) -> Self {
         let longest = Millis(grace.0.saturating_mul(16));
         let last = last.filter(|last| last.epoch == epoch);

@@ -53,7 +53,7 @@ pub(super) struct ServiceState {
     membership: Membership,
     /// The latest decision not to act, and when the leader made it.
     held: Option<(Hold, Moment)>,
-    /// When the leader last cancelled a switchover. A later hold must not make it forget that.
+    /// When the leader last cancelled a switchover. This is separate from `held`, which a later hold overwrites.
     aborted_at: Option<Moment>,
     /// Earliest moment for another attempt after a hold.
     retry_at: Moment,
@@ -191,7 +191,8 @@ impl ServiceState {
         Ok(())
     }
 
-    /// If the outcome is unknown, the service proposes again, until an outcome or the replicated state decides.
+    /// Handles the outcome of a promotion. If it is unknown, the leader retries until an outcome arrives or the state
+    /// shows the result.
     pub fn on_promotion_outcome(
         &mut self,
         ctx: Context<'_>,
@@ -236,7 +237,8 @@ impl ServiceState {
         self.membership.proposed = false;
     }
 
-    /// Prepares a grant without a step. The primary's position must stay current, because it bounds a loss.
+    /// Updates a member's directive without running the state machine. Also records the primary's position, because the
+    /// bound on a loss depends on it.
     pub fn refresh(&mut self, view: &View<'_>, member: Member) {
         self.observed.note_position(view);
         self.update_directive(view, member);

@@ -47,7 +47,7 @@ impl Observed {
                 // accepts it until it has heard of this leader.
                 let hears = known.beat.heard.0 >= view.cluster.term;
                 let until = if hears { Moment(0) } else { inherited };
-                // A new agent process cannot end the lease that the process before it had.
+                // A new agent process cannot release the previous process's lease. That lease must expire.
                 let before = known.succeeded.map(|at| view.ctx.primary_lease_end(at));
                 let until = until.max(before.unwrap_or_default());
                 self.leases.release(member, until);

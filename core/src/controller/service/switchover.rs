@@ -160,7 +160,7 @@ impl Switchover {
         Ok(())
     }
 
-    /// Lets the primary hold its writes back, if the candidate has reached its goal quickly.
+    /// Tells the primary to hold its writes back, if the candidate has reached its goal quickly.
     ///
     /// A replica is in sync when it has received the writes. It may still need seconds to apply them. The
     /// pause would be too short for that, and the switchover would have stopped writes for nothing.

@@ -10,7 +10,7 @@ use crate::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The surroundings of a service with a primary, during one step.
+/// The read-only data of a service with a primary, during one step.
 pub(in crate::controller) struct View<'a> {
     pub ctx: Context<'a>,
     pub now: Moment,
@@ -18,7 +18,7 @@ pub(in crate::controller) struct View<'a> {
     pub name: &'a ServiceName,
     pub policy: PrimaryPolicy,
     pub assignment: &'a Assignment,
-    // A step needs these many times, and each search among thousands of names is slow.
+    // A step reads these fields many times, and a lookup among thousands of names is slow. So they are cached.
     instances: Option<&'a BTreeMap<NodeId, Arc<Instance>>>,
     primary: Option<&'a MemberState>,
     primary_status: Option<&'a InstanceStatus>,

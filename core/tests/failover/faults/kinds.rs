@@ -291,7 +291,7 @@ pub fn heal(world: &mut World) {
     world.mend();
     world.net.weather = Weather::default();
     servers_back(world);
-    // A server may stay stalled this long.
+    // Wait for a leader. A stalled server may need up to 6 s to resume.
     world.run_until(Millis(6_000), has_leader);
     agents_back(world);
     world.admit_replicas();

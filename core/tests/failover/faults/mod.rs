@@ -99,7 +99,7 @@ fn report(plan: &Plan, finding: &Finding) -> String {
     };
     let numbers: Vec<String> = plan.numbers().iter().map(u64::to_string).collect();
     let faults = number("TENURE_FAULTS").unwrap_or(FAULTS);
-    // Once more, with notes.
+    // Run the plan again and record notes for the failure message.
     let again = run(&plan, &None, true, &mut Tally::default());
     let picture = again.err().unwrap_or(finding.clone()).picture;
     format!(

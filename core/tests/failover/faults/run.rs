@@ -24,10 +24,10 @@ pub struct Finding {
     pub picture: String,
 }
 
-/// Which steps are shown, one by one.
+/// The range of steps that the trace shows.
 pub type Trace = Option<RangeInclusive<u64>>;
 
-/// Carries a plan out.
+/// Runs a plan, and checks the promises after each step.
 pub fn run(plan: &Plan, trace: &Trace, noting: bool, tally: &mut Tally) -> Result<(), Finding> {
     let mut world = World::new(&setting(plan.seed));
     world.noting = noting || trace.is_some();

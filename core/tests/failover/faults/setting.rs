@@ -56,7 +56,7 @@ pub fn setting(seed: u64) -> Setup {
     let mut setup = Setup::of(seed, nodes, of_first);
     setup.automation = automation(&mut dice);
     if is_named_by_hand(seed) {
-        // An operator may name an instance that the primary does not ask for pledges.
+        // An operator may name an instance that the primary does not ask for pledges. So pledges are unsafe here.
         setup.automation.control_loss = ControlLoss::Fence;
     }
     for zone in &mut setup.zones {

@@ -1,7 +1,7 @@
 //! Makes a failing list of faults shorter: Zeller and Hildebrandt, "Simplifying and isolating
 //! failure-inducing input" (IEEE TSE 2002), the algorithm ddmin.
 
-/// How often a shorter list is tried at most.
+/// The maximum number of shorter lists to try.
 const TRIES: usize = 600;
 
 /// Returns a minimal list that still fails, or the shortest one found within `TRIES`.

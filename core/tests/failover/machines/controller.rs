@@ -104,7 +104,7 @@ impl Bench {
         }
     }
 
-    /// A heartbeat of a node's member, and the grant in answer to it.
+    /// Sends a node's heartbeat. Returns the leader's grant, if any.
     pub fn beat(&mut self, node: u64, beat: Heartbeat) -> Option<Grant> {
         let input = Input::Heartbeat {
             via: ServerId(1),
@@ -115,7 +115,7 @@ impl Bench {
         granted(&out, node)
     }
 
-    /// A heartbeat that is answered.
+    /// Sends a heartbeat, and returns the grant. Panics if the leader does not answer.
     pub fn answer(&mut self, node: u64, beat: Heartbeat) -> Grant {
         self.beat(node, beat).expect("the leader answers")
     }

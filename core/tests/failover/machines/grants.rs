@@ -133,7 +133,7 @@ fn a_grant_from_before_an_idle_report_is_void() {
     );
 }
 
-/// The same holds for a lease that the agent has not used yet, because its driver is busy.
+/// An idle report also ends a lease that the agent has not used yet, because its driver is busy.
 #[test]
 fn an_unused_lease_ends_with_the_next_idle_heartbeat() {
     let mut bench = Bench::new();

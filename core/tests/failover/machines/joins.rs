@@ -22,7 +22,8 @@ fn hearing_after(bench: &Bench, span: u64) -> Vec<Hearing> {
         .expect("a leader")
 }
 
-/// An agent reports a role. A leader reports an unknown health for a silent agent. An operator does neither.
+/// Two reports prove that a node had an agent: a role, and a silent agent's unknown health. An operator reports
+/// neither.
 #[test]
 fn a_new_leader_protects_a_node_that_had_an_agent() {
     for (logged, had_agent) in [

@@ -10,7 +10,7 @@ use tenure_core::{
     ServiceName, Surveyed,
 };
 
-/// Commits many commands. Each entry costs a check of the whole state.
+/// Commits the commands in large batches, because the bench checks the whole state after each entry.
 fn commit_all(bench: &mut Bench, commands: impl Iterator<Item = Command>) {
     for part in commands.collect::<Vec<_>>().chunks(1_000) {
         bench.commit(Command::Batch(part.to_vec()));

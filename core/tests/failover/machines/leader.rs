@@ -17,7 +17,7 @@ fn a_leader_without_a_fresh_quorum_grants_and_revokes_nothing() {
     bench.quorum();
     let grant = bench.answer(1, beat(7, 2, (5, 1), serving(1)));
     assert_eq!(told(&grant).1, Millis(1_000));
-    // The Raft lease, minus drift and a margin. After that, another leader may be elected.
+    // The leader trusts its quorum for the Raft lease, minus drift and a margin. Then another leader may be elected.
     bench.now = bench.now.after(Millis(133));
     let grant = bench.answer(1, beat(7, 3, (5, 1), serving(1)));
     assert_eq!(told(&grant).1, Millis(1_000));
@@ -66,7 +66,7 @@ fn a_new_leader_waits_for_every_lease_that_it_does_not_know_of() {
         sequence += 1;
         let grant = bench.answer(2, beat(7, sequence, (6, sequence), idle()));
         let waited = bench.now.since(elected);
-        // Raft lease and lease, with the drift.
+        // The new leader waits for the Raft lease plus the primary's lease, with drift.
         if waited <= Millis(1_140) {
             assert_eq!(told(&grant).0.wanted, Wanted::Standby, "after {waited}");
         }
@@ -143,7 +143,7 @@ pub fn survey_id(bench: &mut Bench, node: u64, sequence: u64) -> Option<u64> {
     told(&grant).0.survey
 }
 
-/// A bench whose leader hears all three.
+/// A bench whose leader hears all three nodes.
 pub fn heard() -> Bench {
     heard_by(Bench::new())
 }
@@ -179,7 +179,7 @@ fn no_survey_starts_before_the_old_primary_is_fenced() {
     assert_eq!(bench.promotions(), [2]);
 }
 
-/// An earlier leader's grant for that same heartbeat may still be in flight.
+/// An earlier leader may have answered the idle heartbeat with a grant that is still in flight.
 #[test]
 fn an_idle_report_counts_once_the_agent_has_heard_this_leader() {
     let mut bench = Bench::new();
@@ -232,7 +232,7 @@ fn a_promotion_waits_for_a_pledge_to_expire() {
     assert_eq!(bench.promotions(), [2]);
 }
 
-/// The position as a replica belongs to another history than the writes as primary.
+/// Until it confirms its role, a new primary reports its position as a replica. That position is in an older history.
 #[test]
 fn a_position_from_before_the_primary_confirmed_is_ignored() {
     let mut bench = heard();
@@ -331,7 +331,7 @@ fn an_older_heartbeat_is_ignored() {
     assert!(is_primary(&bench.answer(1, beat(7, 6, (5, 2), serving(1)))));
 }
 
-/// This holds even if the quorum's acknowledgement outlasts the stall.
+/// The leader must notice its own stall, even if its Raft lease outlasts the stall.
 #[test]
 fn a_stalled_leader_declares_no_member_dead() {
     for raft_lease in [Millis(140), Millis(5_000)] {

@@ -160,7 +160,7 @@ fn a_position_counts_only_while_the_primary_permits_only_members() {
     assert_eq!(of.stated(), Some((nodes(&[1, 3]), nodes(&[]))));
 }
 
-/// Five seconds without n3.
+/// Lets six seconds pass in which n3 is silent, while the primary and n2 advance.
 fn without_n3(of: &mut Reckoning) {
     let mut at = 100;
     for _ in 0..60 {

@@ -207,7 +207,7 @@ fn a_pledge_is_kept_for_longer_than_it_was_asked_for() {
         }
         assert!(bench.now.since(pledged) < Millis(1_200));
     }
-    // The cautious clock adds 1% of drift, and rounds up.
+    // The agent adds 1% for clock drift, and rounds up.
     let waited = bench.now.since(pledged);
     assert!(waited >= Millis(1_012), "{waited}");
 }

@@ -38,7 +38,7 @@ fn a_replica_gets_in_sync_only_with_a_link_and_the_role() {
     }
 }
 
-/// Either one may return first, and the primary needs it to acknowledge writes.
+/// Either replica may return first, and the primary needs that replica to acknowledge writes.
 #[test]
 fn the_primary_detaches_neither_of_two_lost_replicas() {
     let mut scene = without_n3();

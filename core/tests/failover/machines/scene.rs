@@ -157,7 +157,7 @@ impl Scene {
         until
     }
 
-    /// The account of the proposed promotion.
+    /// The reasons and evidence that the leader recorded in the proposed promotion.
     pub fn account(&self) -> &Account {
         for (_, command) in &self.bench.proposed {
             if let Command::Promote { account, .. } = command {

@@ -20,7 +20,7 @@ fn gone() -> InstanceStatus {
     status
 }
 
-/// A leader that hears all three; n1 is primary, and its session is 7.
+/// A leader that hears all three nodes. The primary is n1, and its session is 7.
 fn heard() -> Bench {
     let mut bench = Bench::new();
     bench.pass(20);
@@ -31,7 +31,7 @@ fn heard() -> Bench {
     bench
 }
 
-/// The heartbeat by which a session shows that it has heard the leader's latest question.
+/// Sends `beat`, and gets an empty grant. Returns the next heartbeat, which confirms that grant.
 fn shown(bench: &mut Bench, beat: &Heartbeat) -> Heartbeat {
     let question = bench.answer(1, beat.clone());
     assert_eq!(question.directives, [], "the grant has no directives");
@@ -119,7 +119,7 @@ fn a_restarted_agent_is_accepted_after_three_heartbeats_at_the_latest() {
     assert!(is_primary(&bench.answer(1, beat(8, 2, (0, 0), serving(1)))));
 }
 
-/// A forger that got in while the agent was silent leaves a session number that no honest one exceeds.
+/// A forger may get in with a huge session number while the agent is silent. That number must not lock the agent out.
 #[test]
 fn a_session_number_does_not_outlive_its_session() {
     let mut bench = heard();

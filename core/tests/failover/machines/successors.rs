@@ -165,7 +165,7 @@ fn a_promotion_without_an_outcome_is_proposed_again_and_takes_effect_once() {
     }
 }
 
-/// It may serve already. A directive to stand by would fence it.
+/// The first primary may serve already. A directive to stand by would fence that primary.
 #[test]
 fn the_first_primary_may_serve_before_the_leader_has_the_outcome() {
     let mut scene = Scene::elected(&strict().unassigned());

@@ -39,7 +39,7 @@ fn a_primary_that_answers_its_replicas_fails_after_the_grace_of_its_agent() {
 fn a_new_leader_waits_for_the_inherited_lease_of_a_silent_primary() {
     let mut scene = Scene::elected(&strict());
     scene.statuses.remove(&1);
-    // The Raft lease and the lease, with drift and rounding.
+    // The wait is the Raft lease plus the primary's lease, with drift and rounding.
     is_due_after(&mut scene, 1_154, Cause::NodeLost);
 }
 
@@ -97,7 +97,7 @@ fn the_failover_of_an_idle_primary_needs_no_dry_run() {
     assert!(matches!(scene.after(0), Ok(Activity::Surveying { .. })));
 }
 
-/// The primary's write has stalled, and the replicas have advanced for the last time.
+/// A scene in which the primary reports a write that has hung for 2 s. The replicas advance no further.
 fn stalled() -> Scene {
     let mut scene = Scene::steady(&strict());
     scene.says(

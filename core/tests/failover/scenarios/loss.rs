@@ -4,7 +4,7 @@ use super::begun;
 use crate::failover::world::{Place, Setup, World};
 use tenure_core::{Completeness, LossPolicy, Millis, NodeId, controller::HoldCode};
 
-/// The primary and the replica that had everything are lost; the other lags behind.
+/// A world that has lost the primary and the only up-to-date replica. The remaining replica lags behind.
 fn behind(loss: LossPolicy, seed: u64) -> World {
     let mut world = begun(&Setup::new(seed, loss));
     world.net.cut_both(Place::Node(1), Place::Node(3));

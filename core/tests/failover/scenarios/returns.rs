@@ -29,7 +29,7 @@ fn an_agent_that_starts_after_its_lease_expired_fences_first() {
     done(world);
 }
 
-/// The same on an isolated node: the instance stays fenced.
+/// The agent restarts on an isolated node after its lease expired. The instance stays fenced.
 #[test]
 fn an_agent_that_starts_on_an_isolated_node_does_not_serve() {
     let mut world = world(91);
@@ -171,9 +171,8 @@ fn a_return_is_noted_in_the_receipt() {
     done(world);
 }
 
-/// A replica that never reached the last primary's history must not win as the most advanced in an
-/// older history. This holds even if that primary returns with the older history, under a new
-/// leader.
+/// A replica may be the most advanced only in an outdated history. The leader must not choose that replica. This holds
+/// even if the last primary returns with the outdated history, under a new leader.
 #[test]
 fn the_history_of_a_primary_is_what_it_wrote_as_primary() {
     for seed in 130..134 {
@@ -223,7 +222,7 @@ fn a_candidate_that_restarts_before_its_promotion_does_not_serve() {
     done(world);
 }
 
-/// The same without another candidate: the service is held until an operator decides.
+/// The only candidate restarts before its promotion. The leader holds the service until an operator decides.
 #[test]
 fn the_last_candidate_waits_for_an_operator_after_a_restart() {
     let mut tried = 0;
@@ -273,7 +272,7 @@ fn a_replica_that_has_not_caught_up_again_does_not_count() {
     }
 }
 
-/// A new leader hears late heartbeats of an agent's earlier process after those of the later process.
+/// An agent restarts. A new leader hears the new process first, and then late heartbeats of the old process.
 #[test]
 fn an_earlier_session_is_not_mistaken_for_a_later_one() {
     let mut world = world(110);

@@ -24,7 +24,7 @@ fn fencing() -> Setup {
     setup
 }
 
-/// Both replicas in the zone that is lost with the primary; another service is lost with them.
+/// Four nodes in two zones. The loss of the primary's zone exceeds the storm budget of one node.
 fn storm() -> Setup {
     let mut setup = Setup::of(1, 4, policy(LossPolicy::Available));
     setup.zones = vec!["a", "a", "b", "b"];

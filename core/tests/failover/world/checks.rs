@@ -9,7 +9,7 @@ use tenure_core::{Epoch, Millis, Moment};
 #[expect(dead_code, reason = "a failed check prints every field")]
 pub struct Ack {
     pub number: u64,
-    /// Its place in the log, from 1 on.
+    /// The write's position in the store's log, from 1.
     pub at: usize,
     pub node: u64,
     /// The epoch in which the store was promoted.
@@ -21,7 +21,7 @@ pub struct Ack {
 pub struct Checks {
     /// The checks that failed.
     pub broken: Vec<String>,
-    /// By the index of the service.
+    /// The acknowledged writes, by the index of the service.
     pub acked: BTreeMap<usize, Vec<Ack>>,
     /// The place of the latest acknowledged write of each service.
     latest: BTreeMap<usize, Ack>,

@@ -22,7 +22,7 @@ impl World {
         self.later(super::DATA, Event::Data);
     }
 
-    /// The other end of a replica's link, when there is one.
+    /// The node that a replica is linked to, if any.
     fn upstream(&self, node: u64, service: usize) -> Option<u64> {
         let NodeId(from) = self.store_of(node, service)?.follows?;
         let up = |node: u64| {

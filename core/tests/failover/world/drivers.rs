@@ -221,7 +221,7 @@ impl World {
         self.at(arrives, event);
     }
 
-    /// None when the store does not answer.
+    /// Runs an action on a store. Returns None if the store does not answer.
     fn act_on_store(
         &mut self,
         node: u64,

@@ -24,7 +24,7 @@ type OrderKey = (OrderKind, ItemName, u64);
 pub struct Shelf {
     /// Identifies the disk.
     pub folder: u64,
-    /// All versions of an item stay until one is settled.
+    /// The files on the disk. The node keeps all versions of an item until one version is settled.
     pub files: Files,
     orders: Vec<CopyOrder>,
     reports: BTreeMap<OrderKey, OrderProgress>,
@@ -42,7 +42,7 @@ struct Pending {
 pub struct Items {
     /// The index of the service. None in a world without items.
     pub service: Option<usize>,
-    /// By node, node 1 first.
+    /// The files and orders of each node, node 1 first.
     pub shelves: Vec<Shelf>,
     pending: Vec<Pending>,
     /// The latest acknowledged version of each item.
@@ -163,7 +163,7 @@ impl World {
         let _ = self.ask(CopiesCommand::Rebalance(step));
     }
 
-    /// An operator takes all copies from a node, if none is needed.
+    /// An operator removes all copies from a node. The cluster rejects this if a copy is still needed.
     pub fn empty_store(&mut self, node: u64) {
         let node = NodeId(node);
         let accept_loss = false;

@@ -21,7 +21,7 @@ struct Proposed {
     term: u64,
     proposal: u64,
     command: Command,
-    /// Whether the proposer has got the answer "unknown".
+    /// Whether the proposer was told that the outcome is unknown.
     told: bool,
     waited: u64,
 }

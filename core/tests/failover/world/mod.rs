@@ -60,7 +60,7 @@ pub struct World {
     pub notes: Vec<String>,
     /// Whether notes are recorded. Their events are counted either way.
     pub noting: bool,
-    /// How often each event occurred that the random faults should reach.
+    /// How often each event occurred. These are the events that the random faults should cause.
     pub counts: BTreeMap<String, u64>,
     pub watching: Watching,
     /// By how many milliseconds the wall clock was set forward.
@@ -80,7 +80,7 @@ pub struct World {
     pub checks: Checks,
     /// The transcript.
     pub told: Told,
-    /// Items of a service that stores copies of them.
+    /// The items and files of the service that stores copies.
     pub items: Items,
     session: u64,
     ask: u64,

@@ -16,7 +16,7 @@ pub struct Node {
     pub session: u64,
     /// The saved state that a restarted agent finds. A reboot clears it.
     pub kept: Option<PersistentState>,
-    /// By the index of the service.
+    /// The node's stores, by the index of the service.
     pub stores: Vec<Option<Store>>,
     pub stalled_until: Moment,
     /// How much faster the node's clock runs, in thousandths.
@@ -29,7 +29,7 @@ pub struct Node {
     pub(super) latest: Vec<u64>,
     /// The session that issued each action in `latest`.
     pub(super) latest_by: Vec<u64>,
-    /// How often it asked others for pledges.
+    /// How often the node's agent asked other agents for pledges.
     pub asked: u64,
     /// Whether its agent was told that the node is about to stop.
     pub leaving: bool,
@@ -88,7 +88,7 @@ impl World {
     }
 
     pub fn start_agent(&mut self, node: u64) {
-        // The odd numbers are for strangers.
+        // Agents get even session numbers. Strangers get odd numbers.
         self.session += 2;
         let session = self.session;
         let with_store =

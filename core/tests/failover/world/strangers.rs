@@ -167,8 +167,8 @@ impl World {
         }
     }
 
-    /// How long ago a leader heard the agent that runs on a node. None when it never did, or when it still
-    /// mistakes an earlier process for the node's agent.
+    /// How long ago the leader heard a node's running agent. None if the leader never heard that agent, or still
+    /// mistakes an earlier process for it.
     fn own_silence(&self, leader: u64, node: u64) -> Option<Millis> {
         let it = self.server(leader);
         let own = self.node(node).session;

@@ -50,7 +50,7 @@ impl World {
         self.told.permitted = self.node_ids().map(|node| self.believes(node, 0)).collect();
     }
 
-    /// A line of the transcript.
+    /// Adds a line to the transcript, if the recording has started.
     pub fn tell(&mut self, who: &str, what: &str) {
         if self.told.since.is_none() {
             return;

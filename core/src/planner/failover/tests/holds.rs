@@ -15,7 +15,7 @@ pub(super) fn unproven(gap: Gap, loss: LossPolicy) -> Hold {
     }
 }
 
-/// All members but this one count for the proof.
+/// The gap of a proof that lacks only the answer of `node`.
 pub(super) fn one_too_few(heard: usize, node: &str, restarted: bool) -> Gap {
     let node = name(node);
     Gap::TooFewHeard {

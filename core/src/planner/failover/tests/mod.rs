@@ -18,7 +18,7 @@ fn pinned() -> PassedOver {
     PassedOver::PinnedDown { reason }
 }
 
-/// A candidate like any other: healthy, and at 100 of history `h`.
+/// A default candidate: healthy, and at offset 100 of history `h`.
 fn candidate(node: u64) -> Candidate {
     Candidate {
         node: NodeId(node),
@@ -129,7 +129,7 @@ fn zones(told: &mut Told, of: [&str; 3]) {
     }
 }
 
-/// Each row adds a difference that comes earlier in the order, and that difference decides.
+/// Each row adds a difference of higher priority than the previous row's, and that difference decides.
 #[test]
 fn the_order_is_data_then_fitness_zone_preference_load_and_name() {
     let rows: [(&str, u64, Change); 10] = [
