@@ -40,7 +40,7 @@ pub(crate) struct Addresses {
     pub(crate) pledges: Option<SocketAddr>,
 }
 
-/// What an agent is started with.
+/// The configuration, drivers and channels that an agent needs to start.
 pub(crate) struct Startup {
     pub(crate) config: Config,
     pub(crate) folder: Folder,
@@ -294,7 +294,7 @@ impl Channels {
     }
 }
 
-/// Where other agents reach this one.
+/// The address at which other agents reach this agent.
 fn advertised(config: &Config, questions: Option<&PledgeListener>) -> Option<Endpoint> {
     let given = config.pledge.as_ref()?.advertise.clone();
     let bound = || Endpoint::new(&questions?.address().to_string()).ok();
@@ -311,8 +311,8 @@ fn start(
     let identity = &membership.identity;
     // A node that has joined for the first time cannot have promised anything yet.
     let is_new = membership.joined_now && identity.incarnation == Incarnation(1);
-    // Without a new join, an earlier agent process ran in this boot. If its state is lost, its longest lease
-    // is unknown.
+    // If the node did not join just now, an earlier agent process ran in this boot. That process may have held a lease
+    // of any length, and its state may be lost.
     let lease = if membership.joined_now {
         identity.lease
     } else {

@@ -16,13 +16,13 @@ use crate::driver::CopyStore;
 /// How many orders of one instance run at the same time. The others wait.
 const AT_A_TIME: usize = 4;
 
-/// How often the agent asks the driver for the space and the load.
+/// How often the agent asks the driver for the instance's free space and load.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// The order books of the instances that hold copies.
 pub(crate) type OrderBooks = BTreeMap<ServiceName, Arc<OrderBook>>;
 
-/// One instance that holds copies.
+/// The task that runs the copy orders of one instance.
 pub(crate) struct CopyWorker {
     pub(crate) service: ServiceName,
     pub(crate) copy_store: Arc<dyn CopyStore>,

@@ -11,20 +11,20 @@ use crate::state::StateError;
 /// Why an agent could not start, or ended by itself. It has left every instance as it was.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Its folder cannot be used.
+    /// The agent's `state_dir` cannot be used.
     #[error(transparent)]
     State(#[from] StateError),
     /// The node's identity cannot be used.
     #[error("the login of this node is {0}")]
     Login(ClientError),
-    /// It cannot listen where it should.
+    /// The agent cannot listen at a configured address.
     #[error("{key} = \"{address}\": cannot listen there: {why}")]
     Listen {
-        /// The key of the configuration.
+        /// The configuration key that names the address.
         key: &'static str,
-        /// The address.
+        /// The address at which the agent tried to listen.
         address: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         why: String,
     },
     /// A proxy cannot listen where it should.
@@ -38,7 +38,7 @@ pub enum Error {
     /// The driver of a service is missing, is not wanted, or has invalid settings.
     #[error("service {service}: {why}")]
     Driver {
-        /// The service.
+        /// The name of the service whose driver is wrong.
         service: ServiceName,
         /// What is wrong, and what would be right.
         why: String,

@@ -35,7 +35,7 @@ use crate::shared_state::SharedState;
 use answer::{Answer, Check};
 use status::{Server, Status};
 
-/// The most connections at a time. One more closes the oldest.
+/// The limit of open connections. At the limit, a new connection replaces the oldest.
 const CONNECTIONS_MAX: usize = 256;
 /// The longest line of HAProxy's agent check.
 const LINE_BYTES_MAX: u64 = 256;
@@ -49,7 +49,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// The answer of `/status` to another machine.
 const HIDDEN_STATUS: &str = r#"{"hidden": "ask over loopback, or set strangers_may_see"}"#;
 
-/// The data for the answers.
+/// The data from which the agent answers health checks.
 pub(crate) struct CheckContext {
     pub(crate) cluster: String,
     pub(crate) node: String,
@@ -128,7 +128,7 @@ async fn agent_check(mut stream: TcpStream, context: &CheckContext) {
         return;
     }
     let path = format!("/{}", line.trim().replacen(' ', "/", 1));
-    // With `down`, an alert on failed servers would fire for ever on each healthy replica.
+    // Answer `maint`, not `down`. Otherwise each healthy replica would set off alerts for failed servers.
     let answer = match context.check(&path).status {
         200 => "ready up\n",
         503 => "maint\n",

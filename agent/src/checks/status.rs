@@ -30,7 +30,7 @@ pub(super) struct Status<'a> {
 #[derive(Debug, Serialize)]
 pub(super) struct Server {
     api: String,
-    /// Its id, while there is a session with it.
+    /// The server's id. None while the agent has no session with the server.
     server: Option<u64>,
     trouble: Option<String>,
 }
@@ -48,24 +48,24 @@ impl From<SessionState> for Server {
 /// An instance, as the agent last saw it.
 #[derive(Debug, Serialize)]
 pub(super) struct Service {
-    /// The epoch in which it may take writes now. None if it may not.
+    /// The epoch in which the instance may take writes now. None if it may not.
     primary_by: Option<u64>,
     presence: &'static str,
     health: Health,
     role: &'static str,
-    /// As replica: whether its link is up.
+    /// Whether a replica's link to its primary is up. None for other roles.
     linked: Option<bool>,
     position: Option<Position>,
     stalled_ms: u64,
     note: String,
     attributes: Attributes,
-    /// How long ago the agent observed it. None if it never did.
+    /// How long ago the agent observed the instance. None if it never did.
     seen_ms_ago: Option<u64>,
     /// Why the latest order failed. None if it succeeded.
     failure: Option<String>,
 }
 
-/// All instances.
+/// The status of each instance on this node, by service.
 pub(super) fn services(inner: &Inner, now: Moment) -> BTreeMap<ServiceName, Service> {
     let service = |(name, seen): (&ServiceName, &crate::shared_state::TimedObservation)| {
         let observation = &seen.observation;

@@ -40,11 +40,11 @@ pub enum ConfigError {
     Value {
         /// The path of the configuration file.
         path: PathBuf,
-        /// The key.
+        /// The key whose value is wrong, such as `servers[1]`.
         key: String,
-        /// Its value.
+        /// The wrong value.
         value: String,
-        /// What is wrong with it, and what would be right.
+        /// What is wrong with the value, and what would be right.
         why: String,
     },
     /// The settings of a service's driver are refused.
@@ -52,7 +52,7 @@ pub enum ConfigError {
     Driver {
         /// The path of the configuration file.
         path: PathBuf,
-        /// The service.
+        /// The service's entry in the file, such as `services[0] (redis-server)`.
         key: String,
         /// Which setting is wrong, and what would be right.
         why: String,
@@ -62,9 +62,9 @@ pub enum ConfigError {
 /// What the agent does with a service's primary role when it is asked to stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnStop {
-    /// It hands the role to another node first.
+    /// The agent first hands the role to another node.
     HandOver,
-    /// Nothing, because the agent will be back at once, for example after an upgrade.
+    /// The agent keeps the role, because it will be back at once, for example after an upgrade.
     Leave,
 }
 
@@ -72,11 +72,11 @@ pub enum OnStop {
 /// [`Launch::with_driver`](crate::Launch::with_driver).
 pub const EMBEDDED: &str = "embedded";
 
-/// Where other agents ask this one for pledges.
+/// The address at which other agents ask this agent for pledges.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PledgeAddress {
     pub(crate) listen: SocketAddr,
-    /// None if other agents can use the address that was bound.
+    /// The address to tell other agents. None if they can use the address that the agent listens on.
     pub(crate) advertise: Option<Endpoint>,
 }
 
@@ -100,7 +100,7 @@ pub(crate) struct ServiceConfig {
     pub(crate) driver: String,
     /// Where clients and the other instances reach the instance.
     pub(crate) endpoint: Endpoint,
-    /// None keeps the cluster's value.
+    /// The instance's preference for promotion. None keeps the value that the cluster has stored.
     pub(crate) preference: Option<u32>,
     pub(crate) on_stop: OnStop,
     pub(crate) settings: toml::Table,
@@ -130,7 +130,7 @@ pub struct Config {
     pub(crate) servers: Vec<Endpoint>,
     pub(crate) node: NodeName,
     pub(crate) zone: Option<Zone>,
-    /// None keeps the cluster's labels.
+    /// The node's labels. None keeps the labels that the cluster has stored.
     pub(crate) labels: Option<Attributes>,
     pub(crate) weight: Option<u32>,
     pub(crate) state_dir: PathBuf,

@@ -31,7 +31,7 @@ pub enum DriverError {
     /// The instance refused the action.
     #[error("{what} was refused: {answer}")]
     Refused {
-        /// What was asked.
+        /// The action or command that the instance refused.
         what: String,
         /// The instance's answer.
         answer: String,
@@ -39,12 +39,12 @@ pub enum DriverError {
     /// This build cannot read the instance's answer.
     #[error("the answer to {what} cannot be read: {why}")]
     Unreadable {
-        /// What was asked.
+        /// The action or command that the instance answered.
         what: String,
         /// What was expected, and what came.
         why: String,
     },
-    /// The action is still running and takes longer than one call may. A retry waits for the same action.
+    /// The action is still running, and has outlasted the timeout of one call. A retry waits for the same action.
     #[error("under way: {what}")]
     UnderWay {
         /// The action and its progress.
@@ -53,9 +53,9 @@ pub enum DriverError {
     /// Something on this machine failed: a file, a program.
     #[error("{what}: {why}")]
     Local {
-        /// What was tried.
+        /// The operation that failed.
         what: String,
-        /// What the system said.
+        /// The operating system's error, or the program's.
         why: String,
     },
     /// Nothing was done, because an operator has to decide first.

@@ -88,8 +88,7 @@ pub trait CopyStore: Send + Sync {
 /// The space that an instance has for copies, and its load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Capacity {
-    /// Identifies the stored data. Another number than before means that all earlier data are gone. 0 if
-    /// unknown.
+    /// Identifies the stored data. If this number changes, all earlier data are gone. 0 if unknown.
     pub folder: u64,
     /// Free bytes and total bytes. None if unknown.
     pub bytes: Option<(u64, u64)>,
@@ -100,9 +99,9 @@ pub struct Capacity {
 /// The instance that a driver controls.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InstanceAt {
-    /// The service.
+    /// The service that the instance belongs to.
     pub service: ServiceName,
-    /// Where clients and the other instances reach it.
+    /// The address at which clients and the other instances reach this instance.
     pub endpoint: Endpoint,
     /// A folder for the driver's files. The driver creates it when needed.
     pub folder: PathBuf,

@@ -85,7 +85,7 @@ pub(super) fn began(name: &str) -> Option<u64> {
     Some(booted.saturating_add(started / TICKS))
 }
 
-/// The time units of `/proc` in a second, on every Linux machine.
+/// Clock ticks per second in `/proc`. The value is the same on every Linux machine.
 const TICKS: u64 = 100;
 
 /// Whether a process has run for this many seconds, which is what the store reports. If the id is from a
@@ -158,8 +158,8 @@ impl Stat {
         (stat.field(STATE)? != "Z").then_some(stat)
     }
 
-    /// Reads a field. The program's name is in brackets and may contain anything, so this counts from behind
-    /// it.
+    /// Reads a field of `/proc/ID/stat`. The program's name may contain anything, so this counts fields from the name's
+    /// closing bracket.
     fn field(&self, number: usize) -> Option<&str> {
         let (_, rest) = self.0.rsplit_once(')')?;
         rest.split_whitespace().nth(number.checked_sub(STATE)?)
@@ -187,8 +187,8 @@ fn listens(id: i32, port: u16) -> bool {
     })
 }
 
-/// The sockets of a table that listen on the port. Linux puts listening sockets first, so this stops at the
-/// first other one.
+/// The sockets in a `/proc` table that listen on the port. Linux lists listening sockets first, so this stops at the
+/// first socket in another state.
 fn listening(table: &Path, port: u16) -> Vec<String> {
     const LISTEN: &str = "0A";
     let Ok(file) = fs::File::open(table) else {

@@ -14,7 +14,7 @@ use super::DriverError;
 /// How long output is still read after the program has exited. A child process that it leaves behind may keep
 /// the output open forever.
 const DRAIN: Duration = Duration::from_millis(50);
-/// How much of its standard error an error message repeats.
+/// How many bytes of a program's standard error an error message repeats.
 const COMPLAINT_BYTES_MAX: usize = 300;
 
 /// How to run a program.
@@ -22,13 +22,13 @@ const COMPLAINT_BYTES_MAX: usize = 300;
 pub(super) struct CommandSpec<'a> {
     /// The program and its arguments; not empty.
     pub(super) argv: &'a [String],
-    /// One more argument, after those.
+    /// One more argument, which comes after `argv`.
     pub(super) verb: Option<&'a str>,
     /// Additions to the environment.
     pub(super) environment: &'a [(&'a str, String)],
-    /// How long it may take.
+    /// The program's timeout.
     pub(super) within: Duration,
-    /// How many bytes it may write to standard output.
+    /// How many bytes the program may write to standard output.
     pub(super) output_max: usize,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct CommandSpec<'a> {
 pub(super) struct CommandOutput {
     pub(super) status: ExitStatus,
     pub(super) output: String,
-    /// The beginning of its standard error, on one line.
+    /// The beginning of the program's standard error, on one line.
     pub(super) complaint: String,
 }
 

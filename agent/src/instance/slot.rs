@@ -25,7 +25,7 @@ impl Order {
         matches!(self.what, Action::Fence { .. })
     }
 
-    /// Says which orders interrupt this one.
+    /// Returns a function that says whether another order interrupts this order.
     pub(super) fn gives_way(&self) -> fn(&Order) -> bool {
         if self.is_fence() {
             |_| false

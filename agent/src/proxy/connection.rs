@@ -20,7 +20,7 @@ use super::refusal::{Hold, is_refusal};
 use super::routes::Routes;
 use crate::config::ProxyConfig;
 
-/// After this time, a connection tries the next instance.
+/// The timeout for connecting to one instance. After it, the proxy tries the next instance.
 const CONNECT_WITHIN: Duration = Duration::from_millis(500);
 /// The pause after a failure. New routes end it early.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);

@@ -28,7 +28,8 @@ pub(super) struct Flow {
 }
 
 impl Flow {
-    /// Copies until the sender closes, and forwards the EOF. `hold` may return a time until which some bytes wait.
+    /// Copies until the sender closes, and forwards the EOF. `hold` sees each chunk, and may delay it until the time
+    /// that it returns.
     pub(super) fn poll(
         &mut self,
         context: &mut Context<'_>,

@@ -11,7 +11,8 @@ use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, UnixListener};
 
-/// After a failover all clients connect at once. One that finds the queue full loses a second.
+/// The length of the accept queue. After a failover all clients connect at once, and a full queue delays a client by a
+/// second.
 const BACKLOG: u32 = 65_535;
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(60);
 
@@ -24,7 +25,7 @@ pub(super) fn reset(socket: BorrowedFd<'_>) {
     let _ends_anyway = sockopt::set_socket_linger(socket, Some(Duration::ZERO));
 }
 
-/// Without this, a connection to a lost machine would stay open for ever.
+/// Turns on TCP keepalive. Otherwise a connection to a lost machine would stay open for ever.
 pub(super) fn keep_alive(socket: BorrowedFd<'_>) -> io::Result<()> {
     sockopt::set_tcp_keepidle(socket, KEEP_ALIVE_AFTER)?;
     Ok(sockopt::set_socket_keepalive(socket, true)?)

@@ -10,9 +10,10 @@ use std::time::Duration;
 use tenure_core::Epoch;
 use tokio::time::Instant;
 
-/// The default budget of a switchover.
+/// How long the proxy delays a refusal at most. This equals the default time budget of a switchover.
 const HELD_FOR: Duration = Duration::from_secs(1);
-/// Repeated holds would slow down a primary that keeps refusing. So each epoch gets at most one hold in this time.
+/// The proxy delays refusals at most once in this time for each epoch. Otherwise it would slow down a primary that
+/// keeps refusing.
 const ONCE_IN: Duration = Duration::from_secs(60);
 
 /// Whether an answer begins with a refusal of Redis, or with error 1290 of MariaDB or MySQL.
@@ -22,7 +23,7 @@ pub(super) fn is_refusal(answer: &[u8]) -> bool {
         || answer.get(3..13) == Some(b"\x01\xff\x0a\x05#HY000")
 }
 
-/// The epoch and the start of the latest hold. All connections of a proxy share it.
+/// When the proxy last began to delay refusals, and in which epoch. All connections of a proxy share this value.
 #[derive(Default)]
 pub(super) struct Hold(Mutex<Option<(Epoch, Instant)>>);
 

@@ -116,7 +116,8 @@ impl View<'_> {
         }
         routes.groups.retain(|group| !group.is_empty());
         if routes.groups.is_empty() {
-            // A reset would gain nothing, and perhaps only the agents have failed.
+            // No instance serves, but perhaps only the agents have failed. Keep the open connections, because a reset
+            // would gain nothing.
             routes.kept = self.instances().map(|it| it.endpoint.clone()).collect();
         }
         routes

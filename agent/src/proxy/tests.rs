@@ -26,7 +26,7 @@ struct Rig {
 }
 
 impl Rig {
-    /// A proxy for two connections.
+    /// Starts a proxy with a limit of two connections.
     fn start(wait: Duration, targets: &[&Endpoint]) -> Self {
         let config = ProxyConfig {
             listen: "127.0.0.1:0".to_owned(),
@@ -131,7 +131,7 @@ async fn bytes_pass_unchanged_beside_a_client_that_never_reads() {
     tokio::spawn(async move { tokio::io::copy(&mut tokio::io::repeat(7), &mut deaf).await });
     let mut client = rig.client();
     assert_eq!(next(&mut client).await, Ok(1));
-    // The start looks like a refusal. The role does not move, so it must arrive too.
+    // The data begin like a refusal. The role does not move, so the proxy must still deliver them.
     let mut sent = b"-READONLY ".to_vec();
     sent.extend(Vec::from_iter(0..251_u8).repeat(100_000));
     let ((mut from, mut to), mut echoed) = (client.split(), Vec::new());

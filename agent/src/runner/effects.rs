@@ -30,7 +30,7 @@ const ANSWER_MOST: Duration = Duration::from_secs(1);
 pub(crate) struct Effects {
     pub(crate) slots: BTreeMap<ServiceName, Arc<Slot>>,
     pub(crate) writer: StateWriter,
-    /// The latest state. At first the one that the state machine was started with.
+    /// The latest state to save. At first, this is the state that the state machine started with.
     pub(crate) kept: PersistentState,
     /// Takes the answers of other agents.
     pub(crate) answer: mpsc::Sender<Input>,
@@ -43,7 +43,7 @@ pub(crate) struct Effects {
 /// Carries out the outputs of the agent's state machine.
 pub(crate) struct EffectRunner {
     effects: Effects,
-    /// The latest state that outputs depend on, and whether it still has to be saved.
+    /// The number of the latest state that outputs depend on. `behind` is true until that state is saved.
     number: u64,
     behind: bool,
     /// The outputs that wait for that state: at most one heartbeat, one action for each instance, and

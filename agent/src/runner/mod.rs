@@ -26,8 +26,8 @@ const SHORTEST: Millis = Millis(1);
 /// How many messages of instances the runner processes at once. More would delay a grant or the alarm.
 const MESSAGES_MAX: usize = 256;
 
-/// The bounds of the interval between two observations of an instance. The interval is half of that between
-/// heartbeats.
+/// The shortest and longest interval between two observations of an instance. Within these bounds, the interval is half
+/// the heartbeat interval.
 const PACE_LEAST: Millis = Millis(20);
 const PACE_MOST: Millis = Millis(1_000);
 

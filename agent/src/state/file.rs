@@ -26,12 +26,12 @@ const KIND: Kind = Kind {
     version: 2,
 };
 
-/// The most bytes that one service takes, with its name twice and all numbers at their longest. Then the most
-/// bytes of one pledger, and of the rest of a record.
+/// Upper bounds, in bytes, for the parts of a record: one service, one pledger, and the rest. A service's bound allows
+/// for its name twice and for the longest numbers.
 const SERVICE_BYTES: u64 = 640;
 const PLEDGER_BYTES: u64 = 320;
 const REST_BYTES: u64 = 512 + PLEDGERS_MAX as u64 * PLEDGER_BYTES;
-/// Each slot begins at a multiple of this, so that the two never share a page.
+/// Each slot begins at a multiple of this page size, so that the two slots never share a page.
 const PAGE: u64 = 4_096;
 
 /// The open state file, with its two slots.

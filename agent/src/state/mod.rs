@@ -22,11 +22,11 @@ pub enum StateError {
     /// The system returned an error.
     #[error("cannot {what} {}: {why}", path.display())]
     Disk {
-        /// What was tried.
+        /// The operation that failed, such as "make the folder".
         what: &'static str,
-        /// The file or folder.
+        /// The file or folder on which the operation failed.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         why: String,
     },
     /// Another agent uses the folder.
@@ -35,7 +35,7 @@ pub enum StateError {
          for a node", path.display()
     )]
     InUse {
-        /// The folder.
+        /// The `state_dir` that the other agent has locked.
         path: PathBuf,
     },
     /// Other users can read a file, and the agent has no right to change that.
@@ -44,7 +44,7 @@ pub enum StateError {
          whole state_dir to the user that runs the agent (`chown -R`)", path.display()
     )]
     Exposed {
-        /// The file or folder.
+        /// The file or folder that another user owns.
         path: PathBuf,
     },
     /// A file is damaged.
@@ -55,7 +55,7 @@ pub enum StateError {
     Damaged {
         /// The path of the file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the file.
         why: String,
     },
     /// A file was written by another version.
@@ -66,9 +66,9 @@ pub enum StateError {
     UnknownVersion {
         /// The path of the file.
         path: PathBuf,
-        /// The version in it.
+        /// The format version of the file.
         found: u16,
-        /// The version that is known.
+        /// The format version that this build reads.
         known: u16,
     },
     /// The folder belongs to another cluster.
@@ -79,7 +79,7 @@ pub enum StateError {
     OtherCluster {
         /// The path of the file.
         path: PathBuf,
-        /// The cluster in it.
+        /// The cluster that the file names.
         found: String,
         /// The cluster of the configuration.
         expected: String,
@@ -92,7 +92,7 @@ pub enum StateError {
     OtherNode {
         /// The path of the file.
         path: PathBuf,
-        /// The node in it.
+        /// The node that the file names.
         found: String,
         /// The node of the configuration.
         expected: String,

@@ -111,7 +111,7 @@ impl StateWriter {
 }
 
 impl Drop for StateWriter {
-    /// Waits until the last state is written. Does not wait for a disk that hangs.
+    /// Waits until the last state is written, but gives up if the disk hangs.
     fn drop(&mut self) {
         self.shared.queue().closed = true;
         self.shared.put.notify_one();

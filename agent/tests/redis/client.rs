@@ -13,7 +13,7 @@ pub enum Reply {
     Number(i64),
     Nothing,
     Many(Vec<Reply>),
-    /// The connection ended instead.
+    /// The connection closed before an answer arrived.
     Ended,
 }
 

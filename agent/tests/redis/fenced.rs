@@ -20,7 +20,7 @@ fn wrote(reply: &Reply) -> bool {
     }
 }
 
-/// Many clients that write to a frozen primary, before or after its replicas have gone to another.
+/// Lets many clients write to a frozen primary, before or after its replicas have moved to another primary.
 async fn writes_acknowledged_after_waking(early: bool) -> (usize, usize) {
     let Group {
         servers,

@@ -142,7 +142,7 @@ async fn a_memory_limit_is_no_reason_for_a_failover() {
     assert_eq!(seen.stalled, Millis(0));
 }
 
-/// The leader would otherwise choose it as readily as a replica that can take writes.
+/// Otherwise the leader could promote this replica instead of a replica that can take writes.
 #[tokio::test]
 async fn a_replica_that_would_refuse_writes_reports_a_high_load() {
     let Group {

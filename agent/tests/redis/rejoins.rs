@@ -44,7 +44,7 @@ impl Pair {
         }
     }
 
-    /// From here on the replica gets nothing more.
+    /// Detaches the replica, so that it receives no further writes.
     pub async fn part(&mut self) {
         position(self.other.act(Action::Detach).await);
     }

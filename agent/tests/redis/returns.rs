@@ -131,7 +131,7 @@ async fn a_tail_for_an_unknown_database_is_not_replayed_into_another() {
     let (server, said) = fed(&files[0]);
     assert!(said.starts_with("-ERR"), "{said}");
     assert_eq!(server.client().info("db0"), "");
-    // As the documentation says.
+    // Set the database in the file with `sed`, as the documentation tells operators to do.
     let sed = std::process::Command::new("sed")
         .arg("1s/unknown/3/;2d")
         .arg(&files[0])
@@ -178,7 +178,7 @@ async fn a_fence_can_interrupt_the_wait_for_a_long_save() {
     for count in 0..40 {
         set(&pair.old, &format!("k{count}"), &"v".repeat(1_000));
     }
-    // Forty keys of 50 ms each.
+    // Slow the save down: each of the 40 keys takes 50 ms.
     let mut client = pair.old.client();
     assert!(
         client

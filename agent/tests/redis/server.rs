@@ -13,8 +13,8 @@ use tempfile::TempDir;
 
 use super::client::Client;
 
-/// Below the ephemeral range. Otherwise an outgoing connection could take the port of a server that
-/// is briefly down.
+/// The ports for test servers. They are below the ephemeral range, so that no outgoing connection takes the port of a
+/// stopped server.
 const PORTS: std::ops::Range<u16> = 12_000..32_768;
 const UP_WITHIN: Duration = Duration::from_secs(20);
 /// The state of a socket that listens, in `/proc/net/tcp`.
@@ -213,7 +213,7 @@ impl Server {
         kill_process(pid, signal).unwrap();
     }
 
-    /// Freezes it; returns when it is frozen.
+    /// Freezes the server's process, and waits until it is frozen.
     pub fn freeze(&self) {
         self.signal(Signal::STOP);
         let stat = format!("/proc/{}/stat", self.child.as_ref().unwrap().id());
@@ -231,7 +231,7 @@ impl Server {
         self.signal(Signal::KILL);
     }
 
-    /// Kills it, and waits until it is gone.
+    /// Kills the server's process, and waits until it is gone.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             // The process may have exited already.

@@ -8,7 +8,7 @@ use tenure_core::{Attributes, Health, Held, Millis, Note, Position, Presence, Re
 
 use super::super::{Capacity, DriverError};
 
-/// The words that a value may be, and what each stands for.
+/// The allowed words for one key of an answer, each with its parsed value.
 type Words<T, const N: usize> = [(&'static str, T); N];
 
 const ATTRIBUTE: &str = "attribute.";
@@ -184,7 +184,7 @@ impl Answer {
         Checksum::new(&bytes).map_err(|_| wrong())
     }
 
-    /// The space for copies, as far as the answer names it.
+    /// Reads the space for copies and the load. The answer may leave out either.
     pub(super) fn capacity(&self) -> Result<Capacity, DriverError> {
         let bytes = match (self.number("free")?, self.number("total")?) {
             (Some(free), Some(total)) => Some((free, total)),

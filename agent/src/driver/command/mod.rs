@@ -115,7 +115,7 @@ impl Drop for Watched {
     }
 }
 
-/// The verb of an action, and its facts for the environment.
+/// The verb of an action, and the environment variables that go with the verb.
 fn verb(action: &Action) -> (&'static str, Vec<(&'static str, String)>) {
     let flag = |set: bool| u8::from(set).to_string();
     match action {

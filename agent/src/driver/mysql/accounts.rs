@@ -1,5 +1,5 @@
-//! Keeps the accounts that the agent relies on. It compares each with what it must be, and repairs what
-//! differs.
+//! Maintains the accounts that the agent relies on. The agent compares each account with its specification, and repairs
+//! any difference.
 //!
 //! Without this, an account that expired, was dropped or lost its right would keep every replica away. The
 //! agent changes only what differs. It never sets the same password twice, because servers that check for
@@ -39,17 +39,17 @@ struct Account {
     is_expired: bool,
     /// Whether the account's password differs from the derived one. False if the server hides the hash.
     is_foreign: bool,
-    /// Whether it has its right.
+    /// Whether the account has the privileges that it needs.
     is_granted: bool,
     needs_tls: bool,
 }
 
-/// An account as it must be.
+/// The specification of an account: its name, its privileges, and whether it may log in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct AccountSpec {
     user: String,
     grant: &'static str,
-    /// Whether it may log in. None leaves that as it is.
+    /// Whether the account may log in. None leaves the account locked or unlocked, as it is.
     is_open: Option<bool>,
 }
 
@@ -196,11 +196,11 @@ fn steps(found: &[Account], wanted: &[AccountSpec], secret: &Secret, tls: bool) 
 /// Which replicas' accounts may log in.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Admitted<'a> {
-    /// The accounts that may log in now.
+    /// No change: locked accounts stay locked, and the others stay unlocked.
     AsBefore,
-    /// All that exist.
+    /// Every replica's account that exists.
     All,
-    /// Only these. Missing ones are created.
+    /// Only the listed accounts. The agent creates the missing ones.
     Only(&'a BTreeSet<String>),
 }
 

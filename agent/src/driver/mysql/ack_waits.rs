@@ -44,7 +44,7 @@ pub(super) struct AckWaits {
     copies: Option<(Instant, bool)>,
     /// When the agent last disconnected clients.
     cut_off: Option<Instant>,
-    /// The process, if it would go on waiting after a stop, and since when its port is closed.
+    /// The server's process, if it would hang in an orderly stop. `refused_since` says since when its port is closed.
     process: Option<LocalProcess>,
     refused_since: Option<Instant>,
 }
@@ -54,7 +54,7 @@ impl AckWaits {
         self.cut_off = Some(Instant::now());
     }
 
-    /// For how many replicas commits must wait, if `acks` are needed.
+    /// The number of replicas that commits must wait for: `acks`, or one more while too few replicas are attached.
     fn count(&mut self, acks: u32, clients: u64, now: Instant) -> u64 {
         let acks = u64::from(acks);
         if clients >= acks {
@@ -63,8 +63,8 @@ impl AckWaits {
             return acks;
         }
         let since = *self.alone_since.get_or_insert(now);
-        // Give replicas time to attach to a new primary. With the raised number they would be one too few at
-        // first.
+        // Give replicas time to attach to a new primary. If the agent raised the number at once, commits would still
+        // wait after enough replicas had attached.
         let is_alone = self.had_replicas || now >= since + ATTACH_WITHIN;
         acks + u64::from(is_alone)
     }
@@ -122,7 +122,8 @@ impl Mysql {
         } else if ours.is_some_and(|since| since.elapsed() > CUT_OFF_FOR) {
             self.waits.cut_off = None;
         }
-        // A copy needs the instance open. A promotion does too, but no observation runs during one.
+        // Super-read-only would block a copy of the data. It would block a promotion too, but no observation runs
+        // during a promotion.
         if seen.read_only && !seen.sealed && self.supervisor.managed && self.copying.is_none() {
             let what = "the switch to super-read-only";
             let _ = self.send(what, dialect.close()).await;
@@ -142,7 +143,7 @@ impl Mysql {
         }
     }
 
-    /// Ends the commits that a copy of all data waits for, because no replica can end them.
+    /// Breaks a deadlock: ends the commits that block a copy of all data while they wait for a replica.
     async fn let_copy_pass(&mut self, dialect: Dialect, acks: u32) {
         let now = Instant::now();
         if matches!(self.waits.copies, Some((at, _)) if now < at + COPY_EVERY) {
@@ -164,10 +165,10 @@ impl Mysql {
         );
         let text = match self.close(dialect, false).await {
             Ok(_) => format!("{}; {}", dialect.semi_sync(acks), dialect.open()),
-            // A long rollback keeps the instance open. So at least make commits wait for replicas again.
+            // The fence failed, for example behind a long rollback. At least make commits wait for replicas again.
             Err(_) => dialect.semi_sync(acks),
         };
-        // If the instance stays closed, the next observation shows it, and the leader promotes it again.
+        // If the instance stays read-only, the next observation shows that, and the leader promotes the instance again.
         let _ = self.send("letting writes in again", &text).await;
     }
 

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::commit_group;
 use super::connection::{Answers, Connection, Connector, StoreError};
 
-/// More than can be open at once, because the next statement that is answered ends them all.
+/// The limit of abandoned connections to remember. It is generous: the next answered statement ends them all.
 const ABANDONED_MAX: usize = 32;
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 /// The error of a missing right. A connection keeps the rights that its account had at login, so the agent
@@ -23,7 +23,7 @@ const NO_THREAD: u16 = 1094;
 #[derive(Debug, Default)]
 pub(super) struct ActionConnection {
     conn: Option<Connection>,
-    /// The connections on which a statement may still run, each with its run of the server.
+    /// The connections on which a statement may still run, each with the server process that it belongs to.
     abandoned: Vec<(String, u32)>,
 }
 
@@ -35,7 +35,7 @@ impl ActionConnection {
         }
     }
 
-    /// The connection to use: the warm one, or a new one.
+    /// Returns the open connection, or connects if there is none.
     pub(super) async fn open(&mut self, connector: &Connector) -> Result<&Connection, StoreError> {
         let conn = match self.conn.take() {
             Some(conn) => conn,
@@ -44,7 +44,7 @@ impl ActionConnection {
         Ok(self.conn.insert(conn))
     }
 
-    /// The run of the server that answered last.
+    /// Identifies the server process that answered last.
     pub(super) fn run(&self) -> Option<String> {
         self.conn.as_ref().map(|conn| conn.run.clone())
     }

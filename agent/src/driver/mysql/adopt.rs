@@ -16,7 +16,7 @@ use super::dialect::Dialect;
 use super::semisync::SemiSync;
 use super::{DriverError, Mysql};
 
-/// How long an adopted primary serves without the wait, if the leader does not name its replicas.
+/// How long commits of an adopted primary succeed without replicas, if the leader does not name the replicas.
 const ALONE_FOR: Duration = Duration::from_secs(10);
 /// How long the agent holds writes back until a replica acknowledges. Commits would wait for that replica anyway.
 const HELD_FOR: Duration = Duration::from_secs(5);

@@ -134,7 +134,7 @@ impl Event {
         }
     }
 
-    /// What MariaDB had logged before this log began. None if this event does not say it.
+    /// The GTIDs that MariaDB had logged before this log file began. None if this event does not list them.
     pub(super) fn written_before(&self) -> Option<BinlogState> {
         if self.bytes.get(4) != Some(&GTID_LIST) {
             return None;

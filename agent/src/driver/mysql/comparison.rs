@@ -57,7 +57,7 @@ pub(super) fn compare(dialect: Dialect, own: &DataSet, theirs: &DataSet) -> Opti
     }
 }
 
-/// MySQL's sets name each transaction, so they are enough for a comparison.
+/// Compares two MySQL instances by their GTID sets alone. These sets name every transaction.
 fn by_sets(own: &DataSet, theirs: &DataSet) -> Comparison {
     let alone = own.gtids.without(&theirs.gtids);
     let fork = own.gtids.without(&alone);

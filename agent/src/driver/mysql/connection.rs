@@ -27,7 +27,7 @@ const GREETING: &str = "SET SESSION wait_timeout = 31536000, lock_wait_timeout =
 /// Begins a transaction.
 const BEGUN: &str = "BEGIN;";
 
-/// Between these two, statements stay out of the binary log.
+/// `UNLOGGED` turns the session's binary logging off, and `LOGGED` turns it on again.
 const UNLOGGED: &str = "SET SESSION sql_log_bin = 0";
 const LOGGED: &str = "SET SESSION sql_log_bin = 1";
 
@@ -114,7 +114,7 @@ pub(super) struct Connector {
     place: Address,
     login: Arc<Login>,
     tls: Option<Tls>,
-    /// None for the instance of another node.
+    /// The instance's process on this machine. None for the instance of another node.
     process: Option<KnownProcess>,
     pub(super) within: Duration,
     /// What the agent knows of the instance's connection limit.
@@ -158,8 +158,8 @@ impl Connector {
         self.place.connect(Instant::now() + self.within).await
     }
 
-    /// A connection with a login. Unlike [`Self::open`] it does not tell which process answers. If the
-    /// instance refuses the login, this retries with a changed password or certificate.
+    /// Connects and logs in. Unlike [`Self::open`], this does not identify the server process. If the instance refuses
+    /// the login, this retries with a changed password or certificate.
     pub(super) async fn conn(&self) -> Result<Conn, StoreError> {
         match self.logged_in().await {
             Err(StoreError::Denied(Denial::Login(_))) if self.has_new_login() => {
@@ -223,7 +223,7 @@ impl Connector {
         Err(latest)
     }
 
-    /// A connection with a login. It also tells which process answers, and in which dialect.
+    /// Connects and logs in. Also identifies the server process and its dialect.
     pub(super) async fn open(&self) -> Result<Connection, StoreError> {
         let until = Instant::now() + self.within;
         let mut conn = self.conn().await?;
@@ -281,12 +281,12 @@ pub(super) struct Connection {
     conn: Conn,
     pub(super) dialect: Dialect,
     pub(super) version: String,
-    /// The run of the server that answers here. [`process::is_same`] compares two of them.
+    /// Identifies the server process behind this connection. Compare two values with [`process::is_same`].
     pub(super) run: String,
     pub(super) pid_file: String,
     /// The process of the agent's own instance, if it runs on this machine.
     pub(super) process: Option<Process>,
-    /// The id of that process. It is known even if the agent has no rights over the process.
+    /// The id of the instance's process. It is known even if the agent has no rights over the process.
     pub(super) id: Option<i32>,
 }
 
@@ -322,7 +322,7 @@ async fn ask_on(conn: &mut Conn, text: &str, within: Duration) -> Result<Answers
     if matches!(refused, StoreError::Server { .. }) && !undo.is_empty() {
         match timeout(within, statements(conn, &undo.join("; "))).await {
             Ok(Ok(_)) => {}
-            // Callers do not use a connection again after these two errors.
+            // The connection is now in an unknown state. Both errors below make the caller drop the connection.
             Ok(Err(error)) => {
                 return Err(StoreError::Unreachable(format!(
                     "{refused}; then ending the transaction or turning the binary log on again failed: {error}"

@@ -40,11 +40,11 @@ const PLUGIN_WITHIN: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     pub(super) bytes: AtomicU64,
-    /// How many bytes there are, as an estimate; 0 if not known.
+    /// The estimated total size of the copy, in bytes; 0 if not known.
     pub(super) about: AtomicU64,
 }
 
-/// What a copy needs to know.
+/// The parameters of one copy of all data from the primary.
 #[derive(Debug, Clone)]
 pub(super) struct Job {
     pub(super) settings: Arc<Settings>,

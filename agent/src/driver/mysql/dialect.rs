@@ -1,6 +1,6 @@
 //! How MariaDB and MySQL name the same things.
 
-/// Which of the two an instance is.
+/// Whether an instance is MariaDB or MySQL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
     /// GTIDs are `domain-server-sequence`.

@@ -53,7 +53,7 @@ impl Mysql {
         (!alone.is_empty()).then_some(alone)
     }
 
-    /// The data of the instance itself, and after which transactions it would follow.
+    /// Reads the instance's own history, and the position from which it would start to replicate.
     async fn holding(&mut self, dialect: Dialect) -> Result<(DataSet, String), DriverError> {
         let answers = self
             .send("reading its transactions", dialect.look())

@@ -1,4 +1,4 @@
-//! Finds transactions that a MariaDB replica logged by itself, wherever they are in its log.
+//! Finds *strays*: errant transactions that a MariaDB replica logged by itself, wherever they are in its log.
 //!
 //! Without this, a replica could lack acknowledged writes and nobody would notice. `FLUSH PRIVILEGES` on a
 //! replica takes the number of the primary's next transaction. MariaDB then refuses that transaction. But
@@ -16,12 +16,13 @@ use super::lineage::DataSet;
 pub(super) struct ErrantTransactions {
     /// The replica's `server_id`.
     server: u32,
-    /// By domain: the replica's latest sequence number that the primary knows. All later ones are strays.
+    /// By domain: the replica's latest sequence number that the primary knows. Later transactions of the replica are
+    /// errant ("strays").
     known: BTreeMap<u32, u64>,
 }
 
 impl ErrantTransactions {
-    /// What `theirs` knows of the transactions of this server.
+    /// Collects which transactions of the replica `server` the primary's data (`theirs`) contain.
     pub(super) fn beyond(theirs: &DataSet, server: u32) -> Self {
         let mut known = BTreeMap::new();
         let mut knows = |domain: u32, sequence: u64| {
@@ -44,7 +45,7 @@ impl ErrantTransactions {
         Self { server, known }
     }
 
-    /// The latest stray of each domain in a log.
+    /// The latest errant transaction of each domain in a log.
     pub(super) fn among(&self, written: &BinlogState) -> Gtids {
         let latest = written.of(self.server);
         let strays = latest.filter(|(domain, sequence)| self.is_one(*domain, *sequence));
@@ -63,14 +64,15 @@ impl ErrantTransactions {
 /// Follows a log from its beginning, and notices whether transactions of the primary are missing.
 #[derive(Debug, Default)]
 pub(super) struct Search {
-    /// The domains in which a stray was found.
+    /// The domains in which an errant transaction was found.
     found: BTreeSet<u32>,
-    /// Whether the log goes on after a stray. Then it lacks the transaction whose number the stray took.
+    /// Whether the log continues after an errant transaction. Then the log lacks the primary's transaction with the
+    /// same number.
     pub(super) has_gap: bool,
 }
 
 impl Search {
-    /// Takes the next transaction of the log. True if it is a stray.
+    /// Takes the next transaction of the log. True if that transaction is errant.
     pub(super) fn takes(&mut self, strays: &ErrantTransactions, next: &Gtids) -> bool {
         let Gtids::Latest(next) = next else {
             return false;

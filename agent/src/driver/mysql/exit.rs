@@ -22,7 +22,7 @@ impl Canary for Connector {
                 }
             }
             Ok(mut conn) => {
-                // This must not take the last connection, so raise the limit if few are left.
+                // This connection must not use up the last free slot. So raise `max_connections` if few are left.
                 let _raised = self.make_room(&mut conn, self.within).await;
                 Ok(conn)
             }

@@ -26,7 +26,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 const HELD_UP_AFTER: Duration = Duration::from_millis(100);
 /// Timeout of each statement that helps to end connections.
 const ENDED_WITHIN: Duration = Duration::from_millis(500);
-/// A pool may come back to a former primary with a cached address. Java keeps one for 30 s.
+/// How long a client's pool may still reconnect to a former primary by a cached address. Java caches an address for 30
+/// s.
 pub(super) const CACHES_LAST: Duration = Duration::from_secs(35);
 
 /// Which connections to end.

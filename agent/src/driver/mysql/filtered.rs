@@ -73,7 +73,7 @@ impl Mysql {
     /// Notes that all data was copied.
     pub(super) fn lacks_nothing(&mut self) {
         if self.lacks.take().is_some() {
-            // If the note stays, it costs another copy, but no data.
+            // If the file cannot be removed, the agent copies all data once more. No data is lost.
             if let Err(error) = std::fs::remove_file(mark(&self.settings, &self.service)) {
                 tracing::warn!(%error, "cannot remove the note that data is missing");
             }
@@ -81,7 +81,7 @@ impl Mysql {
     }
 }
 
-/// What an operator reads about a filter.
+/// The remark that tells an operator about a replication filter.
 pub(super) fn filtered(filter: &str) -> String {
     format!(
         "its replication filter leaves transactions out ({filter}), so it cannot take over: remove the \

@@ -25,7 +25,7 @@ const LOOK_EVERY: std::time::Duration = std::time::Duration::from_millis(2);
 const APPLY_PATIENCE: std::time::Duration = std::time::Duration::from_millis(50);
 /// How long one call waits for a running copy of the data.
 const COPY_PATIENCE: std::time::Duration = std::time::Duration::from_millis(500);
-/// When the agent retries a failed connection. The server itself would wait for a second.
+/// How soon the agent retries a replica's failed connection. The server itself would wait for a second.
 const KICK_AFTER: std::time::Duration = std::time::Duration::from_millis(10);
 
 /// What the agent knows of the primary that a replica follows.
@@ -117,7 +117,7 @@ impl Mysql {
         Ok(ActionResult::Follows(told))
     }
 
-    /// Whether the instance already follows this primary, by its own account.
+    /// Whether the instance already follows this primary, and logs in there with its own replica account.
     fn is_at_it(&self, own: &Replication, primary: &Endpoint) -> bool {
         let Some(replica) = &own.replica else {
             return false;

@@ -51,7 +51,7 @@ impl Gtids {
         }
     }
 
-    /// No transactions.
+    /// The empty set of transactions.
     pub(super) fn none(dialect: Dialect) -> Self {
         match dialect {
             Dialect::MariaDb => Self::Latest(BTreeMap::new()),
@@ -78,7 +78,7 @@ impl Gtids {
         self.count() == 0
     }
 
-    /// Whether this includes all of `other`, which must be of the same history.
+    /// Whether this set includes all of `other`. Both must belong to the same history.
     pub(super) fn has_all_of(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Latest(own), Self::Latest(other)) => {
@@ -91,7 +91,7 @@ impl Gtids {
         }
     }
 
-    /// This and `other` together. Both must be of the same history.
+    /// The union of this set and `other`. Both must belong to the same history.
     pub(super) fn with(&self, other: &Self) -> Self {
         match (self, other) {
             (Self::Latest(own), Self::Latest(other)) => {
@@ -117,8 +117,8 @@ impl Gtids {
         }
     }
 
-    /// What is in this and not in `other`. For MariaDB: the latest transaction of each domain that is ahead
-    /// of `other`.
+    /// The transactions that this set has and `other` lacks. For MariaDB: the latest transaction of each domain that is
+    /// ahead of `other`.
     pub(super) fn without(&self, other: &Self) -> Self {
         match (self, other) {
             (Self::All(own), Self::All(other)) => {
@@ -221,8 +221,7 @@ impl BinlogState {
         texts.join(",")
     }
 
-    /// Up to where both logs are the same, by domain. That is the latest transaction that both have from one
-    /// server.
+    /// The point at which two logs fork, by domain. That is the latest transaction that both have from one server.
     pub(super) fn shared_with(&self, other: &Self) -> Gtids {
         let mut shared: BTreeMap<u32, (u32, u64)> = BTreeMap::new();
         for ((domain, server), own) in &self.0 {

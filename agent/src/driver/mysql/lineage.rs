@@ -24,9 +24,9 @@ pub(super) const READ: &str =
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Change {
     pub(super) epoch: u64,
-    /// How many transactions the new primary had before it wrote this.
+    /// How many transactions the new primary had before it recorded this change.
     pub(super) began: u64,
-    /// The same transactions as GTIDs.
+    /// The GTIDs that the new primary had before it recorded this change.
     pub(super) gtids: String,
 }
 
@@ -91,14 +91,14 @@ pub(super) fn written_by(epoch: Epoch, gtids: &Gtids) -> String {
     )
 }
 
-/// The data of an instance, as far as a comparison needs it.
+/// An instance's history: everything that the agent needs to compare the instance with a primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct DataSet {
     /// The instance's `server_id`.
     pub(super) server: u32,
     pub(super) lineage: Lineage,
     pub(super) gtids: Gtids,
-    /// Everything that its binary log has ever contained, in the dialect's format.
+    /// Every GTID that the instance's binary log has ever contained, in the dialect's format.
     pub(super) written: String,
 }
 
@@ -107,7 +107,7 @@ pub(super) mod tests {
     use super::super::dialect::Dialect;
     use super::*;
 
-    /// What server 2 has.
+    /// Builds a data set for tests, with `server_id` 2.
     pub(in super::super) fn holding(
         dialect: Dialect,
         epochs: &[(u64, &str)],

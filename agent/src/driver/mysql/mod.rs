@@ -107,13 +107,14 @@ pub(super) struct Mysql {
     supervisor: Supervisor,
     memory: StateFile<SavedRole>,
     saving: TailSaver<tail::TailSpec, tail::Tail>,
-    /// Taken from the server that answered last.
+    /// MariaDB or MySQL, as the server that answered last reported.
     dialect: Option<Dialect>,
     version: String,
-    /// The run of the server that the agent saw last, and the number by which the core knows its data.
+    /// Identifies the server process that the agent saw last. `number` identifies that server's data in reports to the
+    /// core.
     process: Option<String>,
     number: u64,
-    /// Whether the agent has looked for the process of that run.
+    /// Whether the agent has already searched this machine for the server's process.
     sought: bool,
     /// The role that the agent gave the instance last.
     assigned: Option<AssignedRole>,
@@ -161,7 +162,7 @@ pub(super) struct Mysql {
     last: Last,
 }
 
-/// What the latest answered observation saw.
+/// Values from the latest successful observation.
 #[derive(Debug, Default)]
 struct Last {
     datadir: String,
@@ -284,7 +285,7 @@ impl Mysql {
         answered.map_err(|trouble| trouble.about(&self.connector.endpoint, what))
     }
 
-    /// Saves the role of the present run, for an agent that restarts.
+    /// Saves the role of the present server process, so that a restarted agent still knows the role.
     fn remember(&mut self, assigned: AssignedRole) {
         self.assigned = Some(assigned);
         self.save_role();

@@ -18,7 +18,7 @@ use super::{AssignedRole, DriverError, Last, Mysql, StoreError, ask};
 /// The errors of an unknown schema, and of an unknown table.
 const NO_TABLE: [u16; 2] = [1049, 1146];
 
-/// What the instance reports, and which run of the server reports it.
+/// The status of an instance, and the server process that reported it.
 pub(super) struct Readings {
     dialect: Dialect,
     run: String,
@@ -56,7 +56,7 @@ impl Mysql {
         }
     }
 
-    /// Takes one round trip, or two if the agent's tables are missing.
+    /// Reads the instance's status. Takes one round trip, or two if the agent's tables are missing.
     async fn looked(&mut self) -> Result<Result<Readings, DriverError>, StoreError> {
         let within = self.settings.answer_within;
         if self.watching.is_none() {
@@ -96,7 +96,7 @@ impl Mysql {
         }))
     }
 
-    /// The port refuses connections, so there is no process.
+    /// Reports that the process is gone, because its port refuses connections.
     async fn gone(&mut self) -> Observation {
         self.supervisor.note_exit();
         self.end_lingering().await;
@@ -259,7 +259,7 @@ impl Mysql {
     }
 }
 
-/// A number for a run; never 0.
+/// Derives a number from the name of a server process; never 0.
 fn number_of(run: &str) -> u64 {
     let mut digest = tenure_core::Digest::new();
     digest.update(run.as_bytes());

@@ -21,7 +21,7 @@ use super::{DriverError, Mysql};
 /// Lists the connections that read the binary log.
 const ATTACHED: &str = "SELECT ID AS id, USER AS user, HOST AS host FROM information_schema.PROCESSLIST \
                         WHERE COMMAND LIKE 'Binlog Dump%'";
-/// How long the list of these connections counts, while the same replicas are registered.
+/// How long the agent reuses its list of replica connections, while the same replicas are registered.
 const LISTED_FOR: std::time::Duration = std::time::Duration::from_secs(1);
 const LOOK_EVERY: std::time::Duration = std::time::Duration::from_millis(2);
 /// How long a remark names the replicas that were detached.

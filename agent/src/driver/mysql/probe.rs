@@ -11,8 +11,8 @@ use super::super::store::{Outcome, Wait, Writer};
 use super::commit_group::waits_for_replicas;
 use super::connection::{Connection, Connector, StoreError};
 
-/// How long a commit may wait for attached replicas that do not acknowledge, because they may only be slow.
-/// After that another primary might do better, because there are replicas that could take over.
+/// How long a commit may wait for attached replicas before the wait counts as a stall. The replicas may only be slow.
+/// After this time a failover may help, because one of them could take over.
 const REPLICAS_MAY_TAKE: Duration = Duration::from_secs(10);
 
 /// What a commit waits for. `state` is the state of its thread. `attached` says whether enough replicas are

@@ -11,7 +11,7 @@ use super::super::pid::{self, LocalProcess};
 #[derive(Debug, Clone)]
 pub(super) struct Process {
     pub(super) local: LocalProcess,
-    /// Unlike the process id, it is never used again.
+    /// Identifies the process. Unlike a process id, this name is never reused.
     pub(super) name: String,
 }
 
@@ -34,7 +34,7 @@ impl Process {
 pub(super) struct KnownProcess(Arc<Mutex<Option<Process>>>);
 
 impl KnownProcess {
-    /// As [`Process::find`]. The port must always be the same.
+    /// Like [`Process::find`], but caches the result. Always pass the same port.
     pub(super) fn find(&self, pid_file: &str, port: u16) -> Option<Process> {
         let name = pid::name(read_id(pid_file)?)?;
         let mut known = crate::lock(&self.0);

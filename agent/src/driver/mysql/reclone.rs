@@ -36,7 +36,7 @@ impl Drop for Copying {
 }
 
 impl Copying {
-    /// The progress in words.
+    /// A sentence for operators: the source of the copy, the bytes so far, and the time left.
     fn said(&self) -> String {
         let bytes = self.progress.bytes.load(Ordering::Relaxed);
         let about = self.progress.about.load(Ordering::Relaxed);
@@ -55,7 +55,7 @@ impl Copying {
     }
 }
 
-/// How much is left, if that can be estimated.
+/// The total size and the time left, as the end of a sentence. Empty if there is no estimate.
 fn estimate(bytes: u64, about: u64, elapsed: Duration) -> String {
     let left = about.saturating_sub(bytes);
     if about == 0 || bytes == 0 {

@@ -215,7 +215,8 @@ impl Mysql {
         );
         self.send("setting the position of the copy", &text).await?;
         self.rewound_for_good();
-        // The files are right only once. After a later deletion of the log they would give an old position.
+        // The files are valid only right after the copy. If the log is deleted later, they would give an outdated
+        // position.
         for name in COPY_SAYS {
             let _ = std::fs::remove_file(folder.join(name));
         }
@@ -231,14 +232,14 @@ impl Mysql {
         self.verdict.clone()
     }
 
-    /// A result that was not reported yet. An attempt to follow may succeed although its answer comes too
-    /// late.
+    /// Takes the result of a comparison that was not reported yet. An earlier attempt to follow may have succeeded
+    /// after its timeout.
     pub(super) fn verdict_to_tell(&mut self) -> Option<(Rejoin, Note)> {
         let verdict = self.verdict.take();
         verdict.map(|(rejoin, tail)| (rejoin, Note::truncated(&tail)))
     }
 
-    /// Marks the instance as a new store, to which notes about the old one do not apply. It is a replica, and
+    /// Marks the instance as a new store, and drops the notes about the old store. The instance is now a replica, and
     /// may lack transactions that it has acknowledged.
     pub(super) fn is_another_store(&mut self) {
         self.rewound_for_good();

@@ -13,7 +13,7 @@ use super::stuck::Stuck;
 
 /// How long a remark says that commits did not wait for replicas.
 const GAP_TOLD_FOR: Duration = Duration::from_secs(60);
-/// In characters: the longest value of an attribute.
+/// The longest value of an attribute, in characters.
 const VALUE_MAX: usize = 1_000;
 
 impl Mysql {
@@ -98,10 +98,10 @@ impl Mysql {
             attributes.insert("load", &lag);
         }
         attributes.extend(behind.as_deref().map(|behind| ("lag_seconds", behind)));
-        // `tenure status` shows it.
+        // `tenure status` shows this attribute.
         attributes.extend(warning.map(|warning| ("warning", warning.as_str())));
         let attributes = attributes.into_iter();
-        // Without this, one value that is too long would cost all attributes.
+        // Truncate the values. Otherwise one value that is too long would make the agent report no attributes at all.
         let short = |text: &str| text.chars().take(VALUE_MAX).collect();
         let attributes = attributes.map(|(key, value)| (key.to_owned(), short(value)));
         Attributes::new(attributes.collect()).unwrap_or_default()

@@ -13,7 +13,7 @@ use super::process::is_same;
 use super::status::Replication;
 use super::{AssignedRole, DriverError, Mysql};
 
-/// How long the primary may take to show that it answers.
+/// How long the agent waits for the primary's answer when it checks whether the primary is alive.
 const SEES_WITHIN: Duration = Duration::from_millis(150);
 /// A promotion expects the instance to apply something within this time. Otherwise a client probably holds a
 /// lock.

@@ -11,9 +11,9 @@ const HEAD: &str = "tenure mysql 1";
 /// The role that the instance was last given.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AssignedRole {
-    /// With the number of replicas that must have a write before it is acknowledged.
+    /// The instance is primary. `acks` replicas must have a write before the write is acknowledged.
     Primary { acks: u32 },
-    /// Its data comes from a primary.
+    /// The instance gets its data from a primary.
     Replica,
 }
 
@@ -23,17 +23,17 @@ impl AssignedRole {
     }
 }
 
-/// Which run of the server was given which role.
+/// A server process, and the role that the agent gave it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SavedRole {
     /// None before the first role.
     pub(super) assigned: Option<AssignedRole>,
-    /// The run of the server.
+    /// Identifies the server process, so that the agent notices a restart.
     pub(super) run: String,
-    /// The number by which the core knows its data; never 0.
+    /// Identifies the instance's data in reports to the core; never 0.
     pub(super) number: u64,
-    /// How its data compared with the primary's. The agent reports this when the instance follows. The text
-    /// is one line.
+    /// How the instance's data compared with the primary's, with one line of text. The agent reports this when the
+    /// instance follows.
     pub(super) verdict: Option<RejoinResult>,
 }
 

@@ -53,7 +53,7 @@ pub(super) struct Events {
     /// Whether the server runs events at all.
     runs: bool,
     on: Vec<Event>,
-    /// Off because they were replicated.
+    /// The events that are off because they arrived by replication.
     replicated: Vec<Event>,
 }
 
@@ -119,7 +119,7 @@ impl Mysql {
             return Ok(None);
         }
         if listed.is_none() && !events.replicated.is_empty() {
-            // The former primary's agent did not list them, so nothing shows which of them ran.
+            // The former primary's agent did not list its events, so nothing shows which of them ran.
             return Ok(Some(format!(
                 "scheduled events are off because they were replicated: {}: run ALTER EVENT with ENABLE or \
                  DISABLE for each of them",
@@ -145,7 +145,7 @@ impl Mysql {
         }
         let on = events.on.iter().chain(due);
         let on: BTreeSet<(String, String)> = on.map(Event::key).collect();
-        // A former primary may have another list. It gets this one by replication.
+        // A former primary may hold a different list. Replication replaces that list with the one written here.
         if on != listed || self.upkeep.events_of != Some(self.epoch) {
             self.list_events(&on).await?;
             self.upkeep.events_of = Some(self.epoch);

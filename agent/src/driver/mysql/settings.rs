@@ -19,7 +19,8 @@ struct RawSettings {
     username: String,
     password: Option<String>,
     password_file: Option<PathBuf>,
-    /// The secret behind the passwords of the accounts that the agent makes. By default the agent's password.
+    /// The secret from which the agent derives the passwords of the accounts that it creates. By default the agent's
+    /// own password.
     replication_password: Option<String>,
     replication_password_file: Option<PathBuf>,
     tls: Option<TlsSettings>,
@@ -82,15 +83,15 @@ pub(super) struct Settings {
     pub(super) endpoint: Endpoint,
     /// How the agent logs in, here and at other instances of the service.
     pub(super) login: Login,
-    /// The password of each account that the agent makes derives from this.
+    /// The secret from which the agent derives the password of each account that it creates.
     pub(super) replication_password: Secret,
     pub(super) tls: Option<Tls>,
     pub(super) process: ProcessSettings,
     pub(super) connect_within: Duration,
     /// How long one round trip may take.
     pub(super) answer_within: Duration,
-    /// How long a fence waits for running commits before it ends every connection. After the same time again
-    /// it turns to its last resort.
+    /// How long a fence waits for running commits before it ends every connection. After twice this time, the agent
+    /// stops or kills the instance if the settings allow that.
     pub(super) fence_within: Duration,
     /// How long the agent waits for the link when an instance begins to follow.
     pub(super) link_within: Duration,

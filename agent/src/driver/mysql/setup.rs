@@ -23,8 +23,8 @@ pub(super) const TABLES: &str = "CREATE DATABASE IF NOT EXISTS tenure; \
      CREATE TABLE IF NOT EXISTS tenure.progress (id TINYINT PRIMARY KEY, \
      epoch BIGINT UNSIGNED NOT NULL, written BIGINT UNSIGNED NOT NULL) ENGINE=InnoDB";
 
-/// The account by which the instance at an endpoint logs in at its primary. It has a digest in it, because
-/// MySQL allows only short names.
+/// The account with which the instance at an endpoint logs in at its primary. The name contains a digest of the
+/// endpoint, because MySQL allows only short names.
 pub(super) fn replica_user(endpoint: &Endpoint) -> String {
     let mut digest = tenure_core::Digest::new();
     digest.update(endpoint.as_str().as_bytes());
@@ -67,7 +67,7 @@ impl Mysql {
         }
         self.half_opened(dialect).await?;
         self.keep_accounts(dialect, Admitted::All).await?;
-        // `keep_accounts` has closed the instance again.
+        // `keep_accounts` has made the instance super-read-only again.
         self.half_opened(dialect).await?;
         self.install_plugins(dialect).await?;
         self.prepared = true;
@@ -102,7 +102,7 @@ impl Mysql {
         Ok(())
     }
 
-    /// Whether it holds only the schemas that every server has from the start.
+    /// Whether the instance is empty: it has only the schemas that every new server has.
     pub(super) async fn is_empty(&mut self) -> Result<bool, DriverError> {
         let text = format!(
             "SELECT COUNT(*) AS count FROM information_schema.SCHEMATA \
@@ -115,8 +115,8 @@ impl Mysql {
         Ok(count == Some(0))
     }
 
-    /// Creates the agent's tables on an instance that is about to become primary. The first primary deletes its
-    /// log if it is empty. Otherwise every replica would repeat the statements that created its accounts.
+    /// Creates the agent's tables on an instance that is about to become primary. A first primary without data deletes
+    /// its binary log. Otherwise every replica would repeat the statements that created the primary's accounts.
     pub(super) async fn make_tables(
         &mut self,
         dialect: Dialect,

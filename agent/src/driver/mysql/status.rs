@@ -11,9 +11,9 @@ use super::semisync::SemiSync;
 pub(super) struct Replica {
     pub(super) host: String,
     pub(super) port: u16,
-    /// The account by which it logs in at its primary.
+    /// The account with which the replica logs in at its primary.
     pub(super) user: String,
-    /// `Yes`, `No` or `Connecting`.
+    /// The state of the receiver thread: `Yes`, `No` or `Connecting`.
     pub(super) receiving: String,
     pub(super) applies: bool,
     /// Why the receiver has stopped, or cannot connect.
@@ -21,12 +21,12 @@ pub(super) struct Replica {
     pub(super) apply_error: String,
     /// By how many seconds the applied data is behind the primary.
     pub(super) behind_s: Option<u64>,
-    /// What it has received, applied or not.
+    /// The transactions that the replica has received, applied or not.
     pub(super) received: Gtids,
     pub(super) by_gtid: bool,
-    /// Whether it uses TLS, and verifies the primary's certificate.
+    /// Whether the replica uses TLS, and verifies the primary's certificate.
     pub(super) verifies: bool,
-    /// Whether the primary refused its login by name and password.
+    /// Whether the primary refused the replica's user name and password.
     pub(super) is_denied: bool,
     /// A filter by which the replica leaves transactions out.
     pub(super) filter: Option<String>,
@@ -111,7 +111,7 @@ impl Replica {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Replication {
     pub(super) replica: Option<Replica>,
-    /// The transactions that are applied, and in its own log.
+    /// The transactions that the instance has applied and written to its own log.
     pub(super) done: Gtids,
 }
 
@@ -127,7 +127,7 @@ impl Replication {
         Ok(Self { replica, done })
     }
 
-    /// What it has received but not applied yet. None if there is nothing.
+    /// The transactions that the instance has received but not applied yet. None if there are none.
     pub(super) fn unapplied(&self) -> Option<Gtids> {
         let replica = self.replica.as_ref()?;
         let behind = !self.done.has_all_of(&replica.received);
@@ -140,7 +140,7 @@ impl Replication {
         all.count().saturating_sub(self.done.count())
     }
 
-    /// All transactions that it has, applied or not.
+    /// All transactions that the instance has, applied or not.
     pub(super) fn all(&self) -> Gtids {
         match &self.replica {
             Some(replica) => self.done.with(&replica.received),
@@ -160,21 +160,22 @@ pub(super) fn unreadable(what: &str, found: &str) -> DriverError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Status {
     pub(super) read_only: bool,
-    /// Whether administrators cannot write either. Always true for MariaDB, which has no such setting.
+    /// Whether `super_read_only` is on, which stops administrators too. Always true for MariaDB, which has no such
+    /// setting.
     pub(super) sealed: bool,
     /// Whether clients are disconnected and kept out. Only MySQL can do this.
     pub(super) offline: bool,
     pub(super) replication: Replication,
-    /// Everything that its binary log has ever contained, in the dialect's format.
+    /// Every GTID that the instance's binary log has ever contained, in the dialect's format.
     pub(super) written: String,
-    /// After which transactions it would follow a primary. MariaDB keeps this apart from its log.
+    /// The position from which the instance would start to replicate. MariaDB stores this separately from its log.
     pub(super) follows_from: String,
     pub(super) semi: SemiSync,
-    /// Whether it acknowledges transactions as a replica.
+    /// Whether the instance acknowledges transactions as a replica.
     pub(super) acknowledges: bool,
-    /// Settings by which a crash may lose commits, or replicas cannot follow. Each says what to set.
+    /// One piece of advice for each setting that could lose commits in a crash, or keep replicas from following.
     pub(super) unsafe_settings: Vec<String>,
-    /// Must differ between the instances of a service.
+    /// The server's `server_id`. Each instance of a service needs a different one.
     pub(super) server_id: u64,
     /// For how many seconds the server has run.
     pub(super) uptime_s: u64,

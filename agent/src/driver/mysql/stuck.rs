@@ -13,7 +13,8 @@ use super::status::Replication;
 /// How long the agent waits before it retries a failed transaction.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// The same, if a retry discards the relay log. The next primary must then send its contents again.
+/// The pause before a retry that discards the relay log. It is longer, because a primary must send that log's contents
+/// again.
 const ANEW_AFTER: Duration = Duration::from_secs(10);
 
 /// Why a replica stopped. It has applied nothing since.
@@ -22,7 +23,7 @@ pub(super) struct Stuck {
     error: String,
     /// The error of MySQL's worker. `error` says only that a worker has failed.
     of_worker: Option<String>,
-    /// The transactions that were applied when it stopped.
+    /// The transactions that the replica had applied when it stopped.
     at: Gtids,
     tried: Option<Instant>,
 }
@@ -89,7 +90,7 @@ impl Mysql {
             .inspect_err(|error| tracing::warn!("{error}"))
             .ok()?;
         let error = answers.first()?.first()?.text("error");
-        // The place in the log comes first, and would push the cause out of a short remark.
+        // MySQL's message starts with the log position, which would push the cause out of a short remark.
         Some(error.split_once("; ").map_or(error, |it| it.1).to_owned())
     }
 

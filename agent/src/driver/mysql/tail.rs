@@ -1,5 +1,5 @@
-//! Copies the transactions beyond a fork from an instance's binary logs into a log of their own.
-//! `mariadb-binlog FILE` (`mysqlbinlog FILE`) shows and replays that log.
+//! Copies the transactions beyond a fork from an instance's binary logs into a separate log file. `mariadb-binlog FILE`
+//! (`mysqlbinlog FILE`) shows and replays that file.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read as _, Write as _};
@@ -13,30 +13,30 @@ use super::dialect::Dialect;
 use super::errant::{ErrantTransactions, Search};
 use super::gtid::{BinlogState, Gtids};
 
-/// What to read, and where to write it.
+/// Which transactions to save from the binary logs, and in which file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct TailSpec {
     pub(super) dialect: Dialect,
     /// The logs, the oldest first.
     pub(super) logs: Vec<PathBuf>,
-    /// Transactions up to here are not wanted.
+    /// The last transactions that the primary has too. The tail starts after them.
     pub(super) fork: Gtids,
-    /// How to recognise transactions that a replica logged by itself. They are wanted wherever they are.
+    /// How to recognise transactions that a replica logged by itself. The tail includes them, even before the fork.
     pub(super) strays: Option<ErrantTransactions>,
     /// The file to write. None if the transactions are only to be counted.
     pub(super) to: Option<PathBuf>,
 }
 
-/// What was found.
+/// The result of reading a tail: its file, its size and its counts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Tail {
-    /// The file. None if nothing in it is worth keeping, or if the transactions were only counted.
+    /// The file with the saved transactions. None if none is worth keeping, or if they were only counted.
     pub(super) path: Option<PathBuf>,
     pub(super) bytes: u64,
     pub(super) transactions: u64,
     /// How many of the transactions change more than the agent's own tables.
     pub(super) changes: u64,
-    /// Whether the log lacks transactions of the primary, because a stray took their number.
+    /// Whether the log lacks transactions of the primary, because errant transactions took their numbers.
     pub(super) has_gap: bool,
 }
 
@@ -53,8 +53,8 @@ pub(super) fn read(wanted: &TailSpec, done: &AtomicU64) -> Result<Tail, DriverEr
     sink.close()
 }
 
-/// The logs to read. The first is the latest log that starts before the fork and before any stray. All later
-/// logs follow.
+/// The log files to read. They start with the latest file that begins before the fork and before any errant
+/// transaction.
 fn first_needed(wanted: &TailSpec) -> Result<&[PathBuf], DriverError> {
     for at in (0..wanted.logs.len()).rev() {
         let path = &wanted.logs[at];
@@ -80,7 +80,7 @@ fn open(path: &Path) -> io::Result<BufReader<File>> {
     Ok(log)
 }
 
-/// What MariaDB had logged before this log began, and the log's first transaction.
+/// The GTIDs that MariaDB had logged before this log file began, and the file's first transaction.
 fn first_transaction(path: &Path, dialect: Dialect) -> io::Result<(BinlogState, Option<Gtids>)> {
     let mut log = open(path)?;
     let mut before = BinlogState::default();
@@ -112,7 +112,7 @@ fn copy(path: &Path, sink: &mut Sink<'_>, done: &AtomicU64) -> io::Result<()> {
     Ok(())
 }
 
-/// Where the transactions go. It always counts them, and writes them if there is a file.
+/// Counts the transactions of a tail, and writes them to a file if one is wanted.
 struct Sink<'a> {
     wanted: &'a TailSpec,
     file: Option<BufWriter<File>>,
@@ -173,7 +173,7 @@ impl<'a> Sink<'a> {
                 self.tail.has_gap = self.search.has_gap;
                 self.begin(event, is_stray || !self.wanted.fork.has_all_of(&gtids))
             }
-            // It may be beyond the fork. Saving it needlessly does no harm.
+            // A transaction with an unreadable GTID may be beyond the fork. Saving it needlessly does no harm.
             Kind::BeginsUnnamed => self.begin(event, true),
             Kind::Within { .. } if !self.wants => Ok(()),
             Kind::Within { changes } => {

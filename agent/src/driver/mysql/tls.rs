@@ -5,10 +5,10 @@ use mysql_async::{ClientIdentity, SslOpts};
 use super::super::store::Tls;
 use super::dialect::Dialect;
 
-/// Asks for the expiry of the certificate that this connection got.
+/// The query for the expiry date of the server's certificate on this connection.
 pub(super) const EXPIRY: &str = "SHOW STATUS LIKE 'Ssl_server_not_after'";
 
-/// Asks for the whole days until a date as [`EXPIRY`] gives it.
+/// The query for the number of whole days until `date`, which is an answer to [`EXPIRY`].
 pub(super) fn days_until(date: &str) -> String {
     let date = literal(date);
     format!(
@@ -53,7 +53,7 @@ pub(super) fn replication_options(tls: &Tls, dialect: Dialect) -> String {
     format!(", {ssl} = 1, {ssl}_VERIFY_SERVER_CERT = 1{files}")
 }
 
-/// The statements that give MySQL's clone plug-in the files.
+/// The statements that tell MySQL's clone plug-in the paths of the TLS files.
 pub(super) fn clone_settings(tls: &Tls) -> String {
     let files = tls.settings.files();
     files

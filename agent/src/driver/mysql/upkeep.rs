@@ -30,20 +30,20 @@ const HELD_FOR: Duration = Duration::from_secs(60);
 const COLUMNS: &str = "SELECT SUM(TABLE_NAME = 'progress' AND COLUMN_NAME IN ('id', 'epoch', 'written')) \
      AS progress, SUM(TABLE_NAME = 'epochs' AND COLUMN_NAME IN ('epoch', 'began', 'gtids', 'at')) AS epochs \
      FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'tenure'";
-/// In seconds. A replica that hears nothing from its primary for this long gives up the connection.
+/// A replica drops its connection after its primary was silent for this many seconds.
 const NET_TIMEOUT: u64 = 5;
 
-/// What the latest comparison found.
+/// What the latest check of accounts, settings and events found.
 #[derive(Default)]
 pub(super) struct Upkeep {
     read_at: Option<Instant>,
     pub(super) promoted_at: Option<Instant>,
     /// Problems that only an operator can solve.
     remarks: Vec<String>,
-    /// The transactions that the binary log leaves out. Every replica of this instance would lack them.
+    /// A remark about a filter on the binary log, if there is one. Every replica would lack the filtered transactions.
     log_filter: Option<String>,
-    /// Whether the run of the server that the agent saw last kept its commits. None if this agent has seen no
-    /// run.
+    /// Whether the server process that the agent saw last had crash-safe commits. None if this agent has seen no
+    /// process yet.
     pub(super) is_durable: Option<bool>,
     /// The password with which the agent last logged in as the probe.
     pub(super) tried_secret: Option<String>,
@@ -99,8 +99,8 @@ fn log_filter(answers: &Answers) -> Option<String> {
 }
 
 impl Mysql {
-    /// Why a read-only instance can neither catch up nor take over. The leader then leaves it out. While it
-    /// counts, the other instances cannot prove that they hold every acknowledged write.
+    /// Why a read-only instance can neither catch up nor take over. The leader then leaves the instance out. Otherwise
+    /// the other instances could not prove that they hold every acknowledged write.
     pub(super) fn hopeless(&self, replica: Option<&Replica>, is_closed: bool) -> Option<String> {
         let held = self.held_since.filter(|at| at.elapsed() < HELD_FOR);
         let waits = self.copy_told().or_else(|| held.and(self.undone.clone()));
@@ -235,7 +235,7 @@ impl Mysql {
             self.keep_tables(&seen.replication.done).await?;
         }
         let is_replica = seen.replication.replica.is_some() && seen.read_only;
-        // A replica that does not acknowledge looks healthy until the others are gone. Then no commit ends.
+        // A replica that does not acknowledge looks healthy until the other replicas are gone. Then every commit hangs.
         if is_replica && !(hears_each_second(&answers) && seen.acknowledges) {
             self.upkeep.is_misattached = true;
         }

@@ -33,7 +33,7 @@ struct LatestCheck {
     failure: Option<String>,
 }
 
-/// Whether the peer serves. That changes after enough equal results in a row.
+/// Whether the peer can serve requests. This changes only after several checks in a row agree.
 #[derive(Debug, Default)]
 struct Hysteresis {
     serves: Option<bool>,

@@ -78,7 +78,7 @@ pub(super) struct Settings {
     /// How long a check may take.
     pub(super) within: Duration,
     pub(super) every: Duration,
-    /// How many checks in a row must succeed before the peer serves, and fail before it serves no longer.
+    /// The peer counts as up after `rise` successful checks in a row, and as down after `fall` failed ones.
     pub(super) rise: u32,
     pub(super) fall: u32,
 }

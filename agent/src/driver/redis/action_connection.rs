@@ -10,8 +10,7 @@ use redis::{Pipeline, Value};
 
 use super::connection::{Connection, Connector, StoreError};
 
-/// The most addresses that are kept. The next answered request clears them, so there are rarely more than a
-/// few.
+/// The limit of abandoned connections to remember. The next answered request clears the list, so it is usually short.
 const ABANDONED_MAX: usize = 32;
 
 #[derive(Debug, Default)]

@@ -59,7 +59,7 @@ impl Answers {
         Ok(listed.iter().filter_map(text).collect())
     }
 
-    /// The value of one parameter, of an answer to `CONFIG GET` of that parameter alone.
+    /// Reads the value from the answer to a `CONFIG GET` of a single parameter.
     pub(super) fn parameter(&self, index: usize) -> Result<String, DriverError> {
         let value = self.get(index)?;
         let pair = value.as_sequence().and_then(<[Value]>::last);

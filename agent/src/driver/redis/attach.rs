@@ -131,7 +131,7 @@ impl Redis {
         values.map_err(|trouble| trouble.about(primary, "the agent's request"))
     }
 
-    /// Whether the primary's process is the one that answered last. An open connection to it proves that.
+    /// Whether the primary has not restarted since it last answered. A connection that is still open proves that.
     fn beyond_stands(&self) -> bool {
         let conn = self.to_primary.as_ref().map(|(_, conn)| conn);
         conn.is_some_and(|conn: &Connection| !conn.is_closed())
@@ -179,7 +179,7 @@ impl Redis {
         Ok(match link.state.as_str() {
             "connect" => false,
             "connected" | "sync" => open || link.is_closed(),
-            // With the closed login, the primary will refuse this attempt.
+            // If the replica has the `CLOSED` login, the primary will refuse this attempt.
             _ => open,
         })
     }
@@ -201,11 +201,11 @@ impl Redis {
         set("replica-announce-ip", &own_host);
         set("replica-announce-port", &own_port.to_string());
         let (host, port) = host_and_port(primary);
-        // Redis ignores `REPLICAOF` for the primary that it follows already. So the instance follows nowhere
-        // first.
+        // Redis ignores `REPLICAOF` for the primary that it follows already. So first point the instance at the unused
+        // address `NOWHERE`.
         pipe.cmd("REPLICAOF").arg(NOWHERE.0).arg(NOWHERE.1);
         pipe.cmd("REPLICAOF").arg(&host).arg(port);
-        // Ends a pause, so that Redis answers the waiting writers: this is a replica.
+        // End any pause, so that waiting writers get the error that this instance is a replica.
         pipe.cmd("CLIENT").arg("UNPAUSE");
         let answers = self.send(&["REPLICAOF"], &pipe).await?;
         answers.all_done()?;

@@ -94,8 +94,8 @@ impl ConfigFile {
         known.map_or(Restart::Unknown, |known| known.restart.clone())
     }
 
-    /// Whether the agent has read the file since this time. A later result than Redis's own write shows
-    /// whether an operator has replaced the file.
+    /// Whether the agent has read the file since `at`. Only a read after Redis's own write shows whether an operator
+    /// has replaced the file.
     pub(super) fn was_read_since(&self, at: Instant) -> bool {
         let read = self.known.as_ref().filter(|known| known.sign.is_some());
         read.is_some_and(|known| known.at >= at)
@@ -209,8 +209,8 @@ fn wanted() -> impl Iterator<Item = String> {
     .into_iter()
 }
 
-/// Whether this line is the last one on its parameter. The agent does not read included files. If one could
-/// change the parameter, the agent appends its own line after it.
+/// Whether `wanted` is the last line that sets its parameter. A later `include` makes this false, because the agent
+/// does not read included files.
 fn says(text: &str, wanted: &str) -> bool {
     let wanted = words(wanted);
     let key = wanted.first().map(String::as_str).unwrap_or_default();

@@ -158,8 +158,8 @@ impl Connector {
                     false => trouble,
                 }
             }
-            // Without TLS, Redis sends the reason first. A connection that closes without one leads to a
-            // proxy whose Redis is gone.
+            // Without TLS, Redis sends a reason before it closes. A close without a reason comes from a proxy whose
+            // Redis is gone.
             Ok(Ok(_) | Err(_)) if self.tls.is_none() => trouble,
             Ok(Ok(_) | Err(_)) => {
                 let why = "it closes connections at once, as when maxclients is reached";

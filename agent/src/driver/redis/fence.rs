@@ -12,7 +12,7 @@ use super::info::Replication;
 use super::roles::replication;
 use super::{DriverError, FENCED, NOWHERE, Redis, StoreError};
 
-/// The pause before the next attempt.
+/// The pause before the agent retries a fence.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// The pause after the agent has told a script to end.
 const SCRIPT_ENDS: Duration = Duration::from_millis(2);

@@ -21,10 +21,10 @@ use super::{DriverError, FENCED, Redis};
 /// How long one call waits until the tail is saved.
 const SAVE_PATIENCE: Duration = Duration::from_millis(500);
 
-/// The state of the instance before it follows. It refuses every write by then.
+/// The state of the instance just before it follows a primary. The instance already refuses every write.
 struct OwnState {
     replication: Replication,
-    /// It holds no key except the one of the agent's probe.
+    /// Whether the instance holds no key except the key of the agent's probe.
     empty: bool,
     /// Whether the data belong to a history. False for a replica that has not received anything from a
     /// primary yet.
@@ -162,7 +162,7 @@ impl Redis {
             return Ok(());
         };
         let restarted = followed.run != theirs.run;
-        // An account there proves that the primary's agent has checked the new process.
+        // An account at the restarted primary proves that the primary's agent has checked the new process.
         let looked_at = restarted && self.each_has_an_account();
         let lost = has_lost(&own.replication.track, &theirs.replication.track, restarted);
         if own.empty || looked_at || !lost {
@@ -218,8 +218,8 @@ impl Redis {
         Ok(tail)
     }
 
-    /// Makes a replica without a link a primary, because such a replica sends its stream to no one. It is
-    /// fenced, so it still takes no writes.
+    /// Turns a replica without a link into a primary, because such a replica refuses to send its replication stream.
+    /// The instance stays fenced, so it takes no writes.
     async fn as_source(&mut self, own: Replication) -> Result<Replication, DriverError> {
         const WORDS: &[&str] = &["REPLICAOF NO ONE", "INFO replication"];
         if own.upstream.is_none() {

@@ -63,8 +63,8 @@ mod tests {
         }
     }
 
-    /// The own and the other data, each with its history, offset and previous history. Then the expected
-    /// result.
+    /// A test case: the instance's data, the primary's data, and the expected result. Each data set has a history, an
+    /// offset and a previous history.
     type Case<'a> = (
         (&'a str, u64, Option<(&'a str, u64)>),
         (&'a str, u64, Option<(&'a str, u64)>),

@@ -97,7 +97,7 @@ pub(super) struct HistoryPosition {
 pub(super) struct Attached {
     pub(super) host: String,
     pub(super) port: u16,
-    /// It waits until the primary has saved the data for a full resync.
+    /// Whether the replica waits for the primary to save its data for a full resync.
     pub(super) waits: bool,
 }
 
@@ -116,17 +116,17 @@ pub(super) struct Upstream {
     pub(super) linked: bool,
     /// A full resync is running: the primary sends all data, or the replica loads them.
     pub(super) syncing: bool,
-    /// It refuses writes of clients, as a replica must.
+    /// Whether the replica refuses clients' writes, as it must.
     pub(super) read_only: bool,
 }
 
 impl Upstream {
-    /// Whether it is a replica of [`NOWHERE`], and so follows no primary.
+    /// Whether the instance is a replica of [`NOWHERE`], and so follows no primary.
     pub(super) fn is_nowhere(&self) -> bool {
         (self.host.as_str(), self.port) == NOWHERE
     }
 
-    /// Whether it follows a primary that sends it nothing now.
+    /// Whether the replica has a primary, but receives nothing from it now.
     pub(super) fn is_down(&self) -> bool {
         !self.linked && !self.syncing && !self.is_nowhere()
     }
@@ -135,17 +135,17 @@ impl Upstream {
 /// What `INFO replication` says.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Replication {
-    /// The primary that it follows; None if it is a primary itself.
+    /// The primary that the instance follows; None if the instance is a primary itself.
     pub(super) upstream: Option<Upstream>,
     pub(super) track: HistoryPosition,
-    /// In the order in which they were attached.
+    /// The attached replicas, in the order in which they attached.
     pub(super) attached: Vec<Attached>,
     /// The oldest offset in the backlog. A replica that lacks older data needs a full resync.
     pub(super) backlog_from: Option<u64>,
 }
 
 impl Replication {
-    /// Reads the section. None if the text is not one.
+    /// Reads the section `replication` of `INFO`. None if the text is not such a section.
     pub(super) fn read(text: &str) -> Option<Self> {
         let fields = Fields::read(text);
         let upstream = match fields.text("role")? {
@@ -214,7 +214,7 @@ fn attached(line: &str) -> Option<Attached> {
 
 /// Whether Redis would refuse writes because its memory is full, by `INFO memory`.
 ///
-/// Clients' buffers change the use at any time. So the last hundredth already counts as full.
+/// Clients' buffers change the memory use all the time. So 99% of `maxmemory` already counts as full.
 pub(super) fn is_memory_full(memory: &str) -> bool {
     let fields = Fields::read(memory);
     let bytes = |key: &str| fields.number(key).unwrap_or(0);

@@ -16,7 +16,7 @@ use super::{DriverError, Redis, StoreError, ask};
 /// and `FLUSHALL` takes a minute for 100 million keys. A failover would not help, because the new primary has
 /// to run the same command.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
-/// How long the agent names a command that has blocked all others.
+/// How long the instance's remark names a command that has blocked all others.
 const NAMED_FOR: Duration = Duration::from_secs(60);
 
 impl Redis {

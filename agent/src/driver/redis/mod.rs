@@ -86,7 +86,7 @@ const NOWHERE: (&str, u16) = ("127.0.0.1", 1);
 /// The driver of one instance of Redis.
 pub(super) struct Redis {
     service: ServiceName,
-    /// Where clients and the other instances reach this one.
+    /// The address at which clients and the other instances reach this instance.
     announced: Endpoint,
     settings: Arc<Settings>,
     connector: Connector,
@@ -108,7 +108,7 @@ pub(super) struct Redis {
     run: Option<String>,
     /// The role that the agent gave the instance last.
     assigned: Option<AssignedRole>,
-    /// Whether the driver has looked for that process on this machine.
+    /// Whether the driver has already searched this machine for the Redis process.
     sought: bool,
     epoch: Epoch,
     /// As primary: the replicas that may be attached. None until [`Action::Permit`] names them.
@@ -118,7 +118,7 @@ pub(super) struct Redis {
     /// As primary: how many replicas a write needs.
     acks: Option<u32>,
     followed: Option<Followed>,
-    /// Set at a former primary.
+    /// At a former primary: the state for ending the clients' connections. None elsewhere.
     old_clients: Option<OldClients>,
     waiting: ResyncWait,
     upkeep: Upkeep,

@@ -148,7 +148,7 @@ impl Redis {
         self.observation(&seen, restart)
     }
 
-    /// Forgets what was known of the previous process. It does not hold for the new one.
+    /// Forgets what the agent knew about the previous process, because the instance has restarted.
     fn forget_process(&mut self) {
         self.disk.forget();
         self.rewritten = None;
@@ -218,8 +218,8 @@ impl Redis {
         };
         let mut attributes = BTreeMap::from([("version", seen.process.version.clone())]);
         attributes.extend(restart.as_ref().map(|it| ("restart", it.name().to_owned())));
-        // The leader would otherwise promote a replica that refuses writes as readily as another one. Among
-        // equally complete and preferred replicas it chooses the one with the lowest load.
+        // Report a high load if Redis would refuse writes, so that the leader promotes another replica. Among equally
+        // complete and preferred replicas, the leader chooses the lowest load.
         let refuses = seen.persistence.failing || seen.memory_full;
         attributes.extend(refuses.then(|| ("load", "100".to_owned())));
         let warning = restart.and_then(|restart| self.warning(restart, &seen.process.file));

@@ -96,7 +96,7 @@ impl Redis {
                     round.own.position(self.was_primary()),
                 ));
             }
-            // The next round shows whether this has worked.
+            // The next round shows whether the replicas were detached.
             self.send(&["detaching replicas"], &pipe).await?;
         }
         let strangers: Vec<String> = strangers.into_iter().collect();
@@ -135,7 +135,7 @@ impl Redis {
             false => self.add_detaching(&round, &permits),
         };
         if !pipe.is_empty() {
-            // The next observation shows whether this has worked.
+            // The next observation shows whether the replicas were detached.
             let _ = self.send(&["detaching replicas"], &pipe).await;
         }
         for replica in round.missing {

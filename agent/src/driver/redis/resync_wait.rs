@@ -13,7 +13,7 @@ use super::Redis;
 use super::connection::host_and_port;
 use super::info::Upstream;
 
-/// How long the primary's answer counts. The agent asks about twice a second.
+/// How long the primary's confirmation of a wait stays valid. The agent asks about twice a second.
 const COUNTS_FOR: Duration = Duration::from_secs(3);
 /// How long a replica may wait. It would wait forever for a primary that cannot save its data. After this
 /// time the leader leaves the replica out, and lets it try again later.
@@ -26,7 +26,7 @@ pub(super) struct ResyncWait(Option<Wait>);
 #[derive(Debug, Clone, Copy)]
 struct Wait {
     since: Instant,
-    /// When the primary last confirmed it.
+    /// When the primary last confirmed that the replica waits.
     confirmed: Instant,
 }
 

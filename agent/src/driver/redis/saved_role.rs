@@ -9,7 +9,7 @@ const HEAD: &str = "tenure redis 1";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AssignedRole {
     Primary,
-    /// Its data comes from a primary.
+    /// The instance gets its data from a primary.
     Replica,
 }
 

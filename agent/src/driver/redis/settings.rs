@@ -10,7 +10,7 @@ use super::super::settings::{program, typed, within};
 use super::super::store::{OnDiverged, ProcessSettings, Secret, Tls, TlsSettings, read_secret};
 use super::super::{ConfigError, InstanceAt, store};
 
-/// What the agent does about an instance that would take writes as soon as it is started.
+/// What the agent does if a restart would make the instance take writes without a promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum OnRestart {
@@ -100,7 +100,7 @@ pub(super) struct Settings {
     pub(super) fence_within: Duration,
     /// How long the agent waits for the link after it has attached the instance.
     pub(super) link_within: Duration,
-    /// In seconds, because Redis has no smaller unit.
+    /// Redis's `min-replicas-max-lag`. It is in seconds, because Redis has no smaller unit.
     pub(super) min_replicas_max_lag: u32,
     pub(super) on_restart: OnRestart,
     pub(super) on_diverged: OnDiverged,

@@ -7,7 +7,7 @@ const SELECT: &[u8] = b"*2\r\n$6\r\nselect\r\n$";
 /// A `SET` without options in lower case, up to the length of its key.
 const SET: &[u8] = b"*3\r\n$3\r\nset\r\n$";
 
-/// What a stream holds.
+/// The number of commands in a replication stream, by kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Counted {
     /// Commands that may change data.
@@ -21,7 +21,7 @@ pub(super) struct Counted {
 enum State {
     /// A line that is not complete yet.
     Line(Vec<u8>),
-    /// Bytes of an argument, its end included, that are still to come.
+    /// How many bytes of the current argument are still to come, including its line ending.
     Argument(usize),
 }
 
@@ -147,7 +147,7 @@ pub(super) fn database_at_end(stream: &[u8], own_keys: &str) -> Option<u32> {
     None
 }
 
-/// The database that this command shows. None if it shows none.
+/// The database that this command proves to be selected. None if the command proves nothing.
 ///
 /// Redis sends a `SELECT` only when the database changes, and the last one may be long ago. The agent writes
 /// its own keys several times a second, and always to database 0.

@@ -24,10 +24,10 @@ use super::stream::{Counted, Counter, database_at_end, database_of};
 
 /// How long the instance may send nothing. While Redis prepares its data, it sends an empty line each second.
 const SILENT_MOST: Duration = Duration::from_secs(30);
-/// How many bytes before the fork the agent searches for the database that the tail begins in. The agent's
-/// own writes show it, and at 32 MiB a second the last of them is this far back.
+/// How many bytes before the fork the agent searches to learn which database is selected. The agent's own writes reveal
+/// the database. This distance reaches the latest such write at up to 32 MiB a second.
 const LOOK_BACK: u64 = 8 * 1024 * 1024;
-/// How many bytes of the tail can show the database too: a whole `SELECT`.
+/// How many bytes after the fork the agent also searches for the database: enough for one `SELECT`.
 const START_BYTES: u64 = 64;
 /// The first lines of a file whose first commands are for an unknown database. Without them, a replay would
 /// write to database 0. Redis refuses the first line, and closes the connection at the second.
@@ -35,7 +35,7 @@ const UNKNOWN: &[u8] = b"SELECT unknown\r\nQUIT\r\n";
 const LINE_BYTES_MAX: u64 = 1024;
 const CHUNK: usize = 64 * 1024;
 
-/// What to read, and where to save it.
+/// Which part of the replication stream to save, and in which file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct TailSpec {
     /// The instance's present replication id.
@@ -379,7 +379,7 @@ impl Sink {
     }
 }
 
-/// `STEM.END`.
+/// Appends a dot and the extension `end` to a path.
 fn ending(stem: &Path, end: &str) -> PathBuf {
     let mut name = stem.as_os_str().to_owned();
     name.push(".");

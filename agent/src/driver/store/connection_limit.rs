@@ -28,9 +28,9 @@ pub(in super::super) struct ConnectionLimit {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in super::super) enum LimitAction {
     Nothing,
-    /// Raise the limit to this.
+    /// Raise the limit to this number of connections.
     Raise(u64),
-    /// The agent may not raise it any further.
+    /// Few connections are free, but the agent may not raise the limit any further.
     Full,
 }
 

@@ -16,9 +16,9 @@ use tokio::time::timeout;
 use super::host_and_port;
 use crate::lock;
 
-/// More names than any cluster has. When the list is full, the agent clears it.
+/// The limit of cached names, which is more than any cluster has. The agent clears the cache when it is full.
 const NAMES_MAX: usize = 4_096;
-/// If an address is known already, the agent waits for a new answer only for this part (1/4) of the time.
+/// If an address is cached, the agent waits for the name server only for the timeout divided by this number.
 const PATIENCE: u32 = 4;
 
 #[derive(Debug, Default)]

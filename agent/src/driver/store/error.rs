@@ -46,13 +46,13 @@ impl std::fmt::Display for Denial {
 pub(in super::super) enum StoreError {
     /// No process listens on the port.
     Refused,
-    /// It cannot be reached, or the connection broke.
+    /// The instance cannot be reached, or the connection broke.
     Unreachable(String),
-    /// It did not answer in time.
+    /// The instance did not answer in time.
     Timeout(Duration),
     /// The agent cannot observe the instance. That says nothing about how the instance serves its clients.
     Denied(Denial),
-    /// It answered with an error.
+    /// The instance answered with an error.
     Server {
         /// The error's number in MariaDB and MySQL.
         code: u16,
@@ -69,7 +69,7 @@ impl StoreError {
         };
         let why = format!("error {code}: {message}");
         match code {
-            // Too many connections: of all, of this user, or failed ones of this host.
+            // Too many connections in total or for this user, or too many failed connections from this host.
             1040 | 1129 | 1203 | 1226 => Self::Denied(Denial::Full(why)),
             // A wrong name or password, an expired password, or a locked host or account.
             1045 | 1130 | 1524 | 1698 | 1820 | 1862 | 3118 | 4151 => {

@@ -28,7 +28,7 @@ const AT_ONCE_MAX: u32 = 3;
 
 /// How to watch a kind of store through a connection that only waits.
 pub(in super::super) trait Canary: Clone + Send + Sync + 'static {
-    /// The connection.
+    /// An idle connection to the store. Its end is a sign that the process may have exited.
     type Connection: Send;
 
     /// Connects. [`StoreError::Refused`] says that no process listens.
@@ -38,7 +38,7 @@ pub(in super::super) trait Canary: Clone + Send + Sync + 'static {
     fn ended(conn: &mut Self::Connection) -> impl Future<Output = ()> + Send;
 }
 
-/// The watch. Dropping this stops it.
+/// The task that watches for the exit. Dropping this value stops the task.
 #[derive(Debug)]
 pub(in super::super) struct ExitWatch {
     watching: JoinHandle<()>,
@@ -128,8 +128,8 @@ async fn rest(process: &KnownProcess, teller: &PresenceSender, pause: Duration) 
     }
 }
 
-/// Waits until the known process has exited, and forgets it. Otherwise the next process could be taken for
-/// it.
+/// Waits until the known process has exited, and forgets it. Otherwise the agent could mistake the next process for the
+/// old one.
 async fn gone(process: &KnownProcess) {
     let mut known = process.subscribe();
     let dead = gone_of(&mut known).await;

@@ -20,7 +20,7 @@ const WORTH_A_WORD: Duration = Duration::from_secs(1);
 /// The process that was seen last. The agent still needs it after its own restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct KnownProcess {
-    /// As [`pid::name`] gives it.
+    /// The unique name of the process, from [`pid::name`].
     process: String,
     /// The core's number for this process ([`Observation::run`]).
     run: u64,
@@ -43,9 +43,9 @@ impl Persisted for KnownProcess {
 /// The latest observation of an instance, and the state of its process.
 #[derive(Debug)]
 pub(in super::super) struct LastSeen {
-    /// None before the first observation, and after the process has exited.
+    /// The latest observation. None before the first one, and after the process has exited.
     last: Option<Observation>,
-    /// How many exits had been counted by then.
+    /// How many exits the agent had counted at the latest observation.
     exits: u64,
     known: StateFile<KnownProcess>,
     /// The present process, if it runs on this machine.
@@ -53,7 +53,7 @@ pub(in super::super) struct LastSeen {
     work: Option<Work>,
     /// Since when a long command has kept the instance from answering.
     busy_since: Option<Instant>,
-    /// How long the agent accepts that.
+    /// How long a busy instance may stay silent before the agent reports that it does not answer.
     patience: Duration,
 }
 

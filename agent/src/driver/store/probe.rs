@@ -18,8 +18,8 @@ use crate::lock;
 /// The probe gives up a write that is not answered within this time, and opens another connection. The stall
 /// continues.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(5);
-/// How long the agent trusts what it last saw a write wait for. If the store hangs later, the agent cannot
-/// check again.
+/// How long the agent trusts its last finding about why a write waits. The finding must expire, because the agent
+/// cannot ask a store that hangs.
 const SEEN_FOR: Duration = Duration::from_secs(2);
 
 /// The result of the latest write.
@@ -28,15 +28,15 @@ pub(in super::super) enum Outcome {
     Written,
     /// The store refused the write, but the store is not at fault.
     HeldBack(String),
-    /// No write makes progress, and why.
+    /// No write makes progress. The text says why.
     Stuck(String),
 }
 
-/// What a write that is not answered waits for.
+/// The reason why a write is not answered yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in super::super) struct Wait {
     pub(in super::super) why: String,
-    /// How long this wait does not count as a stall. [`Duration::MAX`] means that it never counts.
+    /// How long this wait may last before it counts as a stall. With [`Duration::MAX`] it never counts.
     pub(in super::super) excused: Duration,
 }
 
@@ -140,7 +140,7 @@ impl Progress {
     }
 }
 
-/// What the probe has found.
+/// The probe's result: whether writes are stalled, and why.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(in super::super) struct ProbeStatus {
     /// How long no write has made progress.
@@ -149,7 +149,7 @@ pub(in super::super) struct ProbeStatus {
     pub(in super::super) why: Option<String>,
 }
 
-/// The probe. Dropping this stops it.
+/// The task that sends test writes. Dropping this value stops the task.
 #[derive(Debug)]
 pub(in super::super) struct Probe {
     pub(in super::super) times: Histogram,
@@ -203,8 +203,8 @@ impl Probe {
         });
     }
 
-    /// Restarts the count. Call this when writes were held back on purpose, so that the pause does not count
-    /// as a stall.
+    /// Resets the stall timer. Call this when writes were held back on purpose, so that the pause does not count as a
+    /// stall.
     pub(in super::super) fn forgive(&self) {
         let mut progress = lock(&self.progress);
         progress.since = Instant::now();
@@ -228,7 +228,7 @@ impl Probe {
         }
     }
 
-    /// The present verdict.
+    /// Whether writes are stalled now, for how long, and why.
     pub(in super::super) fn verdict(&self) -> ProbeStatus {
         if self.mode.borrow().is_none() {
             return ProbeStatus::default();

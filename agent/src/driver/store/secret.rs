@@ -15,7 +15,7 @@ pub(in super::super) struct Secret {
     text: Arc<RwLock<String>>,
     /// The setting that names the file, and the file. None when the settings hold the password itself.
     file: Option<(String, PathBuf)>,
-    /// The account whose own password derives from `text`.
+    /// If set, the password is derived from `text` for this account.
     account: Option<String>,
 }
 

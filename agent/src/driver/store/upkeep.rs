@@ -18,7 +18,7 @@ pub(in super::super) struct Setting {
     /// The store's own name of the setting, such as `min-replicas-to-write`.
     pub(in super::super) name: String,
     pub(in super::super) wanted: String,
-    /// None if the store has no such setting.
+    /// The setting's present value. None if the store has no such setting.
     pub(in super::super) found: Option<String>,
 }
 
