@@ -21,14 +21,14 @@ use audit::Audit;
 pub use keyring::new_authority;
 pub(crate) use keyring::{Keyring, trust};
 
-/// Connections of one key to the API. Beyond that the oldest is closed.
+/// Maximum connections of one key to the API. Beyond this limit, the server closes the key's oldest connection.
 const API_PER_KEY: usize = 4_096;
-/// Connections of one server to the port for servers.
+/// Maximum connections of one other server to this server's Raft port.
 const RAFT_PER_KEY: usize = 32;
 /// Wall clocks of servers may differ by this much without a warning.
 const CLOCKS_APART_MAX: Millis = Millis(5_000);
 
-/// The secure side of one server.
+/// The keys, connected callers and audit log of a secure server.
 pub(crate) struct Access {
     pub(crate) keyring: Keyring,
     pub(crate) audit: Audit,
@@ -180,7 +180,7 @@ impl Access {
         places
     }
 
-    /// The findings in the state, and those that only this server can make.
+    /// The access findings from the replicated state, plus this server's own: refusals, shared keys and clock skew.
     pub(crate) fn findings(&self, state: &State) -> Vec<Finding> {
         let mut found = state.access_findings(clock::wall());
         found.extend(self.audit.findings(self.keyring.id));

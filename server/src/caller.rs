@@ -15,9 +15,9 @@ use crate::pass::Pass;
 #[derive(Clone, Default)]
 pub(crate) struct Caller {
     pub(crate) pass: Option<Pass>,
-    /// None in an open cluster.
+    /// The caller's secure connection. None in an open cluster.
     pub(crate) remote: Option<Arc<Remote>>,
-    /// The name for people. The gate sets it after accepting the caller's key.
+    /// The caller's display name. The gate sets it after accepting the caller's key.
     pub(crate) name: Arc<OnceLock<String>>,
     /// Whether `strangers_may_see` makes this caller a reader.
     pub(crate) is_onlooker: bool,
@@ -57,7 +57,7 @@ impl Caller {
             .map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.address())
     }
 
-    /// Such as "login ann". None for strangers, and in an open cluster.
+    /// The caller's display name, such as "login ann". None for strangers, and in an open cluster.
     pub(crate) fn name(&self) -> Option<&str> {
         self.name.get().map(String::as_str)
     }

@@ -18,8 +18,8 @@ pub(crate) struct Clock {
     /// How far CLOCK_BOOTTIME was ahead of the other clock, in microseconds. Never more than the real
     /// difference.
     ahead: u64,
-    /// Microseconds after `origin`. Earlier instants are not converted: the machine slept after them, for an
-    /// unknown time.
+    /// The earliest instant that can be converted, in microseconds after `origin`.
+    /// Before that instant, the machine slept for an unknown time.
     trusted: u64,
 }
 

@@ -23,7 +23,7 @@ pub enum ConfigError {
     /// The file cannot be read.
     #[error("cannot read the configuration {}: {why}", path.display())]
     Unreadable {
-        /// The file.
+        /// The configuration file.
         path: PathBuf,
         /// The operating system's answer.
         why: String,
@@ -31,7 +31,7 @@ pub enum ConfigError {
     /// The file is not TOML, lacks a key, or has an unknown one.
     #[error("{}: {why}", path.display())]
     Syntax {
-        /// The file.
+        /// The configuration file.
         path: PathBuf,
         /// What is wrong, with the line.
         why: String,
@@ -39,13 +39,13 @@ pub enum ConfigError {
     /// A value is impossible, alone or together with another one.
     #[error("{}: {key} = {value}: {why}", path.display())]
     Value {
-        /// The file.
+        /// The configuration file.
         path: PathBuf,
-        /// The key.
+        /// The key with the invalid value.
         key: String,
-        /// Its value.
+        /// The invalid value.
         value: String,
-        /// What is wrong with it, and what would be right.
+        /// What is wrong with the value, and what would be right.
         why: String,
     },
 }

@@ -346,7 +346,7 @@ impl Consensus {
 /// Time limit for steps that need a few round trips.
 const SHORT: Duration = Duration::from_secs(5);
 
-/// The leader that a refusal by openraft names.
+/// The leader that openraft names when it refuses a request.
 fn named(forward: &ForwardToLeader<TypeConfig>) -> Option<Peer> {
     let (id, node) = (forward.leader_id?, forward.leader_node.as_ref()?);
     Some(peer(id, node))

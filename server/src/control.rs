@@ -137,7 +137,7 @@ impl Control {
         .await
     }
 
-    /// Which nodes the leader hears.
+    /// Reports which nodes' heartbeats reach the leader.
     pub(crate) async fn hearing(&self) -> Result<AtRevision<Vec<Hearing>>, ControlError> {
         self.query(|controller, now, wall, state| controller.hearing(now, wall, state))
             .await

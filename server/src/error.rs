@@ -8,7 +8,7 @@ use thiserror::Error;
 /// A server of the group, and where it is reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// Its id.
+    /// The server's id.
     pub id: ServerId,
     /// `host:port` for other servers.
     pub raft: String,
@@ -79,7 +79,7 @@ pub enum MembershipError {
     /// then names its successor with [`ProposeError::NotLeader`].
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The state does not allow it. A retry cannot help.
+    /// The state does not allow the change. A retry cannot help.
     #[error("{0}")]
     Rejected(Reject),
     /// The request contradicts itself or the present group. A retry cannot help.

@@ -28,7 +28,7 @@ const METHODS_MAX: usize = 128;
 /// The counts of one server since its start.
 pub(crate) struct Meters {
     log: LogReader,
-    /// By surface, then by method.
+    /// The request counts, by surface and then by method.
     requests: Mutex<BTreeMap<&'static str, BTreeMap<String, Method>>>,
     proposals: Mutex<BTreeMap<&'static str, Histogram>>,
     heartbeats: Histogram,
@@ -51,7 +51,7 @@ struct Rare {
     /// The epoch of each service's latest change in `outages`.
     counted: BTreeMap<ServiceName, Epoch>,
     steps: BTreeMap<Phase, Histogram>,
-    /// Failed and successful attempts.
+    /// The numbers of failed and of successful attempts, for each hook.
     hooks: BTreeMap<HookName, [u64; 2]>,
 }
 

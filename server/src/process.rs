@@ -55,7 +55,7 @@ pub enum StartError {
     Listen {
         /// The port's table in the configuration.
         what: &'static str,
-        /// The address.
+        /// The address that could not be bound.
         address: SocketAddr,
         /// The operating system's answer.
         why: String,
@@ -275,7 +275,7 @@ pub struct Running {
     port_threads: Option<Threads>,
     control_thread: Threads,
     raft_threads: Threads,
-    /// Released last, so that no other process opens the folder before.
+    /// Holds the folder's lock. Dropped last, so that no other process opens the folder while this server uses it.
     _folder: DataFolder,
 }
 

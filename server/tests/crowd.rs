@@ -59,7 +59,7 @@ async fn an_agent_gets_in_and_stays_although_the_port_is_full() {
     let _crowd = strangers(&api, 160).await;
     let (mut session, _) = Session::welcomed(&api, hello(member.node, member.session)).await;
     let mut newer = strangers(&api, 64).await;
-    // This guest came after the agent, and newer guests have its place.
+    // This guest connected after the agent. Newer guests have evicted it, but the agent stays.
     closed(&mut newer[0]).await;
     assert!(session.beat(beat(member.session + 1, 1)).await);
     let refused = session.refusal().await;

@@ -40,7 +40,7 @@ async fn start(cluster: &Cluster, id: u64) -> Result<tenure_server::Running, Sta
     Server::start(cluster.config(id, me)).await
 }
 
-/// Three servers; a copy of server 3's folder; then changes that servers 2 and 3 alone have.
+/// Starts three servers and copies server 3's folder. Then commits changes that only servers 2 and 3 have.
 async fn with_old_copy() -> (Cluster, tempfile::TempDir) {
     let mut cluster = Cluster::formed(3).await;
     cluster.write("early").await;
@@ -119,7 +119,7 @@ async fn servers_that_all_lost_power_recover_without_an_operator() {
     for round in 0..3 {
         let name = format!("round-{round}");
         cluster.write(&name).await;
-        // Dropped, as a crash would end them.
+        // Drop the servers without a shutdown, as in a crash.
         cluster.running.clear();
         for id in 1..=3 {
             let running = eventually("the folder is unlocked", || async {
@@ -176,7 +176,7 @@ async fn only_one_of_two_servers_with_the_same_id_survives() {
     cluster.start(3).await;
     cluster.write("b").await;
     cluster.sees(3, "b").await;
-    // The twin has the id, the folder and the addresses of the others, and listens elsewhere.
+    // The twin has server 3's id, a copy of its folder, and the same list of servers. It listens on other ports.
     let twin = support::peer(3);
     let text = cluster.config_text(3, &twin, "test");
     let folder = format!("{:?}", kept.path());

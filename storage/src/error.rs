@@ -17,7 +17,7 @@ const REPLACE_SERVER: &str = "Nothing was changed. Put back an intact copy of th
 pub struct DiskError {
     /// The operation, as a verb.
     pub what: &'static str,
-    /// The file or folder it was tried on.
+    /// The file or folder on which the operation failed.
     pub path: PathBuf,
     /// The operating system's answer.
     #[source]
@@ -96,9 +96,9 @@ pub enum OpenError {
         path.display()
     )]
     NotOurs {
-        /// The folder.
+        /// The folder that is not empty.
         path: PathBuf,
-        /// A name found in it.
+        /// The name of one entry in the folder.
         found: String,
     },
     /// The folder was made for a server of another cluster.
@@ -110,9 +110,9 @@ pub enum OpenError {
     WrongCluster {
         /// The identity file.
         path: PathBuf,
-        /// The cluster it names.
+        /// The cluster that the identity file names.
         found: String,
-        /// The cluster that was asked for.
+        /// The cluster in this server's configuration.
         expected: String,
     },
     /// The folder was made for another server of the cluster.
@@ -124,9 +124,9 @@ pub enum OpenError {
     WrongServer {
         /// The identity file.
         path: PathBuf,
-        /// The server it names.
+        /// The server id that the identity file names.
         found: u64,
-        /// The server that was asked for.
+        /// The id in this server's configuration.
         expected: u64,
     },
     /// The file does not begin like our files of this kind.
@@ -136,11 +136,11 @@ pub enum OpenError {
         path.display()
     )]
     Foreign {
-        /// The file.
+        /// The foreign file.
         path: PathBuf,
-        /// The bytes found.
+        /// The file's first bytes.
         found: String,
-        /// The bytes expected.
+        /// The bytes with which such a file must begin.
         expected: String,
     },
     /// The file was written by a version of Tenure that this one does not know.
@@ -150,11 +150,11 @@ pub enum OpenError {
         path.display()
     )]
     UnknownVersion {
-        /// The file.
+        /// The file with the unknown version.
         path: PathBuf,
         /// The offset of the version, in bytes.
         offset: u64,
-        /// The version found.
+        /// The format version in the file.
         found: u16,
         /// The newest version this program reads.
         known: u16,

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
 
-/// How long an operation waits for a free file.
+/// How long an operation waits for a free file descriptor.
 const WITHIN: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(20);
 /// Files that a checkpoint opens at once, and some to spare. Files that are open all the time do not count.

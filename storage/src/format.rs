@@ -65,15 +65,15 @@ pub enum FormatError {
     UnknownValue {
         /// The kind of value that was expected.
         what: &'static str,
-        /// The number.
+        /// The unknown number.
         number: i64,
     },
     /// A value breaks a rule of its type.
     #[error("{what} is not valid: {why}")]
     Invalid {
-        /// What it is.
+        /// The kind of value that is invalid.
         what: &'static str,
-        /// The rule.
+        /// The rule that the value breaks.
         why: String,
     },
 }

@@ -56,9 +56,9 @@ pub enum SnapshotError {
     /// The snapshot is not the one that was announced. Another transfer may succeed.
     #[error("the snapshot covers {found:?}, but {announced:?} was announced")]
     OtherThanAnnounced {
-        /// What the received snapshot covers.
+        /// The description of the received snapshot.
         found: Box<SnapshotMeta>,
-        /// What was announced.
+        /// The description that the sender announced.
         announced: Box<SnapshotMeta>,
     },
     /// The thread that did the work ended early.
@@ -226,7 +226,7 @@ impl SnapshotInbox {
         }
     }
 
-    /// Begins to receive a snapshot. Several transfers may run at once, each with its own place.
+    /// Begins to receive a snapshot. Several transfers may run at once, each into its own tree of the image.
     #[must_use]
     pub fn begin(&self) -> SnapshotReceiver {
         SnapshotReceiver {

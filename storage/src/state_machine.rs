@@ -24,10 +24,10 @@ use crate::work;
 /// Entries that are applied under one lock of the state, at most.
 const ENTRIES_AT_ONCE: usize = 512;
 
-/// Items in those entries, at most. A single entry may have more.
+/// Maximum number of items that are applied under one lock of the state. A single entry may exceed this.
 const ITEMS_AT_ONCE: usize = 8_192;
 
-/// A larger entry has hundreds of items or commands.
+/// An entry of more bytes than this counts as large. Such an entry has hundreds of items or commands.
 const LARGE_BYTES: usize = 16 << 10;
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;

@@ -10,12 +10,12 @@ use tokio::task::{JoinError, block_in_place, spawn_blocking};
 
 static SIMULATED: AtomicBool = AtomicBool::new(false);
 
-/// From now on this process does such work at once. For simulations.
+/// Makes this process run all disk work on the caller's thread from now on. For simulations.
 pub fn simulate() {
     SIMULATED.store(true, Ordering::Relaxed);
 }
 
-/// Whether such work runs at once.
+/// Whether disk work runs on the caller's thread.
 pub(crate) fn is_simulated() -> bool {
     SIMULATED.load(Ordering::Relaxed)
 }

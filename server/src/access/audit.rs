@@ -14,9 +14,9 @@ use crate::lock;
 
 /// A caller's refusals are counted for this long.
 const COUNTED_FOR: Duration = Duration::from_secs(600);
-/// The log gets one line for each caller in this time.
+/// The audit logs at most one line for each caller in this interval.
 const LOGGED_EVERY: Duration = Duration::from_secs(60);
-/// More refusals than this are a finding.
+/// A caller with more recent refusals than this is reported as a finding.
 const USUAL_MAX: u64 = 20;
 /// Most strangers that the audit tracks separately. Named callers get the same number of extra entries.
 const CALLERS_MAX: usize = 256;

@@ -27,7 +27,7 @@ pub fn new_authority(path: &Path) -> io::Result<()> {
     secret::write(path, PrivateKey::generate()?.pem().as_bytes())
 }
 
-/// The trusted authorities, and the servers.
+/// The certificates of the trusted authorities, and the API addresses of the admitted servers.
 pub(crate) fn trust(state: &State) -> v1::Trust {
     let trusted = state.access().authorities.iter().filter(|it| it.trusted);
     let admitted = state
@@ -50,7 +50,7 @@ pub(crate) struct Keyring {
     keys_file: PathBuf,
     /// The keys of authorities that are on disk.
     keys: Mutex<Vec<PrivateKey>>,
-    /// Locked during a write. `keys` is not, so that a slow disk delays no request.
+    /// Locked during a write to disk. `keys` stays unlocked meanwhile, so that a slow disk delays no request.
     writing: Mutex<()>,
 }
 

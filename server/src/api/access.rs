@@ -38,7 +38,7 @@ impl Service {
         self.consensus.access().ok_or_else(open)
     }
 
-    /// Refuses unless this server leads. Its state is current afterwards.
+    /// Refuses unless this server leads. On success, this server's state is current.
     async fn lead(&self) -> Result<&Arc<Access>, Status> {
         let access = self.access()?;
         refusal::unless_leading(&self.consensus)?;

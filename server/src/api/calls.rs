@@ -21,7 +21,8 @@ use crate::caller::Caller;
 use crate::consensus::Consensus;
 use crate::pass::Pass;
 
-/// An answer keeps its call's place until the connection takes it. That bounds the queue of answers.
+/// A queued answer, with its call's slot. The slot is freed when the connection takes the answer.
+/// That bounds the queue of answers.
 type Queued = (Result<v1::CallAnswer, Status>, Option<OwnedSemaphorePermit>);
 
 #[derive(Clone)]
@@ -44,7 +45,7 @@ impl v1::calls_server::Calls for Service {
             Pass::of(&request).ok_or_else(|| refusal::invalid("a stream needs a connection"))?;
         let (caller, calls) = (Caller::of(&request), request.into_inner());
         let (answers, queued) = mpsc::unbounded_channel();
-        // A task runs the calls. Otherwise a caller that reads no answers would keep places of proposals for ever.
+        // A caller that reads no answers would hold proposal slots for ever. So a separate task runs the calls.
         tokio::spawn(self.clone().serve(caller, calls, pass.calls(), answers));
         let answers = UnboundedReceiverStream::new(queued).map(|(answer, _place)| answer);
         Ok(Response::new(answers.boxed()))
@@ -140,7 +141,7 @@ impl Service {
         let began = Instant::now();
         let answer = async {
             self.gate.admit_call(caller, &method).await?;
-            // tonic gives a plain call this code.
+            // Use `Internal`, because tonic gives that code to a plain call that cannot be decoded.
             let request = Q::decode(request).map_err(|why| Status::internal(why.to_string()))?;
             let mut request = Request::new(request);
             request.extensions_mut().insert(caller.clone());

@@ -40,7 +40,7 @@ pub(super) fn permit(
     let Err((who, why)) = allowed else {
         return Ok(());
     };
-    // A follower may not know a new right yet.
+    // A follower may not know a newly granted right yet. So only the leader denies the command.
     refusal::unless_leading(consensus)?;
     Err(refusal::denied(
         consensus,

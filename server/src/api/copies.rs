@@ -273,8 +273,7 @@ impl Service {
         Ok(service)
     }
 
-    /// Chooses nodes for the copies of new items, by what this server knows. Items that exist already keep
-    /// their nodes.
+    /// Chooses nodes for the copies of new items, from this server's local view. Existing items keep their nodes.
     fn propose(
         &self,
         service: &ServiceName,

@@ -17,7 +17,7 @@ use super::read::Reads;
 use crate::consensus::Consensus;
 pub(crate) use listing::{Entry, Group, Listing, Standing, host_and_port};
 
-/// The interval at which a missing primary can become [`Standing::Down`].
+/// How often the directory checks whether a missing primary has become [`Standing::Down`].
 const TICK: Duration = Duration::from_millis(100);
 /// A state that no quorum has confirmed for this long is stale.
 const STALE_AFTER: Duration = Duration::from_secs(2);

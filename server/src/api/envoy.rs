@@ -202,7 +202,7 @@ fn find(catalog: &Catalog, name: &str) -> Option<(Arc<Listing>, Group)> {
     Some((catalog.find(service)?.clone(), group))
 }
 
-/// Lists only usable instances. If most are marked unhealthy, Envoy sends writes to all of them.
+/// If most endpoints are marked unhealthy, Envoy sends writes to all endpoints. So this lists only usable instances.
 fn resource(cluster_name: String, entries: &[&Entry]) -> Resource {
     let mut zones = BTreeMap::<&str, Vec<LbEndpoint>>::new();
     for entry in entries {

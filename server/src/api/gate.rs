@@ -92,7 +92,8 @@ impl Gate {
             verdict = self.judge(caller, who, ask);
             let is_certain = matches!(caught_up, Ok(Ok(_))) && !self.is_unbound_server(who);
             if verdict.as_ref().is_err_and(is_unknown) && !is_certain {
-                // Promise 7: a client still finds its primary. Its connection keeps the limits of a stranger.
+                // Clients must still find their primary (promise 7 in ARCHITECTURE.md).
+                // So a key that the authority signed may read. The connection keeps the limits of a stranger.
                 if who.vouched && ask == Some(Ask::Read) {
                     return Ok(());
                 }
@@ -112,7 +113,7 @@ impl Gate {
             ));
         }
         if matches!(why, Denied::Ended { .. }) {
-            // This server's clock may be wrong. Only the leader's clock locks a login out.
+            // This server's clock may be wrong. So only the leader refuses a login as expired.
             refusal::unless_leading(&self.consensus)?;
         }
         if is_unknown(&why) && !who.vouched {

@@ -39,7 +39,7 @@ pub struct Visitor {
     /// In a secure cluster: the user agent that limits the server's login to this caller's rights. Without this user
     /// agent, the caller would get an admin's rights.
     pub user_agent: Option<String>,
-    /// Such as "login ann". None for strangers, and in an open cluster.
+    /// The caller's display name, such as "login ann". None for strangers, and in an open cluster.
     pub name: Option<String>,
     /// The identity and the key in the caller's certificate.
     pub key: Option<(Principal, Fingerprint)>,
@@ -106,7 +106,7 @@ async fn other(consensus: Consensus, gate: Gate, web: Mounted, request: Request)
     if !has_type(response.headers(), "text/event-stream") {
         return response;
     }
-    // An endless answer would delay the server's stop.
+    // An endless event stream would delay the shutdown. So end the stream when the server stops.
     let stops = async move {
         let _counted = consensus.meters().watcher("http");
         consensus.closed().await;

@@ -130,7 +130,7 @@ impl Interests {
             match self.read(reader) {
                 None => self.first_added.notified().await,
                 Some(true) => tokio::task::yield_now().await,
-                // The reader holds the sender.
+                // `changed` cannot fail, because the reader holds the sender.
                 Some(false) => progress.changed().await.unwrap_or_default(),
             }
         }

@@ -99,7 +99,7 @@ impl Scraper {
 
     fn write_own(&self, page: &mut Page, group: &GroupStatus, age: Duration) {
         let own = self.consensus.id();
-        // Raft goes on naming a leader that has lost its quorum.
+        // Raft still names a leader after that leader has lost its quorum.
         let leader = group.leader.filter(|_| age < STALE_AFTER);
         let voters = || group.servers.iter().filter(|it| it.voter);
         page.put(names::BUILD, &[&env!("CARGO_PKG_VERSION")], 1);

@@ -23,7 +23,7 @@ pub(super) fn node(field: &str, node: Option<v1::NodeRef>) -> Result<NodeRef, St
     NodeRef::try_from(node).map_err(|error| refusal::invalid(error.within(field)))
 }
 
-/// A field that may be empty.
+/// Parses a field that may be empty.
 pub(super) fn optional<T>(
     text: &str,
     parse: impl FnOnce(&str) -> Result<T, Status>,

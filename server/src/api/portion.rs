@@ -18,7 +18,7 @@ pub(super) const MESSAGE_BYTES: usize = 256 << 10;
 pub(super) enum Purpose {
     /// A part of a snapshot. `first` and `last` mark its first and its last part.
     Snapshot { first: bool, last: bool },
-    /// Changes.
+    /// Records that have changed since the watcher's last portion.
     Changes,
 }
 

@@ -17,7 +17,8 @@ const KINDS: &[&str] = &[
 ];
 /// The name of the hook that exports traces.
 const TRACES: &str = "traces";
-/// The limit of hooks. The state keeps twice as many cursors, so a rolling configuration change loses none.
+/// The maximum number of hooks. The state keeps twice as many cursors.
+/// So a rolling configuration change loses no cursor.
 const HOOKS_MAX: usize = tenure_core::limits::DELIVERIES_MAX / 2;
 
 #[derive(Debug, Default, Deserialize)]
@@ -173,7 +174,7 @@ fn url(text: &str) -> Result<Uri, Wrong> {
             .port()
             .map(|port| format!(":{port}"))
             .unwrap_or_default();
-        // Any other text before the path is a password or an invalid port.
+        // Only host and port may stand before the path. Any other text there is a password or an invalid port.
         !host.is_empty()
             && url
                 .authority()

@@ -53,7 +53,7 @@ pub(crate) struct Dns {
 }
 
 impl Sentinel {
-    /// `secure` says that the cluster checks identities.
+    /// Finds the first mistake in `[sentinel]`. `secure` says that the cluster checks identities.
     pub(super) fn mistake(&self, secure: bool) -> Option<Mistake> {
         let is_word =
             |name: &&String| !name.is_empty() && name.bytes().all(|it| it.is_ascii_graphic());
@@ -107,7 +107,7 @@ impl Dns {
             .trim_end_matches('.')
     }
 
-    /// `secure` says that the cluster checks identities.
+    /// Finds the first mistake in `[dns]`. `secure` says that the cluster checks identities.
     pub(super) fn mistake(&self, secure: bool) -> Option<Mistake> {
         let domain = self.domain();
         if domain.len() > DOMAIN_BYTES_MAX || domain.split('.').any(|it| NodeName::new(it).is_err())

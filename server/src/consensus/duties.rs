@@ -106,7 +106,7 @@ fn commands(
             Some(record) if record.status == ServerStatus::Retired || record.store.is_some() => {}
             Some(_) => due.extend(bind(consensus, peer.id)),
             None => {
-                // Invalid endpoints were refused when the server was configured.
+                // Parsing cannot fail here: invalid endpoints were refused when the server was configured.
                 if let (Ok(raft), Ok(api)) = (Endpoint::new(&peer.raft), Endpoint::new(&peer.api)) {
                     due.push(Command::AdmitServer {
                         id: peer.id,

@@ -43,9 +43,9 @@ impl fmt::Display for ServerRole {
 pub struct PeerStatus {
     /// The server's id and addresses.
     pub peer: Peer,
-    /// Whether it votes.
+    /// Whether the server is a voter.
     pub voter: bool,
-    /// Whether it leads.
+    /// Whether the server is the leader.
     pub leader: bool,
     /// Number of log entries that the server still lacks. Only the leader knows; None when unknown.
     pub lag: Option<u64>,
@@ -68,7 +68,7 @@ pub struct GroupStatus {
     pub applied: u64,
     /// Last index that its latest checkpoint or snapshot covers.
     pub snapshot: u64,
-    /// Index up to which its log was purged.
+    /// Index up to which this server's log was purged.
     pub purged: u64,
     /// All servers of the group, by id.
     pub servers: Vec<PeerStatus>,

@@ -17,7 +17,7 @@ use crate::raft::Leadership;
 /// This server's leadership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LeaderStatus {
-    /// The term in which it leads.
+    /// The term in which this server leads.
     pub(crate) term: u64,
     /// When the leader *sent* the latest append that a quorum has acknowledged in this term. None before the
     /// first.
@@ -92,8 +92,8 @@ impl Consensus {
     /// Always offer leadership afterwards. Until then this server leads without granting leases, and no
     /// other server replaces it.
     pub(super) async fn stop_granting(&self) {
-        // The Raft core still leads while another transfer waits here, although `leader_status` says None by
-        // then.
+        // `leader_status` returns None once another transfer has begun, although the Raft core still leads.
+        // So read the term from the Raft core's metrics.
         let term = {
             let metrics = self.0.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -103,7 +103,7 @@ impl Consensus {
         let latest = |known: &mut u64| *known = term.max(*known);
         self.0.transfer.asked.send_modify(latest);
         let mut stopped = self.0.transfer.stopped.subscribe();
-        // The sender lives as long as `self`.
+        // The wait cannot fail, because the sender lives as long as `self`.
         let _stopped = stopped.wait_for(|upto| *upto >= term).await;
     }
 

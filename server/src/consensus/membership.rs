@@ -59,7 +59,7 @@ pub(super) async fn add(
         return Ok(false);
     }
     wait_caught_up(consensus, peer.id).await?;
-    // Its log came over the raft address. Nothing has used the API address yet, and clients need it.
+    // Catching up has tested only the raft address. Clients need the API address, so check it before the server votes.
     let found = consensus.links().check_api(id, &peer.api).await;
     found.map_err(|why| {
         MembershipError::Invalid(format!(

@@ -23,7 +23,7 @@ pub(super) async fn relocate(consensus: &Consensus, peer: Peer) -> Result<(), Me
         )));
     };
     check_own_addresses(&servers, &peer)?;
-    // At wrong addresses neither other servers nor clients could reach it. So check both addresses first.
+    // A wrong address would cut the server off from other servers or from clients. So check both addresses first.
     let missing = |what: &str, at: &str, why: LinkError| {
         MembershipError::Invalid(format!(
             "server {id} was not found at {at}, its new {what} address: {why}. Start it there first, with its \

@@ -19,9 +19,10 @@ pub(super) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Proposals in one message to the Raft core, at most.
 const BATCH_MAX: usize = 512;
 
-/// Each batch costs a sync and two messages on every server. With this many under way, further proposals share one.
+/// Maximum number of batches in flight. Each batch costs a sync and two messages on every server.
+/// At this limit, further proposals wait and share the next batch.
 const UNDER_WAY_MAX: usize = 2;
-/// Batches without a quorum may never end. So the next one waits only this long.
+/// A batch without a quorum may never finish. So the next batch waits at most this long for its turn.
 const TURN_WITHIN: Duration = Duration::from_millis(5);
 
 /// A proposal, and the channel for its outcome.

@@ -33,7 +33,7 @@ const FOLLOW_WITHIN: Duration = Duration::from_secs(1);
 enum TaskResult {
     /// The state has everything that earlier leaders committed.
     Settled { term: u64 },
-    /// The term ended before that.
+    /// The term ended before the state had caught up.
     Deposed,
     /// The outcome of a proposal.
     Outcome {
@@ -67,7 +67,8 @@ pub(super) struct Driver {
     ticked: Instant,
     applied: Applied,
     out: Vec<Output>,
-    /// Spawned tasks would bring outcomes one by one. In a mass failover, each would then cost its own grants.
+    /// The work that the driver waits for. Spawned tasks would deliver their results one by one.
+    /// In a mass failover, each result would then cause its own round of grants.
     pending: FuturesUnordered<BoxFuture<'static, TaskResult>>,
 }
 
@@ -332,7 +333,8 @@ impl Driver {
         }
     }
 
-    /// Counts a change of primary when the controller completes its receipt. A first primary ends no outage.
+    /// Counts a change of primary when the controller completes its receipt.
+    /// A service's first primary does not count, because no outage came before it.
     fn count_change(&self, command: &Command) {
         if let Command::CompleteReceipt {
             service,

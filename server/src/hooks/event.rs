@@ -80,7 +80,8 @@ impl<'a> Event<'a> {
         state.receipt(service, succeeds.next()).map(AsRef::as_ref)
     }
 
-    /// False while the new primary may still confirm. With an earlier event, a proxy would send writes to a replica.
+    /// False while the new primary may still confirm its role.
+    /// An event sent before that would make a proxy send writes to a replica.
     pub(super) fn is_settled(&self, state: &State) -> bool {
         self.receipt(state).is_none_or(|receipt| {
             let epoch = state.assignment(&receipt.service).map(|it| it.epoch);

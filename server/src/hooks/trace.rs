@@ -8,7 +8,7 @@ use tenure_core::{Millis, NodeId, Phase, Receipt, State};
 const INTERNAL: u8 = 1;
 const ERROR: u8 = 2;
 
-/// The id of a change's trace. Every server finds the same one, and so can a person with `sha256sum`.
+/// The trace id of a change of primary. Every server computes the same id, and so can a person with `sha256sum`.
 pub(super) fn id(cluster: &str, receipt: &Receipt) -> String {
     hex(
         &format!("{cluster}/{}/{}", receipt.service, receipt.epoch),

@@ -11,7 +11,7 @@ use crate::lock;
 
 /// Reports older than this are dropped.
 const REPORTED_WITHIN: Duration = Duration::from_secs(60);
-/// A node gets no new items when less than one part in this many of its disk is free.
+/// A node gets no new items when less than `1 / FULL_PART` of its disk is free.
 const FULL_PART: u64 = 50;
 
 /// The last report of one holder.

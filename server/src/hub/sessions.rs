@@ -71,7 +71,7 @@ impl SessionHandle {
         let (at, gap) = *lock(&self.heard);
         let ago = at.elapsed();
         let ended = self.waiting.borrow().ended.is_some();
-        // Peers of a large site have longer intervals.
+        // Peers of a large site send heartbeats less often. So the limit grows with the member's last gap.
         (!ended && ago < SILENT.max(3 * gap)).then_some(ago)
     }
 
@@ -85,7 +85,7 @@ impl SessionHandle {
     /// Returns when the session has ended.
     pub(crate) async fn ended(&self) {
         let mut waiting = self.waiting.subscribe();
-        // The sender lives as long as `self`.
+        // The wait cannot fail, because the sender lives as long as `self`.
         let _ended = waiting.wait_for(|waiting| waiting.ended.is_some()).await;
     }
 
@@ -93,7 +93,7 @@ impl SessionHandle {
     pub(crate) async fn next(&self) -> Next {
         let something = |waiting: &Waiting| waiting.ended.is_some() || waiting.grant.is_some();
         let mut changes = self.waiting.subscribe();
-        // Drop the result at once, because it locks what waits. The sender lives as long as `self`.
+        // The result holds the lock on `waiting`, so drop it at once. The wait cannot fail: `self` owns the sender.
         drop(changes.wait_for(something).await);
         let mut next = Next::Ended;
         self.waiting.send_if_modified(|waiting| {

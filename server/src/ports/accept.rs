@@ -17,7 +17,7 @@ const GUEST_MAX: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 /// A client whose machine is lost would keep its slot for ever. The kernel probes a connection after this silence.
 const PROBE_AFTER: Duration = Duration::from_secs(60);
-/// By default the kernel keeps megabytes for each client that never reads.
+/// The size of a socket's buffer. By default the kernel keeps megabytes for each client that never reads.
 const BUFFER_BYTES: u32 = 32 << 10;
 
 /// A connection is a guest until its protocol puts a permit here.

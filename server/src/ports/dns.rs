@@ -61,7 +61,7 @@ impl Port {
         }
     }
 
-    /// None if the bytes are no query.
+    /// Returns the reply to a query. None if the bytes are not a query.
     fn answer(&self, bytes: &[u8], over_tcp: bool) -> Option<Vec<u8>> {
         let began = Instant::now();
         let catalog = self.directory.catalog();

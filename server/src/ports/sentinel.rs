@@ -30,7 +30,7 @@ const VERSION: &str = "7.0.0";
 /// The port disconnects a subscriber that lags by this many changes. All subscribers share this queue.
 const CHANGES_MAX: usize = 8_192;
 
-/// The number of subscribers that take their messages at one time.
+/// The maximum number of subscribers that receive their messages at the same time.
 const TURNS: usize = 16;
 
 /// A channel and a message.

@@ -43,11 +43,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Limit {
     /// The port's key in the configuration.
     port: &'static str,
-    /// Connections of anybody that may stay open as long as their clients want.
+    /// Maximum number of permanent connections from any caller.
     most: usize,
-    /// Connections of known callers that may stay open beside those: agents, or other servers.
+    /// Maximum number of extra permanent connections from known callers: agents, or other servers.
     known: usize,
-    /// Guests beyond these numbers, at the same time.
+    /// Maximum number of guests, on top of `most` and `known`.
     guests: usize,
 }
 
@@ -89,7 +89,7 @@ impl Limit {
             port: "raft",
             most: 0,
             known: servers,
-            // With few places, strangers could close a server's connection before the server is known.
+            // With few guest slots, strangers could evict a server's connection before that server is identified.
             guests: servers,
         }
     }
@@ -222,7 +222,7 @@ impl<C> LimitedConnection<C> {
 
     fn is_over(&mut self, cx: &mut Context<'_>) -> bool {
         if self.pass.is_kept() {
-            // The pass has its own slot. So another connection may have this one.
+            // The pass holds a reserved slot now. So free the general slot for another connection.
             drop(self.place.take());
             (self.until, self.replaced) = (None, None);
             return false;

@@ -8,7 +8,7 @@ use crate::config::Config;
 use crate::ports::{dns, sentinel};
 
 const THREADS: usize = 2;
-/// The number of connections at each port, if the process may open enough files.
+/// The maximum number of connections at each port, if the process may open enough files.
 const SENTINEL_FILES: usize = 32_768;
 const DNS_FILES: usize = 128;
 

@@ -316,7 +316,8 @@ where
                 .noticed
                 .replace(now)
                 .is_some_and(|last| now - last < SERIES);
-            // A withdrawal hides answers. Without a limit, openraft would never see those of a slower follower.
+            // A withdrawn notice hides earlier answers from openraft.
+            // Without a limit, openraft would never see the answers of a slow follower.
             let waits = in_series && self.parts.is_empty() && self.withdrawn < WITHDRAWN_MAX;
             self.held_until = waits.then_some(now + NOTICE_WAITS);
         }

@@ -151,7 +151,7 @@ impl RollbackGuard {
     /// Waits until this server must stop. Returns the reason.
     pub(crate) async fn outdated(&self) -> String {
         let mut outdated = self.outdated.subscribe();
-        // The sender lives as long as `self`.
+        // The wait cannot fail, because the sender lives as long as `self`.
         let why = outdated.wait_for(Option::is_some).await.ok();
         why.and_then(|why| why.clone()).unwrap_or_default()
     }

@@ -65,7 +65,7 @@ impl Service {
     /// Checks the caller. Its connection may stay open only after that, because strangers connect to this port too.
     fn admit(&self, identity: Option<&pb::Identity>, caller: Caller) -> Result<u64, Status> {
         let from = identity.map_or(0, |identity| identity.from);
-        // The id of a refused certificate is only a claim, so the log does not keep track of it.
+        // A caller with a refused certificate may claim any id. So log the refusal under id 0, not the claimed id.
         self.peers
             .check_certificate(from, caller.presented())
             .map_err(|refusal| self.refuse(0, &refusal))?;
@@ -99,7 +99,8 @@ impl Rpc for Service {
         let caller = Caller::of(&request);
         let identity = request.into_inner().identity;
         let identity = identity.ok_or_else(|| self.refuse(0, &Refusal::Nameless))?;
-        // A reported log position can stop this server. So a removed or fake server only gets the answer.
+        // A removed or fake server must not change which log position this server confirms to others.
+        // So answer such a caller, but ignore the position that it reports.
         let proven = self
             .peers
             .check_certificate(identity.from, caller.presented());
@@ -330,7 +331,7 @@ impl Service {
             Ask::Reached(_) => Ok(Answer::Reached(self.peers.rollback.reached())),
             Ask::Vote(request) => {
                 let request = wire::vote_request(request).map_err(|error| error.to_string())?;
-                // In a leadership transfer the leader itself has given up its lease.
+                // A leadership transfer needs no quiet time, because the leader itself has given up its lease.
                 if !request.leadership_transfer {
                     self.check_quiet()?;
                 }

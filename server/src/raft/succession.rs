@@ -42,7 +42,7 @@ pub(super) async fn stand(
     let turns: Duration = membership.voter_ids().filter(ahead).map(|_| TURN).sum();
     let lease = Duration::from_millis(raft.config().election_timeout_max);
     let first = led_at + lease + SKEW + turns;
-    // Another follower may have had one more heartbeat, and refuses the first attempt.
+    // Another follower may have received a later heartbeat, and then refuses the first attempt. So try twice.
     let round: Duration = membership.voter_ids().skip(1).map(|_| TURN).sum();
     for at in [first, first + round] {
         if timeout_at(at, leadership.changed()).await.is_ok() {

@@ -107,7 +107,7 @@ pub struct Member {
     sessions: BTreeMap<u64, Session>,
     /// The statuses of the member's instances.
     pub statuses: Vec<v1::InstanceStatus>,
-    /// The latest grant that it heard.
+    /// The term and number of the latest grant that the member has received.
     heard: (u64, u64),
 }
 

@@ -152,7 +152,7 @@ impl Cluster {
             let proposed = self.consensus(leader).propose(add_node(name)).await;
             match proposed {
                 Ok(Outcome::Done(_) | Outcome::Answered { .. }) => Some(()),
-                // An attempt before this one was committed.
+                // The node exists already, because an earlier attempt was committed.
                 Ok(Outcome::Rejected(reject)) => {
                     assert!(reject.to_string().contains(name), "{reject}");
                     Some(())

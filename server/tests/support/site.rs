@@ -41,7 +41,7 @@ pub fn policy(copies: u32, grace: u64) -> Policy {
     })
 }
 
-/// Members on nodes with an instance of the service each; every one has a session with every server.
+/// Creates members whose nodes each have an instance of the service. Each member has a session with every server.
 pub async fn site(cluster: &Cluster, nodes: u64, policy: Policy) -> Vec<Member> {
     let name = service();
     commit(cluster, Command::AddService { name, policy }).await;

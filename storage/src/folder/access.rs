@@ -19,7 +19,7 @@ const OTHERS: u32 = 0o077;
 /// [`OpenError::Exposed`] when another user owns one of the files.
 pub(super) fn restrict(folder: &Path) -> Result<(), OpenError> {
     match restrict_one(folder) {
-        // A mounted volume may belong to another user. The files in it are the server's own.
+        // A mounted volume may belong to another user, so ignore that error. The files in it are the server's own.
         Err(OpenError::Exposed { .. }) => {}
         other => other?,
     }

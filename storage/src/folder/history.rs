@@ -42,12 +42,12 @@ pub struct Reached {
     pub batch: u64,
 }
 
-/// The log position that was seen of another server.
+/// The last log position that this server has seen of another server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
-    /// Its data folder.
+    /// The id of the other server's data folder.
     pub store: u128,
-    /// The position.
+    /// The other server's log position.
     pub reached: Reached,
 }
 

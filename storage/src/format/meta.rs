@@ -38,13 +38,13 @@ impl Meta {
         }
     }
 
-    /// Its bytes.
+    /// Encodes the meta, with a version byte.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         seal(self)
     }
 
-    /// Reads it.
+    /// Decodes a stored meta.
     ///
     /// # Errors
     /// [`FormatError`] when the bytes are not those of a meta.
@@ -64,13 +64,13 @@ pub struct Pending {
 }
 
 impl Pending {
-    /// Its bytes.
+    /// Encodes the pending checkpoint, with a version byte.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         seal(self)
     }
 
-    /// Reads it.
+    /// Decodes a stored pending checkpoint.
     ///
     /// # Errors
     /// [`FormatError`] when the bytes are not those of a pending checkpoint.

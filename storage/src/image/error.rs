@@ -42,9 +42,9 @@ pub enum ImageError {
     Foreign {
         /// The image's folder.
         path: PathBuf,
-        /// The store that it names.
+        /// The id of the data folder that the image names.
         found: u128,
-        /// The store of this folder.
+        /// The id of this data folder.
         expected: u128,
     },
     /// Entries are missing between the image and the log.

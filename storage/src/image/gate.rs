@@ -38,7 +38,7 @@ impl Gate {
         lock(&self.0.inside)
     }
 
-    /// A pin. `None` while a writer writes.
+    /// Pins the rows. Returns `None` while a writer writes.
     pub fn try_pin(&self) -> Option<Pin> {
         let mut inside = self.lock();
         if inside.writing {
@@ -48,7 +48,7 @@ impl Gate {
         Some(Pin(self.clone()))
     }
 
-    /// A pin, as soon as no writer writes. Blocks the thread.
+    /// Pins the rows. Blocks the thread while a writer writes.
     pub fn pin(&self) -> Pin {
         let writing = |inside: &mut Inside| inside.writing;
         let mut inside = self
@@ -84,7 +84,7 @@ impl Gate {
     }
 }
 
-/// The rows do not change while this exists.
+/// A reader's guard. The rows do not change while it exists.
 #[derive(Debug)]
 pub struct Pin(Gate);
 
@@ -96,7 +96,7 @@ impl Drop for Pin {
     }
 }
 
-/// Only its holder may change the rows while this exists.
+/// The writer's guard. While it exists, only its holder may change the rows.
 #[derive(Debug)]
 pub struct Writing(Gate);
 

@@ -20,9 +20,9 @@ const BYTES_MAX: usize = 32 * 1024;
 /// One stored part.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part {
-    /// Its key.
+    /// The row's key, followed by the number of this part.
     pub key: Vec<u8>,
-    /// Its value.
+    /// The part's header, followed by its share of the row's bytes.
     pub value: Vec<u8>,
 }
 
@@ -149,9 +149,9 @@ fn split_key(key: &[u8]) -> Result<(Key, u16), FormatError> {
 /// one that it should not have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Tally {
-    /// Parts.
+    /// The number of parts.
     pub parts: u64,
-    /// Sum of checksums.
+    /// The wrapping sum of the parts' checksums.
     pub sum: u64,
 }
 

@@ -9,7 +9,7 @@ use super::{ImageError, checkpoint, load};
 use crate::error::DiskError;
 
 /// How many characters of the probe's standard error the report quotes.
-const TOLD_BYTES: usize = 400;
+const QUOTED_CHARS: usize = 400;
 
 /// How to test whether the image can be opened. Some damage makes the database crash its process. The server
 /// must survive that, and say what to do.
@@ -44,12 +44,12 @@ impl Probe {
         if output.status.success() {
             return Ok(());
         }
-        let said = String::from_utf8_lossy(&output.stderr);
-        let tail: String = said.trim().chars().take(TOLD_BYTES).collect();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let quoted: String = stderr.trim().chars().take(QUOTED_CHARS).collect();
         Err(ImageError::Damaged {
             path: folder.to_owned(),
             subject: "a test process could not open it".to_owned(),
-            what: format!("the process ended with {}: {tail}", output.status),
+            what: format!("the process ended with {}: {quoted}", output.status),
         })
     }
 }

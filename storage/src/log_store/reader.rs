@@ -13,7 +13,7 @@ use crate::types::{Entry, LogId, TypeConfig, Vote};
 use crate::wal::{LogError, Shared};
 use crate::work;
 
-/// Bytes of entries in one read, when the caller names no limit.
+/// Maximum total size of the entries in one read, in bytes, when the caller sets no limit.
 const READ_BYTES: usize = 1 << 20;
 
 /// Reads the log while its store writes it. Each follower can have its own reader.

@@ -36,9 +36,9 @@ pub enum LogError {
     TooLong {
         /// The entry's index.
         index: u64,
-        /// Its length as a record.
+        /// The length of the entry's record, in bytes.
         length: usize,
-        /// The longest record there may be.
+        /// The maximum length of a record, in bytes.
         max: usize,
     },
     /// The writer has ended, because the log was closed or its thread failed.

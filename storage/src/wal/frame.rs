@@ -24,7 +24,7 @@ pub const SEGMENT_HEAD: usize = 48;
 pub const BATCH_MAGIC: [u8; 4] = *b"TnBt";
 /// Length of a batch's header.
 pub const BATCH_HEAD: usize = 32;
-/// The highest number of a batch. A next number always exists.
+/// The highest number of a batch. The limit is low enough that adding one never overflows.
 pub const MAX_SEQ: u64 = u64::MAX / 2;
 
 /// The header of a segment.
@@ -115,7 +115,7 @@ pub fn seed(store: u128) -> u32 {
 }
 
 impl BatchHead {
-    /// Describes `body`.
+    /// Builds the header of a batch with this `body`.
     pub fn of(body: &[u8], seq: u64, synced: u64, seed: u32) -> BatchHead {
         BatchHead {
             length: u32::try_from(body.len()).expect("a batch is bounded far below 4 GiB"),

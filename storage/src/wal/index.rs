@@ -212,13 +212,13 @@ impl Index {
         ids
     }
 
-    /// The number of entries, the number of those in memory, and the bytes that those take.
+    /// Returns the number of all entries, the number of cached entries, and the cache's size in bytes.
     pub fn sizes(&self) -> (usize, usize, usize) {
         (self.places.len(), self.cache.len(), self.cached_bytes)
     }
 }
 
-/// The bytes that an entry in memory counts for. `length` is the length of its record.
+/// The memory cost of a cached entry, in bytes. `length` is the length of its record.
 fn cost(length: u32) -> usize {
     length as usize + size_of::<Entry>()
 }

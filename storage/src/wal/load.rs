@@ -31,11 +31,11 @@ pub struct Loaded {
 /// The last intact batch, which lies in the last segment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LastBatch {
-    /// Its number.
+    /// The batch's sequence number.
     pub seq: u64,
-    /// Its offset in the segment.
+    /// The batch's offset in the segment.
     pub start: u64,
-    /// Its bytes.
+    /// The batch's bytes, as read from the file.
     pub bytes: Vec<u8>,
 }
 

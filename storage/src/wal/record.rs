@@ -18,8 +18,8 @@ use v1::{CheckpointV1, EntryV1, IdV1, VoteV1, membership_from_v1, membership_to_
 pub const RECORD_HEAD: usize = 9;
 /// The longest record in bytes, head included.
 pub const MAX_RECORD: usize = 32 << 20;
-/// The highest index of an entry. A next index always exists: a million entries a second take 292,000 years
-/// to get here.
+/// The highest index of an entry. The limit is low enough that adding one never overflows.
+/// A million entries a second take 292,000 years to get here.
 pub const MAX_INDEX: u64 = u64::MAX / 2;
 
 const CONFIG: bincode::config::Configuration<
@@ -71,7 +71,7 @@ pub enum RecordError {
     /// The record does not fit into the remaining bytes, or claims an impossible length.
     #[error("a record of {length} bytes does not fit into the {left} bytes left")]
     Length {
-        /// The length in its head.
+        /// The length that the record's head claims, in bytes.
         length: u64,
         /// The remaining bytes.
         left: usize,

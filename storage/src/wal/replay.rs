@@ -31,7 +31,7 @@ impl Replay {
     ///
     /// # Errors
     ///
-    /// A sentence, when the record cannot follow those before it.
+    /// Describes why the record cannot follow the earlier records.
     pub fn apply(&mut self, record: Record, place: Place) -> Result<(), String> {
         match record {
             Record::Entry(id) => self.append(id, place)?,

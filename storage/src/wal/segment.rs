@@ -12,7 +12,7 @@ use crate::error::DiskError;
 pub const SEGMENT_NEW: &str = ".wal.new";
 const SEGMENT: &str = ".wal";
 const DIGITS: usize = 20;
-/// The highest number of a segment. A next number always exists: this is 32 PiB of log.
+/// The highest number of a segment, reached after 32 PiB of log. Adding one never overflows.
 const MAX_NUMBER: u32 = u32::MAX / 2;
 
 /// The file of segment `number`.

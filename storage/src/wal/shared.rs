@@ -26,7 +26,7 @@ pub struct Shared {
     batches: AtomicU64,
     bytes: AtomicU64,
     syncs: Histogram,
-    /// The microseconds of the latest 256 batches, as a ring. 0 marks an unused place.
+    /// The durations of the latest 256 batches in microseconds, as a ring buffer. 0 marks an unused slot.
     latest_syncs: Vec<AtomicU64>,
     /// The number of the last batch that is durable.
     durable: AtomicU64,
@@ -47,15 +47,15 @@ struct Memory {
 pub struct LogStats {
     /// Batches written, each with one `fdatasync`.
     pub batches: u64,
-    /// Bytes in these batches.
+    /// The total size of the written batches, in bytes.
     pub bytes: u64,
-    /// Entries kept.
+    /// The number of entries in the log.
     pub entries: usize,
-    /// Entries in memory.
+    /// The number of entries that are cached in memory.
     pub cached: usize,
-    /// Bytes that those take.
+    /// The memory that the cached entries use, in bytes.
     pub cached_bytes: usize,
-    /// Segment files.
+    /// The number of segment files.
     pub segments: usize,
 }
 

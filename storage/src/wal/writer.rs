@@ -37,11 +37,11 @@ pub enum Op {
 
 /// Entries to write.
 pub struct Append {
-    /// Their records, one after the other.
+    /// The entries' records, one after the other.
     pub records: Vec<u8>,
-    /// The index of the first.
+    /// The index of the first entry.
     pub first: u64,
-    /// The id of the last.
+    /// The log id of the last entry.
     pub last: LogId,
     /// The ticket that marks these entries in the index until they are written.
     pub ticket: u32,
@@ -85,7 +85,7 @@ pub struct Writer {
     pub(super) file: Arc<dyn DiskFile>,
     pub(super) number: u32,
     pub(super) end: u64,
-    /// Up to this offset the file has been written, at its end with zeros.
+    /// The file is written up to this offset. The part after the last batch holds zeros.
     pub(super) allocated: u64,
     /// The number of the last batch, which is durable.
     pub(super) seq: u64,

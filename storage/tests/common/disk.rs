@@ -38,7 +38,7 @@ pub enum Change {
     SyncFolder,
 }
 
-/// The fate of unsynced changes.
+/// What a power cut does to the changes that were not synced.
 #[derive(Debug, Clone, Copy)]
 pub enum Unsynced {
     Dropped,
@@ -53,7 +53,7 @@ struct State {
     names: BTreeMap<String, usize>,
     files: Vec<Vec<u8>>,
     changes: Vec<Change>,
-    /// Fail the change after this many more, with this error.
+    /// How many more changes succeed, and the error with which later changes fail.
     fails: Option<(usize, io::ErrorKind)>,
 }
 

@@ -46,7 +46,7 @@ fn scopes() -> [Scope; 3] {
     ]
 }
 
-/// Each cause, proof, kind of completeness and phase is in one of them at least.
+/// Sample accounts. Together they contain every cause, proof, kind of completeness and phase.
 fn accounts() -> Vec<Account> {
     let proofs = [
         FenceProof::Nobody,

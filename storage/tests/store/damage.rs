@@ -106,7 +106,7 @@ async fn a_damaged_image_is_refused_when_the_log_was_purged() {
     assert_eq!(names(&data), ["identity", "image", "log"]);
 }
 
-/// sled miscounts full segments of this size, so no image may use them.
+/// Replaces the image by one with 16 MiB segments. sled miscounts such segments when full, so no image may use them.
 fn with_long_segments(image: &Path) {
     fs::remove_dir_all(image).expect("removed");
     let db = sled::Config::new().path(image).segment_size(16 << 20);

@@ -25,7 +25,7 @@ fn member(node: u64) -> Member {
     }
 }
 
-/// As large as a receipt may become.
+/// The largest account that a receipt may have.
 fn account() -> Account {
     let long = note(&"x".repeat(limits::NOTE_BYTES_MAX));
     let considered = Considered {

@@ -17,7 +17,7 @@ use crate::caller::Author;
 use crate::clock;
 use crate::consensus::MembershipError;
 
-/// Addresses in the line of an invite. One server that answers is enough.
+/// Maximum number of server addresses in an invite. The invited caller needs only one server that answers.
 const ADDRESSES: usize = 3;
 
 impl Service {

@@ -12,7 +12,8 @@ use crate::api::{parse, refusal};
 use crate::caller::{Author, Caller};
 use crate::clock;
 
-/// The minimum interval between standing requests, over all identities. 10,000 agents would keep the leader busy.
+/// Without a limit, 10,000 agents would keep the leader busy with `Standing` requests.
+/// So each identity is told to wait this many milliseconds, times the number of identities.
 const STANDING_EVERY_MS: u64 = 10;
 
 impl Service {
@@ -93,7 +94,7 @@ impl Service {
                     .unwrap_or_default(),
             })
         };
-        // The leader's clock has dated the key, so only that clock can tell its age.
+        // The leader's clock set the key's creation time. So only the leader can tell the key's age.
         refusal::unless_leading(&self.consensus)?;
         let (_, standing) = self.reads.read(None, look).await?;
         standing.ok_or_else(|| refusal::not_found(&who.principal))
@@ -146,7 +147,7 @@ impl Service {
     }
 }
 
-/// The author of an invite that this key may use.
+/// Returns the author of the invite. Fails unless this key may use the invite.
 fn inviter(state: &State, id: &Fingerprint, key: &KeyEntry) -> Result<Subject, Denied> {
     let invite = state.invite(id, key.since)?;
     if invite.uses == 0 && state.access().redeemed(id, &key.key).is_none() {

@@ -88,7 +88,8 @@ impl Upkeep {
             match remote.presented().map(|who| self.access.identify(who)) {
                 Some(Ok(())) => {}
                 Some(Err(Denied::UnknownKey)) => {
-                    // An agent that has renewed its key would lose all sessions at once. So the servers take turns.
+                    // An agent with a renewed key would lose all its sessions at once.
+                    // So the servers close its old connections in turn.
                     let before = self
                         .others()
                         .iter()
@@ -118,7 +119,7 @@ impl Upkeep {
         let mut followed = None;
         loop {
             sleep(ROUND).await;
-            // A server that replays its log would trust retired authorities again.
+            // A server that replays its log would trust retired authorities again. So wait for a current state.
             if !self.is_current() {
                 continue;
             }
@@ -127,7 +128,7 @@ impl Upkeep {
             let Some(newest) = all.last().map(|it| it.key) else {
                 continue;
             };
-            // If the newest key was lost with its leader, an older one must endorse the next.
+            // The newest key may be lost with its leader. Then fetch an older key, to endorse the next authority.
             for wanted in all.iter().rev().filter(|it| it.trusted) {
                 if self.access.keyring.holds(wanted.key).is_some() || self.fetch(wanted.key).await {
                     break;

@@ -22,7 +22,7 @@ pub(super) fn entries(state: &State, places: &BTreeMap<Principal, BTreeSet<Strin
     let newest = registry.authorities.last().map(|it| it.key);
     let mut entries = Vec::new();
     for (who, identity) in &registry.identities {
-        // A server signs its own certificate again, and the state does not learn of that.
+        // A server renews its own certificate without telling the state. So a server never counts as outdated.
         let is_behind =
             Some(identity.key.authority) != newest && identity.rights.role != Role::Server;
         let standing = match state.identity(who, now) {

@@ -153,7 +153,7 @@ impl Service {
         })
     }
 
-    /// Which nodes the leader hears.
+    /// Reports which nodes' heartbeats reach the leader.
     pub(super) async fn heard_nodes(&self) -> Result<v1::HearingResponse, Status> {
         refusal::unless_leading(&self.consensus)?;
         let (revision, nodes) = self.answered(self.control.hearing().await)?;

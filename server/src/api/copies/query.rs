@@ -14,7 +14,7 @@ use tonic::Status;
 const ITEMS_AT_ONCE: usize = 512;
 /// Items in a list when the caller names no limit.
 const LIST_DEFAULT: usize = 100;
-/// Items named as obstacles when the caller names no limit.
+/// Maximum number of blocking items that an answer names, when the caller sets no limit.
 const NAMED_DEFAULT: usize = 20;
 /// Items in any answer, at most.
 const NAMED_MAX: usize = 4_096;

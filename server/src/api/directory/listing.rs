@@ -166,7 +166,7 @@ fn assigned<'a>(state: &'a State, name: &ServiceName) -> Option<(&'a NodeName, E
         instance.reported_in == member.incarnation
             && instance.report.role == Some((Role::Primary, epoch))
     } else {
-        // An operator's report has no role.
+        // An operator's report has no role, so health alone decides.
         state.health(instance).serves()
     };
     Some((&state.nodes().get(&member.node)?.name, epoch, serves))
@@ -192,14 +192,14 @@ fn entry(state: &State, kind: Kind, instance: &Instance) -> Option<Entry> {
 fn is_replica(state: &State, instance: &Instance) -> bool {
     match instance.report.role {
         Some((role, _)) => role == Role::Replica,
-        // Replicas detach during a failover. Reads must go on meanwhile.
+        // Replicas detach during a failover, but reads must go on. So an in-sync instance without a role counts.
         None => state
             .assignment(&instance.service)
             .is_some_and(|it| it.in_sync.contains(&instance.node)),
     }
 }
 
-/// The same rule as in the client library's balancer.
+/// Whether clients may send requests to the node. The client library's balancer uses the same rule.
 fn takes_load(state: &State, node: &Node) -> bool {
     let pin = state.pins().get(&node.id);
     node.lifecycle == Lifecycle::Active

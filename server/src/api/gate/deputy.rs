@@ -1,4 +1,4 @@
-//! A server as the deputy of a caller of HTTP.
+//! Lets a server call the API on behalf of an HTTP caller.
 //!
 //! A follower must ask the leader for many answers of `/v1`, and lacks the caller's key. So the follower connects with
 //! the server's key, and names the caller in the user agent. The gate then checks only that caller's rights.

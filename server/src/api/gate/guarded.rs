@@ -64,7 +64,7 @@ impl Gate {
 
     async fn admit(&self, request: &mut Request) -> Result<(), Status> {
         let uri = request.uri().clone();
-        // Any other answer would give an invented method its own series in the metrics.
+        // Refuse an unknown method first. Any code but `Unimplemented` would give it its own series in the metrics.
         rule(uri.path())?;
         let mut caller: Caller = request.extensions().get().cloned().unwrap_or_default();
         if let Some(named) = self.named(&caller, request.headers_mut()).await? {
@@ -91,7 +91,7 @@ impl Gate {
             Rule::Surface(surface) => self.surface(caller, surface).await.map(drop),
             Rule::Needs(ask) => {
                 self.check(caller, Some(ask), path).await?;
-                // Some acts leave no entry in the history, such as a transfer of leadership.
+                // Some calls leave no entry in the history, such as a transfer of leadership. So log them here.
                 if let (Ask::Operate | Ask::Administer, Some(name)) = (ask, caller.name()) {
                     tracing::info!(target: "audit", from = %caller.address(), "{name} calls {path}");
                 }

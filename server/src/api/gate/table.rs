@@ -6,7 +6,7 @@ use crate::config::Surface;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Rule {
-    /// Strangers too.
+    /// Any caller, including strangers.
     Everybody,
     /// Any valid key. The handler checks the rights, which depend on the request.
     Identity,

@@ -14,7 +14,7 @@ use crate::consensus::Consensus;
 use crate::control::{Control, ControlError};
 use crate::meters::{Page, names};
 
-/// Services in one question.
+/// Maximum number of services in one question to the controller.
 const PORTION: usize = 32;
 /// The pause after each question.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -143,7 +143,7 @@ impl Asker {
         let (nodes, automation) = reader.read(|it| (it.nodes().clone(), **it.automation()));
         let longest = automation.slow_lease.max(automation.fast_lease);
         for hearing in heard {
-            // The leader never calls a node in maintenance lost. Such a node may still be down.
+            // The leader never declares a node lost while it is in maintenance. So a long silence counts as down too.
             let down = hearing.lost || hearing.silent > longest;
             // A new leader knows nothing about a node before it has listened for a lease.
             if let Some(node) = nodes.get(&hearing.node).filter(|_| down || hearing.known) {

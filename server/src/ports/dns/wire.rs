@@ -5,7 +5,7 @@ use simple_dns::{OPCODE, Packet, PacketFlag, Question, RCODE, header_buffer};
 
 const HEADER_BYTES: usize = 12;
 const UDP_BYTES_PLAIN: u16 = 512;
-/// Larger datagrams may be fragmented.
+/// The maximum size of a reply over UDP. Larger datagrams may be fragmented.
 const UDP_BYTES_MAX: u16 = 1_232;
 
 /// Lets `answer` fill the reply to a valid query. None for bytes that get no reply.

@@ -39,7 +39,7 @@ impl<'a> Zone<'a> {
                 self.fill(question, service, &entries, reply);
                 RCODE::NoError
             }
-            // The name may exist by now. This code sends the resolver to another server.
+            // This server is stale, and the name may exist by now. SERVFAIL sends the resolver to another server.
             None if self.is_stale => return RCODE::ServerFailure,
             None => RCODE::NameError,
         };
@@ -58,7 +58,7 @@ impl<'a> Zone<'a> {
         // Many clients of SRV put `_PROTOCOL._tcp` before the name.
         let prefixes = labels.iter().take_while(|it| it.starts_with('_')).count();
         match labels[prefixes..] {
-            // A resolver may take NXDOMAIN for a denial of all names below.
+            // A resolver may read NXDOMAIN as "no name below exists either". So parent names get an empty answer.
             [] | ["service" | "instance"] => Some(("", Vec::new())),
             [service, "instance"] => catalog.find(service).map(|_| (service, Vec::new())),
             [service, "service"] => Some((service, catalog.find(service)?.group(Group::Default))),

@@ -12,7 +12,7 @@ use super::records::endpoint;
 use super::{Event, Port, queries};
 use crate::api::directory::{Listing, host_and_port};
 
-/// The catalog does not announce a new server, nor that this server has caught up.
+/// The polling interval. The catalog signals neither a new server nor that this server has caught up.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 pub(super) async fn publish(port: Arc<Port>) {
@@ -21,7 +21,7 @@ pub(super) async fn publish(port: Arc<Port>) {
     let mut told_servers = queries::other_servers(&port);
     loop {
         let _quiet = timeout(LOOK_EVERY, catalog.changed()).await;
-        // A restarted server replays old failovers. Some clients would follow each of them.
+        // A restarted server replays old failovers, and some clients would follow each one. So publish nothing yet.
         if !port.directory.has_caught_up() {
             continue;
         }
@@ -31,6 +31,7 @@ pub(super) async fn publish(port: Arc<Port>) {
         for (name, listing) in listed {
             let before = before.remove(&name).unwrap_or_else(|| listing.clone());
             // Any event makes node-redis look for the primary, and sleep for a second if it finds none.
+            // So hold the events back while the primary changes.
             let now = if listing.is_changing() {
                 before.clone()
             } else {

@@ -17,7 +17,7 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(60);
 /// The same limit for `SENTINEL MASTER` during a failover. node-redis uses that command, and sleeps for 1 s if it gets
 /// a dead primary.
 const RECORD_WITHIN: Duration = Duration::from_millis(400);
-/// The wait of `CKQUORUM`.
+/// How long `CKQUORUM` waits for a quorum to confirm.
 const QUORUM_WITHIN: Duration = Duration::from_millis(500);
 
 /// Waits briefly for a current answer about a service. After the wait, the server answers from its local state.

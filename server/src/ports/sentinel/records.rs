@@ -8,7 +8,7 @@ use std::fmt::Display;
 use super::resp::{Reply, text};
 use crate::api::directory::{Listing, Standing, host_and_port};
 
-/// The servers of the cluster, in numbers.
+/// The number of other servers, and the size of a quorum.
 #[derive(Clone, Copy)]
 pub(super) struct Counts {
     pub(super) others: usize,

@@ -2,9 +2,9 @@
 
 use std::fmt::Display;
 
-/// The size of one request.
+/// The maximum size of one request, in bytes.
 const REQUEST_BYTES_MAX: usize = 4_096;
-/// The number of words in one request.
+/// The maximum number of words in one request.
 const WORDS_MAX: usize = 128;
 
 pub(super) type Word = Vec<u8>;
@@ -52,7 +52,7 @@ fn words<'a>(rest: &mut &'a [u8]) -> Result<Vec<&'a [u8]>, Unparsed> {
     Ok(words)
 }
 
-/// Health checks of load balancers send a command as one line.
+/// Parses an inline command: one line of text. Health checks of load balancers use this form.
 fn inline(line: &[u8]) -> Result<Vec<&[u8]>, Unparsed> {
     let words = line.split(u8::is_ascii_whitespace);
     let words: Vec<&[u8]> = words.filter(|word| !word.is_empty()).collect();

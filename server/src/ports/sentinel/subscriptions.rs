@@ -10,7 +10,7 @@ use super::verb::Topic;
 use super::{Event, Port, glob};
 use crate::meters::Watching;
 
-/// The number of subscriptions of one connection. Sentinel itself has some 50 channels.
+/// The maximum number of subscriptions of one connection. Sentinel itself has some 50 channels.
 const SUBSCRIPTIONS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 128;
 
