@@ -4,7 +4,7 @@ import { all, get, isStale, post, redraw, site, useRead } from './live.js';
 import { Answer, Command, Mark, Trouble, pauses, sentence, standing } from './parts.js';
 import * as say from './words.js';
 
-// The open dialog lives outside the views. Its button often vanishes with the action's success.
+// A successful action often removes the button that opened its dialog. So the dialog lives outside the views.
 let open = null;
 // Counts the dialogs. Without this key, a dialog would inherit the state of the one before it.
 let shown = 0;

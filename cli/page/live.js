@@ -36,7 +36,7 @@ async function request(path, options = {}) {
 export const read = async (path) => (await request(path, { signal: AbortSignal.timeout(40000) })).json();
 export const post = async (path, body) => (await request(path, { method: 'POST', body: JSON.stringify(body) })).json();
 
-// Reads `path` every `ms`, and at once when `news` changes. After an error the last data stays beside it.
+// Reads `path` every `ms`, and at once when `news` changes. After an error, returns the last data with the error.
 export function useRead(path, ms, news) {
   const [known, setKnown] = useState({});
   useEffect(() => {
@@ -46,7 +46,7 @@ export function useRead(path, ms, news) {
         const began = Date.now();
         const next = document.hidden ? null : await read(path).then((data) => ({ data, error: null }), (error) => ({ error }));
         if (runs && next) setKnown((old) => ({ ...(old.path === path && old), ...next, path }));
-        // A slow answer means a large or a busy cluster.
+        // A slow answer means a large or a busy cluster, so the page waits longer before the next request.
         await sleep(next?.data ? ms + 4 * (Date.now() - began) : next?.error.error === 'denied' ? 30e3 : 1000);
       }
     })();
@@ -112,7 +112,7 @@ export async function follow() {
     await listen().catch((error) => (site.error = error));
     redraw();
     if (document.hidden) await new Promise((wake) => document.addEventListener('visibilitychange', wake, { once: true }));
-    // The servers log each refusal.
+    // The servers log each denied request. Fast retries would flood their logs.
     else if (site.error?.error === 'denied') await sleep(30e3);
     else await sleep(500 + 500 * Math.random());
   }

@@ -19,7 +19,7 @@ export const Mark = ({ level, children }) => html`<span class="mark"><${Icon} le
 export const node = (name) => html`<a href="/nodes/${name}">${name}</a>`;
 export const service = (name) => html`<a href="/service/${name}">${name}</a>`;
 export const when = (ms) => html`<time title=${say.utc(ms)}>${say.ago(ms)}<small>${say.local(ms)}</small></time>`;
-// A sentence of a server, with its `commands` set apart.
+// Shows a message from a server. Text in backticks is formatted as code.
 export const sentence = (text) => text.split('`').map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
 
 export const Head = ({ level, above, title, children }) => html`
@@ -42,12 +42,12 @@ export const Tile = ({ label, level, value, children }) => html`
 export const Trouble = ({ error }) => error && html`
   <p class="notice warning" role="alert"><${Mark} level="warning">${sentence(error.message)}<small>${sentence(error.advice ?? '')}</small><//></p>`;
 
-// Shows the answer of `useRead`. An answer that could not be renewed is grey.
+// Shows the answer of `useRead`. After a failed refresh, the old answer is shown in grey.
 export const Answer = ({ of, children }) => html`
   <${Trouble} error=${of.error} />
   ${of.data ? html`<div class=${of.error ? 'old' : ''}>${children(of.data)}</div>` : !of.error && html`<p class="empty" aria-busy="true">Loading…</p>`}`;
 
-// The first items of a long list, and a button for more. So the size of a cluster never slows the page down.
+// Shows the first items of a long list, and a button for more. A full list would slow the page down.
 export function useFirst(items, step) {
   const [limit, setLimit] = useState(step);
   const more = items.length > limit && html`
@@ -171,7 +171,7 @@ export function Findings({ list }) {
 
 export const pauses = () => all('pause').filter((it) => !it.until_ms || it.until_ms > Date.now());
 
-// Joins a service's assignment, which arrives at once, with its outlook, which follows a moment later.
+// Combines a service's assignment with its outlook (forecast and receipt). The outlook arrives a moment later.
 export function standing(name) {
   const now = get('assignment', name);
   const known = get('outlook', name);

@@ -12,7 +12,7 @@ use tenure_agent::{Config, Error, Handle, Launch};
 /// How long a stopping agent may take to hand its node's primaries over.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(10);
 
-/// How long the agent may take to exit after that. It leaves its instances as they are.
+/// How long the agent may take to exit after the handover. The agent leaves its instances as they are.
 const END_WITHIN: Duration = Duration::from_secs(5);
 
 /// The options of an agent.

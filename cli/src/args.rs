@@ -8,13 +8,13 @@ use tenure_core::{Attributes, Endpoint, NodeId, NodeName, NodeRef, Note};
 /// The default of `--server`: the servers that `tenure dev` starts when its ports are free.
 pub const SERVERS_DEFAULT: &str = "127.0.0.1:7410,127.0.0.1:7420,127.0.0.1:7430";
 
-/// How long commands try without `--deadline`.
+/// The time limit of a command without `--deadline`.
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
 
 /// The options that every command shares.
 #[derive(Debug, Clone, Args)]
 pub struct Global {
-    /// Servers to contact first; they name the other servers. A login brings its own
+    /// Servers to contact first; they name the other servers. With a login, the default is the login's servers
     #[arg(
         long,
         global = true,
@@ -58,17 +58,17 @@ impl Global {
     }
 }
 
-/// `HOST:PORT`.
+/// Parses an address of the form `HOST:PORT`.
 pub fn endpoint(text: &str) -> Result<Endpoint, String> {
     Endpoint::new(text).map_err(|why| why.to_string())
 }
 
-/// A short remark.
+/// Parses a short free text, such as the value of `--reason`.
 pub fn note(text: &str) -> Result<Note, String> {
     Note::new(text).map_err(|why| why.to_string())
 }
 
-/// A node by name, or by number as `id:7`.
+/// Parses a node's name, or its number as `id:7`.
 pub fn node(text: &str) -> Result<NodeRef, String> {
     if let Some(number) = text.strip_prefix("id:") {
         let id = number
@@ -100,7 +100,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// `KEY=VALUE`.
+/// Parses an argument of the form `KEY=VALUE`.
 pub fn pair(text: &str) -> Result<(String, String), String> {
     let (key, value) = text
         .split_once('=')

@@ -28,7 +28,7 @@ pub struct Cluster {
 pub struct StatusAnswer {
     /// The leader, the servers and the problems.
     pub status: ClusterStatus,
-    /// Whether a leader with a quorum confirmed the status. If not, it comes from one server and may be old.
+    /// Whether a leader with a quorum confirmed the status. If not, the status comes from one server and may be old.
     pub is_current: bool,
 }
 
@@ -37,7 +37,7 @@ pub struct StatusAnswer {
 pub struct ServerReport {
     /// The address of the server.
     pub api: Endpoint,
-    /// Its answer, or the reason why there is none.
+    /// The server's answer, or the reason why there is none.
     pub said: Result<RaftStatus, String>,
 }
 
@@ -62,12 +62,12 @@ impl Cluster {
         Ok(Self { client })
     }
 
-    /// The client itself.
+    /// The underlying client of the client library.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// The calls of operators.
+    /// The client's API for operator commands.
     pub fn admin(&self) -> Admin {
         self.client.admin()
     }
@@ -197,8 +197,8 @@ pub async fn renew_own_login(global: &Global) {
     }
 }
 
-/// The options of the client. A change of primary or of the servers takes longer than other calls. But it must
-/// not outlast a deadline that the operator gave.
+/// The options of the client. A change of primary or of the servers gets a longer timeout than other calls. A
+/// `--deadline` from the operator limits that timeout too.
 fn options(global: &Global) -> Options {
     let usual = Options::default();
     Options {

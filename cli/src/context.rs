@@ -14,7 +14,7 @@ use tenure_core::Done;
 pub struct Context {
     /// The options that every command shares.
     pub global: Global,
-    /// How to print.
+    /// The output format: tables or JSON.
     pub out: Out,
     /// The connection to use, if there is one already.
     cluster: Option<Cluster>,

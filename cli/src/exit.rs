@@ -107,11 +107,11 @@ impl Why {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{sentence}")]
 pub struct Failure {
-    /// The kind.
+    /// The kind of the failure.
     pub why: Why,
     /// One sentence for people.
     pub sentence: String,
-    /// The exit code.
+    /// The exit code that the command ends with.
     pub exit: Exit,
     /// The cluster's reason as programs get it: code, values and sentence.
     pub reason: Option<serde_json::Value>,

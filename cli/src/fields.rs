@@ -37,7 +37,7 @@ pub fn policy_keys(kind: Kind) -> Vec<String> {
     keys.filter(|key| key != "kind").collect()
 }
 
-/// The kind of service that has this key in its policy, if `own` does not have it.
+/// Finds another kind of service whose policy has this key. None if the policy of `own` has the key.
 pub fn other_kind_with(key: &str, own: Kind) -> Option<Kind> {
     let mut kinds = [own, Kind::Primary, Kind::Peers, Kind::Copies].into_iter();
     let owner = kinds.find(|kind| policy_keys(*kind).iter().any(|known| known == key));

@@ -70,7 +70,7 @@ pub fn complete(global: &mut Global, names_servers: bool) {
     let Some(path) = global.login.clone().or_else(|| Home::find().any_login()) else {
         return;
     };
-    // A command that needs the login reports a damaged file.
+    // Ignore a damaged file here. A command that needs the login reports the error later.
     let servers = Login::load(&path)
         .map(|it| it.servers())
         .unwrap_or_default();

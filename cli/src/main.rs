@@ -1,6 +1,6 @@
 //! `tenure`, the only binary. `lib.rs` holds the program.
 
-/// With the allocator of the C library, a busy server spent a quarter of its time in it.
+/// A busy server spent a quarter of its time in the C library's allocator. So the program uses mimalloc.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -6,7 +6,7 @@ use crate::packages::Package;
 use crate::stage::{Cargo, Failure};
 use crate::tools::{self, Need};
 
-/// Debian has no Valkey 9.
+/// Valkey comes from conda-forge, because Debian has no Valkey 9.
 const VALKEY: Package = Package::Conda("valkey-server=9.1.0");
 
 /// Measure Tenure and etcd in turns on this machine.
@@ -81,7 +81,7 @@ impl BenchFailover {
     pub fn run(&self) -> Result<(), Failure> {
         if !asks_for_help(&self.arguments) {
             tools::ensure(self.need())?;
-            // An argument that mentions Valkey may skip it, or name its program.
+            // An argument that mentions Valkey may skip Valkey or name its program. No install is needed then.
             let is_settled = |it: &String| {
                 it == "--clients" || (it.contains("valkey") && !it.contains("timeout"))
             };
@@ -156,7 +156,7 @@ fn asks_for_help(arguments: &[String]) -> bool {
     arguments.iter().any(|argument| argument == "--help")
 }
 
-/// The commands of a bench, in order. Without the first one, the bench would find no `tenure`, or measure an old one.
+/// The commands that build `tenure` and run a bench. Without the build, the bench could measure an old `tenure`.
 fn commands(binary: &str, arguments: &[String]) -> Vec<Cargo> {
     let bench = bench(binary, arguments);
     if asks_for_help(arguments) {
@@ -171,7 +171,7 @@ fn run(commands: &[Cargo]) -> Result<(), Failure> {
         .try_for_each(|command| command.stage("bench"))
 }
 
-/// The program under measurement: the bench looks for it beside itself.
+/// The command that builds `tenure` for release. The bench looks for that binary in its own folder.
 fn tenure() -> Cargo {
     Cargo::new(&["build", "--release", "--locked", "--package", "tenure"])
 }

@@ -1,4 +1,4 @@
-//! The check of more clients than the gate has: Go, Ruby, PHP, Envoy, systemd-resolved and the Redis exporter.
+//! Tests the clients that the gate leaves out: Go, Ruby, PHP, Envoy, systemd-resolved and the Redis exporter.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,7 @@ use crate::stage::{Failure, root};
 use crate::stores::{run, unstable};
 use crate::tools::{self, Need};
 
-/// These are only unpacked. Installing systemd-resolved would change the machine's name servers.
+/// Debian packages that are only unpacked. Installing systemd-resolved would change the machine's name servers.
 const PROGRAMS: &[&str] = &[
     "systemd-resolved",
     "libsystemd-shared",
@@ -69,7 +69,7 @@ fn unpack(tools: &Path) -> Result<(), String> {
             .arg(archive.path())
             .arg(&unpacked))?;
     }
-    // Without modules, Go takes the version in an import path for a folder.
+    // Without modules, Go treats the `v9` in an import path as a folder. A symlink provides that folder.
     let version = unpacked.join("usr/share/gocode/src/github.com/redis/go-redis/v9");
     std::os::unix::fs::symlink(".", version).map_err(failed)?;
     fs::rename(unpacked, tools.join("debian")).map_err(failed)

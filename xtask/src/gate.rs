@@ -118,7 +118,8 @@ fn tests(nextest: bool, gate: &Gate, left_out: &[&str]) -> Cargo {
         Some(name) => all.only(name),
         None => all.arg("--"),
     };
-    // Too many clusters in parallel take each other's load for faults, and `cargo test` knows no groups of tests.
+    // Under the load of too many clusters, tests see false faults. `cargo test` has no test groups, so limit its
+    // threads.
     skips.fold(selected, Cargo::arg).arg("--test-threads=2")
 }
 

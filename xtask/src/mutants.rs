@@ -180,7 +180,7 @@ fn accepted(text: &str) -> Result<Counts, String> {
     Ok(counts)
 }
 
-/// Every survivor needs a reason of its own. A reason needs a survivor, if `whole` files were tried.
+/// Fails if a surviving mutant has no listed reason. With `whole`, also fails if a listed mutant no longer survives.
 fn judge(survived: &Counts, accepted: &Counts, whole: bool) -> Result<(), String> {
     let mut troubles = Vec::new();
     for (name, &places) in survived {

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-/// The commands that those tests need, for a probe in a temporary namespace.
+/// A probe that runs in a temporary namespace. It uses the same commands as the namespace tests.
 const TRIAL: &str =
     "ip link set lo up && ip link add b0 type bridge && ip link add v0 type veth peer name v1";
 
@@ -12,7 +12,7 @@ pub const TESTS: &str = "namespaces::";
 /// Tries to make a network namespace with a bridge in it.
 ///
 /// # Errors
-/// Why there is none here, in one line.
+/// One line that says why this machine cannot make network namespaces.
 pub fn permitted() -> Result<(), String> {
     let trial = Command::new("unshare")
         .args(["--net", "sh", "-c", TRIAL])

@@ -12,7 +12,7 @@ use crate::stage::{Failure, root};
 
 const ROUTES: &str = "cli/src/commands/web/routes.rs";
 const SCHEMAS: &str = "cli/src/commands/web/generated/schemas.json";
-/// Where a type is looked for after the file that names it, in this order.
+/// The folders to search for a type, in this order. The file that names the type is searched first.
 const FOLDERS: [&str; 4] = ["cli/src/output/", "client/src/", "core/src/", "cli/src/"];
 const INTEGERS: &str =
     "u8 u32 u64 usize Epoch Incarnation Millis NodeId Revision ServerId Timestamp";

@@ -52,22 +52,22 @@ impl Cargo {
 
     /// `cargo` with clippy as the compiler of our crates. A warning fails the build.
     ///
-    /// A separate `cargo clippy` would check every dependency a second time. Cargo keeps these builds apart from
-    /// plain ones, so all checks of the test profile use this.
+    /// A separate `cargo clippy` would check every dependency a second time. Cargo does not share linted builds with
+    /// plain ones, so all checks of the test profile use this function.
     pub fn linted(arguments: &[&str]) -> Self {
         Self::new(arguments)
             .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
             .env("CLIPPY_ARGS", "-Dwarnings")
     }
 
-    /// The same with one more argument.
+    /// Adds one argument to the command.
     #[must_use]
     pub fn arg(mut self, argument: impl Into<String>) -> Self {
         self.arguments.push(argument.into());
         self
     }
 
-    /// The same `cargo test`, for the tests whose paths contain `filter`. Later arguments go to the tests.
+    /// Limits a `cargo test` to the tests whose paths contain `filter`. Later arguments go to the tests.
     ///
     /// Cargo reports success when no test matches, for example after a rename. [`Self::stage`] fails then.
     #[must_use]
@@ -76,15 +76,14 @@ impl Cargo {
         self.arg(filter).arg("--")
     }
 
-    /// The same with an environment variable.
+    /// Sets an environment variable for the command.
     #[must_use]
     pub fn env(mut self, name: &str, value: impl Into<String>) -> Self {
         self.variables.push((name.to_owned(), value.into()));
         self
     }
 
-    /// Runs it in the root of the repository with this terminal for its output, and prints
-    /// `name` before it.
+    /// Prints `name`, then runs the command in the root of the repository. The output goes to this terminal.
     ///
     /// # Errors
     /// When cargo cannot be started or fails, or when no test matches the filter.
@@ -133,7 +132,7 @@ impl Cargo {
             .args(&self.arguments)
             .current_dir(root())
             .stdin(Stdio::null());
-        // Cargo's variables for xtask are wrong for the packages built now.
+        // Cargo's variables describe the package xtask. They would be wrong for the packages built now, so remove them.
         for (name, _) in std::env::vars_os() {
             if name.to_str().is_some_and(is_about_this_package) {
                 command.env_remove(&name);

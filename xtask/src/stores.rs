@@ -16,7 +16,7 @@ use crate::stage::root;
 const FOLDER_KEY: &str = "TENURE_MYSQL";
 const PACKAGES: [&str; 2] = ["mysql-server-core", "mysql-client-core"];
 const RELEASE: &str = "unstable";
-/// What the tests run.
+/// The MySQL programs that the tests run.
 const PROGRAMS: [&str; 3] = ["mysqld", "mysql", "mysqlbinlog"];
 
 /// The paths of the tests that need MySQL contain this.

@@ -28,11 +28,11 @@ pub enum Need {
 pub struct Tool {
     /// The name looked for in `PATH`, or the absolute path of a file of the package.
     pub binary: &'static str,
-    /// The package that provides it.
+    /// The package that provides the program.
     pub package: &'static str,
-    /// The checks that cannot run without it.
+    /// The checks that cannot run without the program.
     pub needed_for: &'static [Need],
-    /// The checks that do less without it.
+    /// The checks that skip some tests without the program.
     pub wanted_for: &'static [Need],
 }
 

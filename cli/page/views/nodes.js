@@ -57,7 +57,7 @@ function Zones() {
     ${more}${!zones.length && html`<p class="empty">No node is found.</p>`}`;
 }
 
-// The leader forecasts the loss of a primary. For other instances this counts what would be left.
+// The leader forecasts only the loss of a primary. For other instances, this function counts the remaining ones.
 function effect(instance) {
   const it = standing(instance.service);
   const policy = get('service', instance.service)?.policy;

@@ -83,7 +83,7 @@ export function Now() {
   const others = shown.filter((it) => it.kind !== 'primary');
   const [level, headline] = verdict(found, services);
   const servers = quorum();
-  // Below the news of an outage, "Nothing lost" of an earlier change would mislead.
+  // During an outage, "Nothing lost" about an earlier change would mislead. So the headline omits that change.
   const isOver = level === 'ok' || level === 'warning';
   return html`
     <${Head} level=${level} title=${headline}>${isOver && recent && latest(recent)}<//>

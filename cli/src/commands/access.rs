@@ -18,7 +18,7 @@ use tenure_core::{LoginName, NodeName, ServiceName};
 pub struct InviteArgs {
     #[command(subcommand)]
     whom: Whom,
-    /// How long the line is valid, at most 168h
+    /// How long the invite is valid, at most 168h
     #[arg(long = "for", global = true, value_name = "TIME", default_value = "1h", value_parser = args::duration)]
     valid: Duration,
 }
@@ -28,11 +28,11 @@ enum Whom {
     /// Invite servers; each becomes a voter once it runs
     #[command(after_help = "Example:\n  tenure invite server --uses 2")]
     Server {
-        /// How many servers may join with the line
+        /// How many servers may join with this invite
         #[arg(long, value_name = "N", default_value_t = 1)]
         uses: u32,
     },
-    /// Invite nodes: one line for each name, or one line for nodes that name themselves
+    /// Invite nodes: one invite for each name, or one invite for nodes that name themselves
     #[command(after_help = "\
 A line with a name replaces the key of that node. A line without one only lets new nodes in.
 
@@ -45,7 +45,7 @@ Example:
         /// Services that the nodes may run, besides those that an operator places on them
         #[arg(long, value_name = "SERVICE,..", value_delimiter = ',')]
         services: Vec<ServiceName>,
-        /// How many nodes may join with the line
+        /// How many nodes may join with this invite
         #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "names")]
         uses: u32,
     },
@@ -83,7 +83,7 @@ pub enum AccessCommand {
         /// What to revoke; for a server, use `raft remove`
         #[arg(value_parser = ["node", "login", "invite"])]
         kind: String,
-        /// Its name or id, as `access who` shows it
+        /// Name or id of the node, login or invite, as `access who` shows it
         name: String,
         /// Revoke a node even if it is a primary
         #[arg(long)]
@@ -94,10 +94,10 @@ pub enum AccessCommand {
         after_help = "Example:\n  tenure access set login ann --role admin\n  tenure access set node db-1 --allow mysql-server"
     )]
     Set {
-        /// What to change
+        /// Whether to change a node or a login
         #[arg(value_parser = ["node", "login"])]
         kind: String,
-        /// Its name
+        /// Name of the node or login
         name: String,
         /// reader, service, operator or admin
         #[arg(long, value_parser = role, required_unless_present_any = ["allow", "deny"])]
@@ -120,7 +120,7 @@ pub enum AuthorityCommand {
     /// Write the secret key of a new authority, for `access.authority_file` of all servers
     #[command(after_help = "Example:\n  tenure authority new authority.pem")]
     New {
-        /// The file, which must not exist
+        /// File to write the key to; it must not exist yet
         file: PathBuf,
     },
     /// Print the certificates with which other programs verify the servers

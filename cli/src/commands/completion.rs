@@ -8,11 +8,11 @@ use crate::{
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 
-/// For which shell.
+/// The arguments of `completion`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  tenure completion bash > tenure.bash")]
 pub struct CompletionArgs {
-    /// The shell
+    /// Shell to print the script for
     #[arg(value_enum)]
     shell: Shell,
 }

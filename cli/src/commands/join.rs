@@ -287,7 +287,7 @@ impl Joining<'_> {
     }
 }
 
-/// Prints this machine's identity. `next` is None if nothing was changed.
+/// Prints this machine's identity. `next` is the operator's next step, or None if nothing was changed.
 fn tell(context: &Context, who: &str, file: &Path, next: Option<&str>) -> Result<Exit, Failure> {
     let (who, file) = (crate::output::escape(who), file.display().to_string());
     let shape = json!({ "identity": who, "file": file, "changed": next.is_some() });

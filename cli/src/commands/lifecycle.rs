@@ -72,8 +72,8 @@ pub(super) async fn drain(args: DrainArgs, context: &Context) -> Result<Exit, Fa
     let node = read(&cluster, &args.of.node).await?;
     let before = emptying::held(&cluster, &node).await?;
     let services = evacuation::services(&cluster, &node).await?;
-    // The cluster rejects a second drain of a draining node. `--wait` alone must still work there, so no
-    // command is sent.
+    // The cluster rejects a second drain of a draining node. `--wait` must still work for such a node, so the command
+    // skips the drain and only waits.
     let goes_on = args.wait && args.of.expected.is_none() && node.lifecycle == Lifecycle::Draining;
     let done = if goes_on {
         unchanged(&node)
@@ -200,7 +200,7 @@ fn tell(
     context.out.show(&shape, || text(&shape, done.revision))
 }
 
-/// Leaves out the services that have moved: each was printed when it moved.
+/// The final output for people. It omits the services that have moved, because each move was printed already.
 fn text(shape: &LifecycleShape<'_>, revision: Revision) -> String {
     let heading = format!("{} (revision {revision})", shape.done.what);
     let left = shape.left.iter().map(ToString::to_string);

@@ -65,7 +65,7 @@ pub struct Cli {
     /// The options that every command shares.
     #[command(flatten)]
     pub global: Global,
-    /// The command.
+    /// The subcommand to run.
     #[command(subcommand)]
     pub command: Command,
 }
@@ -203,7 +203,7 @@ impl Command {
     }
 }
 
-/// Carries a command out.
+/// Runs a subcommand and returns its exit code.
 ///
 /// # Errors
 /// [`Failure`] carries the reason and the exit code.

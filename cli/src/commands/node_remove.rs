@@ -61,7 +61,7 @@ pub(super) async fn run(args: RemoveArgs, context: &Context) -> Result<Exit, Fai
     }
     let node = read(&cluster, &NodeRef::Id(node.id)).await?;
     let of = LifecycleArgs {
-        // The drain has changed the node.
+        // A drain changes the node's revision, so `--expected` would no longer match after it.
         expected: args.of.expected.filter(|_| joins),
         ..args.of
     };
@@ -73,7 +73,7 @@ async fn read(cluster: &Cluster, node: &NodeRef) -> Result<Node, Failure> {
     find_node(&state, node).cloned()
 }
 
-/// Adds what the operator can do when items need the copies of a joining node.
+/// Adds advice to the error when a joining node has copies that items still need.
 fn with_way_out(why: Failure, node: &Node) -> Failure {
     if why.why != Why::Rejected || node.lifecycle != Lifecycle::Joining {
         return why;

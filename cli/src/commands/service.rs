@@ -242,7 +242,7 @@ async fn update(args: UpdateArgs, context: &Context) -> Result<Exit, Failure> {
     })
 }
 
-/// The leader's facts, once the earlier and longer lease has ended. Until then no objective is met.
+/// Polls the leader's facts until the old, longer lease has expired. Before that, no outage objective is met.
 async fn lasting_facts(cluster: &Cluster, service: &ServiceName) -> Option<Vec<Fact>> {
     loop {
         let facts = cluster.admin().explain(service).await.ok()?.1.facts;

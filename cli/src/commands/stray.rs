@@ -9,7 +9,7 @@ use tenure_core::{Endpoint, ServerId, Severity};
 
 /// How long a server may lag before it is reported.
 const PATIENCE: Duration = Duration::from_millis(700);
-/// Poll interval during that time.
+/// Poll interval while a server lags.
 const EVERY: Duration = Duration::from_millis(50);
 
 /// A server that does not have the leader's log.
@@ -71,7 +71,7 @@ impl fmt::Display for Lag {
     }
 }
 
-/// Finds these servers. A healthy server always lags for a moment, so the servers are asked again for up to
+/// Finds the servers whose log differs or lags. A healthy server often lags for a moment, so this polls for up to
 /// [`PATIENCE`].
 pub(super) async fn find(cluster: &Cluster, first: &[ServerReport]) -> Vec<Stray> {
     let until = Instant::now() + PATIENCE;

@@ -9,7 +9,7 @@ use crate::{
 use clap::{Args, Subcommand};
 use tenure_core::{Node, NodeRef, RecordKind, State, controller::Forecast};
 
-/// The assumption.
+/// What `what-if` assumes to have happened.
 #[derive(Debug, Subcommand)]
 pub enum WhatIfCommand {
     /// Assume an event on a node
@@ -30,7 +30,7 @@ Example:
     Lost(LostArgs),
 }
 
-/// The node to lose.
+/// The node that is assumed to be lost.
 #[derive(Debug, Args)]
 pub struct LostArgs {
     /// Name of the node, or its number as id:7

@@ -15,17 +15,17 @@ use tokio::process::{Child, ChildStdin, Command};
 /// How long a process may take to stop after SIGTERM before it is killed.
 const STOP_WITHIN: Duration = Duration::from_secs(8);
 
-/// How many bytes of the end of a log an error shows when a process did not start.
+/// When a process does not start, the error shows this many bytes from the end of its log.
 const TOLD_BYTES: u64 = 600;
 
 /// How to start a process.
 #[derive(Debug, Clone)]
 pub struct Start {
-    /// This program.
+    /// The path of the `tenure` binary.
     pub program: PathBuf,
-    /// Its arguments.
+    /// The command-line arguments of the process.
     pub arguments: Vec<OsString>,
-    /// Its log file.
+    /// The file that the process logs to.
     pub log: PathBuf,
 }
 
@@ -33,9 +33,9 @@ pub struct Start {
 /// because its stdin closes then.
 pub struct Running {
     child: Child,
-    /// Its process id while it runs.
+    /// The id of the child process.
     pub pid: u32,
-    /// Its stdin. The process ends when this closes.
+    /// The pipe to the child's stdin. The child exits when this pipe closes.
     _lifeline: Option<ChildStdin>,
 }
 

@@ -6,10 +6,10 @@ use super::kind::Kind;
 use serde_json::Value;
 use std::{fmt, time::Duration};
 
-/// The owner of a process.
+/// What a process runs: a server, an agent or an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Who {
-    /// A server.
+    /// The server with this id.
     Server(u64),
     /// The agent of a node.
     Agent(&'static str),
@@ -22,22 +22,22 @@ pub enum Who {
 pub enum Event {
     /// A process was started.
     Started {
-        /// The owner of the process.
+        /// The server, agent or instance that started.
         who: Who,
-        /// The process id.
+        /// The id of the new process.
         pid: u32,
-        /// Whether it is a restart.
+        /// Whether this start is a restart.
         again: bool,
     },
     /// A process ended, although `dev` did not stop it.
     Died {
-        /// The owner of the process.
+        /// The server, agent or instance that died.
         who: Who,
-        /// The process id.
+        /// The id that the process had.
         pid: u32,
-        /// How it ended.
+        /// The exit code or signal, as text.
         how: String,
-        /// How soon `dev` restarts it. None for instances, which their agents restart.
+        /// How soon `dev` restarts the process. None for instances, which their agents restart.
         restart_after: Option<Duration>,
     },
     /// The cluster is ready and contains the example.
@@ -53,9 +53,9 @@ pub enum Event {
     Leads {
         /// The new leader.
         server: u64,
-        /// Its process id, for the next `kill`.
+        /// The new leader's process id, for the next `kill`.
         pid: Option<u32>,
-        /// Its term.
+        /// The new leader's Raft term.
         term: u64,
         /// The old leader, if it no longer answers.
         lost: Option<u64>,
@@ -68,9 +68,9 @@ pub enum Event {
     Primary(Primary),
     /// The new primary takes writes.
     Serves {
-        /// The primary.
+        /// The service, node and epoch of the new primary.
         primary: Primary,
-        /// Its process id, for the next `kill`.
+        /// The new primary's process id, for the next `kill`.
         pid: Option<u32>,
     },
     /// The receipt of a change of primary.
@@ -79,7 +79,7 @@ pub enum Event {
     Resumed(Resumed),
     /// Writes fail, or an acknowledged write is missing.
     Trouble {
-        /// The problem.
+        /// A description of the problem, for people.
         what: String,
     },
 }
@@ -87,11 +87,11 @@ pub enum Event {
 /// A primary and its epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Primary {
-    /// The service.
+    /// The name of the service.
     pub service: String,
-    /// The node.
+    /// The name of the primary's node.
     pub node: String,
-    /// The epoch.
+    /// The epoch in which the node is primary.
     pub epoch: u64,
 }
 
@@ -109,11 +109,11 @@ pub struct Receipt {
 /// Where the writer continues, and which write it found there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resumed {
-    /// The real service.
+    /// The kind of the service that the writer writes to.
     pub kind: Kind,
-    /// The node.
+    /// The node of the new primary.
     pub node: String,
-    /// The epoch.
+    /// The epoch of the new primary.
     pub epoch: u64,
     /// The time from the last acknowledged write before the move to the first one after it.
     pub gap: Duration,

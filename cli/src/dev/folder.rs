@@ -202,7 +202,7 @@ impl Folder {
         }
     }
 
-    /// The folder itself.
+    /// The path of the demo cluster's folder.
     pub fn path(&self) -> &Path {
         &self.path
     }

@@ -15,8 +15,7 @@ use tenure_core::{Assignment, Severity, State};
 /// The most rows for events, even on a large terminal.
 const EVENT_ROWS_MAX: usize = 12;
 
-/// The fewest rows for events: a receipt and the message that writes resumed. Other parts shrink to keep
-/// them.
+/// The fewest rows for events. They fit a receipt and the message that writes resumed. Other parts shrink first.
 const EVENT_ROWS_LEAST: usize = 5;
 
 /// The fixed parts of the live view.

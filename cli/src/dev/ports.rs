@@ -8,9 +8,9 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Ports {
-    /// For clients.
+    /// The port for clients.
     pub api: u16,
-    /// For other servers.
+    /// The port for other servers.
     pub raft: u16,
 }
 
@@ -44,11 +44,11 @@ impl Ports {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodePorts {
-    /// The instance.
+    /// The port of the instance.
     pub store: u16,
-    /// The agent's checks.
+    /// The port of the agent's health checks.
     pub checks: u16,
-    /// The agent, for other agents.
+    /// The port on which the agent answers other agents' requests for pledges.
     pub pledges: u16,
 }
 

@@ -13,7 +13,7 @@ use tenure_core::{self as core, Epoch, Phase, Role, ServiceName, State};
 /// How long to wait for the confirmation before a receipt is shown without it.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
 
-/// What was already reported.
+/// Remembers which changes of primary were already reported.
 #[derive(Debug)]
 pub struct Primaries {
     kind: Kind,
@@ -27,7 +27,7 @@ pub struct Primaries {
 }
 
 impl Primaries {
-    /// Nothing was reported yet.
+    /// Starts with no event reported.
     pub fn of(kind: Kind) -> Self {
         Self {
             kind,

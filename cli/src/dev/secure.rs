@@ -26,7 +26,7 @@ pub fn prepare(folder: &Folder, wanted: bool) -> Result<Option<PathBuf>, Failure
     Ok(first.is_secure().then(|| first.login_file()))
 }
 
-/// The files of the logins that the agents lack.
+/// The nodes whose agent has no login file yet, each with the path of that file.
 pub fn missing_logins(folder: &Folder) -> Result<Vec<(&'static str, PathBuf)>, Failure> {
     let mut missing = Vec::new();
     for node in NODES {

@@ -26,12 +26,12 @@ pub struct Seen {
 /// The status that a server reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Said {
-    /// Its role, as a word.
+    /// The server's Raft role, as a word.
     pub role: String,
-    /// Whether it leads.
+    /// Whether the server is the leader.
     pub leads: bool,
-    /// Its term.
+    /// The server's Raft term.
     pub term: u64,
-    /// The last entry that it has applied.
+    /// The index of the last log entry that the server has applied.
     pub applied: u64,
 }

@@ -108,8 +108,8 @@ pub async fn simulate(cluster: Cluster, kind: Kind, seen: Arc<Mutex<Seen>>) {
     }
 }
 
-/// Whether the leader hears from the primary that it serves. The report in the state alone may be from the
-/// previous run.
+/// Whether the primary has told the leader that it serves. The report in the replicated state is not enough, because it
+/// may be from the previous run.
 async fn is_heard(cluster: &Cluster, kind: Kind) -> bool {
     let explained = cluster.admin().explain(&kind.service()).await;
     explained.is_ok_and(|(_, explained)| {

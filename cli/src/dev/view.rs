@@ -35,30 +35,30 @@ pub enum Life {
     Running(u32),
     /// The process died and will be restarted.
     Dead {
-        /// How it ended.
+        /// The exit code or signal, as text.
         how: String,
-        /// When it ended.
+        /// When the process ended, counted from the start of `dev`.
         at: Duration,
-        /// When it will be restarted.
+        /// When `dev` will restart the process.
         restart_at: Duration,
     },
 }
 
-/// One server.
+/// One server in the live view.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
-    /// Its id.
+    /// The server's id.
     pub id: u64,
-    /// Its API address.
+    /// The server's address for clients.
     pub api: Endpoint,
-    /// Whether its process runs.
+    /// Whether the server's process runs.
     pub life: Option<Life>,
-    /// Its last reported status.
+    /// The status that the server reported last.
     pub said: Option<Said>,
 }
 
 impl Row {
-    /// Its process id, if it runs.
+    /// The server's process id. None while the server is dead.
     pub fn pid(&self) -> Option<u32> {
         match self.life {
             Some(Life::Running(pid)) => Some(pid),
@@ -81,9 +81,9 @@ struct Change {
 /// The data of the live view.
 #[derive(Debug)]
 pub struct View {
-    /// The real service.
+    /// The kind of the service that runs as real processes.
     pub kind: Kind,
-    /// The servers.
+    /// One row for each server.
     pub servers: Vec<Row>,
     /// The id of the leader.
     pub leader: Option<u64>,
@@ -91,7 +91,7 @@ pub struct View {
     pub stores: BTreeMap<&'static str, u32>,
     /// The last events of the view with their times, oldest first.
     pub events: VecDeque<(Duration, Event)>,
-    /// The last known leader with its process, even if it is dead, and the latest known term.
+    /// The id and process id of the last known leader, even if it is dead.
     led: Option<(u64, Option<u32>)>,
     term: u64,
     change: Option<Change>,

@@ -16,7 +16,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How long after a change of primary its receipt may still change.
 const COMPLETED_WITHIN: Duration = Duration::from_secs(5);
 
-/// How many receipts to fetch. More changes of primary cannot happen in that time.
+/// How many receipts to fetch. More changes of primary cannot happen within [`COMPLETED_WITHIN`].
 const RECEIPTS: u32 = 16;
 
 /// Keeps the state up to date until the task is dropped.

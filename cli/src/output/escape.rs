@@ -6,7 +6,7 @@ pub fn escape(text: &str) -> String {
     escape_but(text, |_| false)
 }
 
-/// The same, but keeps line breaks: for messages of several lines.
+/// Escapes control characters but keeps line breaks, for messages of several lines.
 pub fn lines(text: &str) -> String {
     escape_but(text, |c| c == '\n')
 }

@@ -34,7 +34,7 @@ pub enum TopologyError {
         file: String,
         /// The key with its full path.
         key: String,
-        /// The value.
+        /// The invalid value.
         value: String,
         /// What is allowed.
         right: String,

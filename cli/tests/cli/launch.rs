@@ -46,23 +46,23 @@ pub fn json(output: &Output) -> (Option<i32>, Value) {
 pub struct Dev {
     child: Child,
     events: Receiver<Value>,
-    /// Where it keeps temporary data.
+    /// The folder in which `dev` keeps temporary data.
     pub temporary: TempDir,
     /// All processes that `dev` reported as started.
     pub pids: Vec<i32>,
     /// The endpoints of the servers.
     pub servers: String,
-    /// The leader's process when it was ready.
+    /// The leader's process id when the cluster became ready.
     pub leader_pid: i32,
 }
 
 impl Dev {
-    /// Starts it and waits until it is ready.
+    /// Starts `dev` and waits until its cluster is ready.
     pub fn start(data_dir: Option<&Path>) -> Self {
         Self::start_with(data_dir, &[])
     }
 
-    /// The same, with more arguments.
+    /// Starts `dev` with more arguments, and waits until its cluster is ready.
     pub fn start_with(data_dir: Option<&Path>, arguments: &[&str]) -> Self {
         let temporary = tempfile::tempdir().expect("a folder for temporary data");
         let mut command = tenure();
@@ -131,12 +131,12 @@ impl Dev {
         }
     }
 
-    /// Runs a command against its servers.
+    /// Runs a command against the servers of this `dev`.
     pub fn ask(&self, args: &[&str]) -> Output {
         run(&[&["--server", &self.servers], args].concat())
     }
 
-    /// Sends it a signal.
+    /// Sends a signal to `dev`.
     pub fn signal(&self, signal: Signal) {
         let pid = i32::try_from(self.child.id()).expect("a process id is an i32");
         send(pid, signal);

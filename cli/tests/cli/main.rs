@@ -1,4 +1,4 @@
-//! The binary from outside.
+//! Tests that run the `tenure` binary as a user would.
 
 mod dev;
 mod exit_codes;

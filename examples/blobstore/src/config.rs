@@ -53,9 +53,9 @@ pub enum ConfigError {
     Value {
         /// The path of the file.
         path: PathBuf,
-        /// The key.
+        /// The key that has the invalid value.
         key: &'static str,
-        /// The value.
+        /// The invalid value.
         value: String,
         /// What is wrong with the value.
         why: String,

@@ -32,7 +32,7 @@ pub struct Node {
     lanes: Vec<Mutex<()>>,
 }
 
-/// Counts a request until it is dropped.
+/// A guard that counts one request as running, until the guard is dropped.
 #[derive(Debug)]
 pub struct Busy<'a>(&'a Node);
 
@@ -56,7 +56,7 @@ impl Node {
         }
     }
 
-    /// The files. Call only methods that do not touch the disk.
+    /// The node's files. Call only methods that do not touch the disk.
     #[must_use]
     pub fn files(&self) -> &Files {
         &self.files

@@ -122,7 +122,7 @@ async fn fetch(node: &Node, order: &Order, what: &CopyOrder) -> Result<Held, Str
     })
 }
 
-/// Protects a copy that is there already from a sweep that has begun.
+/// Marks an existing copy as needed, so that a running sweep does not delete it.
 async fn keep_again(node: &Node, what: &CopyOrder, held: Held) -> Result<Held, String> {
     let (item, version) = (what.item.clone(), what.version);
     let marked = node.on_disk(move |files| files.mark(item.as_str(), version));

@@ -44,7 +44,7 @@ pub enum RemoteError {
     Silent {
         /// The node's endpoint.
         at: Endpoint,
-        /// The reason.
+        /// Why the request got no answer.
         why: String,
     },
     /// The node does not have this version.
@@ -94,7 +94,7 @@ pub fn path(root: &str, item: &str) -> String {
 /// Reads a copy, and compares it with its checksum if that is known. Fails after `within`.
 ///
 /// # Errors
-/// [`RemoteError`].
+/// [`RemoteError`] when the node is unreachable, lacks the version, refuses, or sends damaged data.
 pub async fn fetch(
     at: &Endpoint,
     item: &str,
@@ -118,7 +118,7 @@ pub async fn fetch(
 /// Writes a copy. The copy is durable when this returns `Ok`.
 ///
 /// # Errors
-/// [`RemoteError`].
+/// [`RemoteError`] when the node is unreachable, refuses, or has other data under this version.
 pub async fn store(
     at: &Endpoint,
     item: &str,
@@ -134,7 +134,7 @@ pub async fn store(
 /// Tells a node which version an item has now, so that the node deletes earlier ones.
 ///
 /// # Errors
-/// [`RemoteError`]. The node's next sweep deletes them anyway.
+/// [`RemoteError`]. The node's next sweep deletes the earlier versions anyway.
 pub async fn settle(at: &Endpoint, item: &str, version: u64) -> Result<(), RemoteError> {
     let target = target(item, version);
     let sent = send(at, Method::POST, &target, None, DONE_WITHIN).await;
@@ -154,8 +154,8 @@ pub async fn get_item(at: &Endpoint, item: &str) -> Result<(u64, Bytes), RemoteE
 /// Writes an item through any node. Returns the item's new version.
 ///
 /// # Errors
-/// [`RemoteError`]. Unless this is [`RemoteError::Absent`], the item may have been written. Writing the same data again is
-/// harmless.
+/// [`RemoteError`]. Unless this is [`RemoteError::Absent`], the item may have been written. Writing the same data again
+/// is harmless.
 pub async fn put_item(at: &Endpoint, item: &str, data: Bytes) -> Result<u64, RemoteError> {
     let (target, sum) = (path("/items/", item), Sum::of(&data));
     let put = request(at, Method::PUT, &target, Some((data, sum)), ITEM_WITHIN).await?;

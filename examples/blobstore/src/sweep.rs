@@ -36,8 +36,8 @@ pub async fn sweep(node: &Node) -> Result<usize, String> {
     let mut after: Option<String> = None;
     let mut gone = 0;
     loop {
-        // Read the page before asking the cluster. The cluster assigns a copy before the copy is written. So
-        // it knows every item of this page that it needs.
+        // Read the page before asking the cluster. The cluster assigns a copy before the copy is written. So the
+        // cluster's later answer covers every needed item on this page.
         let page = node.files().page(after.as_deref(), PAGE);
         let Some(last) = page.last() else {
             return Ok(gone);

@@ -9,7 +9,7 @@ use crate::planted::checks::{Checks, cargo};
 use crate::planted::weave::{copy_with, read};
 use crate::stage::root;
 
-/// Ends each woven line, before the number of its mutant. So an error of the compiler leads to the mutant.
+/// Each woven line ends with this text and the mutant's number. So a compiler error identifies its mutant.
 const MARK: &str = " // mutant ";
 
 /// One change of one function.
@@ -21,7 +21,7 @@ pub struct Mutant {
     pub name: String,
     /// The index of the line that opens the function's body.
     opens: usize,
-    /// The index of the line that closes it.
+    /// The index of the line that closes the function's body.
     closes: usize,
     /// Whether the function returns `impl Iterator`. All its bodies must then end in the same type.
     iterates: bool,

@@ -6,11 +6,11 @@ use std::path::Path;
 /// One safety bug, kept as text in `core/tests/planted`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bug {
-    /// The name of its file.
+    /// The name of the bug's file.
     pub name: String,
-    /// The promise that it breaks, and how.
+    /// The promise that the bug breaks, and how.
     pub breaks: String,
-    /// The replacements.
+    /// The replacements in the core's source that plant the bug.
     pub hunks: Vec<Hunk>,
 }
 

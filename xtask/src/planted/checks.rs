@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::weave::VARIABLE;
 
-/// The kinds of tests that take a few seconds together, likeliest finder first.
+/// The kinds of tests that take a few seconds together. The kind that most likely finds a bug comes first.
 pub const QUICK: &[&str] = &["unit", "machines", "transcripts", "scenarios", "tables"];
 /// The other kinds of tests.
 pub const SLOW: &[&str] = &["copies", "walk", FAULTS, "exhaustive", "small worlds"];
@@ -46,12 +46,12 @@ pub struct Found {
     pub seeds: Option<u64>,
     /// The number of faults left after shrinking that seed.
     pub faults: Option<usize>,
-    /// How long those seeds took.
+    /// How long the random seeds took to run.
     pub took: Duration,
 }
 
 impl Found {
-    /// Whether anything found it.
+    /// Whether any check found the bug.
     #[must_use]
     pub fn is_found(&self) -> bool {
         !self.by.is_empty()
@@ -110,7 +110,7 @@ impl Checks {
                 .env("TENURE_FAULTS_SEED", "1")
                 .env("TENURE_FAULTS_SEEDS", search.seeds.to_string());
             let began = Instant::now();
-            // The random faults name their seed only at the end of the output.
+            // The test of random faults prints its seed last. So never stop that test at its first failure.
             let (passed, said) = output(&mut command, search.first && kind != FAULTS)?;
             if kind == FAULTS {
                 found.took = began.elapsed();

@@ -6,7 +6,7 @@ use std::path::Path;
 use super::bug::Bug;
 use crate::source;
 
-/// The variable that says which bug is active; none while it is not set.
+/// The environment variable that selects the active bug. Without it, no bug is active.
 pub const VARIABLE: &str = "TENURE_PLANTED";
 
 /// The crate roots of the core that the switch is written into.

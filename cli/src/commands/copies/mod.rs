@@ -123,12 +123,12 @@ fn only(services: &[ServiceName]) -> Result<ServiceName, Failure> {
     }
 }
 
-/// `ITEM` on the command line.
+/// Parses the argument `ITEM`, the name of an item.
 fn item(text: &str) -> Result<ItemName, String> {
     ItemName::new(text).map_err(|why| why.to_string())
 }
 
-/// Reads the current numbers of a service from the leader.
+/// Reads the current status of a service's copies from the leader.
 async fn look(copies: &Copies) -> Result<CopiesStatus, Failure> {
     let status = copies.status(tenure_client::Consistency::Linearizable);
     status.await.map_err(Failure::from)

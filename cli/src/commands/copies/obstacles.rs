@@ -43,9 +43,9 @@ pub(super) async fn run(args: ObstaclesArgs, context: &Context) -> Result<Exit, 
 /// What the operator wants to do with the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Drain it.
+    /// The operator wants to drain the node.
     Drain,
-    /// Remove it.
+    /// The operator wants to remove the node.
     Removal,
 }
 

@@ -122,7 +122,7 @@ async fn wait(copies: &Copies, context: &Context) -> Result<(CopiesStatus, bool)
     }
 }
 
-/// Items with a copy too many or too few: their move is not finished.
+/// Counts the items whose move is not finished. These have one copy too many or too few.
 fn left(status: &CopiesStatus) -> u64 {
     let summary = &status.summary;
     summary.spare.saturating_add(summary.under_replicated)

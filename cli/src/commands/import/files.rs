@@ -33,7 +33,7 @@ pub(super) struct File {
     pub(super) text: String,
 }
 
-/// A host, and a count from 0. Two instances of one service on one host need two nodes.
+/// A host, and the index of a node on it. Two instances of one service on one host need two nodes.
 type Place<'a> = (&'a str, usize);
 
 struct Plan<'a> {

@@ -140,7 +140,7 @@ impl Setup {
     }
 }
 
-/// Stands for the address of a Sentinel that listens everywhere.
+/// The placeholder for the host of a Sentinel that listens on all addresses.
 pub(super) const UNKNOWN_HOST: &str = "this-host.invalid";
 
 fn add(all: &mut Vec<Endpoint>, one: Endpoint) {

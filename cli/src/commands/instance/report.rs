@@ -65,10 +65,10 @@ pub struct ReportArgs {
     /// Replication position: a history and an offset in it
     #[arg(long, value_name = "HISTORY:OFFSET", value_parser = position)]
     position: Option<Position>,
-    /// A remark
+    /// Free text to store with the report
     #[arg(long, value_parser = args::note, default_value = "")]
     note: Note,
-    /// An attribute; repeatable
+    /// Attribute to store with the report; repeatable
     #[arg(long, value_name = "KEY=VALUE", value_parser = args::pair)]
     attribute: Vec<(String, String)>,
     /// Incarnation of the node that the report is for; default: the current one

@@ -22,7 +22,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 /// Poll interval of the assignments. Each poll costs the servers one read.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// The leader is asked once in this many polls why the other primaries do not move.
+/// Once in this many polls, the command asks the leader why the remaining primaries do not move.
 const LOOKS_PER_QUESTION: u32 = 10;
 
 const KINDS: &[RecordKind] = &[
@@ -144,7 +144,7 @@ pub(super) async fn wait(
             break;
         }
         if number % LOOKS_PER_QUESTION == LOOKS_PER_QUESTION / 2 {
-            // After a timeout, or without a leader, the earlier answers stay.
+            // After a timeout, or without a leader, the command keeps showing the leader's earlier reasons.
             let _late = timeout_at(until, progress.ask(cluster, &left)).await;
         }
         let looked = timeout_at(until, cluster.state(KINDS, &all)).await;

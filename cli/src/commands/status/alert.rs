@@ -26,7 +26,7 @@ pub(super) enum Alert {
     Moving(Activity),
     /// The leader does not move the primary.
     Held(Hold),
-    /// The leader could not replace the primary.
+    /// The primary serves, but no other instance could take over.
     Unguarded(Hold),
     FailedOver {
         service: ServiceName,

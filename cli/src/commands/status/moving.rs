@@ -14,10 +14,10 @@ use tenure_core::{
     decision::{Activity, Hold, HoldCode},
 };
 
-/// How many services the leader is asked to explain. If more have no primary, they usually share one cause.
+/// The most services that `status` asks the leader to explain. Many services without a primary usually share a cause.
 const EXPLAINED_MAX: usize = 20;
 
-/// How many of these requests run at the same time.
+/// How many `explain` requests run at the same time.
 const ASKED_AT_ONCE: usize = 4;
 
 /// How many receipts are searched for unacknowledged failovers.

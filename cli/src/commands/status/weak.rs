@@ -7,7 +7,7 @@ use tenure_core::{
     controller::{Forecast, Hearing, HoldCode},
 };
 
-/// For how many nodes the leader is asked what would happen if the node were lost.
+/// The most nodes whose loss `status` asks the leader to forecast.
 const ASKED_ABOUT_MAX: usize = 100;
 
 /// The nodes with a working primary: their loss would need a failover.
@@ -31,7 +31,7 @@ pub(super) fn unguarded(state: &State, forecasts: &[Forecast]) -> Vec<FindingSha
             Policy::Peers(_) | Policy::Copies(_) => false,
         })
     };
-    // Only agents report a role.
+    // Only agents report a role. So a primary that reports a role has an agent.
     let has_agent = |now: &Assignment| {
         let instance = now
             .primary
@@ -58,7 +58,8 @@ pub(super) fn unguarded(state: &State, forecasts: &[Forecast]) -> Vec<FindingSha
         .collect()
 }
 
-/// The silent nodes, even where enough others are left, and the nodes for which two agents report.
+/// The findings for silent nodes, and for nodes that two agents report for. A silent node counts even if enough other
+/// nodes are left.
 pub(super) fn unheard(state: &State, heard: &[Hearing]) -> Vec<FindingShape> {
     let of = |hearing: &Hearing| {
         let subject = Subject::Node(state.named(hearing.node));

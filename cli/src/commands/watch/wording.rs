@@ -62,7 +62,7 @@ pub(super) fn key(state: &State, key: &Key) -> String {
     }
 }
 
-/// None for kinds of record that the servers do not send to watchers.
+/// The JSON form of a record. None for kinds of record that the servers do not send to watchers.
 pub(super) fn shape(state: &State, record: &Record) -> Option<RecordShape> {
     Some(match record {
         Record::Settings(settings) => RecordShape::Settings(settings.clone()),

@@ -29,7 +29,7 @@ pub(super) fn failure(failure: &Failure) -> Response {
     (status, json(text)).into_response()
 }
 
-/// A refusal that only HTTP has.
+/// The answer to a request that the HTTP layer refuses before any command runs.
 pub(super) fn refusal(status: StatusCode, why: String) -> Response {
     (status, failure(&Failure::new(Why::Refused, why))).into_response()
 }

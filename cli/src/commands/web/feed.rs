@@ -26,7 +26,7 @@ use tokio::{
     time::{sleep, timeout, timeout_at},
 };
 
-/// The longest silence on a stream.
+/// An idle stream gets a `progress` event at this interval.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 /// The pause after a stream has caught up. Without it, a burst of changes would cost many small writes.
 const REST: Duration = Duration::from_millis(10);
@@ -46,12 +46,12 @@ pub(super) enum Content {
 #[derive(Clone)]
 pub(super) struct Feed {
     rows: watch::Sender<Rows>,
-    /// Says that the outlook is outdated.
+    /// Signals the outlook task to poll again, because its data is outdated.
     news: watch::Sender<()>,
 }
 
 impl Feed {
-    /// Starts a feed on this thread. It ends a while after its last stream.
+    /// Starts a feed on this thread. The feed ends some time after its last stream has closed.
     pub(super) fn start(cluster: Cluster, content: Content) -> Self {
         let feed = Self {
             rows: watch::Sender::default(),
@@ -77,13 +77,13 @@ impl Feed {
         self.rows.borrow().ended.is_none()
     }
 
-    /// Renews the outlook soon.
+    /// Makes the outlook task poll again soon.
     pub(super) fn refresh(&self) {
         self.news.send_replace(());
     }
 
     async fn unused(&self, content: Content) {
-        // Only the streams of records resume.
+        // Only `/v1/watch` streams resume after a reconnect, so only their feed is kept for long.
         let seconds = if content == Content::Records { 300 } else { 3 };
         let mut idle = 0;
         while idle < seconds {
@@ -128,7 +128,7 @@ impl Feed {
                 }
                 WatchEvent::Progress { revision, age } => self.rows.send_modify(|rows| {
                     rows.revision = Some(revision.0);
-                    // A server that was never current reports the highest age.
+                    // A server that was never current reports the maximum age. That value does not fit and is ignored.
                     let age = u32::try_from(age.0).map(|ms| Duration::from_millis(ms.into()));
                     let at = age.ok().and_then(|age| Instant::now().checked_sub(age));
                     rows.current_at = rows.current_at.max(at);
@@ -154,7 +154,8 @@ impl Feed {
                 "no server has sent its state",
             ));
         }
-        // The caller may come from a server that is ahead. A revision that never comes leads to `reset`.
+        // The caller's previous server may be ahead of this one, so wait for the caller's revision. After a timeout,
+        // the stream starts with `reset`.
         drop(timeout(REVISION_WITHIN, rows.wait_for(|it| it.revision >= after)).await);
         if let Some(why) = &rows.borrow().ended {
             return Err(why.clone());

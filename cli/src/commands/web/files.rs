@@ -35,7 +35,7 @@ const VIEWS: [&str; 7] = [
     "", "service", "change", "nodes", "servers", "copies", "history",
 ];
 
-/// The file at a path. Every view is the same document.
+/// The file at a path. The path of every view returns `index.html`.
 pub(super) fn find(path: &str) -> Option<Response> {
     let name = match VIEWS.contains(&path.split('/').nth(1)?) {
         true => "index.html",

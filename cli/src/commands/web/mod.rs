@@ -35,7 +35,7 @@ use tenure_server::{Config, Visitor, Web};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use worker::Job;
 
-/// Requests that wait for their answer. Open streams do not count. One identity gets half of these places.
+/// The most requests that may wait for an answer. Open streams do not count. One identity may use half of the slots.
 const WAITING_MAX: usize = 512;
 /// The limits of a request's body. A topology of some ten thousand instances fits.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -46,13 +46,13 @@ const BODY_WITHIN: Duration = Duration::from_secs(10);
 pub(super) struct Front {
     guard: Arc<Guard>,
     waiting: Arc<Semaphore>,
-    /// The places that each identity has left. Strangers count as one identity.
+    /// The request slots that each identity has left. Strangers count as one identity.
     shares: Arc<Mutex<BTreeMap<Option<String>, Arc<Semaphore>>>>,
     jobs: mpsc::UnboundedSender<Job>,
 }
 
 impl Front {
-    /// The front of a server.
+    /// Builds the HTTP front end of a server. It uses the server's own login.
     pub(super) fn of_server(config: &Config, mut global: Global) -> Result<Self, Failure> {
         global.login = Some(config.login_file());
         Self::start(Guard::new(config.page_hosts(), None), global)
@@ -73,7 +73,8 @@ impl Front {
         guard::harden(answered.unwrap_or_else(|why| answer::failure(&why)))
     }
 
-    /// A place for one request. One identity could otherwise take all places, and keep the operators out.
+    /// Takes a slot for one request. Without a limit per identity, one caller could take all slots and lock operators
+    /// out.
     fn place(&self, visitor: Option<&Visitor>) -> Option<[OwnedSemaphorePermit; 2]> {
         let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
         shares.retain(|_, share| Arc::strong_count(share) > 1);

@@ -19,7 +19,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// The pause between two rounds. Each record adds to it, so that a large cluster is asked less often.
+/// The base pause between two polls. The pause grows with the number of records, to spare a large cluster.
 const REST: Duration = Duration::from_secs(1);
 const REST_PER_RECORD: Duration = Duration::from_micros(300);
 /// How many changes of primary the first view lists.
@@ -32,7 +32,7 @@ pub(super) async fn keep(cluster: &Cluster, rows: &watch::Sender<Rows>, news: &w
         rows,
         rest: Cell::new(REST),
     };
-    // The status waits for servers that do not answer. The services must not wait with it.
+    // Reading the status waits for servers that do not answer. A separate loop keeps that from delaying the services.
     let of_status = async {
         let mut news = news.subscribe();
         while outlook.rested(&mut news).await {
@@ -67,7 +67,7 @@ impl Outlook<'_> {
     /// Waits for the next round. Returns false when the feed has ended.
     async fn rested(&self, news: &mut watch::Receiver<()>) -> bool {
         let woken = timeout(self.rest.get(), news.changed()).await;
-        // The change may be a failover. Requests at this moment would slow the leader down.
+        // The change may be a failover, and requests would slow the leader down now. So wait a moment.
         sleep(self.rest.get() / 8).await;
         news.mark_unchanged();
         !matches!(woken, Ok(Err(_)))
@@ -154,7 +154,7 @@ impl Outlook<'_> {
         let (admin, mut all) = (self.cluster.admin(), BTreeMap::new());
         for node in primaries.collect::<BTreeSet<_>>() {
             for forecast in admin.what_if_lost(&NodeRef::Id(node)).await?.1 {
-                // The facts differ in each round, so every page would get every forecast again.
+                // The facts differ in each poll, so every page would get every forecast again. Leave them out.
                 let facts = Vec::new();
                 let forecast = Forecast { facts, ..forecast };
                 all.insert(
@@ -167,7 +167,7 @@ impl Outlook<'_> {
     }
 }
 
-/// Only agents report a role.
+/// Whether the service has agents. Only agents report a role.
 fn has_agents(state: &State, service: &ServiceName) -> bool {
     state.instances(service).any(|it| it.report.role.is_some())
 }

@@ -14,7 +14,7 @@ const REMOVALS_MAX: usize = 10_000;
 /// A reader takes rows until it has this many bytes.
 const PORTION_BYTES: usize = 32 << 10;
 
-/// The filtered readers that get a row. A reader without a service filter gets every row.
+/// Which readers with a service filter get a row. A reader without a filter gets every row.
 #[derive(PartialEq)]
 pub(super) enum Audience {
     NoOthers,
@@ -100,7 +100,7 @@ pub(super) struct Reader {
     services: BTreeSet<ServiceName>,
     /// The number of the last row that was read.
     read: u64,
-    /// The rows up to here are the reader's snapshot.
+    /// The rows up to this mark form the reader's snapshot.
     snapshot: Mark,
     owes_progress: bool,
 }

@@ -27,14 +27,14 @@ use tokio::{
     time::timeout,
 };
 
-/// Commands that run at the same time. Each may hold a copy of the records.
+/// The most commands that run at the same time. Each may hold a copy of the records.
 const READS_AT_ONCE: usize = 16;
 const POSTS_AT_ONCE: usize = 4;
 /// How long a request waits for its turn, and how long a read tries.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Beyond this many callers, the clients of idle ones are closed.
+/// With more callers than this, the worker closes the clients of idle callers.
 const CALLERS_KEPT: usize = 32;
-/// The most feeds. Each costs a copy of the records.
+/// The maximum number of feeds. Each feed holds a copy of the records.
 const FEEDS_MAX: usize = 64;
 
 /// A request that has passed the guard.
@@ -90,9 +90,9 @@ struct Worker {
     callers: RefCell<BTreeMap<String, Rc<Caller>>>,
     reads: Semaphore,
     posts: Semaphore,
-    /// Every identity can send a large topology. That must not delay a switchover.
+    /// Plans have their own limit. Otherwise any identity could delay a switchover by sending large topologies.
     plans: Semaphore,
-    /// By key, and not by address: a thousand machines may share one login.
+    /// The feeds, by the caller's identity and not by its address. A thousand machines may share one login.
     feeds: RefCell<BTreeMap<FeedKey, Feed>>,
 }
 
@@ -157,7 +157,8 @@ impl Worker {
         let turn = timeout(PATIENCE, turns.acquire()).await;
         let _turn = turn.map_err(|_| answer::busy())?;
         let cluster = match is_post {
-            // A command closes the registration of its client. That would break another change in flight.
+            // A command closes its client's registration, which would break other changes in flight. So each POST gets
+            // its own client.
             true => caller.connect(None).await?,
             false => caller.cluster().await?.clone(),
         };

@@ -128,7 +128,7 @@ fn is_alone(node: &Path) -> Result<bool, Failure> {
         Err(why) => return Err(failed("lock", &path, &why.into())),
     }
     fcntl_setfd(&lock, FdFlags::empty()).map_err(|why| failed("keep", &path, &why.into()))?;
-    // Keeps the file open until and after `exec`.
+    // Dropping the file would release the lock. The file must stay open across `exec`.
     std::mem::forget(lock);
     Ok(true)
 }

@@ -11,8 +11,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// How long after a failover the next one is held. With the example's minute, people would have to wait
-/// before a second try.
+/// The time after a failover in which the next failover is held. The example's one minute would make people wait before
+/// a second try.
 pub const ANTI_FLAP_MS: u32 = 5_000;
 
 /// Restart delay of a killed MariaDB. Its commits survive the crash, so after a quick restart it would stay
@@ -23,15 +23,15 @@ const MYSQL_AGAIN_AFTER_MS: u64 = 3_000;
 pub struct Site<'a> {
     /// The cluster's name.
     pub cluster: &'a str,
-    /// The servers.
+    /// The ports of all servers.
     pub servers: &'a [Ports],
     /// The node's name.
     pub node: &'a str,
-    /// Its ports.
+    /// The ports of the node's instance and agent.
     pub ports: NodePorts,
-    /// Its folder.
+    /// The node's folder.
     pub folder: PathBuf,
-    /// This program.
+    /// The path of the `tenure` binary.
     pub program: &'a Path,
 }
 

@@ -13,7 +13,7 @@ const CONNECT_WITHIN: Duration = Duration::from_millis(250);
 /// Maximum length of an answer, in bytes.
 pub const ANSWER_MAX: u64 = 64 * 1024;
 
-/// An answer.
+/// An answer in the Redis protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// Success, with its text.
@@ -26,7 +26,7 @@ pub enum Answer {
     Value(Option<String>),
 }
 
-/// The connection.
+/// A connection to `redis-server` or to the built-in service.
 #[derive(Debug)]
 pub struct Line {
     stream: BufReader<TcpStream>,

@@ -27,7 +27,7 @@ const SERVERS: &str = "/usr/sbin";
 /// The programs of MariaDB.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mysql {
-    /// The server.
+    /// The path of the server program.
     pub server: PathBuf,
     /// The program that creates the initial data.
     install: PathBuf,

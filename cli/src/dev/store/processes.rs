@@ -134,7 +134,7 @@ impl Processes {
 }
 
 impl Node {
-    /// The exit of the old process, and then the start of the new one.
+    /// Returns the new events: first the exit of the old process, then the start of the new one.
     fn look(&mut self) -> Vec<Event> {
         let mut events = Vec::new();
         let (kind, name, file) = (self.kind, self.name, self.file.clone());
@@ -192,7 +192,7 @@ fn children() -> Vec<Pid> {
 /// Whether the process is a child of this one. This excludes an unrelated process that has reused the id.
 fn is_ours(pid: Pid) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    // The name may contain any character. The state and the parent follow it.
+    // The process name may contain any character, so parse from its end. The state and the parent's id follow.
     let parent = stat
         .rsplit(") ")
         .next()

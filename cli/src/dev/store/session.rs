@@ -24,11 +24,11 @@ const TABLE: &str = "tenure_dev.writer";
 /// The MariaDB error codes for a missing table and a missing database.
 const NO_TABLE: [u16; 2] = [1146, 1049];
 
-/// The connection.
+/// The writer's connection to the primary.
 pub enum Session {
-    /// To Redis, or to the built-in service.
+    /// A connection to Redis, or to the built-in service.
     Line(Line),
-    /// To MariaDB.
+    /// A connection to MariaDB.
     Mysql(Box<Conn>),
 }
 

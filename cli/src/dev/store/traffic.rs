@@ -45,7 +45,7 @@ struct Writer {
     kind: Kind,
     seen: Arc<Mutex<Seen>>,
     origin: Instant,
-    /// The last write, and the last acknowledged write.
+    /// The numbers of the last write, and of the last acknowledged write.
     number: u64,
     acknowledged: u64,
     /// The epoch of the last primary that was checked for lost writes.

@@ -11,17 +11,17 @@ pub enum FileError {
     /// This node does not have the version.
     #[error("this node does not have version {version} of {item:?}")]
     Absent {
-        /// The item.
+        /// The name of the requested item.
         item: String,
-        /// The version.
+        /// The version that is missing.
         version: u64,
     },
     /// This node has other data under the version: two writers chose the same one.
     #[error("version {version} of {item:?} exists with other data: write a later version")]
     Taken {
-        /// The item.
+        /// The name of the item that was written.
         item: String,
-        /// The version.
+        /// The version that both writers chose.
         version: u64,
     },
     /// The file differs from what was written. It was set aside, so this node has lost the version.
@@ -29,9 +29,9 @@ pub enum FileError {
         "version {version} of {item:?} is damaged: its checksum is {found}, expected {expected}"
     )]
     Damaged {
-        /// The item.
+        /// The name of the damaged item.
         item: String,
-        /// The version.
+        /// The version whose file is damaged.
         version: u64,
         /// The checksum that was read.
         found: Sum,
@@ -41,9 +41,9 @@ pub enum FileError {
     /// Too many versions of one item wait for a report.
     #[error("this node has {count} versions of {item:?}, at most {VERSIONS_MAX} are allowed")]
     TooMany {
-        /// The item.
+        /// The name of the item that was written.
         item: String,
-        /// The number of versions.
+        /// How many versions of the item this node stores.
         count: usize,
     },
     /// The disk failed. A retry is safe.

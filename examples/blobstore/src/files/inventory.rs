@@ -19,17 +19,17 @@ pub(super) type Inventory = BTreeMap<String, StoredItem>;
 #[derive(Debug, Default)]
 pub(super) struct StoredItem {
     pub(super) versions: BTreeMap<u64, StoredVersion>,
-    /// Changes with each [`super::Files::keep`], even if that writes nothing.
+    /// A number that changes with each [`super::Files::keep`], even if the call writes nothing.
     pub(super) mark: u64,
 }
 
 /// One item in a page of the inventory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedItem {
-    /// The item.
+    /// The name of the item.
     pub item: String,
     /// The latest stored version.
     pub latest: u64,
-    /// For [`super::Files::remove_unless_kept`].
+    /// Pass this to [`super::Files::remove_unless_kept`]. The mark shows whether the item was stored again since.
     pub mark: u64,
 }

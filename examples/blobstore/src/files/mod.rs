@@ -259,7 +259,7 @@ impl Files {
         self.delete_if(item, |there| there <= up_to)
     }
 
-    /// Deletes all versions of an item, unless one was stored after a page of the inventory showed this mark.
+    /// Deletes all versions of an item, unless the item was stored again since the inventory returned `mark`.
     /// Returns whether the versions are gone.
     ///
     /// # Errors
@@ -316,7 +316,7 @@ impl Files {
         items.map(listed).collect()
     }
 
-    /// Number of stored items and of their bytes.
+    /// The number of stored items, and their total size in bytes.
     #[must_use]
     pub fn total(&self) -> (usize, u64) {
         let inventory = self.lock();

@@ -23,7 +23,7 @@ impl Sum {
         Self(bytes)
     }
 
-    /// Its 32 bytes.
+    /// The 32 bytes of the checksum.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0

@@ -37,7 +37,7 @@ pub enum GatewayError {
     /// The time limit has passed. The change may have been made. A retry is safe.
     #[error("not done within {within:?}: {last}", within = WITHIN)]
     TooLate {
-        /// The last problem.
+        /// Why the last attempt failed.
         last: String,
     },
 }
@@ -90,7 +90,7 @@ impl Gateway {
     /// Deletes an item.
     ///
     /// # Errors
-    /// [`GatewayError`].
+    /// [`GatewayError`] when the item does not exist, the cluster refuses the request, or the time limit passes.
     pub async fn delete(&self, item: &ItemName) -> Result<(), GatewayError> {
         let mut patience = Patience::new();
         loop {

@@ -12,7 +12,7 @@ use super::{Attempt, Gateway, GatewayError, Patience, found};
 use crate::files::{FileError, Sum};
 use crate::remote;
 
-/// Time limit for one copy. Then the next one is read.
+/// Time limit for reading one copy. After a timeout, the gateway tries the next copy.
 const COPY_WITHIN: Duration = Duration::from_secs(2);
 
 /// An item that was read.
@@ -30,7 +30,7 @@ impl Gateway {
     /// Reads the latest version of an item.
     ///
     /// # Errors
-    /// [`GatewayError`].
+    /// [`GatewayError`] when the item does not exist, the cluster refuses the request, or the time limit passes.
     pub async fn get(&self, item: &ItemName) -> Result<ReadItem, GatewayError> {
         let mut patience = Patience::new();
         loop {

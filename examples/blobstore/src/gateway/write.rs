@@ -20,8 +20,8 @@ use super::{Attempt, Gateway, GatewayError, Patience, found, only, refused};
 use crate::files::{FileError, Sum};
 use crate::remote::{self, RemoteError};
 
-/// How long to wait for the other holders once one has the item. The cluster brings them the version that
-/// they miss.
+/// How long a write waits for the other holders once one holder has the item. The cluster repairs the holders that miss
+/// the write.
 const STRAGGLERS: Duration = Duration::from_secs(1);
 
 /// A completed write.
@@ -48,7 +48,7 @@ impl Gateway {
     /// Writes an item. When this returns `Ok`, as many nodes as the policy demands have the data on disk.
     ///
     /// # Errors
-    /// [`GatewayError`].
+    /// [`GatewayError`] when the cluster refuses the request, or the time limit passes.
     pub async fn put(&self, item: &ItemName, data: Bytes) -> Result<Written, GatewayError> {
         let sum = Sum::of(&data);
         let mut before = Before::default();
@@ -122,10 +122,10 @@ impl Gateway {
         }
     }
 
-    /// Writes to all holders at the same time. Returns those that have the data.
+    /// Writes to all holders at the same time. Returns the holders that have the data.
     ///
     /// # Errors
-    /// The latest version of a holder that has other data under this version.
+    /// When a holder has other data under this version. The error is that holder's latest version.
     async fn spread(
         &self,
         item: &ItemName,

@@ -22,7 +22,7 @@ use tokio::{
 const CONNECTIONS_MAX: usize = 256;
 /// How long the primary holds a `PULL` without new data before it answers.
 const NEWS_WITHIN: Duration = Duration::from_millis(100);
-/// How much longer an answer may take.
+/// How much longer than [`NEWS_WITHIN`] a replica waits for the answer to a `PULL`.
 const ANSWER_WITHIN: Duration = Duration::from_millis(400);
 /// How long `FOLLOW` waits for the link to the primary.
 const LINK_WITHIN: Duration = Duration::from_millis(150);

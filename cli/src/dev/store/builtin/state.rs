@@ -168,7 +168,7 @@ impl State {
 }
 
 impl Track {
-    /// The history as a word.
+    /// The name of the history, or `-` if it is empty.
     pub fn word(&self) -> &str {
         match self.history.as_str() {
             "" => "-",
