@@ -216,8 +216,7 @@ pub async fn status(
     Ok(told.into_inner())
 }
 
-/// Waits for a checkpoint. If a call times out, the checkpoint continues, and the next call waits
-/// for the rest.
+/// Waits for a checkpoint. A call may time out while the checkpoint continues, so this retries the call.
 async fn checkpointed(admin: &mut AdminClient<Channel>) -> Result<(), BenchError> {
     let deadline = Instant::now() + CHECKPOINT;
     loop {

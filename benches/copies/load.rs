@@ -128,8 +128,7 @@ async fn write(client: &mut CopiesClient<Channel>, items: &[Item]) -> Result<(),
         items: items.iter().map(report).collect(),
         actor: String::new(),
     };
-    // Retry, so that a change of leader does not end the bench. A repeated report counts nothing
-    // twice.
+    // Retry, so that a change of leader does not end the bench. A report is idempotent.
     let begun = Instant::now();
     let told = loop {
         match client.report(request.clone()).await {

@@ -272,7 +272,7 @@ impl Bench {
         longest
     }
 
-    /// Takes a step, and commits at once its proposals.
+    /// Gives the controller an input, and commits its proposals at once. Returns the time of the longest step.
     fn feed(&mut self, world: &mut World, input: Input) -> Duration {
         let (mut out, mut longest) = self.step(world, input);
         while let Some(output) = out.pop() {
@@ -316,7 +316,7 @@ impl Bench {
     }
 }
 
-/// The sign of a healthy holder.
+/// The status that a healthy holder sends in its heartbeat.
 pub fn holder(service: ServiceName, store: HolderStatus) -> InstanceStatus {
     InstanceStatus {
         service,

@@ -21,7 +21,8 @@ use crate::sentinel_follow::primary_by;
 use crate::stack::{SETTLE, Stack};
 use crate::tenure::{self, Tenure};
 
-/// A client that has not followed by then counts as stuck, and the bench wakes the old primary.
+/// The time limit for a client to reach the new primary.
+/// A slower client counts as stuck, and the bench wakes the old primary.
 const FOLLOW_WITHIN: Duration = Duration::from_secs(20);
 
 const METHOD: &str = "Each client sends SET and WAIT 1 100, then pauses for 10 ms. All four write through the same faults.\n\
@@ -55,7 +56,7 @@ pub async fn run(context: &Context<'_>) -> Result<String, Error> {
                     .map(move |at| site(context, setup, fault, (options.rounds + at) / sites)),
             )
         };
-        // Sentinel's sites mostly wait. Tenure's rounds follow each other at once, and its sites would compete for the CPU.
+        // Sentinel's sites mostly wait, so they run in parallel. Tenure's sites would compete for the CPU.
         let at_once = if setup == Setup::Tenure {
             1
         } else {

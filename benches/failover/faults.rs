@@ -50,7 +50,7 @@ struct Timeline {
     /// From this moment on, the old primary must acknowledge nothing.
     deposed: Moment,
     moved: Option<Moved>,
-    /// The end of the span in which gaps count.
+    /// Gaps between writes count up to this moment.
     until: Moment,
 }
 

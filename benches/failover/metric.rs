@@ -7,7 +7,7 @@ use serde::Serialize;
 /// At most one figure for each metric.
 pub type Figures = BTreeMap<Metric, f64>;
 
-/// [`Metric::name`] describes each one. A write waits for a replica, unless it is called plain.
+/// A measured quantity; [`Metric::name`] describes each. A write waits for a replica, unless it is called plain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Metric {

@@ -141,7 +141,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// All of them, the gentle ones first.
+    /// All faults, the mildest first.
     pub const ALL: [Self; 5] = [
         Self::ServerLoss,
         Self::Switchover,
@@ -188,7 +188,7 @@ impl Options {
     /// Applies `--quick`.
     #[must_use]
     pub fn effective(mut self) -> Self {
-        // Only on loopback do the strangers have addresses of their own.
+        // Each stranger needs its own source address, and only loopback provides that many.
         if self.strangers.is_some() {
             self.namespaces = Namespaces::Never;
         }

@@ -13,7 +13,7 @@ use crate::stores::Measured;
 /// The wait for a system to settle.
 pub const SETTLE: Wait = Wait::seconds(90).every_ms(20);
 
-/// A store under Tenure or under a peer. Dropping it kills all its processes.
+/// A store under Tenure or under a competing system. Dropping it kills all its processes.
 pub trait Stack: Sized {
     type Store: Measured;
     /// The prefix of all keys. It keeps the keys of a cluster in one slot.
@@ -22,7 +22,7 @@ pub trait Stack: Sized {
     /// A node's store.
     fn store(&mut self, node: usize) -> &mut Self::Store;
 
-    /// The addresses of the Sentinel protocol.
+    /// The addresses at which the system answers the Sentinel protocol.
     fn sentinels(&self) -> &[SocketAddr];
 
     /// A node's agent, if the system has agents.

@@ -34,7 +34,7 @@ pub fn describe(options: &Options) -> Result<String, Error> {
 
 pub struct Tenure<S> {
     servers: Vec<Process>,
-    /// Empty without `--clients`.
+    /// The addresses that answer the Sentinel protocol. Empty without `--clients`.
     sentinels: Vec<SocketAddr>,
     site: Site<S>,
 }

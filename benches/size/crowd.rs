@@ -19,11 +19,11 @@ use crate::member::LightMember;
 use crate::site::{Site, WAIT, add_instance, client, name};
 use crate::{Options, say};
 
-/// The agents, and the watchers, in one process.
+/// The number of agents in one child process. The same limit applies to watchers.
 const PER_PROCESS: usize = 2_500;
-/// The agents of one service. The first service holds the items.
+/// The number of agents of one service. The first service holds the items.
 const PER_SERVICE: usize = 100;
-/// The id of the first agent's node. The three nodes before it had their failovers alone.
+/// The id of the first agent's node. Nodes 1 to 3 measure failovers before the crowd starts.
 const FIRST_NODE: u64 = 4;
 const STARTED_AT_ONCE: usize = 32;
 const READY: &str = "ready";

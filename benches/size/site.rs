@@ -21,7 +21,7 @@ use testkit::wait::Wait;
 use crate::say;
 
 pub const WAIT: Wait = Wait::seconds(60).every_ms(100);
-/// Commands, or items, in one call.
+/// The number of commands or items in one call.
 const PER_CALL: usize = 1_000;
 /// The unit of times in `/proc`.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -47,7 +47,7 @@ pub fn add_instance(service: &ServiceName, node: NodeId) -> Command {
     }
 }
 
-/// A patient client: thousands of callers share the cores with it.
+/// A client with long timeouts, because thousands of callers share the cores with it.
 pub fn client(apis: &[SocketAddr], base: Options) -> Result<Client, Error> {
     let options = Options {
         deadline: Duration::from_secs(60),

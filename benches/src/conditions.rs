@@ -27,7 +27,7 @@ pub struct Machine {
     pub load_average: f64,
     /// Median milliseconds of a 512-byte write and its `fdatasync` on a file that grows.
     pub fdatasync_growing_ms: f64,
-    /// The same on a file whose blocks were written before.
+    /// Median milliseconds of the same write and `fdatasync` on a preallocated file.
     pub fdatasync_preallocated_ms: f64,
 }
 
@@ -94,7 +94,7 @@ fn file_system_of(dir: &Path, mountinfo: &str) -> Option<String> {
         .map(|(_depth, kind)| kind)
 }
 
-/// Medians in milliseconds on a growing file, then on the same file over blocks that are already there.
+/// Returns the median `fdatasync` time in milliseconds: on a growing file, then on its preallocated blocks.
 fn time_syncs(dir: &Path) -> io::Result<(f64, f64)> {
     let mut file = tempfile::tempfile_in(dir)?;
     let growing = time_pass(&mut file)?;

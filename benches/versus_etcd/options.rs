@@ -78,7 +78,7 @@ pub struct Options {
     pub role: Option<Role>,
 }
 
-/// The other roles of this program.
+/// Hidden subcommands, with which the bench starts its own child processes.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Role {
     /// Answers every request with its own payload, for the baseline.

@@ -21,7 +21,7 @@ use tonic::codegen::{Service, http::Uri};
 pub struct Tls(Arc<ClientConfig>);
 
 impl Tls {
-    /// With a login of Tenure.
+    /// Reads the key, the certificate and the authorities from a Tenure login file.
     pub fn of(login: &Path) -> io::Result<Self> {
         let file = LoginFile::read(login)?;
         let mut roots = RootCertStore::empty();

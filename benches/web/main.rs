@@ -127,7 +127,7 @@ async fn open_pages(server: SocketAddr, pages: usize) -> Outcome<JoinSet<io::Res
     Ok(tasks)
 }
 
-/// Open pages, of which every tenth shows a service, and a scrape of each server in every second.
+/// Opens pages, and scrapes each server once a second. Every tenth page also polls a service.
 async fn look_on(
     leader: SocketAddr,
     all: &[SocketAddr],

@@ -41,7 +41,7 @@ impl Backoff {
 
     /// The length of the next pause. `pauses` is the number of earlier pauses of this call.
     ///
-    /// Many calls spread over a longer time, but the first of them retry as soon as a single call would.
+    /// With many paused calls, the longest pause grows. The shortest pause stays that of a single call.
     pub(crate) fn pause(&self, pauses: u32) -> Duration {
         let alone = FIRST.saturating_mul(1 << pauses.min(8)).min(LONGEST);
         let crowd = u32::try_from(self.pausing.load(Ordering::Relaxed) / 8).unwrap_or(u32::MAX);

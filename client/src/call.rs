@@ -37,7 +37,7 @@ pub(crate) enum Repeat {
     Never,
 }
 
-/// How to make a call.
+/// The route, the retry rule and the timeouts of one call.
 pub(crate) struct Plan {
     pub(crate) route: Route,
     pub(crate) repeat: Repeat,
@@ -63,7 +63,7 @@ struct Run<'a> {
     plan: &'a Plan,
     began: Instant,
     last_asked: Option<Arc<Server>>,
-    /// The last problem. `refused` is its refusal, if there was one.
+    /// The text of the latest error. If a server refused the call, `refused` holds the refusal.
     last: String,
     refused: Option<Error>,
     leader: Option<ServerAddress>,
@@ -151,8 +151,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Judges a timeout. If the deadline of the call cut the attempt short, the server may be healthy. It is
-    /// not avoided then, and the earlier problem explains more.
+    /// Classifies a timeout. If the call's deadline cut the attempt short, the server may be healthy.
+    /// The client then does not avoid the server, and reports the previous error instead.
     fn no_answer(&self, server: &Arc<Server>, until: Instant) -> Classified {
         let is_cut_short = until == self.plan.deadline;
         if !is_cut_short {
@@ -252,7 +252,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Plans the next attempt. It follows at once while some servers were not asked since the last pause.
+    /// Decides when to retry. The call retries at once until it has asked every server since its last pause.
     fn again(&self, elsewhere_may_help: bool) -> Next {
         if matches!(self.plan.route, Route::One(_)) {
             return if self.failures < 2 {

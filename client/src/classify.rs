@@ -14,7 +14,7 @@ use tonic::{Code, ConnectError, Status};
 pub(crate) enum Classified {
     /// A retry cannot help.
     Final(Error),
-    /// The server is not the leader, and named this one. The call had no effect.
+    /// The server is not the leader, and named the leader's address. The call had no effect.
     Elsewhere(ServerAddress, String),
     /// This server, or the whole cluster, cannot carry the call out now. The call had no effect.
     NotNow(Error),

@@ -158,7 +158,7 @@ impl Client {
     }
 
     /// Removes the registration of this client and its clones from the cluster. Call it after the last
-    /// change. Without this call, the cluster drops the registration later, when there are too many.
+    /// change. Otherwise the cluster drops the registration only when it has too many registrations.
     ///
     /// # Errors
     /// As for any change. A retry is not needed.

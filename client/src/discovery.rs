@@ -49,7 +49,7 @@ impl Consistency {
 pub struct Header {
     /// The revision of the answer.
     pub revision: Revision,
-    /// The maximum age of the answer. It contains every change that was committed before that time.
+    /// The answer is at most this old: it contains every change that was committed earlier.
     pub age: Millis,
     /// The server that answered.
     pub server: ServerId,
@@ -75,9 +75,9 @@ pub struct Resolved {
     pub service: Service,
     /// The assigned primary. None for kinds of service without a primary.
     pub assignment: Option<Assignment>,
-    /// All its instances, each with its latest report.
+    /// All instances of the service, each with its latest report.
     pub instances: Vec<Instance>,
-    /// Their nodes.
+    /// The nodes of the instances.
     pub nodes: Vec<Node>,
 }
 

@@ -9,9 +9,9 @@ use tenure_core::{
 /// A server and its address for clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerAddress {
-    /// Its id.
+    /// The server's id.
     pub id: ServerId,
-    /// `HOST:PORT`.
+    /// The server's address for clients, as `HOST:PORT`.
     pub api: String,
 }
 
@@ -46,7 +46,7 @@ pub enum Refusal {
     NoQuorum,
     /// The leader decided not to act. [`Error::held`] gives the reason.
     Held {
-        /// The number of the kind of reason.
+        /// The numeric code of the hold.
         code: u32,
     },
     /// The cluster rejected the command for a reason that this build does not know. Nothing changed.
@@ -62,7 +62,7 @@ pub enum Refusal {
 pub struct Held<'a> {
     /// The kind of reason. None if this build does not know it.
     pub code: Option<HoldCode>,
-    /// The number of the kind of reason.
+    /// The numeric value of `code`. It is set even if this build does not know the code.
     pub number: u32,
     /// A sentence that says what is missing and what would help.
     pub why: &'a str,

@@ -51,7 +51,7 @@ impl PartialEq for Login {
 impl Eq for Login {}
 
 impl Login {
-    /// Reads a file.
+    /// Loads a login from its file.
     ///
     /// # Errors
     /// [`Error::Invalid`] when the file is missing, damaged, or open to other users.
@@ -76,7 +76,7 @@ impl Login {
         std::env::var_os("TENURE_LOGIN").map(Self::load).transpose()
     }
 
-    /// The file.
+    /// The path of the login file.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.0.path
@@ -122,7 +122,7 @@ impl Login {
         &self.0.credentials
     }
 
-    /// Makes sure that a task reads the file again, as long as a clone of this login exists.
+    /// Starts a task that reloads the file regularly, unless one runs already. The task ends with the last clone.
     pub(crate) fn follow_file(&self) {
         let mut reloader = lock(&self.0.reloader);
         if reloader.as_ref().is_some_and(|it| !it.is_finished()) {
@@ -164,7 +164,7 @@ impl Login {
     }
 }
 
-/// A disk that hangs must not stop the thread that sends heartbeats.
+/// Runs file IO on another thread. Otherwise a disk that hangs would stop the thread that sends heartbeats.
 pub(crate) async fn on_disk<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, Error> {

@@ -39,7 +39,7 @@ const KEEPALIVE_ANSWER: Duration = Duration::from_secs(1);
 
 /// Maximum number of agents with an open connection.
 const CONNECTIONS_MAX: usize = 1_024;
-/// Maximum number of connections of strangers, and of each other agent.
+/// Maximum number of connections of all strangers together. `PER_AGENT_MAX` limits those of each agent.
 const STRANGERS_MAX: usize = 128;
 const PER_AGENT_MAX: usize = 64;
 
@@ -123,7 +123,7 @@ fn node_of(other: &Presented) -> Option<NodeId> {
 }
 
 impl PledgeListener {
-    /// The address that it listens at.
+    /// The address at which this agent listens for questions.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
@@ -173,13 +173,13 @@ pub struct PledgeSender {
 }
 
 impl PledgeSender {
-    /// An asker without connections.
+    /// Creates a sender that has no connections yet.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An asker that presents its login, and verifies that the right node answers.
+    /// Creates a sender that presents its login, and verifies that the right node answers.
     #[must_use]
     pub fn with_login(login: Option<Login>) -> Self {
         Self {

@@ -92,8 +92,8 @@ impl Registration {
 }
 
 impl Ticket {
-    /// The id for the next attempt. It also tells the servers which requests are settled, so that they can
-    /// drop the answers to these. That number may have grown since the last attempt.
+    /// The request id for the next attempt. The id also names the lowest open request, which may have grown
+    /// since the last attempt. The servers drop their answers to all lower requests.
     pub(crate) fn id(&self) -> RequestId {
         RequestId {
             client: self.registration.client,

@@ -1,4 +1,4 @@
-//! Requests to a server, and the calls that they belong to.
+//! Maps each request type to its gRPC method.
 
 use crate::servers::Server;
 use futures::future::BoxFuture;

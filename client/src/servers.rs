@@ -22,7 +22,7 @@ use tonic::transport::{self, Channel};
 
 pub(crate) use tenure_proto::calls::ANSWER_BYTES_MAX;
 
-/// Interval of keepalive pings beside a watch. The watch notices silence by itself.
+/// Interval of keepalive pings on a watch's connection. It is long, because the watch detects silence itself.
 const KEEPALIVE_WATCH: Duration = Duration::from_secs(60);
 /// Timeout of keepalive pings. It is longer than an attempt, so that a busy server keeps its connections.
 const KEEPALIVE_ANSWER: Duration = Duration::from_secs(2);

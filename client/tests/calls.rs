@@ -15,7 +15,7 @@ fn name(text: &str) -> NodeName {
     NodeName::new(text).unwrap()
 }
 
-/// Far longer than anything here takes.
+/// Options with timeouts far longer than any test needs.
 fn patient() -> Options {
     Options {
         deadline: Duration::from_secs(60),

@@ -16,7 +16,7 @@ use tenure_core::{
 };
 use tenure_proto::v1;
 
-/// Far longer than anything here takes.
+/// Options with timeouts far longer than any test needs.
 fn options() -> Options {
     Options {
         attempt: Duration::from_secs(30),

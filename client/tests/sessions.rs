@@ -24,7 +24,7 @@ fn member() -> Member {
     }
 }
 
-/// Far longer than anything here takes.
+/// Options with timeouts far longer than any test needs.
 fn options() -> Options {
     Options {
         attempt: BOUND,
@@ -209,7 +209,7 @@ async fn a_slow_server_delays_no_other_and_gets_the_latest_heartbeat() {
     let sessions = sessions(&cluster).await;
     until(&cluster, "a session", |inner| !inner.sayings.is_empty()).await;
     cluster.shared.hearing.send_replace(false);
-    // More than any window of the connection holds.
+    // Send more heartbeats than the connection's flow-control windows hold.
     let last = 4_000;
     for sequence in 1..=last {
         sessions.beat(beat(sequence));
@@ -345,7 +345,7 @@ async fn agents_ask_one_another_for_pledges() {
             let pledged = question.request.epoch == Epoch(4);
             question.answer(pledged);
         }
-        // One is dropped without an answer.
+        // Drop one question without an answer.
         drop(questions.next().await);
         questions
     });

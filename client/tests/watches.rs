@@ -13,7 +13,7 @@ use tenure_client::{Client, Error, Options, Watch, WatchEvent};
 use tenure_core::{Filter, Key, NodeId, Record, Revision, ServiceName};
 use tenure_proto::v1::{self, watch_response::Kind};
 
-/// Far longer than anything here takes.
+/// Options with timeouts far longer than any test needs.
 fn options() -> Options {
     Options {
         attempt: Duration::from_secs(30),

@@ -25,7 +25,7 @@ use crate::error::BenchError;
 use crate::load::{self, SERVICE};
 use crate::say;
 
-/// The settings of this part.
+/// The settings of the failover measurement.
 pub struct Wanted<'a> {
     pub tenure: &'a Path,
     pub redis_server: &'a Path,
@@ -43,7 +43,7 @@ pub struct Wanted<'a> {
 const STRIDE: u64 = 7;
 
 impl Wanted<'_> {
-    /// The conditions that take turns. The first has no repair.
+    /// The conditions to measure, one for each column of the report. The first has no repair.
     fn columns(&self) -> Vec<Column> {
         let at_once = Duration::ZERO;
         vec![

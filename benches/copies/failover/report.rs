@@ -34,7 +34,7 @@ impl Column {
         self.samples.extend(sample);
     }
 
-    /// The samples that count.
+    /// The samples of the failovers that met this column's condition.
     fn counted(&self) -> impl Iterator<Item = &Sample> {
         self.samples.iter().filter(|it| it.counts(self.when))
     }

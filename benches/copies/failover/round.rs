@@ -51,7 +51,7 @@ pub enum When {
 pub struct Sample {
     /// From the signal to the first write that the new primary acknowledged, in milliseconds.
     pub served_ms: f64,
-    /// Items that lacked copies when the new primary had served, as the leader says.
+    /// The number of items that lacked copies after the new primary's first write, as the leader reports it.
     pub lacking_after: u64,
     /// The fetch orders that reached nodes between the signal and the new primary's first write.
     pub orders_within: usize,
@@ -79,7 +79,7 @@ impl Sample {
             }
     }
 
-    /// The milliseconds between two phases, where both were reached.
+    /// The milliseconds between two phases. None unless the failover reached both.
     pub fn between(&self, from: Phase, to: Phase) -> Option<f64> {
         let at = |phase| {
             let mut phases = self.timeline.iter();
@@ -90,7 +90,7 @@ impl Sample {
     }
 }
 
-/// All that a round needs.
+/// The running servers, Redis site and fake holders that all rounds use.
 pub struct Scene {
     pub cluster: Cluster,
     pub site: Site<Redis>,
@@ -161,7 +161,7 @@ impl Scene {
         Ok(due)
     }
 
-    /// Waits until the signal is due. Returns false on a timeout.
+    /// Waits for the moment to kill the primary. Returns false on a timeout.
     async fn wait(&self, when: When, due: Option<Moment>) -> bool {
         let Some(due) = due else {
             return true;

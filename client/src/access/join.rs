@@ -23,15 +23,15 @@ pub struct Invitation(InviteLine);
 /// The details that the cluster needs about the joining server, node or login.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
-    /// Nothing: the invite names the node or login.
+    /// No details are needed, because the invite names the node or login.
     Invited,
     /// The name of a node.
     Node(NodeName),
     /// The addresses of a server.
     Server {
-        /// For other servers.
+        /// The server's address for other servers.
         raft: Endpoint,
-        /// For clients.
+        /// The server's address for clients.
         api: Endpoint,
     },
 }
@@ -39,14 +39,14 @@ pub enum Place {
 /// A new identity.
 #[derive(Debug, Clone)]
 pub struct Enrolled {
-    /// Its file.
+    /// The login that was written to the file.
     pub login: Login,
     /// The name of the node or login, or the id of the server.
     pub name: String,
 }
 
 impl Invitation {
-    /// Reads a line.
+    /// Parses an invite line.
     ///
     /// # Errors
     /// [`Error::Invalid`] if the text is not an invite line, or was miscopied.
@@ -66,7 +66,7 @@ impl Invitation {
         self.0.named
     }
 
-    /// The servers that the line names.
+    /// The servers that the invite names.
     #[must_use]
     pub fn servers(&self) -> &[Endpoint] {
         &self.0.servers
@@ -118,7 +118,7 @@ impl Invitation {
     }
 }
 
-/// The key of an earlier attempt, or a new one. An unwritable folder fails here, before the invite is used up.
+/// Loads the key of an earlier attempt, or saves a new key. An unwritable folder fails before the invite is used up.
 fn waiting_key(path: &Path) -> io::Result<PrivateKey> {
     if !path.exists() {
         secret::write(path, PrivateKey::generate()?.pem().as_bytes())?;

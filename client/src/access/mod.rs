@@ -66,17 +66,17 @@ pub struct Entry {
     pub kind: String,
     /// The name of a node or login; the id of a server or invite.
     pub name: String,
-    /// Its role.
+    /// The role of the identity, or the role that the invite gives.
     pub role: String,
-    /// The services in its rights.
+    /// The services that the node may run, or whose items the login may write.
     pub services: Vec<String>,
     /// `valid`, `old-authority`, `revoked` or `ended`.
     pub standing: String,
-    /// When its key was accepted.
+    /// When the cluster accepted the identity's key, in milliseconds since 1970.
     pub key_since_ms: Option<Timestamp>,
-    /// When it expires.
+    /// When the login or invite expires, in milliseconds since 1970.
     pub until_ms: Option<Timestamp>,
-    /// The addresses from which it is connected to the answering server.
+    /// The source addresses of the identity's connections to the answering server.
     pub connected_from: Vec<String>,
 }
 

@@ -23,7 +23,7 @@ use crate::login::{RELOAD_EVERY, local, on_disk};
 use crate::shared::Shared;
 use crate::{Error, Login};
 
-/// How often [`Access::keep_login`] asks the leader at most. A client learns of a rotation within this time.
+/// The shortest pause between two checks of [`Access::keep_login`]. The leader may ask for a longer pause.
 const ASK_EVERY: Duration = Duration::from_secs(3);
 /// The pause after a file error. Each attempt may add an entry to the log.
 const AFTER_TROUBLE: Duration = Duration::from_secs(60);
@@ -137,7 +137,7 @@ fn with_new_trust(login: &Login, standing: &v1::StandingResponse) -> Option<Logi
     (new != old).then_some(new)
 }
 
-/// Two renewals at once could leave the file with a key that the cluster has replaced.
+/// Locks the login file. Two concurrent renewals could leave it with a key that the cluster has replaced.
 fn lock_file(file: &Path) -> io::Result<File> {
     let trouble = |why: &str| io::Error::other(format!("{} {why}", file.display()));
     let found = fs::symlink_metadata(file)?;

@@ -90,7 +90,7 @@ async fn send(
     Ok(answer.into())
 }
 
-/// The error for the caller. None when it is safe to send the request again with a new id.
+/// Turns a failure into the caller's error. None when it is safe to resend the request with a new id.
 fn after(shared: &Shared, ticket: &Ticket, failure: Failure) -> Option<Error> {
     let Failure { error, sent_before } = failure;
     let code = match &error {

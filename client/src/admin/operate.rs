@@ -263,7 +263,7 @@ impl Admin {
         Ok(discovery.list(&filter, consistency).await?.records)
     }
 
-    /// The plan of a query that only the leader can answer.
+    /// The route and the timeouts of a query that only the leader can answer.
     fn question(&self) -> Plan {
         Plan {
             route: Route::Leader,

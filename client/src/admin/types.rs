@@ -35,7 +35,7 @@ pub struct ClusterStatus {
     pub leader: Option<ServerId>,
     /// The Raft term.
     pub term: u64,
-    /// The servers.
+    /// All servers of the cluster.
     pub servers: Vec<ServerState>,
     /// The problems, the worst first.
     pub findings: Vec<Finding>,
@@ -50,17 +50,17 @@ pub struct ClusterStatus {
 /// One server, from the view of the server that answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerState {
-    /// Its id.
+    /// The server's id.
     pub id: ServerId,
-    /// Its address for other servers.
+    /// The server's address for other servers.
     pub raft: String,
-    /// Its address for clients.
+    /// The server's address for clients.
     pub api: String,
-    /// Whether it is a voter; otherwise it is a learner.
+    /// Whether the server is a voter; otherwise it is a learner.
     pub voter: bool,
-    /// Whether it is the leader.
+    /// Whether the server is the leader.
     pub leader: bool,
-    /// Number of log entries that it still lacks. Only the leader knows this.
+    /// Number of log entries that the server still lacks. Only the leader knows this.
     pub lag: Option<u64>,
 }
 
@@ -99,31 +99,31 @@ impl std::fmt::Display for RaftRole {
 pub struct RaftStatus {
     /// The server that answered.
     pub server: ServerId,
-    /// Its role.
+    /// The server's Raft role.
     pub role: RaftRole,
-    /// Its term.
+    /// The server's Raft term.
     pub term: u64,
-    /// The leader that it follows, if it knows one.
+    /// The leader that the server follows, if it knows one.
     pub leader: Option<ServerId>,
-    /// Its last log entry.
+    /// The index of the server's last log entry.
     pub last_log: LogIndex,
     /// The last entry that is committed, as far as the server knows.
     pub committed: LogIndex,
-    /// The last entry that it has applied.
+    /// The last entry that the server has applied.
     pub applied: LogIndex,
-    /// The last entry in its checkpoint.
+    /// The last entry in the server's checkpoint.
     pub checkpoint: LogIndex,
-    /// The last entry that was purged from its log.
+    /// The last entry that the server has purged from its log.
     pub purged: LogIndex,
     /// The servers of the group.
     pub servers: Vec<ServerState>,
-    /// Its process id.
+    /// The server's process id.
     pub pid: u32,
-    /// Its version.
+    /// The version of Tenure that the server runs.
     pub version: String,
-    /// When it wrote its checkpoint. None before the first one.
+    /// When the server wrote its latest checkpoint. None before the first checkpoint.
     pub checkpoint_at: Option<Timestamp>,
-    /// 99 % of the latest writes of its log were durable within this many microseconds.
+    /// The 99th percentile of the time to make a log write durable, in microseconds, over the latest writes.
     pub sync_p99_us: Option<u64>,
 }
 
@@ -132,11 +132,11 @@ pub struct RaftStatus {
 pub struct ServerDigest {
     /// The server that answered.
     pub server: ServerId,
-    /// The last entry that it has applied.
+    /// The last log entry that the server has applied.
     pub applied: LogIndex,
-    /// The revision of its state.
+    /// The revision of the server's state.
     pub revision: Revision,
-    /// The digest.
+    /// The hash of the server's state at that revision.
     pub digest: String,
 }
 

@@ -70,7 +70,7 @@ impl Copies {
         self.shared.options.actor.clone()
     }
 
-    /// The plan of a change. Every change names the state that it expects, so it is safe to send it twice.
+    /// The route and the timeouts of a change. Every change names the state that it expects, so a resend is safe.
     fn change(&self) -> Plan {
         Plan {
             route: Route::Leader,

@@ -50,7 +50,7 @@ pub struct Balanced {
 /// The changes of one node in a dry run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct BalancedNode {
-    /// The node.
+    /// The node's id.
     #[serde(rename = "node_id")]
     pub node: NodeId,
     /// Number of copies that the node would get.
@@ -62,17 +62,17 @@ pub struct BalancedNode {
 /// The items of one service that prevent the drain or the removal of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Obstacles {
-    /// The service.
+    /// The name of the service.
     pub service: String,
     /// Number of items with a copy on the node.
     pub items: u64,
     /// Number of items that would find no other node if this node drained.
     pub drain: u64,
-    /// The first of these, by name.
+    /// The names of the first items that prevent the drain.
     pub drain_items: Vec<String>,
     /// Number of items that would have too few fresh copies if the node were removed now.
     pub removal: u64,
-    /// The first of these, by name.
+    /// The names of the first items that prevent the removal.
     pub removal_items: Vec<String>,
 }
 

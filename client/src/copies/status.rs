@@ -29,16 +29,16 @@ pub struct CopiesStatus {
 /// One node that holds copies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct StoreStatus {
-    /// The node.
+    /// The node's id.
     #[serde(rename = "node_id")]
     pub node: NodeId,
-    /// Its name.
+    /// The node's name.
     #[serde(rename = "node")]
     pub name: String,
-    /// Its failure domain; empty when it has none.
+    /// The node's failure domain; empty when it has none.
     #[serde(serialize_with = "null_if_empty")]
     pub zone: String,
-    /// Its relative share of the copies.
+    /// The node's relative share of the copies.
     pub weight: u32,
     /// Whether the node is lost.
     pub lost: bool,
@@ -101,9 +101,9 @@ pub struct RepairStatus {
 pub struct RebalanceStatus {
     /// Whether the rebalance is paused.
     pub paused: bool,
-    /// Number of checked places in the ledger.
+    /// Number of items that the rebalance has checked in this round.
     pub looked: u64,
-    /// Number of all places in the ledger.
+    /// Number of all items of the service.
     pub total: u64,
     /// Number of copies to move that were found so far.
     pub moves: u64,
@@ -131,7 +131,7 @@ pub struct VerifyStatus {
 /// A copy that differs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Differing {
-    /// The item.
+    /// The name of the item.
     pub item: String,
     /// The node with the copy.
     #[serde(rename = "node_id")]

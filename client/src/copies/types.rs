@@ -13,7 +13,7 @@ pub use tenure_core::copies::Located;
 /// An item to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlaceItem {
-    /// Its name.
+    /// The item's name.
     pub name: ItemName,
     /// The number of copies, 1 to 16. None follows the policy of the service, also when that changes.
     pub copies: Option<u8>,
@@ -30,11 +30,11 @@ impl PlaceItem {
 /// The address of a node that holds copies, for readers and writers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HolderAt {
-    /// Its name. None if this build cannot read it.
+    /// The node's name. None if this build cannot read it.
     pub name: Option<NodeName>,
-    /// Its failure domain, if it has one.
+    /// The node's failure domain, if it has one.
     pub zone: Option<Zone>,
-    /// The address of its instance of the service. None if the node has no instance.
+    /// The address of the node's instance of the service. None if the node has no instance.
     pub endpoint: Option<Endpoint>,
 }
 
@@ -60,23 +60,23 @@ impl Locations {
 /// An item with all of its copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ItemCopies {
-    /// Its name.
+    /// The item's name.
     pub name: ItemName,
-    /// Its version; 0 before the first write.
+    /// The item's version; 0 before the first write.
     pub version: u64,
     /// The checksum of that version, if the service reports one.
     pub checksum: Option<Checksum>,
-    /// Its size in bytes, if reported.
+    /// The item's size in bytes, if reported.
     pub size: u64,
     /// The wanted number of fresh copies.
     pub wanted: u32,
     /// The number of fresh copies that count: those on nodes that are neither lost nor draining.
     pub counted: u32,
-    /// Its copies, by node.
+    /// The item's copies, by node.
     pub copies: Vec<CopyOf>,
 }
 
-/// One copy.
+/// One copy of an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CopyOf {
     /// The node with the copy.

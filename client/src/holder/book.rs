@@ -67,7 +67,7 @@ impl Entry {
         }
     }
 
-    /// Whether `order` needs a new attempt, although it has the same identity as this one.
+    /// Whether `order` needs a new attempt, although this entry has an order with the same identity.
     fn is_another(&self, order: &CopyOrder) -> bool {
         match self.progress {
             OrderProgress::Waiting | OrderProgress::Failed(_) => self.order != *order,

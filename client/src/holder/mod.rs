@@ -56,7 +56,7 @@ pub enum HolderError {
         "node {node} was removed from the cluster ({reason}): start with an empty folder to join again"
     )]
     Removed {
-        /// Its name.
+        /// The name of the removed node.
         node: NodeName,
         /// The operator's reason.
         reason: Note,
@@ -64,7 +64,7 @@ pub enum HolderError {
     /// Another process has joined with the same node name: give each process its own name.
     #[error("another process has joined as node {node}: give each process its own name")]
     Displaced {
-        /// The name.
+        /// The node name that both processes use.
         node: NodeName,
     },
     /// The cluster refuses the options; a retry cannot help.
@@ -127,7 +127,7 @@ impl Holder {
                 endpoint: options.endpoint,
                 preference: None,
             }],
-            // Each process joins with its own incarnation, so no two speak for one member.
+            // Each process joins with its own incarnation, so two processes never act as the same member.
             session_states: None,
             waits_for_placement: true,
         };
@@ -210,7 +210,7 @@ async fn join(client: &Client, options: &HolderOptions) -> Result<Member, Holder
     Ok(joined.member)
 }
 
-/// Breaks when the process is no longer a member.
+/// Returns `Break` when the process is no longer a member.
 fn end_of_membership(problems: &[Problem]) -> ControlFlow<HolderError> {
     match problems {
         [Problem::Removed(node)] => ControlFlow::Break(HolderError::Removed {

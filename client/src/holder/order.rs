@@ -57,8 +57,8 @@ impl Order {
         self.finish(OrderProgress::Held(held));
     }
 
-    /// Reports that the node has no copy. After a drop this is the success; after a verification the copy is
-    /// missing.
+    /// Reports that the node has no copy. For a drop order, this means success. For a verify order, it
+    /// means that the copy is missing.
     pub fn missing(self) {
         self.finish(OrderProgress::Missing);
     }

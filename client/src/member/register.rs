@@ -70,9 +70,9 @@ struct Cache {
     /// The revision up to which the records are complete.
     revision: Revision,
     node: Option<Arc<Node>>,
-    /// The services that exist, of those in the configuration, each with this node's instance.
+    /// The configured services that exist in the cluster, each with this node's instance.
     services: BTreeMap<ServiceName, Option<Arc<Instance>>>,
-    /// The revision at which each instance was registered, while the records are older than that.
+    /// The revision of each instance's registration. An entry stays until the cache has reached its revision.
     done: BTreeMap<ServiceName, Revision>,
 }
 
@@ -90,7 +90,7 @@ pub struct Registrar {
     pub client: Client,
     /// The member that has the instances.
     pub member: Member,
-    /// The instances.
+    /// The instances to register, from the node's configuration.
     pub instances: Vec<InstanceSpec>,
     /// Two processes that speak for one member would overwrite each other's registration forever. If this is
     /// set, the registrar writes only while the leader accepts these sessions.

@@ -9,7 +9,7 @@ use std::{
 use tenure_core::{Endpoint, ServerId};
 use tokio::{sync::watch, time::Instant};
 
-/// How long after its latest grant a process counts as the accepted one for its member.
+/// For this long after a grant, the process assumes that the leader still accepts it as the member.
 const GRANT_FRESH: Duration = Duration::from_secs(5);
 
 /// The state of a member's sessions. Other tasks can read it while the member uses the sessions.

@@ -36,7 +36,7 @@ pub struct Watch {
     stage: Stage,
     /// The last watched server.
     last: Option<Arc<Server>>,
-    /// Its place in a pair of watches.
+    /// The watch's slot, if it is one of a pair.
     slot: Option<PairSlot>,
     /// Open connections that the watch uses instead of a new one.
     over: Option<Connections>,
@@ -81,7 +81,7 @@ impl Watch {
         }
     }
 
-    /// Uses one of these connections, if there is one to the chosen server. This suits only a watch with few events.
+    /// Reuses one of these connections, if it goes to the chosen server. This suits only a watch with few events.
     pub(crate) fn over(self, connections: Option<Connections>) -> Self {
         Self {
             over: connections,

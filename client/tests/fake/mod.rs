@@ -30,13 +30,13 @@ use tonic::Status;
 /// The fault that hits the next command at the leader.
 #[derive(Debug)]
 pub enum Mishap {
-    /// It is applied, and the answer is lost.
+    /// The leader applies the command, and the answer is lost.
     LoseAnswer,
-    /// It is lost, without an answer.
+    /// The command is lost, and the client gets no answer.
     LoseRequest,
-    /// It is applied, and nothing is ever answered.
+    /// The leader applies the command, and never answers.
     ApplyAndHang,
-    /// It is refused.
+    /// The leader refuses the command.
     Refuse(tonic::Code, Box<v1::Refusal>),
 }
 
