@@ -114,7 +114,7 @@ async fn a_bad_call_fails_alone_and_a_large_one_ends_the_stream() {
     servers.stop_all().await;
 }
 
-/// A server that ends its stream in this way after the first call.
+/// A fake server that ends its stream after the first call. The field is its last message, if any.
 struct Ends(Option<Result<v1::CallAnswer, Status>>);
 
 #[tonic::async_trait]

@@ -161,8 +161,8 @@ fn report(rounds: u32, seed: u64, done: &Done, counts: &Counts) {
     }
 }
 
-/// A server that wakes up to many cancelled calls closes the connection ("enhance your calm"). Other calls on it may have
-/// been carried out.
+/// A thawed server that finds many cancelled calls closes the connection (HTTP/2 `ENHANCE_YOUR_CALM`). Other calls on
+/// that connection may have taken effect.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_client_is_told_that_nothing_happened_when_it_may_have() {
     let one = Options {
@@ -216,7 +216,8 @@ async fn be_impatient(client: &Client, round: u64) {
         let name = node_name("impatient", round, at);
         let admin = client.admin();
         async move {
-            // Writes share one stream, so their cancellation resets nothing. Each read of the history has its own.
+            // Writes share one HTTP/2 stream, so cancelling them resets nothing. Cancelling a history read resets a
+            // stream.
             let both = futures::future::join(
                 admin.add_node(name, None),
                 admin.history(1, Consistency::Linearizable),

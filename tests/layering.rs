@@ -64,7 +64,7 @@ const OWNED: &[(&str, &[&str])] = &[
     ("tonic", &["proto", "server", "client", "tests", "benches"]),
 ];
 
-/// All that the core may name; its tests may also name [`CORE_IN_TESTS`].
+/// The only crates that the core may depend on. Its tests may also use [`CORE_IN_TESTS`].
 const CORE: &[&str] = &["minicbor", "serde"];
 const CORE_IN_TESTS: &[&str] = &["proptest", "serde_json"];
 

@@ -46,7 +46,7 @@ async fn many_services_are_registered_once_each() {
             assert!(began.elapsed() < BOUND, "{error}");
         }
     }
-    // Entries that changed nothing.
+    // Counts the log entries that changed nothing.
     let wasted = || {
         let applied = i128::from(server.consensus().group().applied);
         let revision = |state: &State| i128::from(state.revision().0);

@@ -114,7 +114,7 @@ fn log_length() -> usize {
     if full() { 3000 } else { 400 }
 }
 
-/// The log load, as long as the environment asks, and the subject that knows its plan.
+/// Traces the log load on an honest disk. Returns the trace, and the checker for the same plan.
 fn honest_log() -> (Traced, Log) {
     let length = log_length();
     (run_log("none", length), Log::new(plan(1, length)))
@@ -156,7 +156,7 @@ fn the_bench_catches_a_log_on_a_disk_that_does_not_sync() {
     }
 }
 
-/// Boundaries right after a write, `count` of them over the whole trace.
+/// About `count` points of the trace, evenly spread, each right after a write.
 fn after_writes(trace: &[Record], count: usize) -> Vec<usize> {
     let writes = (1..=trace.len()).filter(|after| trace[after - 1].kind == Kind::Write);
     let writes: Vec<usize> = writes.collect();
@@ -260,7 +260,7 @@ fn store_length() -> usize {
     if full() { 400 } else { 30 }
 }
 
-/// The store load, as long as the environment asks, and the subject that knows its plan.
+/// Traces the store load on an honest disk. Returns the trace, and the checker for the same plan.
 fn honest_store(probe: Probe) -> (Traced, Store) {
     let length = store_length();
     let run = traced(

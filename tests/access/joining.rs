@@ -60,7 +60,7 @@ async fn an_invite_admits_one_key() {
     );
     assert_eq!(applied().await, before, "a stranger has written to the log");
 
-    // The role in the line is only a hint for `tenure join`.
+    // The role in the invite line is only a hint for `tenure join`. Editing the role gives no more rights.
     let ann = join(
         &InviteLine {
             role: Role::Admin,

@@ -41,7 +41,7 @@ impl Machine {
         }
     }
 
-    /// The arguments of `env`.
+    /// The arguments for the program `env` that run `tenure` with this command line on this machine.
     fn command(&self, line: &str) -> Vec<String> {
         let mut words = vec![
             "-i".to_owned(),
@@ -100,7 +100,8 @@ impl Machine {
 
     /// Runs `init` or `join` with ports that are free.
     pub fn set_up(&self, line: &str) -> String {
-        // The next port is used too, and nobody has reserved it. So this port also makes the address unique.
+        // The command also uses `port + 1`, which is not reserved. A unique address, derived from `port`, prevents a
+        // collision.
         let port = free_ports(1).expect("a port")[0];
         self.run(&format!(
             "{line} --address 127.77.{}.{} --port {port}",
@@ -109,7 +110,7 @@ impl Machine {
         ))
     }
 
-    /// Starts `server` or `agent`, in place of the process that runs.
+    /// Starts `server` or `agent`, and replaces this machine's running process.
     pub fn start(&mut self, what: &str) {
         self.daemon = None;
         let line = format!("{what} --config {}/{what}.toml", self.dir.path().display());

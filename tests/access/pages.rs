@@ -132,7 +132,7 @@ async fn the_first_site_fails_over() {
 #[test]
 fn the_readme_leads_from_three_empty_machines_to_a_failover() {
     const PAGE: &str = include_str!("../../README.md");
-    // A thread cannot leave a network again.
+    // Use a separate thread, because a thread cannot return from a new network namespace.
     let thread = std::thread::spawn(|| {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

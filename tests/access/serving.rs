@@ -110,7 +110,7 @@ async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
     let world = World::start(3).await;
     let mut site = site(&world).await;
     let (primary, is_over, service) = (site.store(0).address(), Cell::new(false), site.service());
-    // This client shares its file with an agent, so its key is replaced under it.
+    // This client shares its login file with an agent. So the agent's renewals replace the client's key too.
     let reader = super::world::client(&login_of(&world, 3));
     let load = async {
         let mut rounds = 0;

@@ -71,7 +71,7 @@ pub fn pledge_request(of: NodeId, holder: NodeId) -> PledgeRequest {
     }
 }
 
-/// A request that gets as far as the check of rights, and changes nothing. An empty one is enough for most.
+/// A harmless request that is valid enough to reach the permission check. For most methods, the request is empty.
 fn request(method: &str) -> Vec<u8> {
     let service = "blobs".to_owned();
     let identity = Some(raft::Identity {
@@ -250,7 +250,7 @@ fn forged_identities(world: &World) -> Vec<(&'static str, Login)> {
     ]
 }
 
-/// An attacker does not verify the server.
+/// TLS settings that present this login but do not verify the server, as an attacker would.
 fn careless(login: &Login) -> Security {
     let credentials = LoginFile::read(login.path()).and_then(Credentials::new);
     Security::Mutual(

@@ -42,7 +42,7 @@ async fn the_key_of_a_node_speaks_for_that_node_until_it_is_revoked() {
         .await
         .expect("it runs its own service");
 
-    // As a replica it would be sent the whole database.
+    // The node must not become a replica of `sql`: a replica receives the whole database.
     refused(
         admin.execute(add_instance("sql", own)).await,
         "sql is not one of its services",
@@ -170,7 +170,7 @@ async fn both_ends_of_a_pledge_are_the_nodes_that_they_claim_to_be() {
         assert!(!pledged(Some(&primary), asked).await, "{asked:?} answers");
     }
 
-    // In the middle of a rotation, only one of the two knows the new authority.
+    // In the middle of a rotation, only the primary has renewed its key under the new authority.
     world
         .root
         .access()

@@ -23,7 +23,7 @@ pub const WAIT: Wait = Wait::seconds(60).every_ms(50);
 pub struct World {
     pub servers: Vec<Process>,
     pub apis: Vec<SocketAddr>,
-    /// Root on server 1.
+    /// A client with the admin login of server 1.
     pub root: Client,
     pub launcher: Launcher,
     _dir: TempDir,
@@ -79,7 +79,7 @@ impl World {
             .await
     }
 
-    /// A server that has joined, and never runs.
+    /// Joins a server that never runs, and returns its login.
     pub async fn enrol_server(&self) -> Login {
         let line = self.invite(Terms::new(Role::Server, "")).await;
         let place = Place::Server {
@@ -146,7 +146,7 @@ pub fn other_authority() -> Signer {
     }
 }
 
-/// On a busy machine, a second attempt would turn a refusal into an unknown outcome.
+/// Client options with long timeouts. On a busy machine, a retry would turn a refusal into an unknown outcome.
 pub fn patient(login: Option<Login>) -> Options {
     let long = Duration::from_secs(10);
     Options {

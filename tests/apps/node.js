@@ -14,8 +14,8 @@ const connect = {
 async function main() {
   const primary = await connect[key]();
   for (let number = 0; ; number++) {
-    // Both libraries repeat only unanswered commands. So WAIT may reach a new primary without its SET.
-    // EXISTS goes along with WAIT, and shows that.
+    // Both libraries retry only unanswered commands. So WAIT may reach a new primary without its SET. EXISTS is sent
+    // together with WAIT, and detects the missing key.
     const own = `${key}:${number}`;
     const answers = await Promise.allSettled([primary.set(own, number), primary.wait(1, 100), primary.exists(own)]);
     const error = answers.find((answer) => answer.reason)?.reason.message;

@@ -23,9 +23,9 @@ pub const CRITICAL: i32 = 2;
 /// The exit of a server that refused to start.
 #[derive(Debug)]
 pub struct Refusal {
-    /// Its exit code; None when a signal ended it.
+    /// The exit code. None if a signal ended the server.
     pub code: Option<i32>,
-    /// All that it printed.
+    /// The server's whole output.
     pub said: String,
 }
 
@@ -85,9 +85,9 @@ fn said(log: &Path) -> String {
 
 /// A single server on its own ports. The caller supplies the data folder.
 pub struct Alone {
-    /// Its cluster.
+    /// The name of the server's cluster.
     pub cluster: String,
-    /// Its id and addresses.
+    /// The server's id and addresses.
     pub own: Listed,
 }
 
@@ -102,14 +102,14 @@ impl Alone {
         }
     }
 
-    /// Writes its configuration to a file of its own beside the data folder.
+    /// Writes the server's configuration file beside the data folder, and returns its path.
     pub fn config(&self, data_dir: &Path) -> PathBuf {
         let path = data_dir.with_extension("alone.toml");
         fs::write(&path, self.text(data_dir)).expect("the configuration is written");
         path
     }
 
-    /// Its configuration.
+    /// The text of the server's configuration file.
     pub fn text(&self, data_dir: &Path) -> String {
         ServerConfig {
             cluster: &self.cluster,

@@ -71,7 +71,7 @@ fn paths(text: &str) -> Vec<String> {
     found
 }
 
-/// The module that a path leads to. None for the user itself, its parents and other crates.
+/// The module that `path` refers to from module `by`. None for `by` itself, its parents and other crates.
 fn used(by: &Module, path: &str, modules: &BTreeSet<Module>) -> Option<Module> {
     let mut names = path.split("::").peekable();
     let mut found = by.clone();

@@ -1,4 +1,4 @@
-//! Servers with more lines in their files, Redis under three agents, and three holders of one item.
+//! The site for monitoring tests: servers with extra settings, Redis under three agents, and three holders of one item.
 
 use std::fmt::Display;
 use std::io::Write as _;

@@ -172,7 +172,7 @@ impl Trial {
         self.ends("ServiceWithoutPrimary|ServiceHeld").await;
     }
 
-    /// One routine action. Every eighteenth one restarts a server, so at most three do in 15 minutes.
+    /// Runs one routine action. Every 18th action restarts a server, so at most three restarts happen in 15 minutes.
     async fn act(&mut self, number: usize) {
         let node = format!("db-{}", number / 9 % 3 + 1);
         match number % 9 {

@@ -132,7 +132,7 @@ pub async fn a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_not
     site.nothing_lost(load).await;
     site.all_alike().await;
 
-    // From here on it is a service like any other.
+    // The adopted service must now behave like any other service.
     let load = site.load().await;
     load.acknowledged(300).await;
     let (primary, epoch) = site.primary().await;

@@ -11,7 +11,7 @@ use testkit::mariadb::link;
 use super::site::{ALL, Plan, Site, eventually};
 
 impl Site {
-    /// Waits until a query gives one value as wanted.
+    /// Waits until the first value that a query returns equals `wanted`.
     pub async fn shows(&self, node: u64, query: &str, wanted: &str) {
         let what = format!("{query} gives {wanted}");
         self.until(&what, || async {

@@ -170,7 +170,7 @@ async fn alone_at(site: &Site, primary: u64, number: u64) -> JoinHandle<mysql_as
         let write = format!("INSERT INTO app.writes (writer, number) VALUES ('alone', {number})");
         link::tell(address, WRITER, &[&write]).await
     });
-    // As a row, or as the statement, which MariaDB logs unless it is told otherwise.
+    // The log has the write as a row or as a statement. MariaDB logs the statement by default.
     let forms = [
         [b"alone".as_slice(), &number.to_le_bytes()].concat(),
         format!("'alone', {number}").into_bytes(),

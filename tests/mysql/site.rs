@@ -45,7 +45,7 @@ pub struct Plan {
     pub mariadbd: &'static str,
     /// More settings for each agent's driver.
     pub agent: String,
-    /// Another folder for node 1.
+    /// Replaces the folder of node 1, for example with a folder on a small disk.
     pub first: Option<PathBuf>,
 }
 

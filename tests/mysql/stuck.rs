@@ -169,7 +169,7 @@ async fn a_primary_whose_disk_hangs_is_replaced_and_follows_after_the_thaw() {
         site.whole().await;
         tally.since("back in sync", returns);
         println!("it returned: {}", site.returned(next).await);
-        // It may take some time to catch up, on a disk on a file.
+        // The old primary may catch up slowly, because its disk is a file.
         eventually("it is primary once more", || async {
             site.switchover(Some(primary)).await.ok()
         })

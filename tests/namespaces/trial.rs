@@ -16,7 +16,7 @@ use testkit::site::processes::Site;
 pub use testkit::site::{NODES, SERVERS};
 use testkit::wait::Wait;
 
-/// Long enough for a machine with two busy cores.
+/// The time limit of waits: long enough for a machine with two busy cores.
 pub const WAIT: Wait = Wait::seconds(60);
 
 /// The settings of a trial.

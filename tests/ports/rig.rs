@@ -42,7 +42,7 @@ fn name(service: &str) -> ServiceName {
 }
 
 impl Rig {
-    /// `more` are more lines of the table `[sentinel]`.
+    /// Starts `count` servers. `more` has extra lines for their `[sentinel]` table.
     pub async fn start(count: usize, more: &str) -> Self {
         Self::start_as(false, count, more).await
     }

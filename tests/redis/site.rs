@@ -25,7 +25,7 @@ pub fn service() -> ServiceName {
 pub struct Plan {
     /// More lines for each `redis.conf`.
     pub redis: &'static str,
-    /// Another data folder for node 1.
+    /// Replaces the data folder of node 1, for example with a folder on a small disk.
     pub first: Option<PathBuf>,
 }
 

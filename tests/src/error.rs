@@ -22,7 +22,7 @@ pub enum Error {
     /// A file could not be written or read.
     #[error("cannot {what} {path}: {source}", path = path.display())]
     File {
-        /// The operation.
+        /// The file operation that failed.
         what: &'static str,
         /// The file or folder.
         path: PathBuf,
@@ -32,7 +32,7 @@ pub enum Error {
     /// A wait timed out.
     #[error("timed out after {bound:?} waiting for: {what}; last seen: {last}")]
     TooLate {
-        /// The condition.
+        /// The condition that the test waited for.
         what: String,
         /// The time limit.
         bound: Duration,
@@ -42,7 +42,7 @@ pub enum Error {
     /// A step that had to succeed failed.
     #[error("{what} failed: {reason}")]
     Failed {
-        /// The step.
+        /// The step that failed.
         what: String,
         /// The step's error.
         reason: String,

@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-/// The strangers begin within this time. Each waits as long after its connection was closed.
+/// The strangers' first connections are spread over this time. A stranger also waits this long before it reconnects.
 const PACE: Duration = Duration::from_secs(2);
 const KINDS: usize = 7;
 const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -25,7 +25,7 @@ pub struct Flood {
     _stop: oneshot::Sender<()>,
 }
 
-/// Each stranger counts once.
+/// Counts of strangers. A stranger that reconnects is not counted again.
 #[derive(Debug, Default)]
 struct Counts {
     connected: AtomicUsize,

@@ -36,7 +36,7 @@ pub enum ProcessError {
     /// The system refused a signal or a wait.
     #[error("cannot {what} {name} (pid {pid}): {source}")]
     Signal {
-        /// The operation.
+        /// The operation that the system refused.
         what: &'static str,
         /// The process's name.
         name: String,

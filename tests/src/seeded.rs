@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 pub struct Seeded {
     /// The number of steps.
     pub steps: u32,
-    /// The seed.
+    /// The seed that determines the steps.
     pub seed: u64,
     command: &'static str,
 }

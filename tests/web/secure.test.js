@@ -1,4 +1,5 @@
-// HTTP in a secure cluster. The server asks for its caller, and must not lend the caller its own rights.
+// HTTP in a secure cluster. The server calls the API on behalf of its HTTP caller, and must not lend that caller its
+// own rights.
 const assert = require('node:assert/strict');
 const { once } = require('node:events');
 const fs = require('node:fs');

@@ -14,7 +14,7 @@ const AWAY_S: u64 = 5;
 /// The lease of one second, plus half a second for a late agent on a busy machine.
 const LEASE_OVER: Duration = Duration::from_millis(1_500);
 
-/// In milliseconds: a lease, and the second after which a replica reconnects.
+/// The longest allowed gap in writes when an agent returns: one lease, plus one second for a replica to reconnect.
 const AT_RETURN_MS: f64 = 2_000.0;
 
 #[test]

@@ -9,7 +9,7 @@ use crate::{
     watch::{Target, Watch, watch},
 };
 
-/// The watch, and the watched file behind `fd`.
+/// The recorder's settings and the file behind `fd`, if that file is watched.
 fn watched(fd: c_int) -> Option<(&'static Watch, Target)> {
     let watch = watch()?;
     Some((watch, watch.target(fd)?))

@@ -12,7 +12,7 @@ use crate::cluster::registers::Register;
 /// The state of a chain, as its only writer knows it.
 #[derive(Debug)]
 pub struct Account {
-    /// The register.
+    /// The register that the chain writes to.
     pub register: Register,
     /// Version and value of the last step known.
     pub current: (u64, u64),
@@ -25,10 +25,10 @@ pub struct Account {
 }
 
 impl Account {
-    /// Updates the account from a linearizable read.
+    /// Updates the writer's view of the chain from a linearizable read.
     ///
     /// # Errors
-    /// When the read contradicts the account.
+    /// When the read contradicts the answers that the writer got.
     pub fn take(&mut self, version: u64, value: u64) -> Result<(), String> {
         let (known, expected) = self.current;
         if (version, value) == self.current {

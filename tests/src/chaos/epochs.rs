@@ -20,14 +20,14 @@ pub struct Given {
     pub invoked: Duration,
     /// When it was acknowledged.
     pub returned: Duration,
-    /// The epoch.
+    /// The new epoch that the answer named.
     pub epoch: Epoch,
 }
 
 /// The answers that one client got.
 #[derive(Debug, Default)]
 pub struct Account {
-    /// Epochs that it was given.
+    /// The epochs that this client's changes began.
     pub given: Vec<Given>,
     /// The number of changes with an unknown outcome.
     pub unknown: u64,

@@ -35,7 +35,7 @@ pub struct Counts {
 pub struct Shared {
     /// The start of the run.
     pub origin: Instant,
-    /// Sums.
+    /// The number of writes with each outcome.
     pub counts: Counts,
     /// Set when the writers must stop.
     pub stop: AtomicBool,
@@ -207,7 +207,7 @@ impl Work {
         .await
     }
 
-    /// Stops the writers and returns their accounts.
+    /// Stops the writers, and returns the answers that they got.
     ///
     /// # Panics
     /// When a writer panicked.

@@ -95,7 +95,7 @@ fn is_about_a_package(name: &str) -> bool {
     .any(|prefix| name.starts_with(prefix))
 }
 
-/// The folder of the build that this program belongs to: its own or, for a test, the one above.
+/// The build's profile folder, such as `target/debug`. A test binary lies one level lower, in `deps`.
 fn profile_folder() -> Result<PathBuf, String> {
     let own =
         std::env::current_exe().map_err(|error| format!("this program's own path: {error}"))?;

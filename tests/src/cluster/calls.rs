@@ -122,7 +122,7 @@ pub fn local(max_age: Duration) -> Option<v1::Consistency> {
 /// One server, over one connection that is opened by the first call. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Calls {
-    /// The server.
+    /// The id of the server that gets the calls.
     pub server: ServerId,
     bound: Duration,
     admin: AdminClient<Channel>,
@@ -221,7 +221,7 @@ impl Calls {
         bounded(self.bound, async { call.await.map(Response::new) }).await
     }
 
-    /// One instance.
+    /// Reads one instance of a service from this server.
     ///
     /// # Errors
     /// [`CallError`].
@@ -274,7 +274,7 @@ impl Calls {
     }
 }
 
-/// A note of a test.
+/// Makes a `Note` from a test's text.
 ///
 /// # Panics
 /// When it has more bytes than a note may have.

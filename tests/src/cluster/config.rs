@@ -29,7 +29,7 @@ pub struct Keeping {
 /// Where a server is reached.
 #[derive(Clone, Debug, Serialize)]
 pub struct Listed {
-    /// Its id.
+    /// The server's id.
     pub id: u64,
     /// `host:port` for other servers.
     pub raft: String,
@@ -64,15 +64,15 @@ struct File<'a> {
 pub struct ServerConfig<'a> {
     /// The cluster's name.
     pub cluster: &'a str,
-    /// The server itself.
+    /// The id and addresses of the server that reads this file.
     pub own: &'a Listed,
-    /// Its data folder.
+    /// The server's data folder.
     pub data_dir: &'a Path,
     /// The servers that form the cluster; empty for one that is added later.
     pub servers: &'a [Listed],
     /// The timing; the server's defaults when absent.
     pub timing: Option<Timing>,
-    /// Checkpoints.
+    /// When the server writes checkpoints, and how much log it keeps.
     pub keeping: Option<Keeping>,
 }
 

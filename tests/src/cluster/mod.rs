@@ -38,9 +38,9 @@ pub struct Options {
     pub name: String,
     /// How many servers form it.
     pub servers: usize,
-    /// Their timing; the server's defaults when absent.
+    /// The servers' consensus timing. None means the defaults.
     pub timing: Option<Timing>,
-    /// Their checkpoints; the server's defaults when absent.
+    /// The servers' checkpoint settings. None means the defaults.
     pub keeping: Option<Keeping>,
 }
 
@@ -153,13 +153,13 @@ impl Cluster {
         &self.forming
     }
 
-    /// Calls of one server.
+    /// The raw client for the server with this index.
     #[must_use]
     pub fn calls(&self, at: usize) -> &Calls {
         &self.servers[at].calls
     }
 
-    /// Calls of every server.
+    /// A raw client for each server.
     #[must_use]
     pub fn all_calls(&self) -> Vec<Calls> {
         self.servers

@@ -12,12 +12,12 @@ use super::{CallError, Calls, Cluster, ClusterError};
 
 const HOPS_MAX: usize = 3;
 
-/// One register.
+/// An instance whose report serves as a register.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Register {
-    /// The service that it is an instance of.
+    /// The instance's service.
     pub service: ServiceName,
-    /// The node that it is an instance on.
+    /// The instance's node.
     pub node: NodeId,
     /// Version and value at the beginning.
     pub initial: (u64, u64),

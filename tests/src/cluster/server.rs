@@ -11,9 +11,9 @@ use crate::process::Process;
 /// The state into which the test has put a server process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Doing {
-    /// It runs.
+    /// The process runs.
     Running,
-    /// It is stopped by SIGSTOP.
+    /// SIGSTOP has stopped the process.
     Frozen,
     /// There is no process.
     Down,
@@ -29,12 +29,12 @@ const WHILE_STOPPING: [&str; 6] = [
     "sm::Worker may have shutdown",
 ];
 
-/// One server.
+/// A server under test, with its files and its process.
 #[derive(Debug)]
 pub struct Server {
-    /// Its id and addresses.
+    /// The server's id and addresses.
     pub listed: Listed,
-    /// The state of its process.
+    /// Whether the server's process runs, is frozen or is down.
     pub doing: Doing,
     pub(super) process: Process,
     pub(super) calls: Calls,
@@ -90,13 +90,13 @@ impl Server {
         })
     }
 
-    /// Its data folder.
+    /// The server's data folder.
     #[must_use]
     pub fn data(&self) -> &Path {
         &self.data
     }
 
-    /// All that it ever printed.
+    /// The server's whole log, across restarts.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -105,13 +105,13 @@ impl Server {
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    /// The last lines that it printed.
+    /// The last lines of the server's log.
     #[must_use]
     pub fn log_tail(&self) -> String {
         self.process.log_tail()
     }
 
-    /// Its process id while it has one.
+    /// The server's process id. None while the server is down.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.process.pid()

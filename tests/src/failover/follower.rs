@@ -24,7 +24,7 @@ pub struct Named {
 pub struct Follower {
     /// The latest announcement.
     pub named: watch::Receiver<Named>,
-    /// Makes the follower query the system. Only Sentinel needs this.
+    /// A writer signals this to make the follower ask for the primary again. Only Sentinel needs this.
     pub doubt: Arc<Notify>,
     /// Dropping these tasks ends the subscription.
     _tasks: JoinSet<()>,

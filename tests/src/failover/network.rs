@@ -30,18 +30,18 @@ pub enum NetworkError {
     /// A command of the system failed.
     #[error("{command:?} failed: {told}")]
     Command {
-        /// The command.
+        /// The command that failed.
         command: String,
-        /// What it printed.
+        /// The command's output.
         told: String,
     },
-    /// The process that holds a namespace could not be driven.
+    /// The process that holds a namespace did not start, or exited.
     #[error(transparent)]
     Process(#[from] ProcessError),
     /// `unshare` runs and has made no namespace.
     #[error("process {pid} is in no network namespace of its own within {HOLDER_BOUND:?}")]
     TooLate {
-        /// The process.
+        /// The process id of `unshare`.
         pid: u32,
     },
     /// A thread could not enter a namespace.
@@ -101,7 +101,7 @@ impl Host {
         self.holder.map_or(Ok(()), enter)
     }
 
-    /// Runs `ip` there, with these lines as its commands.
+    /// Runs `ip` on this host, with these lines as its commands.
     fn ip(&self, lines: &[String]) -> Result<(), NetworkError> {
         let args = vec!["-batch".to_owned(), "-".to_owned()];
         let (program, args) = self.command(Path::new("ip"), args);

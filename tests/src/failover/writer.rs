@@ -52,7 +52,7 @@ pub(super) struct Writer<P: Protocol> {
     pub doubt: Arc<Notify>,
     /// The pause after an acknowledged write.
     pub pace: Duration,
-    /// How many more attempts the group makes at that pace. After them, the writers pause for [`REST`].
+    /// How many more attempts the group makes at `pace`. Afterwards the writers slow down to one attempt per [`REST`].
     pub busy_for: Arc<AtomicU64>,
     pub trace: Shared,
     pub connection: Option<(SocketAddr, P::Connection)>,
@@ -68,7 +68,7 @@ impl<P: Protocol> Writer<P> {
         }
     }
 
-    /// Whether the group is still busy. Each call uses up one of its turns.
+    /// Whether the group still writes at full pace. Each call subtracts one from `busy_for`.
     fn take_turn(&self) -> bool {
         let one_less = |left: u64| left.checked_sub(1);
         self.busy_for

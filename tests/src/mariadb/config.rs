@@ -14,7 +14,7 @@ pub const SERVICE: &str = "mysql-server";
 pub struct Login {
     /// The account's name, valid from every host.
     pub name: &'static str,
-    /// Its password.
+    /// The account's password.
     pub password: &'static str,
 }
 
@@ -45,24 +45,24 @@ pub const KEEPER: Login = Login {
 /// The files of one `mariadbd` in its folder.
 #[derive(Clone, Debug)]
 pub struct Files {
-    /// Holds all of them.
+    /// The folder that holds all files of the server.
     pub folder: PathBuf,
 }
 
 impl Files {
-    /// Its configuration.
+    /// The path of the server's configuration file.
     #[must_use]
     pub fn config(&self) -> PathBuf {
         self.folder.join("my.cnf")
     }
 
-    /// Its data.
+    /// The path of the server's data folder.
     #[must_use]
     pub fn data(&self) -> PathBuf {
         self.folder.join("data")
     }
 
-    /// Its log.
+    /// The path of the server's log file.
     #[must_use]
     pub fn log(&self) -> PathBuf {
         self.folder.join("mariadbd.log")
@@ -74,7 +74,7 @@ impl Files {
         self.folder.join("start")
     }
 
-    /// The agent's password.
+    /// The path of the file with the agent's password.
     #[must_use]
     pub fn password(&self) -> PathBuf {
         self.folder.join("agent.password")

@@ -26,7 +26,7 @@ const LOOK: Duration = Duration::from_millis(20);
 pub struct Mariadb {
     /// The address for clients and replicas.
     pub address: SocketAddr,
-    /// Its files.
+    /// The paths of the server's configuration, data and log.
     pub files: Files,
     template: Template,
     shared: Arc<Shared>,
@@ -97,10 +97,10 @@ impl Mariadb {
         self.shared.lock()
     }
 
-    /// Starts it; a no-op while it runs.
+    /// Starts the server, unless it runs already.
     ///
     /// # Errors
-    /// It cannot be started. A retry is safe.
+    /// The process cannot be started. A retry is safe.
     pub fn start(&self) -> Result<(), ProcessError> {
         self.shared.is_down.store(false, Ordering::Relaxed);
         self.shared.start()

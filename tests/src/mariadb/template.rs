@@ -13,7 +13,7 @@ use super::page::agents_account;
 /// The version of the cached template. Change it whenever this file makes a different template.
 const RECIPE: &str = "template-4";
 
-/// Sizes as the configuration has them, and small first files.
+/// The InnoDB sizes of the template. They match the servers' configuration, and keep the initial files small.
 const SIZES: [&str; 4] = [
     "--innodb-buffer-pool-size=16M",
     "--innodb-log-file-size=8M",
@@ -27,7 +27,7 @@ pub enum TemplateError {
     /// A program could not be run.
     #[error("cannot run {program}: {source}; is the package mariadb-server installed?")]
     Run {
-        /// The program.
+        /// The program that could not be started.
         program: &'static str,
         /// The system's error.
         source: io::Error,
@@ -35,9 +35,9 @@ pub enum TemplateError {
     /// A program failed.
     #[error("{program} failed: {told}")]
     Failed {
-        /// The program.
+        /// The program that failed.
         program: &'static str,
-        /// Its output.
+        /// The program's output.
         told: String,
     },
     /// A file could not be written.

@@ -15,7 +15,7 @@ use super::{
 pub struct Damaged {
     /// A description of the damage.
     pub what: String,
-    /// The folder.
+    /// The folder's contents, including the damage.
     pub image: Image,
     /// The damage is in the last write, so it looks like a write torn by a power cut.
     pub at_tail: bool,

@@ -43,7 +43,7 @@ impl Marks {
             Mark::Begun(step) => format!("begun {step}\n"),
             Mark::Acknowledged(step) => format!("acknowledged {step}\n"),
         };
-        // One call, so that one record holds it.
+        // Write the mark in one call, so that one trace record holds all of it.
         match self.0.write(line.as_bytes())? {
             written if written == line.len() => Ok(()),
             written => Err(io::Error::other(format!(

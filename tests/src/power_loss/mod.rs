@@ -29,11 +29,11 @@ pub mod trace;
 /// Which unsynced changes survive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fate {
-    /// None of them is on the disk.
+    /// No unsynced change survives.
     Dropped,
-    /// All of them are on the disk.
+    /// All unsynced changes survive.
     Kept,
-    /// Some are, chosen by the seed.
+    /// The seed chooses which unsynced changes survive.
     Partial(u64),
 }
 

@@ -19,9 +19,9 @@ pub struct FileId(pub usize);
 /// The target of a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// A folder.
+    /// The name refers to this folder.
     Folder(FolderId),
-    /// A file.
+    /// The name refers to this file.
     File(FileId),
 }
 

@@ -9,7 +9,7 @@ pub struct Counts {
     pub boundaries: usize,
     /// Cuts: boundaries times treatments.
     pub cuts: usize,
-    /// Different images among them; each was opened once.
+    /// The number of distinct images that the cuts left. Each image was opened once.
     pub images: usize,
     /// Images where opening removed a torn tail or an unfinished file.
     pub repaired: usize,

@@ -20,11 +20,11 @@ use super::{
 /// A program's trace, and its final folder.
 #[derive(Debug)]
 pub struct Traced {
-    /// Everything it did to the folder, in order, with its marks.
+    /// The program's operations on the folder and its marks, in order.
     pub trace: Vec<Record>,
     /// The number of records when the last process started.
     pub restart: usize,
-    /// The folder at its end.
+    /// The folder's contents after the program's exit.
     pub folder: Image,
 }
 

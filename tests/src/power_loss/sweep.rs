@@ -67,7 +67,7 @@ pub trait Subject: Sync {
 /// since.
 #[derive(Debug)]
 pub struct Restarted<'a, S> {
-    /// The subject.
+    /// The subject of the first power cut.
     pub subject: &'a S,
     /// The user's progress at the first cut.
     pub progress: Progress,

@@ -16,7 +16,7 @@ use crate::store::Store;
 use crate::wait::Wait;
 use link::Info;
 
-/// The program of the distribution.
+/// The name of the Redis server program, from the distribution's package.
 pub const PROGRAM: &str = "redis-server";
 
 /// Lets a replica return after seconds of writes without a full resync.

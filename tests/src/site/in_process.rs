@@ -97,7 +97,7 @@ impl Servers {
 /// The tests of such a site are about the stores. Three servers would only double their processor time.
 pub struct Site<S> {
     agents: BTreeMap<u64, Handle>,
-    /// The servers.
+    /// The site's servers, which run in this process.
     pub servers: Servers,
     /// The store of each node.
     pub stores: BTreeMap<u64, S>,

@@ -40,7 +40,7 @@ pub async fn enrol(admin: &Client, terms: &Terms, file: &Path) -> Result<Login, 
     Ok(joined.map_err(Error::failed("joining"))?.login)
 }
 
-/// For raw calls to servers with a login's present key. Without a login they use no TLS.
+/// The TLS settings for raw calls to servers, with the login's current key. Without a login, the calls use no TLS.
 pub fn security(login: Option<&Login>) -> Result<Security, Error> {
     let Some(path) = login.map(Login::path) else {
         return Ok(Security::Plain);

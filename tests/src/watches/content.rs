@@ -78,7 +78,7 @@ pub async fn add_nodes(client: &Client, count: usize, label_bytes: usize) -> Res
     Ok(())
 }
 
-/// Joins all these nodes again. The small commands change records of any size, in one revision.
+/// A batch that joins all these nodes again. The batch is small, but changes all their records in one revision.
 #[must_use]
 pub fn join(nodes: std::ops::Range<usize>, last: u64) -> Command {
     let one = |at| Command::JoinNode {

@@ -35,9 +35,9 @@ pub struct Told {
 /// A watcher's picture of the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Picture {
-    /// The records.
+    /// The records that the watcher has received, by key.
     pub records: Records,
-    /// The revision that they show; 0 before the first snapshot.
+    /// The revision of `records`. 0 before the first snapshot.
     pub revision: Revision,
     /// Counts of the messages that built this picture.
     pub told: Told,
@@ -104,7 +104,7 @@ impl Picture {
         self.advance(revision)
     }
 
-    /// Something was missed: a snapshot has to come.
+    /// Notes that the watcher missed changes. A snapshot must come before any further change.
     pub fn compacted(&mut self) {
         self.told.compacted += 1;
         self.needs_snapshot = true;

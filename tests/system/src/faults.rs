@@ -12,9 +12,9 @@ use crate::servers::SERVERS;
 /// One fault, with its start and duration.
 #[derive(Clone, Debug)]
 pub struct Fault {
-    /// When it begins, after the beginning of the run.
+    /// The fault's start time, from the start of the run.
     pub at: Duration,
-    /// How long it lasts.
+    /// The fault's duration.
     pub lasts: Duration,
     /// The kind of fault.
     pub what: What,

@@ -157,7 +157,7 @@ impl Place {
             File::open(folder.join(path))?.sync_all()?;
         }
         File::open(&folder)?.sync_all()?;
-        // A machine that lost its power finds its own files, not copies of them.
+        // The server would refuse the rewritten folder as a copy. After a real power cut, the folder is the original.
         accept_copy(&folder, Accept::Moved).map_err(io::Error::other)?;
         File::open(&self.root)?.sync_all()
     }

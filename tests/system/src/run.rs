@@ -26,7 +26,7 @@ mod inflict;
 
 use inflict::GoingOn;
 
-/// The hosts beside servers and nodes.
+/// The hosts on which clients run.
 const CLIENTS: [&str; 3] = ["c1", "c2", "library"];
 /// The interval between two steps of the stores.
 const DATA: u128 = 5;
@@ -50,7 +50,7 @@ pub struct Plan {
     pub told: bool,
 }
 
-/// A run.
+/// The state of one simulation run.
 pub struct Run<'a> {
     plan: Plan,
     sim: Sim<'a>,

@@ -237,7 +237,7 @@ impl Site {
         }
     }
 
-    /// The other end of a replica's link, when there is one.
+    /// The node that a replica is linked to, if any.
     fn upstream(&self, node: usize) -> Option<usize> {
         let from = self.stores[node].follows?.0 as usize - 1;
         let (replica, primary) = (&self.stores[node], &self.stores[from]);

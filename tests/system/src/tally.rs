@@ -48,7 +48,7 @@ impl Tally {
         self.lossy += u64::from(lossy);
     }
 
-    /// All of it in one line, for [`Tally::parse`].
+    /// Formats all counts as one line, for [`Tally::parse`].
     pub fn line(&self) -> String {
         let millis = self.simulated.as_millis() as u64;
         let mut own = self.clone();

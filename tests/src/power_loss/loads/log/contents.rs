@@ -13,9 +13,9 @@ use super::plan::Call;
 /// An entry: its id and a hash of its payload.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Held {
-    /// The term of the leader that made it.
+    /// The term of the leader that made the entry.
     pub term: u64,
-    /// Its place in the log.
+    /// The entry's index in the log.
     pub index: u64,
     payload: u64,
 }
@@ -46,7 +46,7 @@ pub struct Contents {
     pub vote: Option<Vote>,
     /// The last entry removed from the front.
     pub purged: Option<LogId>,
-    /// The entries after it.
+    /// The entries after `purged`.
     pub entries: VecDeque<Held>,
 }
 

@@ -7,7 +7,7 @@ use tenure_storage::internals::disk::{Disk, DiskFile, RealDisk};
 /// The call that a disk skips.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lie {
-    /// Nothing.
+    /// The disk skips no call.
     None,
     /// The sync of files.
     FileSync,

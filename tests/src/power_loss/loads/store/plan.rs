@@ -23,7 +23,7 @@ pub enum Call {
     Apply,
     /// Makes a checkpoint of the applied state.
     Checkpoint,
-    /// Installs the snapshot of a server that has these entries too; the log has none of them.
+    /// Installs a snapshot from another server. The snapshot includes these entries, which the local log lacks.
     Install(Vec<Entry>),
     /// Closes the store and opens it again.
     Reopen,

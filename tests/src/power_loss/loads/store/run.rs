@@ -102,8 +102,7 @@ struct Other {
 }
 
 impl Other {
-    /// Creates the folder beside `marks`. This process may be killed, so the owner of that place
-    /// cleans up.
+    /// Creates the server's folder beside `marks`. This process may be killed, so the test that owns `marks` cleans up.
     fn beside(marks: &Path) -> io::Result<Self> {
         let place = marks
             .parent()
