@@ -43,10 +43,10 @@ pub fn rebalance(
             moves.next = Some(ItemId(slot));
             return moves;
         }
-        moves.looked = moves.looked.saturating_add(1);
         let Some(row) = ledger.slab.get(slot) else {
             continue;
         };
+        moves.looked = moves.looked.saturating_add(1);
         let tally = ledger.tally(row);
         if !tally.written || tally.missing > 0 || tally.spare {
             continue;

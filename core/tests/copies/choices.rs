@@ -110,3 +110,18 @@ fn a_plan_stops_when_no_node_can_receive_more() {
     let looked = plan.items - plan.waiting.later;
     assert!(looked < 100 && plan.waiting.later > 0, "{:?}", plan.waiting);
 }
+
+#[test]
+fn a_rebalance_does_not_count_removed_items() {
+    let mut ledger = ledger(3, 3);
+    let on = ledger.propose(&name("removed"), 3, &[].into());
+    ledger.place(&name("removed"), 3, &on).unwrap();
+    fill(&mut ledger, 5);
+    ledger.remove_item(&name("removed"), 0).unwrap();
+    for node in on {
+        ledger.dropped(&name("removed"), node).unwrap();
+    }
+    assert_eq!(ledger.summary().items, 5);
+    let moves = rebalance::rebalance(&ledger, &Views::new(), None, u32::MAX, usize::MAX);
+    assert_eq!(moves.looked, 5);
+}
