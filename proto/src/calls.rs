@@ -52,7 +52,7 @@ enum State {
 struct Open {
     calls: mpsc::Sender<v1::Call>,
     next_id: u64,
-    /// A call stays here even if its caller gives up, because the server still counts it.
+    /// The unanswered calls. A call stays here even if its caller gives up, because the server still counts it.
     waiting: BTreeMap<u64, oneshot::Sender<Result<bytes::Bytes, Status>>>,
 }
 
@@ -91,7 +91,7 @@ fn unknown(why: &str) -> Status {
 }
 
 impl CallStream {
-    /// Opens nothing yet. Call it within the runtime of the channel.
+    /// Opens no stream yet. Call it within the runtime of the channel.
     #[must_use]
     pub fn new(channel: Channel) -> Self {
         Self {
@@ -113,7 +113,7 @@ impl CallStream {
         method: &str,
         request: &impl Message,
     ) -> Option<Answer<T>> {
-        // The other half of the limit leaves room for the id and the method.
+        // The call must also fit its id and method name. So the request may take only half of the limit.
         if request.encoded_len() > CALL_BYTES_MAX / 2 {
             return None;
         }

@@ -28,7 +28,7 @@ pub fn checksum_from_wire(bytes: &[u8]) -> Result<Option<Checksum>, Refusal> {
     }
 }
 
-/// A report on one item.
+/// Parses the report on one item.
 ///
 /// # Errors
 /// [`Refusal::BadName`], [`Refusal::ChecksumLength`].

@@ -161,7 +161,7 @@ impl Service<Uri> for Open {
     }
 }
 
-/// With the usual backlog of 128, a burst of strangers makes the system drop the connections of others.
+/// Listens with a large backlog. With the usual 128, a burst of strangers makes the kernel drop other connections.
 fn listen_tcp(at: SocketAddr) -> io::Result<TcpListener> {
     let socket = if at.is_ipv4() {
         TcpSocket::new_v4()?

@@ -5,7 +5,7 @@ use crate::v1::{self, refusal::Reason};
 use prost::{Message, Name};
 use tenure_core::{Endpoint, Reject, ServerId, controller::Hold};
 
-/// `google.rpc.Status`, of which nothing else is used here.
+/// The message `google.rpc.Status`. It is defined here, because Tenure needs nothing else from that package.
 #[derive(Clone, PartialEq, Message)]
 struct RpcStatus {
     #[prost(int32, tag = "1")]

@@ -14,7 +14,7 @@ use tenure_core::{
     wording::Unknown,
 };
 
-/// A receipt keeps the sentence of an unknown reason. So that sentence must be as bounded as a note.
+/// Parses a reason. A receipt stores the sentence of an unknown reason, so the limits of a note apply to it.
 fn reason<T: DeserializeOwned + From<Unknown>>(
     field: &str,
     wire: v1::Reason,

@@ -61,8 +61,8 @@ pub struct Identity {
     /// not reach this position, it is an old copy, and the receiver refuses.
     #[prost(message, optional, tag = "6")]
     pub seen: ::core::option::Option<Seen>,
-    /// The sender's position that the receiver last returned in `HelloResponse.seen`. The sender's folder
-    /// reaches this position.
+    /// The sender's log position that the receiver last returned in `HelloResponse.seen`. By returning it, the
+    /// sender confirms that its data folder is no old copy.
     #[prost(message, optional, tag = "7")]
     pub vouched: ::core::option::Option<Reached>,
 }
@@ -72,14 +72,14 @@ pub struct Reached {
     /// The random id of one start of the server.
     #[prost(fixed64, tag = "1")]
     pub start: u64,
-    /// The last durable batch of its log.
+    /// The last durable batch of the server's log.
     #[prost(uint64, tag = "2")]
     pub batch: u64,
 }
-/// The latest log position that another server has seen from a server.
+/// The latest log position that one server has seen from a peer.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Seen {
-    /// The id of its data folder.
+    /// The id of the peer's data folder.
     #[prost(bytes = "bytes", tag = "1")]
     pub store: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "2")]
@@ -101,7 +101,7 @@ pub struct HelloResponse {
     /// Whether this server has a log or a vote.
     #[prost(bool, tag = "4")]
     pub formed: bool,
-    /// The caller's data folder in this server's state. Empty if the state contains none.
+    /// The id of the caller's data folder, as this server's state records it. Empty if the state has none.
     #[prost(bytes = "bytes", tag = "5")]
     pub known_store: ::prost::bytes::Bytes,
     /// Whether the caller's id was retired.
@@ -262,7 +262,7 @@ pub mod transfer_response {
     pub enum Result {
         #[prost(bool, tag = "1")]
         Accepted(bool),
-        /// The vote has changed since. This is the current one.
+        /// The server's vote has changed meanwhile. This is its current vote.
         #[prost(message, tag = "2")]
         VoteChanged(super::Vote),
         /// The stored log is behind the leader's log. This is its last stored entry.

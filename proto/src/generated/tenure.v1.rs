@@ -252,8 +252,8 @@ pub struct Automation {
     pub storm_budget: u32,
     #[prost(uint64, tag = "14")]
     pub modified: u64,
-    /// The longest fast lease that was ever set. 0 if that is the current one. A grant or a pledge with that
-    /// lease may still be valid. Servers report this field, and ignore it in commands.
+    /// The longest fast lease that was ever set, or 0 if the current lease is the longest. A grant or a pledge
+    /// of that length may still be valid. Servers report this field, and ignore it in commands.
     #[prost(uint64, tag = "15")]
     pub earlier_lease_ms: u64,
 }
@@ -356,7 +356,7 @@ pub struct Receipt {
     pub fence: ::core::option::Option<FenceProof>,
     #[prost(message, optional, tag = "7")]
     pub completeness: ::core::option::Option<Completeness>,
-    /// Each is an `Evidence`.
+    /// The observations that led to the change, each an `Evidence`.
     #[prost(message, repeated, tag = "8")]
     pub evidence: ::prost::alloc::vec::Vec<Reason>,
     #[prost(message, repeated, tag = "9")]
@@ -425,10 +425,10 @@ pub struct Reason {
 /// The leader's reason for not acting.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Hold {
-    /// The number of the kind of reason, stable across versions.
+    /// The numeric code of the hold, stable across versions.
     #[prost(uint32, tag = "1")]
     pub code: u32,
-    /// A `Hold`.
+    /// The reason with its values: a `Hold`.
     #[prost(message, optional, tag = "2")]
     pub why: ::core::option::Option<Reason>,
 }
@@ -440,10 +440,10 @@ pub struct HistoryEntry {
     pub stamp_ms: u64,
     #[prost(string, tag = "3")]
     pub actor: ::prost::alloc::string::String,
-    /// A `HistoryEvent`. Of a batch, this is the first change.
+    /// The change: a `HistoryEvent`. For a batch, this is the first change.
     #[prost(message, optional, tag = "4")]
     pub what: ::core::option::Option<Reason>,
-    /// Why, as the caller said.
+    /// The reason that the caller gave.
     #[prost(string, tag = "5")]
     pub reason: ::prost::alloc::string::String,
     /// How many more changes the same batch made.
@@ -651,8 +651,8 @@ pub struct Header {
     /// The revision of the answer.
     #[prost(uint64, tag = "1")]
     pub revision: u64,
-    /// The maximum age of the answer, in milliseconds. The answer contains every change that was committed
-    /// before that time. 0 for a linearizable read.
+    /// The answer is at most this many milliseconds old: it contains every change that was committed earlier.
+    /// 0 for a linearizable read.
     #[prost(uint64, tag = "2")]
     pub age_ms: u64,
     /// The server that answered.
@@ -2039,7 +2039,7 @@ pub mod discovery_server {
 pub struct SwitchoverRequest {
     #[prost(string, tag = "1")]
     pub service: ::prost::alloc::string::String,
-    /// Absent: the leader chooses.
+    /// The node of the new primary. If absent, the leader chooses.
     #[prost(message, optional, tag = "2")]
     pub to: ::core::option::Option<NodeRef>,
     #[prost(string, tag = "3")]
@@ -2052,7 +2052,7 @@ pub struct SwitchoverRequest {
 pub struct FailoverRequest {
     #[prost(string, tag = "1")]
     pub service: ::prost::alloc::string::String,
-    /// Absent: the leader chooses.
+    /// The node of the new primary. If absent, the leader chooses.
     #[prost(message, optional, tag = "2")]
     pub to: ::core::option::Option<NodeRef>,
     /// Allow the loss of acknowledged writes, as far as the policy allows it.
@@ -2090,7 +2090,7 @@ pub struct ExplainResponse {
     pub decision: ::core::option::Option<Reason>,
     #[prost(message, optional, tag = "3")]
     pub hold: ::core::option::Option<Hold>,
-    /// Each is a `Fact`.
+    /// The facts behind the decision, each a `Fact`.
     #[prost(message, repeated, tag = "4")]
     pub facts: ::prost::alloc::vec::Vec<Reason>,
 }
@@ -2118,7 +2118,7 @@ pub mod what_if_response {
         pub node: u64,
         #[prost(message, optional, tag = "3")]
         pub hold: ::core::option::Option<super::Hold>,
-        /// Each is a `Fact`.
+        /// The facts behind the forecast, each a `Fact`.
         #[prost(message, repeated, tag = "4")]
         pub facts: ::prost::alloc::vec::Vec<super::Reason>,
         /// The bounds of the time without writes. Absent when the outage would last until an operator acts.
@@ -2503,10 +2503,10 @@ pub struct StatusRequest {
 pub struct Finding {
     #[prost(enumeration = "Severity", tag = "1")]
     pub severity: i32,
-    /// A `Subject`.
+    /// What the finding is about: a `Subject`.
     #[prost(message, optional, tag = "2")]
     pub subject: ::core::option::Option<Reason>,
-    /// A `Problem`.
+    /// What is wrong: a `Problem`.
     #[prost(message, optional, tag = "3")]
     pub what: ::core::option::Option<Reason>,
 }
@@ -2681,10 +2681,10 @@ pub struct RaftStatusResponse {
 pub struct AddServerRequest {
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Its address for other servers.
+    /// The server's address for other servers.
     #[prost(string, tag = "2")]
     pub raft: ::prost::alloc::string::String,
-    /// Its address for clients.
+    /// The server's address for clients.
     #[prost(string, tag = "3")]
     pub api: ::prost::alloc::string::String,
     /// Keep the server as learner, without a vote.
@@ -5195,7 +5195,7 @@ pub struct Located {
     #[prost(uint64, repeated, tag = "5")]
     pub writable: ::prost::alloc::vec::Vec<u64>,
     /// Set when the item was refused. The other fields are empty then.
-    /// A `copies::Refusal`.
+    /// The reason is a `copies::Refusal`.
     #[prost(message, optional, tag = "6")]
     pub refusal: ::core::option::Option<Reason>,
 }
@@ -5282,7 +5282,7 @@ pub mod report_copies_response {
         /// The number of missing copies. The cluster makes them.
         #[prost(uint32, tag = "2")]
         pub missing: u32,
-        /// A `copies::Refusal`.
+        /// Set when the item was refused: a `copies::Refusal`.
         #[prost(message, optional, tag = "3")]
         pub refusal: ::core::option::Option<super::Reason>,
     }
@@ -5318,7 +5318,7 @@ pub struct RemoveItemsResponse {
 pub mod remove_items_response {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Result {
-        /// A `copies::Refusal`.
+        /// Set when the item was refused: a `copies::Refusal`.
         #[prost(message, optional, tag = "1")]
         pub refusal: ::core::option::Option<super::Reason>,
     }
@@ -5361,7 +5361,7 @@ pub struct Item {
     pub wanted: u32,
     #[prost(message, repeated, tag = "6")]
     pub copies: ::prost::alloc::vec::Vec<item::Copy>,
-    /// The number of fresh copies that count.
+    /// The number of fresh copies on nodes that are neither lost nor draining.
     #[prost(uint32, tag = "7")]
     pub counted: u32,
 }
@@ -5434,10 +5434,10 @@ pub struct CopiesStatusResponse {
     /// The size of the missing copies, in bytes.
     #[prost(uint64, tag = "6")]
     pub missing_bytes: u64,
-    /// Number of items with a copy too many.
+    /// Number of items with more copies than wanted.
     #[prost(uint64, tag = "7")]
     pub spare: u64,
-    /// How many written items have how many fresh copies on nodes that are not lost.
+    /// A histogram of the written items, by their number of fresh copies on nodes that are not lost.
     #[prost(message, repeated, tag = "8")]
     pub by_usable: ::prost::alloc::vec::Vec<copies_status_response::Usable>,
     #[prost(message, repeated, tag = "9")]
@@ -5482,7 +5482,7 @@ pub struct StoreStatus {
     pub fresh: u64,
     #[prost(uint64, tag = "9")]
     pub fresh_bytes: u64,
-    /// From the node's latest report to the answering server.
+    /// The node's space and load, from its latest report to the answering server.
     #[prost(uint64, optional, tag = "10")]
     pub free_bytes: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "11")]
@@ -5514,19 +5514,20 @@ pub struct RepairStatus {
     /// Number of transfers that failed under the current leader.
     #[prost(uint64, tag = "8")]
     pub failed: u64,
-    /// The waiting items of the last check, by reason. First: their lost node may return.
+    /// Number of items that wait for the return of their lost node. This and the next four counts are from the
+    /// leader's last check.
     #[prost(uint64, tag = "9")]
     pub waits_for_grace: u64,
-    /// Too many transfers run already.
+    /// Number of items that wait for other transfers to finish.
     #[prost(uint64, tag = "10")]
     pub waits_for_limits: u64,
-    /// A transfer failed, and will be retried.
+    /// Number of items that wait for a retry after a failed transfer.
     #[prost(uint64, tag = "11")]
     pub waits_after_failure: u64,
-    /// There is no readable fresh copy.
+    /// Number of items without a readable fresh copy.
     #[prost(uint64, tag = "12")]
     pub no_source: u64,
-    /// No other node can take a copy.
+    /// Number of items for which no other node can take a copy.
     #[prost(uint64, tag = "13")]
     pub no_room: u64,
     /// An operator's pause of the cluster or the service stops the repair.
@@ -5537,7 +5538,7 @@ pub struct RepairStatus {
 pub struct RebalanceStatus {
     #[prost(enumeration = "rebalance_status::State", tag = "1")]
     pub state: i32,
-    /// Number of checked places in the ledger, and of all places.
+    /// Number of items that the rebalance has checked in this round, and of all items.
     #[prost(uint64, tag = "2")]
     pub looked: u64,
     #[prost(uint64, tag = "3")]
@@ -6792,13 +6793,13 @@ pub struct EnrolRequest {
     /// The 16 secret bytes of the invite.
     #[prost(bytes = "bytes", tag = "1")]
     pub secret: ::prost::bytes::Bytes,
-    /// The 65 bytes of a point on P-256.
+    /// The caller's new public key: the 65 bytes of a point on P-256.
     #[prost(bytes = "bytes", tag = "2")]
     pub public_key: ::prost::bytes::Bytes,
     /// The name of a node. May be empty if the invite has one.
     #[prost(string, tag = "3")]
     pub node: ::prost::alloc::string::String,
-    /// The addresses of a server. Empty for others.
+    /// The addresses of a joining server. Empty for a node or a login.
     #[prost(string, tag = "4")]
     pub raft: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
@@ -6835,7 +6836,7 @@ pub struct StandingResponse {
     /// The revision of the caller's identity.
     #[prost(uint64, tag = "2")]
     pub modified: u64,
-    /// The key is old, or its authority is: call Renew.
+    /// Whether the caller should call Renew, because its key or the key's authority is old.
     #[prost(bool, tag = "3")]
     pub due: bool,
     /// The SHA-256 of the key that waits for Confirm. Empty if there is none.
@@ -6850,10 +6851,10 @@ pub struct StandingResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RenewRequest {
-    /// As in EnrolRequest.
+    /// The caller's next public key, in the same form as in EnrolRequest.
     #[prost(bytes = "bytes", tag = "1")]
     pub public_key: ::prost::bytes::Bytes,
-    /// StandingResponse.modified.
+    /// The value of StandingResponse.modified that the caller has read.
     #[prost(uint64, tag = "2")]
     pub expected: u64,
 }
@@ -6869,13 +6870,13 @@ pub struct InviteRequest {
     /// "server", "node", or the role of a login: "reader", "service", "operator" or "admin".
     #[prost(string, tag = "1")]
     pub role: ::prost::alloc::string::String,
-    /// Empty for servers, and for nodes that name themselves.
+    /// The name of the node or login. Empty for servers, and for nodes that name themselves.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
     /// The services that a node may run, or whose items a service may write.
     #[prost(string, repeated, tag = "3")]
     pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// How many may join. Must be 1 with a name.
+    /// How many times the invite may be used. Must be 1 if `name` is set.
     #[prost(uint32, tag = "4")]
     pub uses: u32,
     /// How long the invite is valid, at most a week.
@@ -6949,7 +6950,7 @@ pub mod who_response {
         pub key_since_ms: ::core::option::Option<u64>,
         #[prost(uint64, optional, tag = "7")]
         pub until_ms: ::core::option::Option<u64>,
-        /// The addresses from which it is connected to the answering server.
+        /// The source addresses of the identity's connections to the answering server.
         #[prost(string, repeated, tag = "8")]
         pub connected_from: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     }

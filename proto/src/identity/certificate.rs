@@ -19,7 +19,7 @@ pub struct Presented {
     pub cluster: String,
     /// The owner's name.
     pub principal: Principal,
-    /// The key. A handshake proves that the other end owns it.
+    /// The hash of the certificate's key. A handshake proves that the other end owns the key.
     pub key: Fingerprint,
     /// The revision at which the key entered the state. A server behind that revision cannot check the key.
     pub since: Revision,

@@ -17,18 +17,18 @@ const AUTHORITY: &str = "# authority ";
 /// Everything that a server, node or login needs to connect.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LoginFile {
-    /// Its key.
+    /// The identity's private key.
     pub key: PrivateKey,
-    /// Its certificate, then the endorsements of the authorities. All are DER.
+    /// The identity's certificate, then the endorsements of the authorities. All are DER.
     pub chain: Vec<Vec<u8>>,
-    /// The certificates of the authorities that it trusts.
+    /// The certificates of the trusted authorities.
     pub authorities: Vec<Vec<u8>>,
     /// The API addresses of the servers.
     pub servers: Vec<Endpoint>,
 }
 
 impl LoginFile {
-    /// The file for a server's answer.
+    /// Builds the file from a key and the certificate that a server has issued for it.
     #[must_use]
     pub fn issued(key: PrivateKey, issued: v1::Issued) -> Self {
         let chain = issued.chain.into_iter().map(Into::into).collect();
@@ -89,7 +89,7 @@ impl LoginFile {
         Ok(file)
     }
 
-    /// The text of the file. The authorities are comments, because other programs would send them as the chain.
+    /// The text of the file. It lists the authorities in comments, or other programs would send them in the chain.
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = FIRST_LINE.to_owned();

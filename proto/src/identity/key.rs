@@ -58,7 +58,7 @@ impl PrivateKey {
         self.0.serialize_pem()
     }
 
-    /// The public half.
+    /// The public key that belongs to this private key.
     #[must_use]
     pub fn public(&self) -> PublicKey {
         PublicKey(self.0.public_key_raw().to_vec())
@@ -94,7 +94,7 @@ impl PublicKey {
         self.0
     }
 
-    /// The hash of the key as a certificate holds it.
+    /// The SHA-256 of the key's `SubjectPublicKeyInfo`, which is its encoding in a certificate.
     #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
         fingerprint(&self.subject_public_key_info())

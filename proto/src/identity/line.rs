@@ -12,14 +12,14 @@ const START: &str = "tenure1-";
 /// The length of the checksum in bytes. The checksum detects a miscopied line before a server refuses it.
 const SUM: usize = 3;
 
-/// An invite as its owner has it. It is a secret, so it has no `Debug`.
+/// The content of an invite line. It is a secret, so it has no `Debug`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct InviteLine {
     /// The role of the new identity. It tells `tenure join` which files to write; the cluster does not ask for it.
     pub role: Role,
     /// Whether the invite names its node or login.
     pub named: bool,
-    /// The secret.
+    /// The random bytes that the joining side presents to the cluster.
     pub secret: [u8; 16],
     /// The first half of the hash of the authority's key. Only a server of that authority gets the secret.
     pub pin: [u8; 16],
@@ -28,7 +28,7 @@ pub struct InviteLine {
 }
 
 impl InviteLine {
-    /// A line with a new secret.
+    /// Creates an invite line with a new secret.
     ///
     /// # Errors
     /// The system has no random numbers.
@@ -50,7 +50,7 @@ impl InviteLine {
         })
     }
 
-    /// The line.
+    /// The invite as one line of text, for `tenure join`.
     #[must_use]
     pub fn text(&self) -> String {
         let servers = tenure_core::wording::join(&self.servers, ",");
@@ -61,7 +61,7 @@ impl InviteLine {
         START.to_owned() + &BASE64_URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    /// Reads a line.
+    /// Parses an invite line.
     ///
     /// # Errors
     /// The text is not an invite, or was miscopied. The error does not quote the text.

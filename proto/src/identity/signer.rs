@@ -71,7 +71,8 @@ impl Signer {
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        // Another program that checks no host name must not take a node or a login for a server.
+        // Only a server's certificate allows server authentication. Otherwise a program that checks no host name
+        // could take a node or a login for a server.
         if matches!(to, Principal::Server(_)) {
             params
                 .extended_key_usages

@@ -90,7 +90,8 @@ impl Connection {
         Ok(byte)
     }
 
-    /// The wire, unless the connection has ended. Writes check this too, or a caller that never reads could stay.
+    /// The underlying stream, or an error once the connection is cut or a stranger's time is up.
+    /// Writes check this too. Otherwise a caller that never reads could stay connected.
     fn wire(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut Box<dyn Wire>>> {
         if let Some(guard) = &mut self.guard {
             let is_beyond = !guard.visit.remote.stays() && guard.until.as_mut().poll(cx).is_ready();

@@ -15,7 +15,7 @@ use super::{Connection, Credentials, Remote, Visitors, Wire};
 
 /// Time limit for the first byte and the handshake.
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(2);
-/// Handshakes of one address at a time. More have to wait.
+/// The most concurrent handshakes from one address. Further handshakes wait.
 const TURNS: usize = 32;
 /// A stranger's handshake keeps its turn for this long. So one address gets only [`TURNS`] handshakes in this time.
 const PENALTY: Duration = Duration::from_secs(1);

@@ -85,7 +85,7 @@ impl Credentials {
             .clone()
     }
 
-    /// The present content.
+    /// The current key, certificates and server addresses.
     #[must_use]
     pub fn file(&self) -> LoginFile {
         self.ready().file.clone()
@@ -137,12 +137,12 @@ fn is_server(other: &Presented) -> Result<(), String> {
 /// How a connection is secured.
 #[derive(Clone, Default)]
 pub enum Security {
-    /// Not at all: for open clusters.
+    /// No TLS: for open clusters.
     #[default]
     Plain,
     /// Both ends show a certificate.
     Mutual(Credentials, Expect),
-    /// Only the server shows one. The hash of its authority's key must begin with these bytes.
+    /// Only the server shows a certificate. The hash of its authority's key must begin with these bytes.
     Pinned([u8; 16]),
 }
 

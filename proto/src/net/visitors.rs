@@ -19,7 +19,7 @@ pub struct Remote {
     pub(super) presented: OnceLock<Presented>,
     /// Whether the limits of time and bytes for strangers are lifted.
     stays: AtomicBool,
-    /// The reader that waits for `stays`.
+    /// Wakes the paused read when `stays` becomes true.
     paused: Mutex<Option<Waker>>,
     known: AtomicBool,
     /// Dropping the sender closes the connection.
