@@ -16,3 +16,10 @@ proptest! {
         }
     }
 }
+
+/// Each `{}` lowered the parser's count of the depth, so this text overflowed the stack.
+#[test]
+fn deeply_nested_broken_tables_are_refused() {
+    let text = format!("x = {}", "{{}a".repeat(20_000));
+    assert!(parse("topology.toml", &text).is_err());
+}
