@@ -7,7 +7,7 @@ use tenure_core::agent::{PersistentRules, PersistentService, PersistentState};
 use tenure_core::{
     ControlLoss, Endpoint, Epoch, Incarnation, Member, Millis, Moment, NodeId, ServiceName,
 };
-use tenure_garble::{frugally, garbled};
+use tenure_garble::{fewer_cases, frugally, garbled};
 
 use super::envelope::{self, Kind, Unsealed};
 use super::record::Record;
@@ -101,19 +101,14 @@ const KIND: Kind = Kind {
     version: 2,
 };
 
-proptest! {
-    // Each case syncs files, which takes time.
-    #![proptest_config(ProptestConfig {
-        cases: ProptestConfig::default().cases / 8,
-        ..ProptestConfig::default()
-    })]
+/// A case that syncs files takes about as long as this many other cases.
+const SYNC_COST: u32 = 8;
 
-    #[test]
-    fn the_latest_intact_record_is_used(
-        one in kept(),
-        other in kept(),
-        edits in proptest::collection::vec(tenure_garble::edit(), 0..3),
-    ) {
+#[test]
+fn the_latest_intact_record_is_used() {
+    let edits = proptest::collection::vec(tenure_garble::edit(), 0..3);
+    let cases = (kept(), kept(), edits);
+    fewer_cases(SYNC_COST, &cases, |(one, other, edits)| {
         let (_place, folder, mut bytes) = file_of([&one, &other]);
         edits.iter().for_each(|edit| edit.apply(&mut bytes));
         fs::write(folder.file("kept"), &bytes).expect("the setup works");
@@ -122,25 +117,30 @@ proptest! {
                 let known = found.is_none_or(|found| found == one || found == other);
                 prop_assert!(known);
                 if edits.is_empty() {
-                    let again = StateFile::open(&folder, "boot", NodeId(3), 4).expect("the setup works");
+                    let again =
+                        StateFile::open(&folder, "boot", NodeId(3), 4).expect("the setup works");
                     prop_assert_eq!(again.1, Some(other.clone()));
                 }
                 // The agent can still save its state.
                 file.write(&other).expect("the setup works");
-                let again = StateFile::open(&folder, "boot", NodeId(3), 4).expect("the setup works");
+                let again =
+                    StateFile::open(&folder, "boot", NodeId(3), 4).expect("the setup works");
                 prop_assert_eq!(again.1, Some(other));
             }
             Err(refused) => prop_assert!(refused.to_string().contains("kept"), "{}", refused),
         }
-    }
+        Ok(())
+    });
+}
 
-    #[test]
-    fn an_identity_is_the_one_that_was_written_or_refused(bytes in garbled({
-        let place = tempfile::tempdir().expect("the setup works");
-        let folder = Folder::open(place.path()).expect("the setup works");
-        identity().write(&folder).expect("the setup works");
-        Just(folder.read("identity").expect("the file is readable").expect("the file exists")).boxed()
-    })) {
+#[test]
+fn an_identity_is_the_one_that_was_written_or_refused() {
+    let place = tempfile::tempdir().expect("the setup works");
+    let folder = Folder::open(place.path()).expect("the setup works");
+    identity().write(&folder).expect("the setup works");
+    let written = folder.read("identity").expect("the file is readable");
+    let cases = garbled(Just(written.expect("the file exists")).boxed());
+    fewer_cases(SYNC_COST, &cases, |bytes| {
         let place = tempfile::tempdir().expect("the setup works");
         let folder = Folder::open(place.path()).expect("the setup works");
         fs::write(folder.file("identity"), &bytes).expect("the setup works");
@@ -148,8 +148,8 @@ proptest! {
             Ok(found) => prop_assert_eq!(found, Some(identity())),
             Err(refused) => prop_assert!(refused.to_string().contains("identity"), "{}", refused),
         }
-    }
-
+        Ok(())
+    });
 }
 
 proptest! {

@@ -7,7 +7,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use tenure_core::State;
-use tenure_garble::{Edit, edit};
+use tenure_garble::{Edit, edit, fewer_cases};
 use tenure_storage::types::SnapshotMeta;
 use tenure_storage::{SnapshotData, SnapshotError};
 
@@ -114,22 +114,22 @@ async fn arrives(sent: &(State, SnapshotMeta, Vec<Bytes>), to: &mut Fixture, mis
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: ProptestConfig::default().cases / 32,
-        ..ProptestConfig::default()
-    })]
-
-    #[test]
-    fn a_garbled_snapshot_is_refused_or_is_the_one_that_was_sent(mishaps in vec(mishap(), 4)) {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build();
+#[test]
+fn a_garbled_snapshot_is_refused_or_is_the_one_that_was_sent() {
+    fewer_cases(32, &vec(mishap(), 4), |mishaps| {
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .build();
         runtime.expect("runtime").block_on(async {
             let mut leader = Fixture::new();
             leader.apply(a_world(30)).await;
             leader.checkpoint().await;
             let (meta, snapshot) = leader.current().await;
             let chunks: Vec<_> = snapshot.chunks().collect().await;
-            let chunks = chunks.into_iter().map(|chunk| chunk.expect("chunk")).collect();
+            let chunks = chunks
+                .into_iter()
+                .map(|chunk| chunk.expect("chunk"))
+                .collect();
             let sent = (leader.state(), meta, chunks);
             for mishap in &mishaps {
                 let mut follower = Fixture::new();
@@ -138,5 +138,6 @@ proptest! {
                 arrives(&sent, &mut follower, mishap).await;
             }
         });
-    }
+        Ok(())
+    });
 }

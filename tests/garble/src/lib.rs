@@ -6,6 +6,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
+use proptest::test_runner::{TestCaseResult, TestRunner};
 
 /// Repeating a range never makes the input longer than this many bytes.
 const LONGEST: usize = 1 << 18;
@@ -32,6 +33,24 @@ pub fn frugally<T>(length: usize, decode: impl FnOnce() -> T) -> T {
         "{bytes} bytes of memory were taken for {length}"
     );
     decoded.expect("it was measured while it ran")
+}
+
+/// Runs a slow test on the usual number of cases, divided by `cost`.
+///
+/// `proptest!` cannot do this: `PROPTEST_CASES` overrides the number of cases that a test gives it.
+///
+/// # Panics
+/// When a case fails. The message has the shortest case found.
+pub fn fewer_cases<S: Strategy>(cost: u32, cases: &S, test: impl Fn(S::Value) -> TestCaseResult) {
+    let usual = ProptestConfig::default();
+    let mut runner = TestRunner::new(ProptestConfig {
+        cases: usual.cases.div_ceil(cost),
+        failure_persistence: None,
+        ..usual
+    });
+    if let Err(failed) = runner.run(cases, test) {
+        panic!("{failed}");
+    }
 }
 
 /// One edit of the bytes. Each position is scaled to the actual length.
@@ -204,6 +223,12 @@ mod tests {
     #[should_panic(expected = "bytes of memory were taken for 8")]
     fn an_excessive_allocation_is_caught() {
         frugally(8, || Vec::<u8>::with_capacity(4 << 20));
+    }
+
+    #[test]
+    #[should_panic(expected = "minimal failing input: 0")]
+    fn a_slow_test_fails_with_its_shortest_case() {
+        fewer_cases(u32::MAX, &(0..9_u8), |_| Err(TestCaseError::fail("no")));
     }
 
     #[test]

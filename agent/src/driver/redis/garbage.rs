@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 
 use proptest::prelude::*;
 use tenure_core::{Endpoint, ServiceName};
-use tenure_garble::{frugally, garbled, garbled_text};
+use tenure_garble::{fewer_cases, frugally, garbled, garbled_text};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
@@ -105,23 +105,25 @@ proptest! {
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: ProptestConfig::default().cases / 8,
-        ..ProptestConfig::default()
-    })]
-
-    /// The instance answers `PSYNC` with random bytes. A file may remain only if all requested bytes have
-    /// arrived.
-    #[test]
-    fn a_tail_is_saved_completely_or_not_at_all(
-        answer in prop_oneof![Just("+CONTINUE\r\n"), Just("+FULLRESYNC a 1\r\n$40\r\n"), Just("")],
-        bytes in garbled(stream()),
-        (fork, to) in (0..60_u64, 0..200_u64),
-    ) {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("the setup works");
+/// The instance answers `PSYNC` with random bytes. A file may remain only if all requested bytes have
+/// arrived.
+#[test]
+fn a_tail_is_saved_completely_or_not_at_all() {
+    let answer = prop_oneof![
+        Just("+CONTINUE\r\n"),
+        Just("+FULLRESYNC a 1\r\n$40\r\n"),
+        Just("")
+    ];
+    let cases = (answer, garbled(stream()), 0..60_u64, 0..200_u64);
+    fewer_cases(8, &cases, |(answer, bytes, fork, to)| {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .expect("the setup works");
         runtime.block_on(async {
-            let listener = TcpListener::bind("127.0.0.1:0").await.expect("the setup works");
+            let listener = TcpListener::bind("127.0.0.1:0")
+                .await
+                .expect("the setup works");
             let port = listener.local_addr().expect("the setup works").port();
             let sent = [answer.as_bytes(), &bytes].concat();
             let answering = tokio::spawn(async move {
@@ -140,7 +142,10 @@ proptest! {
             };
             let read = read(connector(port), wanted, Arc::new(AtomicU64::new(0))).await;
             answering.await.expect("the setup works");
-            let left: Vec<_> = std::fs::read_dir(folder.path()).expect("the setup works").flatten().collect();
+            let left: Vec<_> = std::fs::read_dir(folder.path())
+                .expect("the setup works")
+                .flatten()
+                .collect();
             let whole = |path: &std::path::Path| path.extension().is_none_or(|end| end != "part");
             let saved = left.iter().filter(|file| whole(&file.path())).count();
             match read {
@@ -151,5 +156,6 @@ proptest! {
                 }
             }
         });
-    }
+        Ok(())
+    });
 }
