@@ -241,6 +241,11 @@ impl View {
         // The old leader may be back already, and may even lead again.
         let is_lost = before.said.is_none() || before.pid() != led_by;
         let lost = is_lost.then_some(before.id);
+        // A second election may come before the first is reported. The report must still name the lost leader.
+        let (lost, fell) = match self.change.take().filter(|first| first.lost.is_some()) {
+            Some(first) => (first.lost, first.fell),
+            None => (lost, fell),
+        };
         self.change = Some(Change {
             to: id,
             term,

@@ -143,6 +143,26 @@ fn a_leader_that_handed_over_is_not_lost() {
 }
 
 #[test]
+fn a_lost_leader_is_named_after_two_quick_elections() {
+    let mut view = view();
+    view.look(&seen(1, 3, &[]), ms(100));
+    view.happened(died(1), ms(200));
+    assert_eq!(view.look(&seen(3, 4, &[1]), ms(500)), []);
+    let mut now = seen(2, 5, &[1]);
+    assert_eq!(view.look(&now, ms(800)), []);
+    now.written.last = Some(ms(1_400));
+    let leads = Event::Leads {
+        server: 2,
+        pid: Some(200),
+        term: 5,
+        lost: Some(1),
+        gap: None,
+        found: None,
+    };
+    assert_eq!(view.look(&now, ms(1_500)), [leads]);
+}
+
+#[test]
 fn a_silent_leader_is_lost_too() {
     let mut view = view();
     view.look(&seen(1, 3, &[]), ms(100));
