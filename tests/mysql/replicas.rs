@@ -5,9 +5,10 @@ use testkit::failover::moment::Moment;
 use testkit::mariadb::config::{KEEPER, OPERATOR};
 
 use super::sessions::Session;
-use super::site::{Site, rounds};
+use super::site::{Site, eventually, rounds};
 use super::tally::Tally;
 use testkit::mariadb::dialect::Dialect;
+use testkit::mariadb::link;
 
 pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;
@@ -23,10 +24,8 @@ pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dia
         let (primary, epoch) = site.primary().await;
         let (broken, other) = (primary % 3 + 1, (primary + 1) % 3 + 1);
         // Make the primary's next writes fail on this replica.
-        let own = Session::open(site.address(broken), OPERATOR).await;
-        own.tell("SET SESSION sql_log_bin = 0").await;
         let breaks = Moment::now();
-        own.tell(&rename("app.writes TO app.hidden")).await;
+        alter_replica(&site, broken, &rename("app.writes TO app.hidden")).await;
         site.left_out(broken).await;
         tally.since("left out", breaks);
         let said = site
@@ -117,4 +116,23 @@ pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: 
     site.nothing_lost(load).await;
     site.all_alike().await;
     site.stop().await;
+}
+
+/// Runs a statement that locks a table on a replica, outside the binary log.
+///
+/// The statement can deadlock with parallel replication: one worker waits behind the statement, and another holds the
+/// table and waits for that worker. So the statement gives up its place after a second, and asks for the lock again.
+async fn alter_replica(site: &Site, node: u64, statement: &str) {
+    let statements = [
+        "SET SESSION sql_log_bin = 0, lock_wait_timeout = 1",
+        statement,
+    ];
+    eventually("the statement gets its lock", async || {
+        match link::tell(site.address(node), OPERATOR, &statements).await {
+            Ok(()) => Some(()),
+            Err(error) if error.to_string().contains("Lock wait timeout") => None,
+            Err(error) => panic!("{statement}: {error}"),
+        }
+    })
+    .await;
 }
