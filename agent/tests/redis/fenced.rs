@@ -101,8 +101,11 @@ async fn a_fence_works_on_a_replica_and_may_be_repeated() {
         drivers[1].observe().await.role,
         Observed::Following { linked: false }
     );
+    // The observation may have ended the connection, because Redis had refused a write on it.
+    let mut client = servers[1].client();
     // A promotion by hand does not make the instance writable either.
-    assert!(client.ask(&["REPLICAOF", "NO", "ONE"]).is("OK"));
+    let promoted = client.ask(&["REPLICAOF", "NO", "ONE"]);
+    assert!(promoted.is("OK"), "{promoted:?}");
     assert!(
         client
             .ask(&["SET", "a", "1"])
