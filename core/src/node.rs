@@ -16,7 +16,7 @@ pub enum Lifecycle {
     #[n(0)] Joining,
     /// In use.
     #[n(1)] Active,
-    /// The node's roles and copies move to other nodes. The node still serves what it has.
+    /// The node's roles and copies move to other nodes. The node serves each one until it has moved.
     #[n(2)] Draining,
     /// An operator works on the node. The node gets no roles or copies, and its silence raises no alarm.
     #[n(3)] Maintenance,

@@ -166,7 +166,7 @@ pub struct Outlook {
     pub successor: Result<NodeId, Hold>,
     /// Why the leader does not act although something is wrong now.
     pub held: Option<Hold>,
-    /// How far each replica is behind the primary, in units of position. Silent replicas and replicas with another
-    /// history are omitted.
+    /// Each replica's lag behind the primary, in units of position.
+    /// The leader omits silent replicas, and replicas with another history.
     pub behind: Vec<(crate::NodeName, u64)>,
 }

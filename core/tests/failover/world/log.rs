@@ -21,7 +21,7 @@ struct Proposed {
     term: u64,
     proposal: u64,
     command: Command,
-    /// Whether the proposer was told that the outcome is unknown.
+    /// Whether the proposer has received the answer "outcome unknown".
     told: bool,
     waited: u64,
 }

@@ -13,7 +13,7 @@ use crate::caller::{Author, Caller};
 use crate::clock;
 
 /// Without a limit, 10,000 agents would keep the leader busy with `Standing` requests.
-/// So each identity is told to wait this many milliseconds, times the number of identities.
+/// So the leader sets a pause between requests: this many milliseconds for each identity in the cluster.
 const STANDING_EVERY_MS: u64 = 10;
 
 impl Service {
