@@ -6,13 +6,17 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use mysql_async::prelude::{FromRow, Queryable as _};
-use mysql_async::{Conn, Error, OptsBuilder, Result};
+use mysql_async::{Conn, DriverError, Error, IoError, OptsBuilder, Result};
 
 use super::config::Login;
 
 /// How long a connection may take.
 pub const CONNECT_BOUND: Duration = Duration::from_millis(500);
 const ANSWER_BOUND: Duration = Duration::from_secs(10);
+/// How often [`ask`] connects again. A fence ends connections several times.
+const RECONNECTS: u32 = 10;
+/// The errors of a statement whose connection was killed.
+const KILLED: [u16; 2] = [1317, 1927];
 
 /// A connection, logged in.
 ///
@@ -31,11 +35,40 @@ pub async fn connect(address: SocketAddr, login: Login) -> Result<Conn> {
     within(CONNECT_BOUND, Conn::new(opts)).await
 }
 
-/// All rows of a query, on a connection of its own.
+/// All rows of a query that only reads, on a connection of its own.
+///
+/// An agent ends all connections during a fence, and at a former primary. So the query is sent again if the server
+/// ends its connection.
 ///
 /// # Errors
-/// No connection, no answer within ten seconds, or an error reply. A retry may repeat the query.
+/// No connection, no answer within ten seconds, or an error reply. A retry is safe.
 pub async fn ask<T>(address: SocketAddr, login: Login, query: &str) -> Result<Vec<T>>
+where
+    T: FromRow + Send + 'static,
+{
+    for _ in 0..RECONNECTS {
+        match ask_once(address, login, query).await {
+            Err(error) if is_ended(&error) => {}
+            answered => return answered,
+        }
+    }
+    ask_once(address, login, query).await
+}
+
+/// Whether the server has ended the connection.
+fn is_ended(error: &Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    match error {
+        Error::Io(IoError::Io(why)) => {
+            matches!(why.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)
+        }
+        Error::Server(said) => KILLED.contains(&said.code),
+        Error::Driver(why) => matches!(why, DriverError::ConnectionClosed),
+        Error::Io(IoError::Tls(_)) | Error::Other(_) | Error::Url(_) => false,
+    }
+}
+
+async fn ask_once<T>(address: SocketAddr, login: Login, query: &str) -> Result<Vec<T>>
 where
     T: FromRow + Send + 'static,
 {
@@ -48,7 +81,7 @@ where
 /// Runs statements in order on a new connection, and discards their rows.
 ///
 /// # Errors
-/// See [`ask`], at the first that fails.
+/// No connection, no answer within ten seconds, or an error reply. Earlier statements are done, so a retry repeats them.
 pub async fn tell(address: SocketAddr, login: Login, statements: &[&str]) -> Result<()> {
     let mut connection = connect(address, login).await?;
     for statement in statements {
