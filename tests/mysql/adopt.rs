@@ -1,6 +1,6 @@
 //! Tenure adopts a hand-made replica set while it serves, by the steps in the documentation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Write as _;
 
@@ -12,6 +12,7 @@ use testkit::mariadb::page::agents_account;
 use testkit::mariadb::writer::prepare;
 
 use super::load::Load;
+use super::sessions::Session;
 use super::setup::shown;
 use super::site::{ALL, Plan, Site};
 use testkit::mariadb::dialect::Dialect;
@@ -35,13 +36,14 @@ fn in_the_file(dialect: Dialect) -> &'static str {
 }
 
 impl Site {
-    async fn told(&self, node: u64, statements: &[&str]) {
-        let told = link::tell(self.address(node), OPERATOR, statements).await;
-        told.unwrap_or_else(|error| panic!("node {node}: {error}"));
-    }
-
     /// Sets up one primary, and two replicas that use the operator's own account.
-    async fn made_by_hand(&self) {
+    async fn made_by_hand(dialect: Dialect) -> Site {
+        let plan = Plan {
+            dialect,
+            mariadbd: by_hand(dialect),
+            ..Plan::default()
+        };
+        let site = Site::unattended(plan).await;
         for node in ALL {
             let account = [
                 "SET SESSION sql_log_bin = 0",
@@ -49,12 +51,12 @@ impl Site {
                 "CREATE USER 'by-hand'@'%' IDENTIFIED BY 'by hand'",
                 "GRANT REPLICATION SLAVE ON *.* TO 'by-hand'@'%'",
             ];
-            self.told(node, &account).await;
+            site.tell(node, &account).await;
         }
-        let address = self.address(PRIMARY);
+        let address = site.address(PRIMARY);
         prepare(address, OPERATOR).await.expect("a table");
         let (ip, port) = (address.ip(), address.port());
-        let (follow, start) = match self.plan.dialect {
+        let (follow, start) = match dialect {
             Dialect::MariaDb => (
                 format!(
                     "CHANGE MASTER TO MASTER_HOST = '{ip}', MASTER_PORT = {port}, MASTER_USER = 'by-hand', \
@@ -73,9 +75,27 @@ impl Site {
         };
         for node in ALL.into_iter().filter(|node| *node != PRIMARY) {
             let follow = ["SET GLOBAL read_only = 1", &follow, start];
-            self.told(node, &follow).await;
+            site.tell(node, &follow).await;
         }
-        self.all_alike().await;
+        site.all_alike().await;
+        site
+    }
+
+    /// Follows the documentation up to the start of the agents.
+    async fn handed_over(&mut self) {
+        let dialect = self.plan.dialect;
+        for node in ALL {
+            if dialect == Dialect::MariaDb {
+                self.tell(node, &["SET GLOBAL gtid_strict_mode = 1"]).await;
+            }
+            let file = self.stores[&node].files.config();
+            let mut file = File::options().append(true).open(file).expect("its file");
+            writeln!(file, "{}", in_the_file(dialect)).expect("written");
+            let account = agents_account(dialect, testkit::mariadb::config::AGENT.password);
+            let account: Vec<&str> = account.iter().map(String::as_str).collect();
+            self.tell(node, &account).await;
+            self.start_agent(node).await;
+        }
     }
 
     /// The process id of each server.
@@ -88,29 +108,12 @@ impl Site {
 pub async fn a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_nothing(
     dialect: Dialect,
 ) {
-    let mut site = Site::unattended(Plan {
-        dialect,
-        mariadbd: by_hand(dialect),
-        ..Plan::default()
-    })
-    .await;
-    site.made_by_hand().await;
+    let mut site = Site::made_by_hand(dialect).await;
     let load = Load::at(site.address(PRIMARY));
     load.acknowledged(300).await;
     let (before, processes) = (Moment::now(), site.processes());
 
-    for node in ALL {
-        if dialect == Dialect::MariaDb {
-            site.told(node, &["SET GLOBAL gtid_strict_mode = 1"]).await;
-        }
-        let file = site.stores[&node].files.config();
-        let mut file = File::options().append(true).open(file).expect("its file");
-        writeln!(file, "{}", in_the_file(dialect)).expect("written");
-        let account = agents_account(dialect, testkit::mariadb::config::AGENT.password);
-        let account: Vec<&str> = account.iter().map(String::as_str).collect();
-        site.told(node, &account).await;
-        site.start_agent(node).await;
-    }
+    site.handed_over().await;
     load.acknowledged(300).await;
     site.choose_first().await;
     site.whole().await;
@@ -146,5 +149,34 @@ pub async fn a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_not
     site.whole().await;
     site.nothing_lost(load).await;
     site.all_alike().await;
+    site.stop().await;
+}
+
+/// A lock on the table of accounts makes the first promotions time out.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_adoption_that_needs_several_attempts_fails_no_commit() {
+    let mut site = Site::made_by_hand(Dialect::MariaDb).await;
+    let (load, before) = (Load::at(site.address(PRIMARY)), Moment::now());
+    site.handed_over().await;
+    let lock = Session::open(site.address(PRIMARY), OPERATOR).await;
+    lock.tell("LOCK TABLES mysql.global_priv WRITE").await;
+    let attempts = async {
+        let blocked = "SELECT ID FROM information_schema.PROCESSLIST \
+                       WHERE USER = 'tenure' AND STATE LIKE 'Waiting for table%'";
+        let mut seen = BTreeSet::new();
+        site.until("a second attempt", async || {
+            let ids = link::ask::<u64>(site.address(PRIMARY), OPERATOR, blocked).await;
+            seen.extend(ids.expect("it answers"));
+            (seen.len() > 1).then_some(())
+        })
+        .await;
+        drop(lock);
+    };
+    tokio::join!(site.choose_first(), attempts);
+    site.whole().await;
+    load.acknowledged(100).await;
+    assert_eq!(load.unknown_since(before), 0, "no commit fails");
+    assert_eq!(load.refused_since(before), 0, "none is refused");
+    site.nothing_lost(load).await;
     site.stop().await;
 }

@@ -30,18 +30,21 @@ pub(super) struct Adoption {
     waits: bool,
 }
 
-impl Mysql {
-    /// Whether a primary that takes writes was not managed by an agent until now.
-    pub(super) fn is_adopted(&self, acks: u32) -> bool {
-        acks > 0 && self.assigned.is_none()
-    }
-
-    pub(super) fn adopt(&mut self, acks: u32) {
-        self.adoption = Some(Adoption {
+impl Adoption {
+    pub(super) fn begin(acks: u32) -> Self {
+        Self {
             acks,
             since: Instant::now(),
             waits: false,
-        });
+        }
+    }
+}
+
+impl Mysql {
+    /// Whether no agent has yet made the commits of this primary wait for replicas.
+    pub(super) fn is_adopted(&self, acks: u32) -> bool {
+        let is_begun = self.adoption.as_ref().is_some_and(|it| !it.waits);
+        acks > 0 && (self.assigned.is_none() || is_begun)
     }
 
     /// Makes commits wait for replicas, while no write is running. Does nothing if they already wait.

@@ -6,6 +6,7 @@ use tenure_core::agent::ActionResult;
 use tenure_core::{Endpoint, Epoch, Position};
 use tokio::time::{Instant, timeout};
 
+use super::adopt::Adoption;
 use super::dialect::Dialect;
 use super::gtid::Gtids;
 use super::lineage::{self, Lineage};
@@ -49,15 +50,16 @@ impl Mysql {
         if self.epoch != epoch {
             self.permits = None;
         }
-        let adopted = self.is_adopted(acks);
-        self.adoption = None;
+        let open = !self.is_closed(dialect).await?;
+        // Note the adoption before a step can fail. Otherwise a retry would make commits wait without a pause.
+        let adopted = open && self.is_adopted(acks);
+        self.adoption = adopted.then(|| Adoption::begin(acks));
         self.verdict = None;
         self.remember(AssignedRole::Primary { acks });
         self.source = None;
         self.successor = None;
         self.saving.forget();
         self.pause = None;
-        let open = !self.is_closed(dialect).await?;
         let semi = dialect.semi_sync(acks);
         if open {
             self.install_plugins(dialect).await?;
@@ -69,12 +71,9 @@ impl Mysql {
             // replica.
             self.write_epoch(dialect, epoch, &own.done, !adopted)
                 .await?;
-            match adopted {
-                true => self.adopt(acks),
-                false => {
-                    let what = "making commits wait for replicas";
-                    self.send_to_same_process(what, &semi).await?;
-                }
+            if !adopted {
+                let what = "making commits wait for replicas";
+                self.send_to_same_process(what, &semi).await?;
             }
         } else {
             self.stop_following(dialect, &own).await?;
