@@ -19,6 +19,7 @@ mod looks;
 mod operators;
 mod proxied;
 mod purged;
+mod reconnects;
 mod replicas;
 mod returns;
 mod secured;

@@ -122,7 +122,7 @@ pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: 
 ///
 /// The statement can deadlock with parallel replication: one worker waits behind the statement, and another holds the
 /// table and waits for that worker. So the statement gives up its place after a second, and asks for the lock again.
-async fn alter_replica(site: &Site, node: u64, statement: &str) {
+pub async fn alter_replica(site: &Site, node: u64, statement: &str) {
     let statements = [
         "SET SESSION sql_log_bin = 0, lock_wait_timeout = 1",
         statement,

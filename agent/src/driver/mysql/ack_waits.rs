@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::super::pid::LocalProcess;
 use super::dialect::Dialect;
+use super::lost_acks::LostAcks;
 use super::semisync::SemiSync;
 use super::status::Status;
 use super::{AssignedRole, Mysql};
@@ -47,6 +48,7 @@ pub(super) struct AckWaits {
     /// The server's process, if it would hang in an orderly stop. `refused_since` says since when its port is closed.
     process: Option<LocalProcess>,
     refused_since: Option<Instant>,
+    pub(super) lost_acks: LostAcks,
 }
 
 impl AckWaits {
@@ -100,6 +102,9 @@ impl Mysql {
         }
         if seen.semi.clients < u64::from(acks) {
             self.let_copy_pass(dialect, acks).await;
+        } else if dialect == Dialect::MariaDb {
+            let logged = &seen.replication.done;
+            self.end_waits_for_lost_acks(acks, logged).await;
         }
     }
 
@@ -163,6 +168,11 @@ impl Mysql {
         tracing::info!(
             "a copy of all data and commits that wait for a replica are in a deadlock: ending the commits"
         );
+        self.end_waiting_commits(dialect, acks).await;
+    }
+
+    /// Disconnects the clients, so that their commits end without an answer. Then lets writes in again.
+    pub(super) async fn end_waiting_commits(&mut self, dialect: Dialect, acks: u32) {
         let text = match self.close(dialect, false).await {
             Ok(_) => format!("{}; {}", dialect.semi_sync(acks), dialect.open()),
             // The fence failed, for example behind a long rollback. At least make commits wait for replicas again.

@@ -69,7 +69,7 @@ impl Mysql {
     }
 
     /// Compares the histories, and prepares the data for following. Transactions that only this instance has are
-    /// saved and removed.
+    /// saved and removed. The caller must have stopped the receiver.
     pub(super) async fn made_to_fit(
         &mut self,
         dialect: Dialect,
@@ -77,10 +77,7 @@ impl Mysql {
         epoch: Epoch,
         primary: &Endpoint,
     ) -> Result<RejoinResult, DriverError> {
-        if let Some(replica) = &own.replica {
-            if replica.receiving != "No" {
-                self.receives_no_more(dialect).await?;
-            }
+        if own.replica.is_some() {
             // Stop the applier before the observation. Otherwise what it applies afterwards would be applied a
             // second time.
             let stop = dialect.stop_replication();

@@ -14,7 +14,7 @@ use super::errant::ErrantTransactions;
 use super::gtid::Gtids;
 use super::lineage::{self, DataSet, Lineage};
 use super::setup::replica_user;
-use super::status::{Replication, Status, unreadable};
+use super::status::{Replica, Replication, Status, unreadable};
 use super::stuck::Stuck;
 use super::{AssignedRole, DriverError, Mysql, StoreError};
 
@@ -90,7 +90,7 @@ impl Mysql {
         let replica = own.replica.as_ref();
         self.has_everything(dialect, replica, &primary).await?;
         if self.is_at_it(&own, &primary) && !self.is_apart(dialect, &primary).await? {
-            self.go_on(dialect, &own, &primary).await?;
+            self.go_on(dialect, &primary).await?;
             return Ok(ActionResult::Follows(self.verdict_to_tell()));
         }
         let assigned = self.assigned;
@@ -127,42 +127,42 @@ impl Mysql {
         // A wrong password or changed settings are repaired only by attaching again.
         let by_own = by_own && !replica.is_denied && !self.upkeep.is_misattached;
         let by_own = by_own && (replica.verifies || self.settings.tls.is_none());
-        let at_it = replica.receiving != "No" || own.unapplied().is_some();
+        let at_it = replica.receiving != "No" || (replica.applies && own.unapplied().is_some());
         same && by_own && at_it && !self.was_primary()
     }
 
-    /// Restarts stopped replication threads, and keeps the relay log if one of them still runs.
-    async fn go_on(
-        &mut self,
-        dialect: Dialect,
-        own: &Replication,
-        primary: &Endpoint,
-    ) -> Result<(), DriverError> {
-        if is_too_late_for(own, primary) {
+    /// Restarts a stopped replication thread while the other one runs. So the replica keeps its relay log.
+    async fn go_on(&mut self, dialect: Dialect, primary: &Endpoint) -> Result<(), DriverError> {
+        // Read the state again. The link may have come up since, and a restart would lose its acknowledgements.
+        let own = self.replication(dialect).await?;
+        if is_too_late_for(&own, primary) {
             return self.copied_since_purged(dialect, primary).await;
         }
-        let Some(replica) = &own.replica else {
+        let Some(replica) = own.replica.as_ref().filter(|it| !it.is_stopped()) else {
             return Ok(());
         };
-        if !replica.applies && replica.receiving == "No" {
-            // Both threads are stopped, so the server discards its relay log when it starts them.
-            self.is_another_store();
-        }
-        self.stuck = Stuck::after(self.stuck.take(), own);
+        self.stuck = Stuck::after(self.stuck.take(), &own);
         let now = Instant::now();
         if !replica.applies && self.stuck.as_mut().is_none_or(|it| it.tries(now)) {
-            // Start the applier before the receiver is stopped. With both stopped, the server would discard
-            // its relay log.
             self.send("restarting the applier", dialect.start_applying())
                 .await?;
         }
-        if !replica.receives() {
+        if self.needs_reconnect(replica) {
             self.receives_no_more(dialect).await?;
             let text = dialect.start_replication();
             self.send("restarting the receiver", text).await?;
             let _ = timeout(self.settings.link_within, self.link(dialect)).await;
         }
         Ok(())
+    }
+
+    /// Whether the agent should restart the receiver.
+    ///
+    /// Without a running applier the restart would discard the relay log, and a stuck applier stops at any moment.
+    /// The server then retries the connection by itself, once a second.
+    fn needs_reconnect(&self, replica: &Replica) -> bool {
+        let has_failed = !replica.receives() && !replica.receive_error.is_empty();
+        replica.applies && (replica.receiving == "No" || (has_failed && self.stuck.is_none()))
     }
 
     /// Records the epoch of the transactions that the instance receives from now on.
@@ -187,7 +187,8 @@ impl Mysql {
         });
     }
 
-    /// Makes sure that received transactions survive the change of primary, which discards the relay log.
+    /// Stops the receiver, and makes sure that received transactions survive a change of primary. That change discards
+    /// the relay log.
     ///
     /// The replica first tries to apply them. It tries only briefly, because it acknowledges nothing
     /// meanwhile. After that the new primary must have all of them. Then the replica counts as a new store,
@@ -196,13 +197,14 @@ impl Mysql {
     async fn received_is_safe(
         &mut self,
         dialect: Dialect,
-        own: Replication,
+        mut own: Replication,
         theirs: &PrimaryStatus,
     ) -> Result<Replication, DriverError> {
-        if own.unapplied().is_none() {
-            return Ok(own);
+        // A running receiver adds to the relay log. So only a reading after its stop shows all that is in there.
+        if own.replica.as_ref().is_some_and(|it| it.receiving != "No") {
+            self.receives_no_more(dialect).await?;
+            own = self.replication(dialect).await?;
         }
-        self.receives_no_more(dialect).await?;
         match self.all_applied(dialect, own, APPLY_PATIENCE).await {
             Err(error @ DriverError::UnderWay { .. }) => {
                 let own = self.replication(dialect).await?;
@@ -318,7 +320,7 @@ impl Mysql {
             if replica.receives() {
                 return Ok(());
             }
-            if !replica.receive_error.is_empty() && tried.elapsed() >= KICK_AFTER {
+            if self.needs_reconnect(&replica) && tried.elapsed() >= KICK_AFTER {
                 let text = format!(
                     "{}; {}",
                     dialect.stop_receiving(),

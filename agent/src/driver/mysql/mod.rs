@@ -10,10 +10,11 @@
 //! * A position is the epoch written into the data, and the number of transactions (`lineage`, `gtid`). A
 //!   replica counts all transactions that it received, because it acknowledged them. It applies them before
 //!   it takes writes. Before it follows another primary, it applies them or counts as a new store (`follow`).
+//!   It also counts as a new store if anybody else makes it discard them (`relay_log`).
 //! * With `write_acks`, commits wait for replicas: semi-synchronous replication at `AFTER_SYNC`. The timeout
 //!   is the longest possible, so commits never fall back to no wait. The agent sets this before it lets
 //!   writes in, and keeps it while the primary takes writes. Only an adopted primary starts to wait later
-//!   (`adopt`).
+//!   (`adopt`). The agent ends a wait only by disconnecting the clients (`fence`, `lost_acks`).
 //! * To stop a replica from acknowledging, the primary locks its account and ends its connection (`permit`).
 //!   Only then does Tenure's log say that this replica does not count. Only after that may fewer replicas
 //!   acknowledge a commit.
@@ -45,6 +46,7 @@ mod gtid;
 mod harmless;
 mod last_seen;
 mod lineage;
+mod lost_acks;
 mod observe;
 mod pause;
 mod permit;
@@ -53,6 +55,7 @@ mod process;
 mod receiver;
 mod reclone;
 mod rejoin;
+mod relay_log;
 mod report;
 mod roles;
 mod saved_role;
@@ -67,7 +70,6 @@ mod tail;
 mod tls;
 mod upkeep;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tenure_core::agent::{Action, ActionResult, Observation};
@@ -86,6 +88,7 @@ use pause::Pause;
 use probe::RowWriter;
 use process::is_same;
 use reclone::Copying;
+use relay_log::RelayLog;
 use saved_role::{AssignedRole, SavedRole};
 use settings::Settings;
 use stuck::Stuck;
@@ -102,7 +105,7 @@ pub(super) struct Mysql {
     /// observation.
     watching: Option<Connection>,
     acting: ActionConnection,
-    /// The connection to the primary that the agent asked last.
+    /// The connection to the other instance that the agent asked last.
     to_primary: Option<(Endpoint, Connection)>,
     supervisor: Supervisor,
     memory: StateFile<SavedRole>,
@@ -126,8 +129,9 @@ pub(super) struct Mysql {
     epoch: Epoch,
     /// The primary that the instance follows.
     source: Option<Source>,
-    /// The accounts of replicas that may be attached. None until the leader has named them.
-    permits: Option<BTreeSet<String>>,
+    relay_log: RelayLog,
+    /// The replicas that may be attached. None until the leader has named them.
+    permits: Option<Vec<Endpoint>>,
     /// At a former primary: the successor's epoch, and when the agent must still end the clients' connections.
     successor: Option<(Epoch, Vec<Instant>)>,
     pause: Option<Pause>,
@@ -205,6 +209,7 @@ impl Mysql {
             careless: false,
             epoch: Epoch(0),
             source: None,
+            relay_log: RelayLog::default(),
             permits: None,
             successor: None,
             pause: None,
@@ -283,6 +288,11 @@ impl Mysql {
         let answered = self.acting.ask_same_process(text, within).await;
         tracing::debug!(what, took_us = began.elapsed().as_micros(), "asked");
         answered.map_err(|trouble| trouble.about(&self.connector.endpoint, what))
+    }
+
+    /// Gives the data a new number. The core then treats the instance as restarted.
+    fn take_next_number(&mut self) {
+        self.number = self.number.wrapping_add(1).max(1);
     }
 
     /// Saves the role of the present server process, so that a restarted agent still knows the role.

@@ -12,6 +12,7 @@ use super::lineage::{self, Lineage};
 use super::probe;
 use super::process::is_same;
 use super::reclone::Copying;
+use super::relay_log::RelayLog;
 use super::status::Status;
 use super::{AssignedRole, DriverError, Last, Mysql, StoreError, ask};
 
@@ -114,6 +115,7 @@ impl Mysql {
     async fn answered(&mut self, mut look: Readings) -> Observation {
         self.supervisor.note_running();
         self.is_run(&look);
+        self.check_relay_log(&look.seen.replication);
         if self.supervisor.fence_due && self.fence(false).await.is_ok() {
             look.seen.read_only = true;
         }
@@ -153,6 +155,7 @@ impl Mysql {
             datadir: look.seen.datadir.clone(),
             server_id: look.seen.server_id,
         };
+        self.relay_log.is_loss_unreported = false;
         self.observation(&look, stranger)
     }
 
@@ -177,6 +180,7 @@ impl Mysql {
         }
         self.prepared = false;
         self.source = None;
+        self.relay_log = RelayLog::default();
         self.permits = None;
         self.adoption = None;
         self.held_since = None;

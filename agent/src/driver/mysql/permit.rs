@@ -59,10 +59,11 @@ impl Mysql {
                 answer: "it is a replica".to_owned(),
             });
         }
-        let permitted: BTreeSet<String> = members.map(replica_user).collect();
+        let members: Vec<Endpoint> = members.cloned().collect();
+        let permitted: BTreeSet<String> = members.iter().map(replica_user).collect();
         self.keep_accounts(dialect, Admitted::Only(&permitted))
             .await?;
-        self.permits = Some(permitted.clone());
+        self.permits = Some(members);
         let until = Instant::now() + self.settings.answer_within;
         loop {
             let acknowledging = self.acknowledging(dialect).await?;
@@ -83,6 +84,11 @@ impl Mysql {
         let own = self.replication(dialect).await?;
         let lineage = self.lineage().await?;
         Ok(ActionResult::Permits(self.position(&own, &lineage)))
+    }
+
+    /// The accounts of the replicas that may be attached. None until the leader has named the replicas.
+    pub(super) fn permitted_accounts(&self) -> Option<BTreeSet<String>> {
+        Some(self.permits.as_ref()?.iter().map(replica_user).collect())
     }
 
     /// Ends the connections of replicas that are not permitted, and names them.
@@ -171,7 +177,7 @@ impl Mysql {
         dialect: Dialect,
         acknowledging: u64,
     ) -> Option<String> {
-        if let Some(permitted) = self.permits.clone()
+        if let Some(permitted) = self.permitted_accounts()
             && let Err(error) = self.end_new(dialect, &permitted, acknowledging).await
         {
             let what = "replicas that are not members may acknowledge";

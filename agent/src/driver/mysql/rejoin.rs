@@ -243,7 +243,7 @@ impl Mysql {
     /// may lack transactions that it has acknowledged.
     pub(super) fn is_another_store(&mut self) {
         self.rewound_for_good();
-        self.number = self.number.wrapping_add(1).max(1);
+        self.take_next_number();
         self.remember(AssignedRole::Replica);
     }
 }

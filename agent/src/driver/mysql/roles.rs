@@ -211,7 +211,9 @@ impl Mysql {
         let answers = self
             .send("the query for its replication state", text)
             .await?;
-        Replication::read(dialect, &answers)
+        let own = Replication::read(dialect, &answers)?;
+        self.check_relay_log(&own);
+        Ok(own)
     }
 
     /// Waits until the instance has applied what it received.
@@ -283,7 +285,7 @@ impl Mysql {
         if own.replica.is_some() && !self.was_primary() {
             self.receives_no_more(dialect).await?;
         }
-        self.at(dialect).await
+        self.at().await
     }
 
     /// The position of a candidate that must serve at once: transactions that are not applied do not count.
@@ -295,8 +297,8 @@ impl Mysql {
     }
 
     /// The position, after a short wait for the instance to apply what it received.
-    async fn at(&mut self, dialect: Dialect) -> Result<ActionResult, DriverError> {
-        let own = self.replication(dialect).await?;
+    async fn at(&mut self) -> Result<ActionResult, DriverError> {
+        let (dialect, own) = self.is_as_seen().await?;
         let own = self.applied_soon(dialect, own).await?;
         let lineage = self.lineage().await?;
         match self.position(&own, &lineage) {
@@ -324,11 +326,17 @@ impl Mysql {
         }
     }
 
-    /// Fails if the server has restarted since the latest observation. Otherwise returns its dialect and replication
-    /// state.
+    /// Fails if the server has restarted since the latest observation, or has lost transactions. Otherwise returns its
+    /// dialect and replication state.
     pub(super) async fn is_as_seen(&mut self) -> Result<(Dialect, Replication), DriverError> {
         let dialect = self.dialect().await?;
         let own = self.replication(dialect).await?;
+        if self.relay_log.is_loss_unreported {
+            return Err(DriverError::Refused {
+                what: "a command for its earlier data".to_owned(),
+                answer: "the replica has discarded its relay log since".to_owned(),
+            });
+        }
         let there = self.acting_run();
         match (&self.process, there) {
             (Some(seen), Some(there)) if !is_same(seen, &there) => Err(DriverError::Refused {

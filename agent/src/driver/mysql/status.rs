@@ -101,6 +101,11 @@ impl Replica {
         self.receiving == "Yes"
     }
 
+    /// Whether both threads are stopped. MariaDB then discards its relay log when one of them starts.
+    pub(super) fn is_stopped(&self) -> bool {
+        !self.applies && self.receiving == "No"
+    }
+
     /// Whether the replica both receives and applies.
     pub(super) fn is_linked(&self) -> bool {
         self.receives() && self.applies

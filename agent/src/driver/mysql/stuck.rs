@@ -105,7 +105,7 @@ impl Mysql {
         };
         self.stuck = Stuck::after(self.stuck.take(), own);
         let now = Instant::now();
-        let rests = replica.receiving == "No";
+        let rests = replica.is_stopped();
         let pause = if rests { ANEW_AFTER } else { AGAIN_AFTER };
         let due = self
             .stuck

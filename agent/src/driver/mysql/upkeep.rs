@@ -210,7 +210,7 @@ impl Mysql {
         seen: &Status,
     ) -> Result<Vec<String>, DriverError> {
         let unread = self.settings.replication_password.read_again().err();
-        let permits = self.permits.clone();
+        let permits = self.permitted_accounts();
         let admitted = match &permits {
             Some(permitted) => Admitted::Only(permitted),
             None => Admitted::AsBefore,

@@ -220,6 +220,12 @@ impl Probe {
         progress.connection.filter(|_| waited > self.every)
     }
 
+    /// Whether the current write was seen to wait for replicas.
+    pub(in super::super) fn waits_for_replicas(&self) -> bool {
+        let waits = &lock(&self.progress).waits;
+        waits.as_ref().is_some_and(|(wait, _)| wait.is_excused())
+    }
+
     /// Notes what the write on this connection waits for.
     pub(in super::super) fn waits_for(&self, connection: u32, wait: Wait) {
         let mut progress = lock(&self.progress);
