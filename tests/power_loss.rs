@@ -333,7 +333,7 @@ fn the_bench_catches_an_image_that_is_flushed_but_not_synced() {
         }
     };
     let report = sweep(&store, &Image::default(), &run.trace, after_half).unwrap();
-    println!("store, without the sync of its image: {}", report.counts);
+    println!("a store that does not sync its image: {}", report.counts);
     assert!(
         report.counts.broken + report.counts.refused + report.counts.panicked > 0,
         "{report:#?}"

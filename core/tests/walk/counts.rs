@@ -22,7 +22,7 @@ const MUST_HAPPEN: [&str; 20] = [
     "a plan carried out",
     "a primary in a new incarnation",
     "a retry answered",
-    "an entry of history dropped",
+    "an old history entry removed",
     "an in-sync set shrunk by a removal",
 ];
 
@@ -70,7 +70,7 @@ impl Counts {
         let dropped = |key: &Key| matches!(key, Key::History(_)) && after.get(key).is_none();
         self.add_if(
             applied.hidden.iter().any(dropped),
-            "an entry of history dropped",
+            "an old history entry removed",
         );
     }
 

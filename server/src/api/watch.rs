@@ -40,7 +40,7 @@ enum Stage {
     Tail(Revision),
     /// Everything up to this revision.
     Following(Revision),
-    /// Nothing: the watcher starts with a snapshot, or fell behind and starts over.
+    /// No records yet. The watcher is new, or it fell behind and needs a new snapshot.
     Compacted,
 }
 

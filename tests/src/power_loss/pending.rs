@@ -67,7 +67,7 @@ impl Contents {
         &self.live
     }
 
-    /// Applies a change by the program.
+    /// Records a write or a change of length. It is not durable before the next sync.
     pub fn change(&mut self, change: Change) {
         change.apply(&mut self.live);
         self.changes.push(change);
