@@ -101,6 +101,7 @@ impl Site {
     pub async fn serving(&self) {
         self.choose_first().await;
         self.whole().await;
+        self.guarded().await;
         prepare(self.primary_now().await, OPERATOR)
             .await
             .expect("a table to write to");

@@ -55,6 +55,7 @@ impl Site {
         }
         site.choose_first().await;
         site.whole().await;
+        site.guarded().await;
         site
     }
 

@@ -294,6 +294,12 @@ impl<S: Store> Site<S> {
         self.until("a hold", hold).await
     }
 
+    /// Waits until a replica could take over. The in-sync set does not show that: a new or restarted member counts
+    /// only after the leader has seen it catch up.
+    pub async fn guarded(&self) {
+        self.held(|hold| matches!(hold, Hold::Serving)).await;
+    }
+
     /// Waits for the receipt of the change that began `epoch`.
     pub async fn receipt(&self, epoch: Epoch) -> Receipt {
         let receipt = operator::receipt(&self.client, &self.service, epoch, self.wait).await;
