@@ -106,9 +106,10 @@ pub struct Observation {
     /// Whether the process exists.
     pub presence: Presence,
     /// Identifies the process; 0 while unknown. If acknowledged writes survive a restart, it identifies
-    /// the stored data instead.
+    /// the stored data instead. It must change whenever the instance may have lost acknowledged writes.
     pub run: u64,
-    /// The health of the instance.
+    /// The health of the instance. After a change of `run`, a linked replica must be [`Health::Starting`] until it has
+    /// received again what it lost.
     pub health: Health,
     /// The role that the instance's own state shows.
     pub role: Observed,

@@ -2,8 +2,8 @@
 
 use super::{Observation, Observed, instance::Instance};
 use crate::{
-    Epoch, InstanceStatus, Millis, Moment, Presence, PrimaryState, Report, Role, ServiceName,
-    Surveyed,
+    Epoch, Health, InstanceStatus, Millis, Moment, Presence, PrimaryState, Report, Role,
+    ServiceName, Surveyed,
 };
 
 impl Instance {
@@ -25,7 +25,9 @@ impl Instance {
         if self.is_fallen_back(seen.role) {
             self.promoted = None;
         }
-        if self.follows.is_some() && seen.role == (Observed::Following { linked: true }) {
+        // A linked replica that is still starting lacks writes that it has lost. A new leader would not know that.
+        let is_linked = self.follows.is_some() && seen.role == Observed::Following { linked: true };
+        if is_linked && seen.health != Health::Starting {
             self.data_intact = true;
         }
         self.unseen = false;

@@ -2,7 +2,7 @@
 
 use super::member::{Bench, acts, one, primary, replica, running, standby};
 use tenure_core::{
-    Directive, Millis, Position, Presence, PrimaryState, Role, Wanted,
+    Directive, Health, Millis, Position, Presence, PrimaryState, Role, Wanted,
     agent::{Action, ActionResult, Observation, Observed},
 };
 
@@ -40,7 +40,7 @@ fn a_restarted_primary_does_not_resume() {
 }
 
 #[test]
-fn a_restarted_instance_counts_again_once_it_is_linked() {
+fn a_restarted_instance_counts_again_once_it_is_linked_and_has_caught_up() {
     let mut bench = Bench::new();
     bench.promoted(1);
     bench.see(running(2, Observed::Following { linked: false }));
@@ -50,6 +50,12 @@ fn a_restarted_instance_counts_again_once_it_is_linked() {
     let (action, what) = one(&out);
     assert!(matches!(what, Action::Follow { .. }), "{what:?}");
     bench.acted(action, Ok(ActionResult::Follows(None)));
+    bench.see(Observation {
+        health: Health::Starting,
+        ..running(2, Observed::Following { linked: true })
+    });
+    bench.beats();
+    assert!(!bench.status().data_intact && bench.status().linked);
     bench.see(running(2, Observed::Following { linked: true }));
     bench.beats();
     assert!(bench.status().data_intact && bench.status().linked);
