@@ -35,7 +35,8 @@ impl Site {
         positions.collect()
     }
 
-    async fn names(&self, node: u64, word: &str) {
+    /// Waits until the remark of an instance contains `word`.
+    pub async fn names(&self, node: u64, word: &str) {
         let what = format!("the remark names {word}");
         self.until(&what, || async {
             self.remark(node).await.contains(word).then_some(())

@@ -1,7 +1,6 @@
 //! A MariaDB replica loses its connection while its acknowledgements matter.
 
 use tenure_core::Millis;
-use tenure_core::controller::{Hold, HoldCode};
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 
@@ -104,19 +103,16 @@ async fn a_relay_log_is_kept_by_the_agent_and_proves_nothing_once_an_operator_di
     .await;
     assert!(site.has_received_all(2, 1).await, "the relay log is kept");
 
-    alter_replica(
-        &site,
-        2,
-        "STOP SLAVE; RENAME TABLE app.hidden TO app.writes",
-    )
-    .await;
-    site.tell(2, &["START SLAVE"]).await;
-    assert!(!site.has_received_all(2, 1).await, "the relay log is gone");
+    let received = site.replica_status(2, "Gtid_IO_Pos").await;
     site.kill(1);
     site.start_agent(1).await;
-    let is_unproven = |hold: &Hold| hold.kind() == HoldCode::NotProven;
-    let hold = site.held(is_unproven).await.to_string();
-    assert!(hold.contains("db-2 (restarted"), "{hold}");
+    site.names(2, "may be the only copy").await;
+    assert_eq!(site.replica_status(2, "Gtid_IO_Pos").await, received);
+
+    alter_replica(&site, 2, "RENAME TABLE app.hidden TO app.writes").await;
+    site.tell(2, &["START SLAVE"]).await;
+    site.held(|hold| hold.to_string().contains("db-2 (restarted"))
+        .await;
 
     site.start_store(1);
     site.whole().await;

@@ -1,6 +1,8 @@
-//! A primary fails together with its agent, and restarts empty before any agent observes it.
+//! An instance loses its data or its history just before a failover.
 
 use std::time::Duration;
+
+use tenure_core::Millis;
 
 use super::looks::ask;
 use super::site::{Site, eventually};
@@ -47,5 +49,32 @@ async fn a_primary_that_restarts_empty_without_its_agent_wipes_no_replica() {
     writer.acknowledged(200).await;
     writer.stop().await;
     assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
+    site.stop().await;
+}
+
+/// Only node 2 has the latest writes. `REPLICAOF NO ONE` moves them to a history that no other instance has.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_was_promoted_by_hand_proves_no_failover() {
+    let mut site = Site::start().await;
+    let no_end = Millis(600_000);
+    site.decide_by(|it| (it.replica_grace, it.agent_grace) = (no_end, no_end))
+        .await;
+    let mut writer = site.writer().await;
+    writer.acknowledged(20).await;
+    site.drop_agent(3);
+    let cut = ask(site.port(3), &["REPLICAOF", "127.0.0.1", "1"]).await;
+    cut.expect("detached");
+    writer.acknowledged(50).await;
+    writer.stop().await;
+    site.drop_agent(1);
+    site.kill_store(1);
+    let promoted = ask(site.port(2), &["REPLICAOF", "NO", "ONE"]).await;
+    promoted.expect("promoted");
+    for node in [3, 1] {
+        site.restart_agent(node).await;
+    }
+    site.held(|hold| hold.to_string().contains("db-2 (restarted"))
+        .await;
+    assert_eq!(writer.missing_at(site.port(2)).await, Vec::<u64>::new());
     site.stop().await;
 }

@@ -38,6 +38,19 @@ async fn refused(replica: &Server) {
     }
 }
 
+/// A new driver of a replica. Waits until the earlier driver has saved whom it follows.
+async fn restarted(replica: &Server, settings: &str) -> Box<dyn Driver> {
+    let read = |name| std::fs::read_to_string(replica.path().join("agent").join(name));
+    let until = Instant::now() + BOUND;
+    while read("redis-server.redis").is_err()
+        || !read("redis-server.received").is_ok_and(|text| !text.contains("none"))
+    {
+        assert!(Instant::now() < until, "the driver has saved nothing");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    driver(replica, settings)
+}
+
 async fn follows_no_more(driver: &mut dyn Driver, primary: &Server) -> String {
     let refused = driver.act(following(1, primary)).await;
     refused
@@ -120,6 +133,9 @@ async fn with_a_shared_login_a_restarted_primary_with_less_data_is_not_followed(
     refused(&servers[1]).await;
     let why = follows_no_more(&mut *drivers[1], &servers[0]).await;
     assert!(why.contains("was restarted and has less"), "{why}");
+    drivers[1] = restarted(&servers[1], &hasty(settings)).await;
+    let why = follows_no_more(&mut *drivers[1], &servers[0]).await;
+    assert!(why.contains("was restarted and has less"), "{why}");
     assert!(servers[1].client().ask(&["GET", "a"]).is("1"));
     // A new epoch is a new decision of the leader, so the replica follows.
     let action_result = drivers[1].act(following(2, &servers[0])).await;
@@ -127,6 +143,24 @@ async fn with_a_shared_login_a_restarted_primary_with_less_data_is_not_followed(
         matches!(action_result, Ok(ActionResult::Follows(_))),
         "{action_result:?}"
     );
+}
+
+#[tokio::test]
+async fn a_replica_that_left_its_history_answers_no_survey_before_it_counts_as_restarted() {
+    for restarts_agent in [false, true] {
+        let mut group = Group::start(2, PLAIN).await;
+        let mut agent = group.drivers.remove(1);
+        let replica = &group.servers[1];
+        let before = agent.observe().await.run;
+        if restarts_agent {
+            agent = restarted(replica, PLAIN).await;
+        }
+        assert!(replica.client().ask(&["REPLICAOF", "NO", "ONE"]).is("OK"));
+        let why = agent.act(Action::Detach).await.unwrap_err().to_string();
+        assert!(why.contains("has lost writes"), "{why}");
+        assert_ne!(agent.observe().await.run, before);
+        assert!(agent.act(Action::Detach).await.is_ok());
+    }
 }
 
 #[tokio::test]

@@ -89,7 +89,7 @@ impl Mysql {
         self.prepare(dialect).await?;
         let replica = own.replica.as_ref();
         self.has_everything(dialect, replica, &primary).await?;
-        if self.is_at_it(&own, &primary) && !self.is_apart(dialect, &primary).await? {
+        if self.is_at_it(dialect, &own, &primary) && !self.is_apart(dialect, &primary).await? {
             self.go_on(dialect, &primary).await?;
             return Ok(ActionResult::Follows(self.verdict_to_tell()));
         }
@@ -118,7 +118,7 @@ impl Mysql {
     }
 
     /// Whether the instance already follows this primary, and logs in there with its own replica account.
-    fn is_at_it(&self, own: &Replication, primary: &Endpoint) -> bool {
+    fn is_at_it(&self, dialect: Dialect, own: &Replication, primary: &Endpoint) -> bool {
         let Some(replica) = &own.replica else {
             return false;
         };
@@ -127,18 +127,20 @@ impl Mysql {
         // A wrong password or changed settings are repaired only by attaching again.
         let by_own = by_own && !replica.is_denied && !self.upkeep.is_misattached;
         let by_own = by_own && (replica.verifies || self.settings.tls.is_none());
-        let at_it = replica.receiving != "No" || (replica.applies && own.unapplied().is_some());
+        let has_more = own.unapplied().is_some() && !replica.discards_at_start(dialect);
+        let at_it = replica.receiving != "No" || has_more;
         same && by_own && at_it && !self.was_primary()
     }
 
-    /// Restarts a stopped replication thread while the other one runs. So the replica keeps its relay log.
+    /// Restarts stopped replication threads, if the replica keeps its relay log then.
     async fn go_on(&mut self, dialect: Dialect, primary: &Endpoint) -> Result<(), DriverError> {
         // Read the state again. The link may have come up since, and a restart would lose its acknowledgements.
         let own = self.replication(dialect).await?;
         if is_too_late_for(&own, primary) {
             return self.copied_since_purged(dialect, primary).await;
         }
-        let Some(replica) = own.replica.as_ref().filter(|it| !it.is_stopped()) else {
+        let replica = own.replica.as_ref();
+        let Some(replica) = replica.filter(|it| !it.discards_at_start(dialect)) else {
             return Ok(());
         };
         self.stuck = Stuck::after(self.stuck.take(), &own);
@@ -169,6 +171,7 @@ impl Mysql {
     pub(super) fn is_fed_by(&mut self, primary: &Endpoint, theirs: &PrimaryStatus) {
         let epoch = theirs.holding.lineage.epoch();
         let gtids = theirs.holding.gtids.clone();
+        self.recovery.aim_at(gtids.clone());
         let server = u32::try_from(self.last.server_id).unwrap_or(0);
         let strays = ErrantTransactions::beyond(&theirs.holding, server);
         if let Some(known) = &mut self.source

@@ -76,7 +76,7 @@ use tenure_core::agent::{Action, ActionResult, Observation};
 use tenure_core::{Endpoint, Epoch, ServiceName};
 use tokio::time::Instant;
 
-use super::store::{LastSeen, StateFile, Supervisor, TailSaver, TlsCheck};
+use super::store::{LastSeen, Recovery, StateFile, Supervisor, TailSaver, TlsCheck};
 use super::{ConfigError, Driver, DriverError, DriverFuture, InstanceAt, PresenceWatch};
 use ack_waits::AckWaits;
 use action_connection::ActionConnection;
@@ -130,6 +130,7 @@ pub(super) struct Mysql {
     /// The primary that the instance follows.
     source: Option<Source>,
     relay_log: RelayLog,
+    recovery: Recovery<gtid::Gtids>,
     /// The replicas that may be attached. None until the leader has named them.
     permits: Option<Vec<Endpoint>>,
     /// At a former primary: the successor's epoch, and when the agent must still end the clients' connections.
@@ -210,6 +211,7 @@ impl Mysql {
             epoch: Epoch(0),
             source: None,
             relay_log: RelayLog::default(),
+            recovery: Recovery::after(known.as_ref().map_or(0, |known| known.number)),
             permits: None,
             successor: None,
             pause: None,

@@ -155,7 +155,6 @@ impl Mysql {
             datadir: look.seen.datadir.clone(),
             server_id: look.seen.server_id,
         };
-        self.relay_log.is_loss_unreported = false;
         self.observation(&look, stranger)
     }
 

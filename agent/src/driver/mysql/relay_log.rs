@@ -14,8 +14,6 @@ use super::status::Replication;
 pub(super) struct RelayLog {
     /// All transactions of the replica at the previous reading. None if it had applied them all.
     received: Option<Gtids>,
-    /// Whether the replica has discarded transactions since the agent last reported on it.
-    pub(super) is_loss_unreported: bool,
 }
 
 impl RelayLog {
@@ -24,7 +22,6 @@ impl RelayLog {
         let all = own.all();
         let lost = self.received.as_ref().is_some_and(|it| !all.has_all_of(it));
         self.received = own.unapplied().map(|_| all);
-        self.is_loss_unreported |= lost;
         lost
     }
 }
@@ -63,7 +60,6 @@ mod tests {
         assert!(!log.has_lost(&reading(9, 7)));
         assert!(log.has_lost(&reading(8, 7)));
         assert!(!log.has_lost(&reading(8, 7)));
-        assert!(log.is_loss_unreported);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use tenure_core::agent::{Observation, Observed};
 use tenure_core::{Attributes, Health, Note, Position, Presence};
 
 use super::Mysql;
+use super::gtid::Gtids;
 use super::observe::Readings;
 use super::status::{Replica, Replication};
 use super::stuck::Stuck;
@@ -40,13 +41,10 @@ impl Mysql {
         trouble.extend(told.filter(|_| hopeless.is_none()));
         trouble.extend(warnings);
         trouble.extend(stranger);
-        let health = match (hopeless.is_some(), trouble.is_empty()) {
-            (true, _) => Health::Failing,
-            (false, true) => Health::Healthy,
-            (false, false) => Health::Degraded,
-        };
+        self.recovery.report(self.number);
         // A replica that reports no link is told to follow again, which repairs these problems.
         let is_fit = hopeless.is_none() && alone.is_none() && !self.upkeep.is_misattached;
+        let is_fit = is_fit && !self.recovery.lacks_goal();
         let role = match look.role(self.assigned) {
             // Between two tries a stuck replica runs for a moment, but it applies nothing.
             Observed::Following { linked } => Observed::Following {
@@ -55,6 +53,17 @@ impl Mysql {
             role @ (Observed::Nothing | Observed::Writable | Observed::Fenced | Observed::Peer) => {
                 role
             }
+        };
+        let has = |goal: &Gtids| own.all().has_all_of(goal);
+        let is_linked = role == Observed::Following { linked: true };
+        let health = if hopeless.is_some() {
+            Health::Failing
+        } else if is_linked && self.recovery.is_behind(has) {
+            Health::Starting
+        } else if trouble.is_empty() {
+            Health::Healthy
+        } else {
+            Health::Degraded
         };
         let attributes = self.attributes(own, replica, warning.as_ref());
         Observation {

@@ -46,6 +46,8 @@ impl Mysql {
             )));
         }
         let own = self.applied_in_spite(dialect, own).await?;
+        self.recovery.check_reported(self.number)?;
+        self.recovery.end();
         // The leader names the permitted replicas again for each epoch.
         if self.epoch != epoch {
             self.permits = None;
@@ -285,7 +287,7 @@ impl Mysql {
         if own.replica.is_some() && !self.was_primary() {
             self.receives_no_more(dialect).await?;
         }
-        self.at().await
+        self.at(dialect).await
     }
 
     /// The position of a candidate that must serve at once: transactions that are not applied do not count.
@@ -297,8 +299,8 @@ impl Mysql {
     }
 
     /// The position, after a short wait for the instance to apply what it received.
-    async fn at(&mut self) -> Result<ActionResult, DriverError> {
-        let (dialect, own) = self.is_as_seen().await?;
+    async fn at(&mut self, dialect: Dialect) -> Result<ActionResult, DriverError> {
+        let own = self.replication(dialect).await?;
         let own = self.applied_soon(dialect, own).await?;
         let lineage = self.lineage().await?;
         match self.position(&own, &lineage) {
@@ -312,31 +314,28 @@ impl Mysql {
         }
     }
 
-    /// Waits briefly for the instance to apply what it received, and returns its state in any case.
+    /// Waits briefly for the instance to apply what it received, and returns its state in any case. Fails if the
+    /// instance has lost transactions since the latest observation.
     async fn applied_soon(
         &mut self,
         dialect: Dialect,
         own: Replication,
     ) -> Result<Replication, DriverError> {
-        match self.all_applied(dialect, own, SURVEY_PATIENCE).await {
+        let own = match self.all_applied(dialect, own, SURVEY_PATIENCE).await {
             Err(DriverError::UnderWay { .. } | DriverError::Refused { .. }) => {
-                self.replication(dialect).await
+                self.replication(dialect).await?
             }
-            applied => applied,
-        }
+            applied => applied?,
+        };
+        self.recovery.check_reported(self.number)?;
+        Ok(own)
     }
 
-    /// Fails if the server has restarted since the latest observation, or has lost transactions. Otherwise returns its
-    /// dialect and replication state.
+    /// Fails if the server has restarted since the latest observation. Otherwise returns its dialect and replication
+    /// state.
     pub(super) async fn is_as_seen(&mut self) -> Result<(Dialect, Replication), DriverError> {
         let dialect = self.dialect().await?;
         let own = self.replication(dialect).await?;
-        if self.relay_log.is_loss_unreported {
-            return Err(DriverError::Refused {
-                what: "a command for its earlier data".to_owned(),
-                answer: "the replica has discarded its relay log since".to_owned(),
-            });
-        }
         let there = self.acting_run();
         match (&self.process, there) {
             (Some(seen), Some(there)) if !is_same(seen, &there) => Err(DriverError::Refused {

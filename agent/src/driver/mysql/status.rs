@@ -1,5 +1,7 @@
 //! What an instance reports in one observation.
 
+use tenure_core::Endpoint;
+
 use super::super::error::DriverError;
 use super::connection::{Answers, Row};
 use super::dialect::Dialect;
@@ -97,13 +99,22 @@ impl Replica {
         })
     }
 
+    /// The address of the replica's primary.
+    pub(super) fn primary(&self) -> Option<Endpoint> {
+        let (host, port) = (&self.host, self.port);
+        match host.contains(':') {
+            true => Endpoint::new(&format!("[{host}]:{port}")).ok(),
+            false => Endpoint::new(&format!("{host}:{port}")).ok(),
+        }
+    }
+
     pub(super) fn receives(&self) -> bool {
         self.receiving == "Yes"
     }
 
-    /// Whether both threads are stopped. MariaDB then discards its relay log when one of them starts.
-    pub(super) fn is_stopped(&self) -> bool {
-        !self.applies && self.receiving == "No"
+    /// Whether the start of a thread would discard the relay log. MariaDB does that if both threads are stopped.
+    pub(super) fn discards_at_start(&self, dialect: Dialect) -> bool {
+        dialect == Dialect::MariaDb && !self.applies && self.receiving == "No"
     }
 
     /// Whether the replica both receives and applies.

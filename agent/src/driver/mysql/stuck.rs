@@ -8,7 +8,7 @@ use super::Mysql;
 use super::accounts::REPLICA_PREFIX;
 use super::dialect::Dialect;
 use super::gtid::Gtids;
-use super::status::Replication;
+use super::status::{Replica, Replication};
 
 /// How long the agent waits before it retries a failed transaction.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -26,6 +26,8 @@ pub(super) struct Stuck {
     /// The transactions that the replica had applied when it stopped.
     at: Gtids,
     tried: Option<Instant>,
+    /// When the agent last asked the primary for the transactions in the relay log, and whether it had them all.
+    at_primary: Option<(Instant, bool)>,
 }
 
 impl Stuck {
@@ -41,7 +43,8 @@ impl Stuck {
             error: replica.apply_error.clone(),
             of_worker: known.as_ref().and_then(|known| known.of_worker.clone()),
             at: own.done.clone(),
-            tried: known.and_then(|known| known.tried),
+            tried: known.as_ref().and_then(|known| known.tried),
+            at_primary: known.and_then(|known| known.at_primary),
         })
     }
 
@@ -61,7 +64,11 @@ impl Stuck {
     /// Why the replica will not catch up by itself.
     pub(super) fn describe(&self) -> String {
         let error = self.of_worker.as_ref().unwrap_or(&self.error);
-        format!("replication has stopped: {error}")
+        let kept = match self.at_primary {
+            Some((_, false)) => " (its relay log may be the only copy; START SLAVE discards it)",
+            Some((_, true)) | None => "",
+        };
+        format!("replication has stopped{kept}: {error}")
     }
 }
 
@@ -94,6 +101,33 @@ impl Mysql {
         Some(error.split_once("; ").map_or(error, |it| it.1).to_owned())
     }
 
+    /// Whether the replica's primary has confirmed that it has all transactions of the relay log. Without this check,
+    /// the agent could destroy the only copy of acknowledged commits while a failover is held.
+    async fn may_discard(&mut self, own: &Replication, replica: &Replica) -> bool {
+        match self.stuck.as_ref().and_then(|it| it.at_primary) {
+            Some((at, has_all)) if has_all || at.elapsed() < AGAIN_AFTER => return has_all,
+            Some(_) | None => {}
+        }
+        let logged = self.logged_by_primary(replica).await;
+        let has_all =
+            own.unapplied().is_none() || logged.is_some_and(|it| it.has_all_of(&own.all()));
+        if let Some(stuck) = &mut self.stuck {
+            stuck.at_primary = Some((Instant::now(), has_all));
+        }
+        has_all
+    }
+
+    /// The transactions of the server that a MariaDB replica followed last. None if it does not answer.
+    async fn logged_by_primary(&mut self, replica: &Replica) -> Option<Gtids> {
+        let dialect = Dialect::MariaDb;
+        let primary = replica.primary()?;
+        let answers = self
+            .told_beyond(&primary, dialect.replication())
+            .await
+            .ok()?;
+        Some(Replication::read(dialect, &answers).ok()?.done)
+    }
+
     /// Restarts a stopped applier at intervals, even if the instance has no primary to follow now. The leader
     /// leaves a failing instance out until it has recovered. So the agent must not wait for the leader.
     pub(super) async fn apply_again(&mut self, dialect: Dialect, own: &Replication) {
@@ -105,8 +139,11 @@ impl Mysql {
         };
         self.stuck = Stuck::after(self.stuck.take(), own);
         let now = Instant::now();
-        let rests = replica.is_stopped();
-        let pause = if rests { ANEW_AFTER } else { AGAIN_AFTER };
+        let discards = replica.discards_at_start(dialect);
+        if discards && !self.may_discard(own, replica).await {
+            return;
+        }
+        let pause = if discards { ANEW_AFTER } else { AGAIN_AFTER };
         let due = self
             .stuck
             .as_mut()
@@ -114,8 +151,7 @@ impl Mysql {
         if self.copying.is_some() || !due {
             return;
         }
-        if rests {
-            // Both threads are stopped, so the server discards its relay log when it starts them.
+        if discards {
             self.is_another_store();
         }
         let of_worker = self.error_of_worker(dialect).await;

@@ -210,6 +210,7 @@ impl Redis {
         let answers = self.send(&["REPLICAOF"], &pipe).await?;
         answers.all_done()?;
         self.supervisor.quiesced_until = None;
+        self.recovery.aim_at(theirs.replication.track.offset);
         self.followed = Some(Followed {
             epoch,
             primary: primary.clone(),

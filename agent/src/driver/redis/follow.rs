@@ -42,12 +42,15 @@ impl Redis {
     ) -> Result<ActionResult, DriverError> {
         self.supervisor.probe().turn(None);
         (self.permits, self.acks) = (None, None);
+        let is_new = self.followed.as_ref().is_none_or(|it| it.epoch != epoch);
+        if is_new {
+            self.received.forget();
+        }
         let own = self.stand_still().await?;
         let upstream = own.replication.upstream.as_ref();
         if self.is_on_its_way(upstream, &primary).await? {
-            if self.followed.is_none() && upstream.is_some_and(|it| it.linked) {
-                // The agent was restarted. Without the primary's run id it could not notice later that the
-                // primary was restarted.
+            if is_new && upstream.is_some_and(|it| it.linked) {
+                // Without the primary's run id the agent could not notice later that the primary was restarted.
                 self.remember_followed(epoch, &primary).await?;
             }
             if upstream.is_some_and(Upstream::is_down) {

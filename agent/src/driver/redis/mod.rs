@@ -21,6 +21,7 @@
 //! * **Restart.** Each Redis process has a random run id. A new run id means that the instance was restarted
 //!   and may have lost acknowledged writes. The driver fences it before it reports anything about it. The
 //!   driver promotes or measures an instance only if its run id is the one that was seen last.
+//! * **Loss.** A replica that loses writes in any other way counts as restarted too (`received.rs`).
 //!
 //! # Rights
 //!
@@ -46,6 +47,7 @@ mod observe;
 mod old_clients;
 mod permit;
 mod probe;
+mod received;
 mod resync_wait;
 mod roles;
 mod saved_role;
@@ -61,7 +63,9 @@ use tenure_core::agent::{Action, ActionResult, Observation};
 use tenure_core::{Endpoint, Epoch, ServiceName};
 use tokio::time::Instant;
 
-use super::store::{ConnectionLimit, LastSeen, StateFile, Supervisor, TailSaver, TlsCheck, Upkeep};
+use super::store::{
+    ConnectionLimit, LastSeen, Recovery, StateFile, Supervisor, TailSaver, TlsCheck, Upkeep,
+};
 use super::{ConfigError, Driver, DriverError, DriverFuture, InstanceAt, PresenceWatch};
 use action_connection::ActionConnection;
 use answer::Answers;
@@ -72,6 +76,7 @@ use connection::{Connection, Connector, StoreError, ask};
 use old_clients::OldClients;
 use permit::Permits;
 use probe::KeyWriter;
+use received::{Received, SavedReceived};
 use resync_wait::ResyncWait;
 use saved_role::{AssignedRole, SavedRole};
 use settings::{OnRestart, Settings};
@@ -118,6 +123,10 @@ pub(super) struct Redis {
     /// As primary: how many replicas a write needs.
     acks: Option<u32>,
     followed: Option<Followed>,
+    received: Received,
+    received_file: StateFile<SavedReceived>,
+    /// The goal is an offset.
+    recovery: Recovery<u64>,
     /// At a former primary: the state for ending the clients' connections. None elsewhere.
     old_clients: Option<OldClients>,
     waiting: ResyncWait,
@@ -134,6 +143,9 @@ impl Redis {
         let memory = StateFile::<SavedRole>::new(&instance.folder, &instance.service);
         let run = memory.latest().map(|memory| memory.run.clone());
         let acks = memory.latest().and_then(|memory| memory.acks);
+        let received_file = StateFile::<SavedReceived>::new(&instance.folder, &instance.service);
+        let SavedReceived { followed, received } =
+            received_file.latest().cloned().unwrap_or_default();
         let connector = Connector::new(&settings);
         let mut supervisor = Supervisor::new(
             settings.endpoint.clone(),
@@ -152,6 +164,7 @@ impl Redis {
             watching: None,
             acting: ActionConnection::default(),
             to_primary: None,
+            recovery: Recovery::after(run_number(run.as_deref(), &received)),
             run,
             assigned: memory.latest().map(|memory| memory.assigned),
             sought: false,
@@ -165,7 +178,9 @@ impl Redis {
             permits: None,
             connections_at: None,
             acks,
-            followed: None,
+            followed,
+            received,
+            received_file,
             old_clients: None,
             waiting: ResyncWait::default(),
             upkeep: Upkeep::default(),
@@ -175,9 +190,9 @@ impl Redis {
         })
     }
 
-    /// The core's number for the process that was seen last; 0 if there was none.
+    /// The core's number for the data that were seen last; 0 if there were none.
     fn run_number(&self) -> u64 {
-        self.run.as_deref().map_or(0, info::Process::number)
+        run_number(self.run.as_deref(), &self.received)
     }
 
     /// Sends commands on the connection for actions. `words` names each command, for error messages.
@@ -247,6 +262,16 @@ impl Redis {
             Action::Probe { primary } => Ok(ActionResult::Sees(self.sees(&primary).await)),
         }
     }
+}
+
+/// A number that changes with the process, and with each loss of writes. 0 without a process.
+fn run_number(run: Option<&str>, received: &Received) -> u64 {
+    let number = |run| {
+        info::Process::number(run)
+            .wrapping_add(received.losses)
+            .max(1)
+    };
+    run.map_or(0, number)
 }
 
 impl Driver for Redis {

@@ -106,7 +106,9 @@ impl Redis {
             // Replicas must not attach to a new process before its agent has checked it. So the agent makes
             // no accounts there yet.
             (self.permits, self.acks) = (None, None);
+            self.received.forget();
         }
+        self.check_received(&seen.replication);
         if another || !self.sought {
             self.find_process(&seen.process);
             self.forget_process();
@@ -134,6 +136,7 @@ impl Redis {
         };
         if let Some(assigned) = assigned.filter(|_| self.supervisor.managed) {
             self.remember(assigned);
+            self.save_received();
         }
         self.supervisor.writable = seen.role(self.assigned) == Observed::Writable;
         self.supervisor.position = seen.replication.position(self.was_primary());
@@ -209,7 +212,10 @@ impl Redis {
         // The leader leaves out a replica that does not link in time. A full resync takes longer, so the
         // replica reports that it is starting.
         let is_sent_all = upstream.is_some_and(|it| it.syncing || self.waits_for(it));
-        let health = if seen.persistence.loading || is_sent_all {
+        self.recovery.report(self.run_number());
+        let has = |goal: &u64| seen.replication.track.offset >= *goal;
+        let is_behind = upstream.is_some_and(|it| it.linked) && self.recovery.is_behind(has);
+        let health = if seen.persistence.loading || is_sent_all || is_behind {
             Health::Starting
         } else if troubles.is_empty() {
             Health::Healthy
@@ -230,7 +236,7 @@ impl Redis {
         let attributes = attributes.map(|(key, value)| (key.to_owned(), value));
         Observation {
             presence: Presence::Running,
-            run: Process::number(&seen.process.run),
+            run: self.run_number(),
             health,
             role: seen.role(self.assigned),
             position: seen.replication.position(self.was_primary()),

@@ -39,6 +39,9 @@ impl Redis {
         (self.permits, self.acks) = (None, None);
         self.saving.forget();
         self.old_clients = None;
+        self.followed = None;
+        self.received.forget();
+        self.recovery.end();
         self.remember(AssignedRole::Primary);
         let mut pipe = Pipeline::new();
         self.add_acks(&mut pipe, &acks.to_string());
@@ -57,7 +60,6 @@ impl Redis {
         }
         self.epoch = epoch;
         self.acks = Some(acks);
-        self.followed = None;
         self.supervisor.fence_due = false;
         self.supervisor.quiesced_until = None;
         self.supervisor.probe().turn(Some(epoch));
@@ -88,9 +90,8 @@ impl Redis {
         pipe.cmd("INFO").arg("replication");
         let answers = self.send_to_same_process(WORDS, &pipe).await?;
         answers.all_done()?;
-        Ok(ActionResult::At(
-            replication(&answers, 1)?.position(self.was_primary()),
-        ))
+        let own = self.without_new_loss(replication(&answers, 1)?)?;
+        Ok(ActionResult::At(own.position(self.was_primary())))
     }
 
     pub(super) async fn quiesce(&mut self, lasting: Millis) -> Result<ActionResult, DriverError> {
@@ -128,7 +129,8 @@ impl Redis {
         Ok(ActionResult::At(own.position(self.was_primary())))
     }
 
-    /// Fails if the instance was restarted since the last observation. Otherwise returns its replication state.
+    /// Fails if the instance was restarted since the last observation, or has lost writes. Otherwise returns its
+    /// replication state.
     pub(super) async fn is_as_seen(&mut self) -> Result<Replication, DriverError> {
         const WORDS: &[&str] = &["INFO server", "INFO replication"];
         let mut pipe = Pipeline::new();
@@ -140,7 +142,14 @@ impl Redis {
         if *seen != there {
             return Err(another_run(seen, &there));
         }
-        replication(&answers, 1)
+        self.without_new_loss(replication(&answers, 1)?)
+    }
+
+    /// Fails if a reading shows a loss of writes that no observation has reported yet.
+    fn without_new_loss(&mut self, own: Replication) -> Result<Replication, DriverError> {
+        self.check_received(&own);
+        self.recovery.check_reported(self.run_number())?;
+        Ok(own)
     }
 
     /// Whether the primary answers.

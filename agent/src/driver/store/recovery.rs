@@ -1,0 +1,107 @@
+//! Tracks a replica from the loss of acknowledged writes until it has them again.
+//!
+//! A driver reports a loss by a new [`Observation::run`]. Until then an action must not answer with a position, because
+//! the leader would take it as proof. After that the replica is [`Health::Starting`] until it has caught up with its
+//! primary. Otherwise its agent would call it complete as soon as the link is up, and a new leader would believe that.
+//!
+//! [`Observation::run`]: tenure_core::agent::Observation::run
+//! [`Health::Starting`]: tenure_core::Health::Starting
+
+use super::super::DriverError;
+
+/// What a replica must receive before it counts as complete. `P` is a position of its store.
+#[derive(Debug)]
+enum Goal<P> {
+    Nothing,
+    /// The agent has not read the primary's position since the loss.
+    Unknown,
+    At(P),
+}
+
+/// The recovery of one instance.
+#[derive(Debug)]
+pub(in super::super) struct Recovery<P> {
+    /// The run of the latest observation; 0 if there was none.
+    reported: u64,
+    goal: Goal<P>,
+}
+
+impl<P> Recovery<P> {
+    /// `run` is the run that an earlier agent process reported last, or 0.
+    pub(in super::super) fn after(run: u64) -> Self {
+        Self {
+            reported: run,
+            goal: Goal::Nothing,
+        }
+    }
+
+    /// Notes the run of an observation. A new run begins a recovery.
+    pub(in super::super) fn report(&mut self, run: u64) {
+        if self.check_reported(run).is_err() {
+            self.goal = Goal::Unknown;
+        }
+        self.reported = run;
+    }
+
+    /// Checks that the leader can know of every loss.
+    ///
+    /// # Errors
+    /// [`DriverError::Refused`] if no observation has reported this run yet. A retry is safe.
+    pub(in super::super) fn check_reported(&self, run: u64) -> Result<(), DriverError> {
+        if self.reported == 0 || self.reported == run {
+            return Ok(());
+        }
+        Err(DriverError::Refused {
+            what: "a command for its earlier data".to_owned(),
+            answer: "the replica has lost writes since the agent last observed it".to_owned(),
+        })
+    }
+
+    /// Notes the primary's present position. It covers all that the replica has lost.
+    pub(in super::super) fn aim_at(&mut self, position: P) {
+        if !matches!(self.goal, Goal::Nothing) {
+            self.goal = Goal::At(position);
+        }
+    }
+
+    /// Whether the recovery waits for [`Self::aim_at`].
+    pub(in super::super) fn lacks_goal(&self) -> bool {
+        matches!(self.goal, Goal::Unknown)
+    }
+
+    /// Whether a linked replica still lacks its goal. Ends the recovery otherwise.
+    pub(in super::super) fn is_behind(&mut self, has: impl Fn(&P) -> bool) -> bool {
+        let is_behind = matches!(&self.goal, Goal::At(goal) if !has(goal));
+        if !is_behind {
+            self.end();
+        }
+        is_behind
+    }
+
+    /// Ends the recovery. A new primary lacks nothing, because its data are the reference.
+    pub(in super::super) fn end(&mut self) {
+        self.goal = Goal::Nothing;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_is_behind_only_between_a_loss_and_its_goal() {
+        let mut recovery = Recovery::after(0);
+        recovery.report(1);
+        recovery.aim_at(10);
+        assert!(!recovery.is_behind(|goal| 5 >= *goal), "nothing was lost");
+
+        assert!(recovery.check_reported(2).is_err());
+        recovery.report(2);
+        assert!(recovery.check_reported(2).is_ok() && recovery.lacks_goal());
+        recovery.aim_at(20);
+        assert!(recovery.is_behind(|goal| 19 >= *goal));
+        assert!(!recovery.is_behind(|goal| 20 >= *goal));
+        recovery.aim_at(30);
+        assert!(!recovery.is_behind(|goal| 20 >= *goal), "it has recovered");
+    }
+}
