@@ -24,8 +24,6 @@ impl SemiSync {
         }
         let why = if !self.enabled {
             "it is switched off".to_owned()
-        } else if !self.waits {
-            "it has fallen back to asynchronous".to_owned()
         } else if self.timeout < SEMI_TIMEOUT {
             format!("it falls back to asynchronous after {} ms", self.timeout)
         } else if !self.alone {
@@ -34,6 +32,9 @@ impl SemiSync {
             format!("it waits at {}, after others can see the write", self.point)
         } else if self.count < u64::from(acks) {
             format!("it waits for {} of {acks} replicas", self.count)
+        } else if !self.waits {
+            // The agent reads this status after the settings. An operator may have switched the wait off in between.
+            "it is switched off, or has fallen back to asynchronous".to_owned()
         } else {
             return None;
         };
