@@ -163,6 +163,19 @@ async fn a_replica_that_left_its_history_answers_no_survey_before_it_counts_as_r
     }
 }
 
+/// The commands of the promotion reached Redis, but the agent ended before it saved the new role.
+#[tokio::test]
+async fn a_promotion_that_the_agent_has_not_saved_is_no_loss() {
+    let mut group = Group::start(2, PLAIN).await;
+    let before = group.drivers.remove(1).observe().await.run;
+    let replica = &group.servers[1];
+    let mut agent = restarted(replica, PLAIN).await;
+    let open = ["CONFIG", "SET", "min-replicas-to-write", "0"];
+    assert!(replica.client().ask(&open).is("OK"));
+    assert!(replica.client().ask(&["REPLICAOF", "NO", "ONE"]).is("OK"));
+    assert_eq!(agent.observe().await.run, before);
+}
+
 #[tokio::test]
 async fn the_agent_of_a_replica_repairs_a_link_without_the_agent_of_the_primary() {
     let Group {

@@ -44,7 +44,8 @@
 //! * `linked` = `yes` or `no`, while following;
 //! * a position;
 //! * `stalled_ms`: how long no real write has made progress;
-//! * `run`: a text that changes when a restart has lost acknowledged writes;
+//! * `run`: a text that changes whenever acknowledged writes may be lost. A replica must then answer `starting` until
+//!   it has them again;
 //! * `pid`: the instance's process on this machine, whose exit the agent then notices at once;
 //! * `note`, and `attribute.NAME`.
 //!

@@ -127,7 +127,10 @@ impl Mysql {
         // A wrong password or changed settings are repaired only by attaching again.
         let by_own = by_own && !replica.is_denied && !self.upkeep.is_misattached;
         let by_own = by_own && (replica.verifies || self.settings.tls.is_none());
-        let has_more = own.unapplied().is_some() && !replica.discards_at_start(dialect);
+        // A restarted server acknowledges only after the agent has attached it again.
+        let is_attached = replica.applies || self.source.is_some();
+        let has_more =
+            own.unapplied().is_some() && is_attached && !replica.discards_at_start(dialect);
         let at_it = replica.receiving != "No" || has_more;
         same && by_own && at_it && !self.was_primary()
     }

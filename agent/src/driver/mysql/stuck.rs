@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::Mysql;
 use super::accounts::REPLICA_PREFIX;
@@ -16,6 +16,9 @@ const AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// The pause before a retry that discards the relay log. It is longer, because a primary must send that log's contents
 /// again.
 const ANEW_AFTER: Duration = Duration::from_secs(10);
+
+/// How long a stuck replica's agent waits for the primary's answer. A failover waits as long.
+const ASKS_WITHIN: Duration = Duration::from_millis(150);
 
 /// Why a replica stopped. It has applied nothing since.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,9 +111,10 @@ impl Mysql {
             Some((at, has_all)) if has_all || at.elapsed() < AGAIN_AFTER => return has_all,
             Some(_) | None => {}
         }
-        let logged = self.logged_by_primary(replica).await;
-        let has_all =
-            own.unapplied().is_none() || logged.is_some_and(|it| it.has_all_of(&own.all()));
+        let has_all = own.unapplied().is_none() || {
+            let logged = self.logged_by_primary(replica).await;
+            logged.is_some_and(|it| it.has_all_of(&own.all()))
+        };
         if let Some(stuck) = &mut self.stuck {
             stuck.at_primary = Some((Instant::now(), has_all));
         }
@@ -121,10 +125,8 @@ impl Mysql {
     async fn logged_by_primary(&mut self, replica: &Replica) -> Option<Gtids> {
         let dialect = Dialect::MariaDb;
         let primary = replica.primary()?;
-        let answers = self
-            .told_beyond(&primary, dialect.replication())
-            .await
-            .ok()?;
+        let asking = self.told_beyond(&primary, dialect.replication());
+        let answers = timeout(ASKS_WITHIN, asking).await.ok()?.ok()?;
         Some(Replication::read(dialect, &answers).ok()?.done)
     }
 

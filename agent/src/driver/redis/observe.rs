@@ -108,6 +108,10 @@ impl Redis {
             (self.permits, self.acks) = (None, None);
             self.received.forget();
         }
+        if !self.sought && seen.role(self.assigned) == Observed::Writable {
+            // An earlier agent may have ended during a promotion. The new history of a primary is no loss.
+            self.received.forget();
+        }
         self.check_received(&seen.replication);
         if another || !self.sought {
             self.find_process(&seen.process);
