@@ -17,14 +17,15 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("proto", &["core", GARBLE]),
     ("proto/generate", &[]),
     ("storage", &["core", GARBLE]),
-    ("server", &["core", "proto", "storage", GARBLE]),
+    ("server", &["core", "proto", "storage", GARBLE, PORTS]),
     ("client", &["core", "proto"]),
-    ("agent", &["core", "client", GARBLE]),
+    ("agent", &["core", "client", GARBLE, PORTS]),
     ("cli", &["core", "server", "agent", "client", GARBLE]),
     ("tests", EVERYTHING),
     ("tests/recorder", &[]),
     ("tests/system", EVERYTHING),
     (GARBLE, &[]),
+    (PORTS, &[]),
     ("benches", EVERYTHING),
     ("xtask", &[]),
     // Users copy this example, so the client library must be enough.
@@ -33,6 +34,8 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
 
 /// Garbled bytes for the tests of decoders.
 const GARBLE: &str = "tests/garble";
+/// Ports for tests that start servers.
+const PORTS: &str = "tests/free-ports";
 
 const EVERYTHING: &[&str] = &[
     "core",
@@ -47,6 +50,7 @@ const EVERYTHING: &[&str] = &[
     "tests/recorder",
     "tests/system",
     GARBLE,
+    PORTS,
     "benches",
     "xtask",
     "examples/blobstore",

@@ -17,7 +17,6 @@ pub mod failover;
 pub mod flood;
 pub mod linearizability;
 pub mod mariadb;
-pub mod ports;
 pub mod power_loss;
 pub mod process;
 pub mod redis;
@@ -31,3 +30,4 @@ pub mod wait;
 pub mod watches;
 
 pub use error::Error;
+pub use tenure_free_ports as ports;

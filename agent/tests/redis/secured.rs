@@ -8,7 +8,7 @@ use tenure_agent::driver::{Driver, InstanceAt, parse};
 use tenure_core::agent::{Action, ActionResult, Observed};
 use tenure_core::{Endpoint, Health, Millis, Presence, Rejoin, ServiceName};
 
-use super::server::{Server, free_port};
+use super::server::Server;
 use super::setup::{
     FENCE, Group, PLAIN, driver, following, lead, position, promote, see_linked, write_secret,
 };
@@ -113,7 +113,7 @@ fn authority() -> CertifiedIssuer<'static, KeyPair> {
 fn secured(issuer: &CertifiedIssuer<'_, KeyPair>) -> (Server, Endpoint) {
     let mut server = Server::stopped(&["--save", ""]);
     write_certificate(server.path(), issuer);
-    let port = free_port().to_string();
+    let port = tenure_free_ports::free_port().to_string();
     let tls = [
         "--tls-port",
         &port,

@@ -1,44 +1,19 @@
 //! A `redis-server` process that belongs to one test.
 
 use std::net::{Ipv4Addr, TcpListener};
-use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
+use tenure_free_ports::free_port;
 
 use super::client::Client;
 
-/// The ports for test servers. They are below the ephemeral range, so that no outgoing connection takes the port of a
-/// stopped server.
-const PORTS: std::ops::Range<u16> = 12_000..32_768;
 const UP_WITHIN: Duration = Duration::from_secs(20);
 /// The state of a socket that listens, in `/proc/net/tcp`.
 const LISTENS: &str = "0A";
-
-/// Reserves a port against other test processes, until this process exits.
-pub fn free_port() -> u16 {
-    static RESERVED: Mutex<Vec<UnixListener>> = Mutex::new(Vec::new());
-    let span = u32::from(PORTS.end - PORTS.start);
-    let begin = std::process::id().wrapping_mul(37) % span;
-    for step in 0..span {
-        let port = PORTS.start + u16::try_from((begin + step) % span).unwrap();
-        let name = SocketAddr::from_abstract_name(format!("tenure-test-port-{port}")).unwrap();
-        let Ok(hold) = UnixListener::bind_addr(&name) else {
-            continue;
-        };
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
-            reserved.push(hold);
-            return port;
-        }
-    }
-    panic!("no port of {PORTS:?} is free");
-}
 
 pub struct Server {
     pub port: u16,

@@ -3,13 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tenure_core::{Command, Envelope, NodeName, Note, Outcome, ServerId, Timestamp};
+use tenure_free_ports::free_port;
 use tenure_server::{Config, Consensus, Peer, Running, Server};
 use tenure_storage::format::encode_command;
 use tenure_storage::types::Payload;
@@ -35,22 +34,6 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(
         assert!(Instant::now() < deadline, "not within {BOUND:?}: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-}
-
-/// A free port below the ephemeral range. Each port is handed out once, and each process starts at
-/// its own offset.
-fn free_port() -> u16 {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let begin = std::process::id().wrapping_mul(97);
-    for _ in 0..20_000 {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed);
-        let port = 10_000 + begin.wrapping_add(step) % 20_000;
-        let port = u16::try_from(port).expect("below 30000");
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-    panic!("no port between 10000 and 30000 is free");
 }
 
 pub struct Cluster {

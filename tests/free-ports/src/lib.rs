@@ -1,4 +1,6 @@
 //! Loopback ports for servers that must come back at the same address after they were killed.
+//!
+//! Test processes run side by side. So all of them must take their ports from here.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::linux::net::SocketAddrExt as _;
@@ -46,6 +48,15 @@ pub fn free_ports(wanted: usize) -> Result<Vec<u16>, NoFreePorts> {
         return Err(NoFreePorts { found, wanted });
     }
     Ok(ports)
+}
+
+/// Reserves one port, as [`free_ports`] does.
+///
+/// # Panics
+/// No port is free.
+#[must_use]
+pub fn free_port() -> u16 {
+    free_ports(1).expect("a free port")[0]
 }
 
 /// Names reserved by this process, held until it ends.
