@@ -17,6 +17,13 @@ after(() => Promise.all([browser, ui, dev].map((it) => it?.stop())));
 
 const sees = (role, name, text) => page.getByRole(role, { name }).filter({ hasText: text }).first().waitFor();
 const press = (role, name) => page.getByRole(role, { name, exact: true, disabled: false }).first().press('Enter');
+// A dialog is redrawn when its action ends, and a key pressed in that moment may miss the button.
+async function closeWhenDone() {
+  const dialog = page.getByRole('dialog');
+  await dialog.locator('form > [role=status]').waitFor();
+  await press('button', 'Close');
+  await dialog.waitFor({ state: 'hidden' });
+}
 
 test('the example looks alive, and a failover appears', async () => {
   old = (await dev.settled()).primary.node;
@@ -85,11 +92,11 @@ test('a pause names its author, and ends', async () => {
   await press('button', 'Pause automation…');
   await page.getByRole('textbox').fill('rewiring');
   await press('button', 'Pause');
-  await press('button', 'Close');
+  await closeWhenDone();
   await sees('group', 'Automation', /Paused.*by alice.*rewiring/);
   await press('button', 'Resume automation…');
   await press('button', 'Resume');
-  await press('button', 'Close');
+  await closeWhenDone();
   await sees('heading', 'All is well');
 });
 
