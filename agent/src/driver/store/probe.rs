@@ -18,6 +18,9 @@ use crate::lock;
 /// The probe gives up a write that is not answered within this time, and opens another connection. The stall
 /// continues.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(5);
+/// A write is overdue after the probe's interval, but not before this time. Otherwise a short interval would make each
+/// slow write look like a stall.
+const OVERDUE_AFTER: Duration = Duration::from_millis(250);
 /// How long the agent trusts its last finding about why a write waits. The finding must expire, because the agent
 /// cannot ask a store that hangs.
 const SEEN_FOR: Duration = Duration::from_secs(2);
@@ -105,10 +108,10 @@ impl Progress {
         self.waits = Some((wait, Instant::now()));
     }
 
-    /// The verdict for writes that are sent at this interval. `write` is the store's word for a write.
-    fn verdict(&self, every: Duration, write: &str) -> ProbeStatus {
+    /// The verdict for writes that are overdue after `patience`. `write` is the store's word for a write.
+    fn verdict(&self, patience: Duration, write: &str) -> ProbeStatus {
         let waited = self.sent.map_or(Duration::ZERO, |sent| sent.elapsed());
-        let overdue = waited > every;
+        let overdue = waited > patience;
         let stalled = self.since.elapsed();
         let status = |stalled, why: &str| ProbeStatus {
             stalled: millis(stalled),
@@ -156,7 +159,8 @@ pub(in super::super) struct Probe {
     writing: JoinHandle<()>,
     mode: watch::Sender<Option<Epoch>>,
     progress: Arc<Mutex<Progress>>,
-    every: Duration,
+    /// After this time a write is overdue.
+    patience: Duration,
     write: &'static str,
 }
 
@@ -184,7 +188,7 @@ impl Probe {
             writing: tokio::spawn(task.run()),
             mode,
             progress,
-            every,
+            patience: every.max(OVERDUE_AFTER),
             write: W::WRITE,
         }
     }
@@ -217,7 +221,7 @@ impl Probe {
     pub(in super::super) fn overdue(&self) -> Option<u32> {
         let progress = lock(&self.progress);
         let waited = progress.sent.map_or(Duration::ZERO, |sent| sent.elapsed());
-        progress.connection.filter(|_| waited > self.every)
+        progress.connection.filter(|_| waited > self.patience)
     }
 
     /// Whether the current write was seen to wait for replicas.
@@ -239,7 +243,7 @@ impl Probe {
         if self.mode.borrow().is_none() {
             return ProbeStatus::default();
         }
-        lock(&self.progress).verdict(self.every, self.write)
+        lock(&self.progress).verdict(self.patience, self.write)
     }
 }
 
