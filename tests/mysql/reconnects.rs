@@ -1,6 +1,7 @@
 //! A MariaDB replica loses its connection while its acknowledgements matter.
 
 use tenure_core::Millis;
+use tenure_core::controller::Hold;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 
@@ -106,6 +107,10 @@ async fn a_relay_log_is_kept_by_the_agent_and_proves_nothing_once_an_operator_di
     let received = site.replica_status(2, "Gtid_IO_Pos").await;
     site.kill(1);
     site.start_agent(1).await;
+    site.held(|hold| matches!(hold, Hold::NotProven { .. }))
+        .await;
+    // A survey would stop the receiver too, but the leader may hold the failover without one.
+    site.tell(2, &["STOP SLAVE IO_THREAD"]).await;
     site.names(2, "may be the only copy").await;
     assert_eq!(site.replica_status(2, "Gtid_IO_Pos").await, received);
 
