@@ -47,7 +47,10 @@ impl Stuck {
             of_worker: known.as_ref().and_then(|known| known.of_worker.clone()),
             at: own.done.clone(),
             tried: known.as_ref().and_then(|known| known.tried),
-            at_primary: known.and_then(|known| known.at_primary),
+            // A running receiver adds transactions that the primary has not confirmed.
+            at_primary: known
+                .and_then(|known| known.at_primary)
+                .filter(|_| replica.receiving == "No"),
         })
     }
 
