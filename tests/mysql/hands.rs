@@ -2,7 +2,7 @@
 
 use std::process::{Child, Command, Stdio};
 
-use tenure_core::controller::{Hold, HoldCode};
+use tenure_core::controller::HoldCode;
 use tenure_core::{Endpoint, Epoch};
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::dialect::Dialect;
@@ -21,18 +21,6 @@ impl Site {
             (found == wanted).then_some(())
         })
         .await;
-    }
-
-    /// The position of each instance, as last reported to the leader.
-    async fn positions(&self) -> Vec<u64> {
-        let facts = self.explained().await.facts;
-        let positions = facts.iter().filter_map(|fact| {
-            let tenure_core::decision::Fact::Instance { offset, .. } = fact else {
-                return None;
-            };
-            *offset
-        });
-        positions.collect()
     }
 
     /// Waits until the remark of an instance contains `word`.
@@ -71,18 +59,8 @@ async fn statements_on_replicas_that_change_no_data_stop_no_replication() {
         }
         site.whole().await;
     }
-    // A repaired replica counts once it has caught up. Ignore the leader's view from before the
-    // repair.
-    let repaired_at = site.positions().await.into_iter().max();
-    load.acknowledged(100).await;
-    site.until("all have caught up since, and could take over", || async {
-        let decision = site.explained().await.decision;
-        let is_fine = |hold: &Hold| hold.kind() == HoldCode::Nothing;
-        let mut positions = site.positions().await.into_iter();
-        let caught_up = positions.all(|at| Some(at) > repaired_at);
-        (caught_up && decision.is_err_and(|hold| is_fine(&hold))).then_some(())
-    })
-    .await;
+    // A repaired replica counts only once it has caught up.
+    site.settled().await;
     site.moves().await;
     load.acknowledged(100).await;
     site.nothing_lost(load).await;

@@ -202,8 +202,15 @@ async fn settled(site: &mut Site, load: &Load, act: Act, epoch: Epoch) {
         "{act:?} moved the primary: {:?}",
         site.receipt(now).await
     );
+    // A replica may stop at the act only when it comes to apply it. So it must have applied later writes.
+    let primary = site.primary_now().await;
+    let rows = link::ask(primary, OPERATOR, "SELECT COUNT(*) FROM app.writes").await;
+    let rows: u64 = rows.expect("it answers")[0];
+    for node in ALL {
+        let applied = format!("SELECT COUNT(*) >= {rows} FROM app.writes");
+        site.shows(node, &applied, "1").await;
+    }
     site.until("every replica applies", || async {
-        let primary = site.primary_now().await;
         for node in ALL
             .into_iter()
             .filter(|node| site.address(*node) != primary)
@@ -221,4 +228,5 @@ async fn settled(site: &mut Site, load: &Load, act: Act, epoch: Epoch) {
         Some(())
     })
     .await;
+    site.settled().await;
 }

@@ -218,4 +218,5 @@ async fn settled(site: &mut Site, writer: &mut Writer, act: Act, epoch: Epoch) {
         said.contains("connected_slaves:2").then_some(())
     });
     settled.await;
+    site.settled().await;
 }

@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use tenure_agent::{Handle, Launch};
 use tenure_client::{Client, Consistency, PrimaryWatcher, Resolved};
 use tenure_core::controller::{Explanation, Hold};
+use tenure_core::decision::Fact;
 use tenure_core::{Attributes, Automation, Command, Epoch, NodeId, NodeRef, Receipt, ServiceName};
 use tenure_server::{Config, Running, Server};
 use tokio::time::timeout;
@@ -300,6 +301,23 @@ impl<S: Store> Site<S> {
         self.held(|hold| matches!(hold, Hold::Serving)).await;
     }
 
+    /// Waits until reports from after this call show both replicas linked, and one of them could take over.
+    ///
+    /// The leader's view is older than what a test has just done. So this waits until all positions have moved twice:
+    /// the first report may have been under way already.
+    pub async fn settled(&self) {
+        let mut latest = 0;
+        for _ in 0..3 {
+            let moved = async || {
+                let explained = self.explained().await;
+                let offsets = offsets_of_whole(&explained)?;
+                let have_moved = offsets.iter().all(|offset| *offset > latest);
+                offsets.into_iter().max().filter(|_| have_moved)
+            };
+            latest = self.until("all instances move on", moved).await;
+        }
+    }
+
     /// Waits for the receipt of the change that began `epoch`.
     pub async fn receipt(&self, epoch: Epoch) -> Receipt {
         let receipt = operator::receipt(&self.client, &self.service, epoch, self.wait).await;
@@ -341,4 +359,17 @@ impl<S: Store> Site<S> {
             let _ended = timeout(STOP_BOUND, server.shutdown()).await;
         }
     }
+}
+
+/// The offset of each instance. None unless both replicas are linked and one of them could take over.
+fn offsets_of_whole(explained: &Explanation) -> Option<Vec<u64>> {
+    let (mut offsets, mut links) = (Vec::new(), 0);
+    for fact in &explained.facts {
+        if let Fact::Instance { offset, linked, .. } = fact {
+            offsets.push((*offset)?);
+            links += usize::from(*linked);
+        }
+    }
+    let is_guarded = matches!(explained.decision, Err(Hold::Serving));
+    (is_guarded && links == ALL.len() - 1).then_some(offsets)
 }
