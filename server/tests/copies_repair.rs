@@ -28,7 +28,7 @@ struct World {
 impl World {
     /// A cluster with `nodes` nodes and `items` items, each written to all its copies.
     async fn new(nodes: u64, copies_each: u32, items: usize) -> World {
-        let cluster = Cluster::formed(3).await;
+        let cluster = Cluster::patient(3).await;
         let members = site(&cluster, nodes, policy(copies_each, 0)).await;
         let disks = Disks::default();
         let mut world = World {

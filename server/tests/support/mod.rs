@@ -104,12 +104,26 @@ impl Cluster {
     }
 
     pub async fn formed(count: u64) -> Cluster {
+        Cluster::new(count).started().await
+    }
+
+    /// Forms a cluster with slow heartbeats, for tests that keep the servers busy.
+    ///
+    /// A read fails if no follower answers within one heartbeat. The client library would retry, but these tests call
+    /// the servers directly. All servers share the test's two threads.
+    pub async fn patient(count: u64) -> Cluster {
         let mut cluster = Cluster::new(count);
-        for id in 1..=count {
-            cluster.start(id).await;
+        cluster.extra =
+            "[timing]\nheartbeat_ms = 200\nelection_min_ms = 600\nelection_max_ms = 700\n".into();
+        cluster.started().await
+    }
+
+    async fn started(mut self) -> Cluster {
+        for id in self.peers.iter().map(|peer| peer.id.0).collect::<Vec<_>>() {
+            self.start(id).await;
         }
-        cluster.leader().await;
-        cluster
+        self.leader().await;
+        self
     }
 
     pub fn consensus(&self, id: u64) -> &Consensus {
