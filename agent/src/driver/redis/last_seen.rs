@@ -18,6 +18,8 @@ use super::{DriverError, Redis, StoreError, ask};
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// How long the instance's remark names a command that has blocked all others.
 const NAMED_FOR: Duration = Duration::from_secs(60);
+/// How long the agent waits for that name at least. It asks only once, while Redis serves all clients that have waited.
+const NAMED_WITHIN: Duration = Duration::from_secs(1);
 
 impl Redis {
     /// Observes the instance, and remembers the result in case later observations fail.
@@ -101,7 +103,7 @@ impl Redis {
     async fn slowest(&mut self) -> Option<String> {
         let mut pipe = Pipeline::new();
         pipe.cmd("SLOWLOG").arg("GET").arg(8);
-        let within = self.settings.answer_within;
+        let within = self.settings.answer_within.max(NAMED_WITHIN);
         let answers = ask(&mut self.watching, &self.connector, &pipe, within).await;
         let entries = answers.ok()?.into_iter().next()?;
         let entries = entries.as_sequence()?.iter().filter_map(Value::as_sequence);
