@@ -51,6 +51,10 @@ async fn a_store(purge: bool) -> Fixture {
 
 /// Deletes a row directly in the database.
 fn damage(image: &Path) {
+    // sled's threads may hold the lock for a moment after the store is dropped. Opening would fail then.
+    let file = fs::File::open(image.join("db")).expect("sled's file");
+    file.lock().expect("its lock");
+    drop(file);
     let db = sled::Config::new()
         .path(image)
         .segment_size(8 << 20)
