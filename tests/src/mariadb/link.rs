@@ -35,7 +35,7 @@ pub async fn connect(address: SocketAddr, login: Login) -> Result<Conn> {
     within(CONNECT_BOUND, Conn::new(opts)).await
 }
 
-/// All rows of a query that only reads, on a connection of its own.
+/// Runs a read-only query on a new connection, and returns all rows.
 ///
 /// An agent ends all connections during a fence, and at a former primary. So the query is sent again if the server
 /// ends its connection.

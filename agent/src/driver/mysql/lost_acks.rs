@@ -4,8 +4,8 @@
 //! breaks first, the acknowledgement is lost. The next commit would make up for it, but that commit waits behind the
 //! first. This deadlock stops every write, although the replicas are attached and have all transactions.
 //!
-//! The agent disconnects the clients, as a fence does, and lets writes in again. So no client is told that a waiting
-//! commit succeeded. MySQL needs no help: it counts what a replica already has as acknowledged.
+//! The agent disconnects the clients, and then lets writes in again. The waiting commits get no answer.
+//! MySQL needs no help: it counts what a replica already has as acknowledged.
 
 use std::time::Duration;
 

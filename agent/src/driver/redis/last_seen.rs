@@ -18,7 +18,7 @@ use super::{DriverError, Redis, StoreError, ask};
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// How long the instance's remark names a command that has blocked all others.
 const NAMED_FOR: Duration = Duration::from_secs(60);
-/// How long the agent waits for that name at least. It asks only once, while Redis serves all clients that have waited.
+/// The shortest timeout of the query for a slow command. The agent asks only once, while Redis is still busy.
 const NAMED_WITHIN: Duration = Duration::from_secs(1);
 
 impl Redis {

@@ -21,7 +21,7 @@
 //! * **Restart.** Each Redis process has a random run id. A new run id means that the instance was restarted
 //!   and may have lost acknowledged writes. The driver fences it before it reports anything about it. The
 //!   driver promotes or measures an instance only if its run id is the one that was seen last.
-//! * **Loss.** A replica that loses writes in any other way counts as restarted too (`received.rs`).
+//! * **Loss.** A replica also counts as restarted if its position goes back or leaves its history (`received.rs`).
 //!
 //! # Rights
 //!
