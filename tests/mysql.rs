@@ -13,6 +13,7 @@ mod alone;
 mod elsewhere;
 mod full;
 mod hands;
+mod interrupted;
 mod kills;
 mod load;
 mod looks;

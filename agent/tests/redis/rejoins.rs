@@ -4,6 +4,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
+use std::task::Poll;
 
 use tenure_agent::driver::{Driver, DriverError};
 use tenure_core::Rejoin;
@@ -263,4 +264,38 @@ async fn a_restarted_primary_is_compared_by_its_saved_position() {
         (Rejoin::Behind, "it has no extra writes")
     );
     see_linked(&mut *pair.driver).await;
+}
+
+/// Runs a future until it has waited `waits` times. None if it needs more.
+async fn within_waits<T>(mut waits: u32, doing: impl Future<Output = T>) -> Option<T> {
+    let mut doing = std::pin::pin!(doing);
+    let polled = std::future::poll_fn(|context| match doing.as_mut().poll(context) {
+        Poll::Ready(done) => Poll::Ready(Some(done)),
+        Poll::Pending if waits == 0 => Poll::Ready(None),
+        Poll::Pending => {
+            waits -= 1;
+            Poll::Pending
+        }
+    });
+    polled.await
+}
+
+/// Each attempt gets one step further, so one of them ends just after it has attached the instance.
+#[tokio::test]
+async fn a_follow_that_is_interrupted_at_each_step_still_names_the_saved_writes() {
+    let mut pair = Pair::start(&quiet(""), &["--save", ""]).await;
+    pair.part().await;
+    set(&pair.old, "alone", "1");
+    pair.promote_by_hand().await;
+    for waits in 0..1_000 {
+        pair.driver.observe().await;
+        if let Some(Ok(followed)) = within_waits(waits, pair.follow()).await {
+            let ActionResult::Follows(Some((Rejoin::Ahead, note))) = followed else {
+                panic!("after {waits} attempts: {followed:?}");
+            };
+            assert!(note.as_str().contains("1 changes"), "{note}");
+            return;
+        }
+    }
+    panic!("no attempt has succeeded");
 }

@@ -2,9 +2,9 @@
 
 use tenure_core::{Endpoint, Epoch, Rejoin};
 
+use super::super::store::RejoinResult;
 use super::comparison::compare;
 use super::dialect::Dialect;
-use super::follow::RejoinResult;
 use super::gtid::{BinlogState, Gtids};
 use super::lineage::DataSet;
 use super::status::{Replication, Status};
@@ -94,9 +94,7 @@ impl Mysql {
                 if dialect == Dialect::MariaDb && follows_from != from {
                     self.begin_at(&from).await?;
                 }
-                Ok(self
-                    .said_before()
-                    .unwrap_or((found.rejoin, "it has no extra writes".to_owned())))
+                Ok((found.rejoin, "it has no extra writes".to_owned()))
             }
             _ if holding.lineage.epoch().is_none() && self.is_empty().await? => {
                 self.begin_empty(dialect).await?;

@@ -5,7 +5,7 @@
 //! there. So the replica first applies it, or the agent checks that the new primary has it.
 
 use tenure_core::agent::ActionResult;
-use tenure_core::{Endpoint, Epoch, Note, Rejoin};
+use tenure_core::{Endpoint, Epoch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::connection::{Answers, host_and_port};
@@ -46,9 +46,6 @@ pub(super) struct Source {
 pub(super) struct PrimaryStatus {
     pub(super) holding: DataSet,
 }
-
-/// How the histories compare, and a sentence about the transactions that only this instance had.
-pub(super) type RejoinResult = (Rejoin, String);
 
 impl Mysql {
     /// Follows a primary. If that fails, the instance's remark says why until it succeeds.
@@ -91,7 +88,7 @@ impl Mysql {
         self.has_everything(dialect, replica, &primary).await?;
         if self.is_at_it(dialect, &own, &primary) && !self.is_apart(dialect, &primary).await? {
             self.go_on(dialect, &primary).await?;
-            return Ok(ActionResult::Follows(self.verdict_to_tell()));
+            return Ok(self.verdict.report());
         }
         let assigned = self.assigned;
         let was_primary = assigned.is_some_and(AssignedRole::is_primary);
@@ -101,7 +98,9 @@ impl Mysql {
         }
         let purged = is_too_late_for(&own, &primary);
         let own = self.received_is_safe(dialect, own, &theirs).await?;
-        let (rejoin, tail) = self.made_to_fit(dialect, own, epoch, &primary).await?;
+        let compared = self.made_to_fit(dialect, own, epoch, &primary).await?;
+        self.verdict.note(compared, was_primary);
+        self.save_role();
         if purged {
             self.copied_since_purged(dialect, &primary).await?;
         }
@@ -109,12 +108,8 @@ impl Mysql {
         self.is_fed_by(&primary, &theirs);
         self.supervisor.fence_due = false;
         self.assigned = Some(AssignedRole::Replica);
-        self.verdict = None;
         self.upkeep.is_misattached = false;
-        let lost = matches!(rejoin, Rejoin::Ahead | Rejoin::Diverged);
-        let told: Option<(Rejoin, Note)> =
-            (was_primary || lost).then(|| (rejoin, Note::truncated(&tail)));
-        Ok(ActionResult::Follows(told))
+        Ok(self.verdict.report())
     }
 
     /// Whether the instance already follows this primary, and logs in there with its own replica account.

@@ -76,14 +76,14 @@ use tenure_core::agent::{Action, ActionResult, Observation};
 use tenure_core::{Endpoint, Epoch, ServiceName};
 use tokio::time::Instant;
 
-use super::store::{LastSeen, Recovery, StateFile, Supervisor, TailSaver, TlsCheck};
+use super::store::{LastSeen, Recovery, StateFile, Supervisor, TailSaver, TlsCheck, Verdict};
 use super::{ConfigError, Driver, DriverError, DriverFuture, InstanceAt, PresenceWatch};
 use ack_waits::AckWaits;
 use action_connection::ActionConnection;
 use adopt::Adoption;
 use connection::{Answers, Connection, Connector, StoreError, ask};
 use dialect::Dialect;
-use follow::{RejoinResult, Source};
+use follow::Source;
 use pause::Pause;
 use probe::RowWriter;
 use process::is_same;
@@ -140,8 +140,7 @@ pub(super) struct Mysql {
     adoption: Option<Adoption>,
     /// Why commits did not wait for replicas, and when the agent saw that.
     gap: Option<(String, Instant)>,
-    /// How the data compared with the primary's, before a copy replaced it.
-    verdict: Option<RejoinResult>,
+    verdict: Verdict,
     /// The running copy of all data, why the latest copy failed, and when the next one may start.
     copying: Option<Copying>,
     copy_failed: String,
@@ -217,7 +216,7 @@ impl Mysql {
             pause: None,
             adoption: None,
             gap: None,
-            verdict: known.and_then(|known| known.verdict),
+            verdict: Verdict(known.and_then(|known| known.verdict)),
             copying: None,
             copy_failed: String::new(),
             copy_after: None,
@@ -309,7 +308,7 @@ impl Mysql {
                 assigned: self.assigned,
                 run,
                 number: self.number.max(1),
-                verdict: self.verdict.clone(),
+                verdict: self.verdict.0.clone(),
             });
         }
     }

@@ -5,13 +5,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tenure_core::{Endpoint, Epoch, Note, Rejoin};
+use tenure_core::{Endpoint, Epoch, Rejoin};
 
-use super::super::store::OnDiverged;
+use super::super::store::{OnDiverged, RejoinResult};
 use super::comparison::Comparison;
 use super::dialect::Dialect;
 use super::errant::ErrantTransactions;
-use super::follow::{PrimaryStatus, RejoinResult};
+use super::follow::PrimaryStatus;
 use super::gtid::{BinlogState, Gtids};
 use super::lineage::DataSet;
 use super::tail::{Tail, TailSpec};
@@ -69,7 +69,7 @@ impl Mysql {
         }
         let said = saved(&tail, &errant);
         // The agent reports this when the instance follows again, with its new data.
-        self.verdict = Some((rejoin, said.clone()));
+        self.verdict.note((rejoin, said.clone()), true);
         self.save_role();
         self.resynced(dialect, primary, &said).await?;
         Ok((rejoin, said))
@@ -225,18 +225,6 @@ impl Mysql {
             gtids,
             ..holding
         })
-    }
-
-    /// How the data compared with the primary's, before a copy replaced it.
-    pub(super) fn said_before(&self) -> Option<RejoinResult> {
-        self.verdict.clone()
-    }
-
-    /// Takes the result of a comparison that was not reported yet. An earlier attempt to follow may have succeeded
-    /// after its timeout.
-    pub(super) fn verdict_to_tell(&mut self) -> Option<(Rejoin, Note)> {
-        let verdict = self.verdict.take();
-        verdict.map(|(rejoin, tail)| (rejoin, Note::truncated(&tail)))
     }
 
     /// Marks the instance as a new store, and drops the notes about the old store. The instance is now a replica, and

@@ -12,7 +12,7 @@ use super::gtid::Gtids;
 use super::lineage::{self, Lineage};
 use super::process::is_same;
 use super::status::Replication;
-use super::{AssignedRole, DriverError, Mysql};
+use super::{AssignedRole, DriverError, Mysql, Verdict};
 
 /// How long the agent waits for the primary's answer when it checks whether the primary is alive.
 const SEES_WITHIN: Duration = Duration::from_millis(150);
@@ -56,7 +56,7 @@ impl Mysql {
         // Note the adoption before a step can fail. Otherwise a retry would make commits wait without a pause.
         let adopted = open && self.is_adopted(acks);
         self.adoption = adopted.then(|| Adoption::begin(acks));
-        self.verdict = None;
+        self.verdict = Verdict::default();
         self.remember(AssignedRole::Primary { acks });
         self.source = None;
         self.successor = None;
@@ -111,7 +111,7 @@ impl Mysql {
         };
         let half_open = dialect.half_open();
         if dialect == Dialect::MySql && !self.prepared {
-            // `none` sets variables that exist only after the plug-ins are installed.
+            // The next statements set variables that exist only after the plug-ins are installed.
             let text = format!("{stop}; {half_open}");
             self.send_despite_locks("stopping replication", &text)
                 .await?;

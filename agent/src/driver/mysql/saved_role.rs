@@ -3,8 +3,7 @@
 
 use tenure_core::Rejoin;
 
-use super::super::store::Persisted;
-use super::follow::RejoinResult;
+use super::super::store::{Persisted, RejoinResult};
 
 const HEAD: &str = "tenure mysql 1";
 
@@ -32,8 +31,7 @@ pub(super) struct SavedRole {
     pub(super) run: String,
     /// Identifies the instance's data in reports to the core; never 0.
     pub(super) number: u64,
-    /// How the instance's data compared with the primary's, with one line of text. The agent reports this when the
-    /// instance follows.
+    /// The comparison with the primary's data that the agent has not reported yet.
     pub(super) verdict: Option<RejoinResult>,
 }
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use redis::{Pipeline, Value};
 use tenure_core::agent::ActionResult;
-use tenure_core::{Endpoint, Epoch, Note, Rejoin};
+use tenure_core::{Endpoint, Epoch, Rejoin};
 
-use super::super::store::OnDiverged;
+use super::super::store::{OnDiverged, RejoinResult};
 use super::attach::PrimaryStatus;
 use super::connection::host_and_port;
 use super::history::{compare, has_lost};
@@ -31,9 +31,6 @@ struct OwnState {
     belongs: bool,
 }
 
-/// How the histories compare, and a remark about the tail.
-type RejoinResult = (Rejoin, String);
-
 impl Redis {
     pub(super) async fn follow(
         &mut self,
@@ -56,7 +53,7 @@ impl Redis {
             if upstream.is_some_and(Upstream::is_down) {
                 self.ask_whether_it_waits(&primary).await;
             }
-            return Ok(ActionResult::Follows(None));
+            return Ok(self.verdict.report());
         }
         let assigned = self.assigned;
         let was_primary = match assigned {
@@ -71,15 +68,13 @@ impl Redis {
         }
         let theirs = self.ask_primary(&primary).await?;
         self.keep_from_older(&own, epoch, &primary, &theirs)?;
-        let (rejoin, tail) = self
+        let compared = self
             .compared(own, epoch, &primary, &theirs, assigned)
             .await?;
+        self.verdict.note(compared, was_primary);
         self.attach(epoch, &primary, &theirs).await?;
         self.supervisor.fence_due = false;
-        let lost = matches!(rejoin, Rejoin::Ahead | Rejoin::Diverged);
-        let told: Option<(Rejoin, Note)> =
-            (was_primary || lost).then(|| (rejoin, Note::truncated(&tail)));
-        Ok(ActionResult::Follows(told))
+        Ok(self.verdict.report())
     }
 
     /// Makes the instance refuse every write, then reads its replication state and counts its keys.

@@ -65,6 +65,7 @@ use tokio::time::Instant;
 
 use super::store::{
     ConnectionLimit, LastSeen, Recovery, StateFile, Supervisor, TailSaver, TlsCheck, Upkeep,
+    Verdict,
 };
 use super::{ConfigError, Driver, DriverError, DriverFuture, InstanceAt, PresenceWatch};
 use action_connection::ActionConnection;
@@ -123,6 +124,7 @@ pub(super) struct Redis {
     /// As primary: how many replicas a write needs.
     acks: Option<u32>,
     followed: Option<Followed>,
+    verdict: Verdict,
     received: Received,
     received_file: StateFile<SavedReceived>,
     /// The goal is an offset.
@@ -179,6 +181,7 @@ impl Redis {
             connections_at: None,
             acks,
             followed,
+            verdict: Verdict::default(),
             received,
             received_file,
             old_clients: None,

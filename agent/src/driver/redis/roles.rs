@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 
 use super::answer::{Answers, another_run, text};
 use super::info::{Process, Replication};
-use super::{AssignedRole, DriverError, NOWHERE, Redis};
+use super::{AssignedRole, DriverError, NOWHERE, Redis, Verdict};
 
 /// How long a primary may take to answer another instance's agent.
 const SEES_WITHIN: Duration = Duration::from_millis(150);
@@ -40,6 +40,7 @@ impl Redis {
         self.saving.forget();
         self.old_clients = None;
         self.followed = None;
+        self.verdict = Verdict::default();
         self.received.forget();
         self.recovery.end();
         self.remember(AssignedRole::Primary);

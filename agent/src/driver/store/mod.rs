@@ -16,6 +16,7 @@ mod supervisor;
 mod tail_saver;
 mod tls;
 mod upkeep;
+mod verdict;
 
 pub(crate) use address::connect;
 pub(super) use address::{Address, host_and_port, unconnected};
@@ -34,3 +35,4 @@ pub(super) use supervisor::{FenceFailure, Supervisor};
 pub(super) use tail_saver::TailSaver;
 pub(super) use tls::{Tls, TlsCheck, TlsSettings, days_left};
 pub(super) use upkeep::{Setting, Upkeep};
+pub(super) use verdict::{RejoinResult, Verdict};

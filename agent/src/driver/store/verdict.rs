@@ -1,0 +1,66 @@
+//! Keeps the result of comparing an instance's data with its new primary's, until the core has it.
+//!
+//! A follow action can time out or be interrupted after it has attached the instance. Its retry then finds a replica
+//! with nothing to compare. Without the first result, the receipt would never say how the old primary returned.
+
+use tenure_core::agent::ActionResult;
+use tenure_core::{Note, Rejoin};
+
+/// How the histories compare, and a sentence about the writes that only this instance had.
+pub(in super::super) type RejoinResult = (Rejoin, String);
+
+/// The comparison that the core does not have yet.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub(in super::super) struct Verdict(pub(in super::super) Option<RejoinResult>);
+
+impl Verdict {
+    /// Keeps a comparison that found extra writes, and the first comparison of a former primary.
+    pub(in super::super) fn note(&mut self, compared: RejoinResult, was_primary: bool) {
+        let has_extra = matches!(compared.0, Rejoin::Ahead | Rejoin::Diverged);
+        if has_extra || (was_primary && self.0.is_none()) {
+            self.0 = Some(compared);
+        }
+    }
+
+    /// The result of a follow action that has succeeded. Each comparison is reported once.
+    pub(in super::super) fn report(&mut self) -> ActionResult {
+        let kept = self.0.take();
+        ActionResult::Follows(kept.map(|(rejoin, tail)| (rejoin, Note::truncated(&tail))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reported(comparisons: &[(Rejoin, bool)]) -> Option<Rejoin> {
+        let mut verdict = Verdict::default();
+        for (rejoin, was_primary) in comparisons {
+            verdict.note((*rejoin, String::new()), *was_primary);
+        }
+        let ActionResult::Follows(first) = verdict.report() else {
+            panic!("the result of another action");
+        };
+        assert_eq!(verdict.report(), ActionResult::Follows(None));
+        first.map(|(rejoin, _)| rejoin)
+    }
+
+    #[test]
+    fn a_retry_hides_neither_a_former_primary_nor_its_extra_writes() {
+        use Rejoin::{Behind, Diverged, Identical};
+        assert_eq!(reported(&[(Behind, false)]), None);
+        assert_eq!(reported(&[(Diverged, false)]), Some(Diverged));
+        assert_eq!(
+            reported(&[(Behind, true), (Identical, false)]),
+            Some(Behind)
+        );
+        assert_eq!(
+            reported(&[(Diverged, true), (Identical, true)]),
+            Some(Diverged)
+        );
+        assert_eq!(
+            reported(&[(Behind, true), (Diverged, false)]),
+            Some(Diverged)
+        );
+    }
+}
