@@ -316,7 +316,10 @@ fn the_store_survives_a_power_cut_during_recovery_from_a_kill() {
         "store-open",
         (if full() { 60 } else { 2 }, few_ways),
     );
-    println!("store, in the start after a kill: {}", total.counts);
+    println!(
+        "power cuts while the store recovers from a kill: {}",
+        total.counts
+    );
     assert_eq!(total.complaints, [""; 0]);
 }
 

@@ -44,7 +44,7 @@ pub enum StoreError {
     /// The log was not opened.
     #[error(transparent)]
     Log(#[from] OpenError),
-    /// The image was not opened, or does not fit the log.
+    /// The image cannot be opened, or does not match the log.
     #[error(transparent)]
     Image(#[from] ImageError),
 }

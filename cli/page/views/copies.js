@@ -9,7 +9,7 @@ const WAITS = {
   limits: 'wait for other transfers',
   backoff: 'failed, and will be retried',
   no_source: 'have no readable copy',
-  no_room: 'find no other node with room',
+  no_room: 'cannot be copied: no other node has room',
 };
 const levelOf = (it) => (it.by_fresh_copies[0] ? 'critical' : it.under_replicated ? 'warning' : 'ok');
 

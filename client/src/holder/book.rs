@@ -1,4 +1,4 @@
-//! The open orders of a holder, their progress, and the other reports of the process.
+//! A holder's open orders, and what it must still report to the leader.
 
 use crate::lock;
 use std::{
@@ -24,8 +24,9 @@ pub(super) struct Taken {
     pub(super) wanted: watch::Receiver<bool>,
 }
 
-/// The open orders of a holder of copies, their progress, and the other reports of the process. The task with
-/// the sessions and the tasks that carry out the orders share it. A [`Holder`](crate::Holder) has its own
+/// A holder's open orders, and what it must still report to the leader.
+///
+/// The session task shares the book with the tasks that carry out the orders. A [`Holder`](crate::Holder) has its own
 /// book. An agent that keeps the sessions for another process must create one.
 #[derive(Debug)]
 pub struct OrderBook {

@@ -43,7 +43,7 @@ pub struct Joined {
 /// Why a node cannot join. A retry cannot help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {
-    /// The servers belong to the cluster of this name.
+    /// The servers belong to another cluster. The value is its name.
     #[error("the servers belong to cluster {0:?}: name the right servers")]
     OtherCluster(String),
     /// The node of [`NodeSpec::id`] is unknown, was removed, or has another name.

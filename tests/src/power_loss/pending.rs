@@ -11,13 +11,13 @@ const SECTOR: u64 = 512;
 /// A change of a file's contents.
 #[derive(Clone, Debug)]
 pub enum Change {
-    /// These bytes at this offset.
+    /// Writes bytes at an offset.
     Write(u64, Vec<u8>),
-    /// This many zeros at this offset.
+    /// Writes zeros: the offset, then their count.
     Zeros(u64, u64),
-    /// Exactly this long.
+    /// Sets the file's length.
     SetLength(u64),
-    /// At least this long.
+    /// Grows the file to this length, unless it is longer.
     Extend(u64),
 }
 

@@ -57,7 +57,7 @@ enum Kind {
 /// How to check the peer.
 #[derive(Debug)]
 pub(super) enum Check {
-    /// A `GET` is answered with a status of 200 to 399.
+    /// The peer is healthy if it answers a `GET` with a status of 200 to 399.
     Http {
         endpoint: Endpoint,
         path: String,
@@ -65,9 +65,9 @@ pub(super) enum Check {
         /// The header that holds the load, a number.
         load_header: Option<String>,
     },
-    /// A connection is accepted.
+    /// The peer is healthy if it accepts a connection.
     Tcp(Endpoint),
-    /// A program ends with status 0. It may print `load=NUMBER`.
+    /// The peer is healthy if this program exits with status 0. The program may print `load=NUMBER`.
     Command(Vec<String>),
 }
 

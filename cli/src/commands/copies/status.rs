@@ -155,7 +155,7 @@ fn repair(repair: &RepairStatus) -> Vec<String> {
         ),
         (repair.waits_after_failure, "failed and will be retried"),
         (repair.no_source, "have no readable fresh copy now"),
-        (repair.no_room, "find no other node with room"),
+        (repair.no_room, "cannot be copied: no other node has room"),
     ];
     let waits = waits.iter().filter(|(items, _)| *items > 0);
     lines.extend(waits.map(|(items, why)| format!("  {items} {why}")));
