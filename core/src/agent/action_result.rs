@@ -22,6 +22,9 @@ impl Agent {
         if matches!(running.what, Action::Follow { .. }) {
             instance.unseen = true;
         }
+        if matches!(running.what, Action::Permit { .. }) {
+            instance.permit_failed = result.is_err();
+        }
         match result {
             Ok(action_result) => instance.did(next, running.what, running.survey_id, action_result),
             Err(why) => {

@@ -65,6 +65,9 @@ pub(super) struct Instance {
     /// The members that may acknowledge, with their endpoints. A replica that moved needs a new
     /// permission.
     pub(super) permits: BTreeMap<NodeId, Endpoint>,
+    /// Whether the latest `Permit` failed. The store may then permit other members than `permits`, so the agent
+    /// sends `Permit` again even for the same members.
+    pub(super) permit_failed: bool,
     pub(super) surveyed: Option<Surveyed>,
     pub(super) sees_primary: Option<bool>,
     pub(super) returned: Option<Returned>,
@@ -117,6 +120,7 @@ impl Instance {
             upstream: None,
             followed_at: Moment(0),
             permits: BTreeMap::new(),
+            permit_failed: false,
             surveyed: None,
             sees_primary: None,
             returned: None,
@@ -265,7 +269,7 @@ impl Instance {
         let members = members.iter().filter(|(node, _)| !detached.contains(node));
         let members = members.map(|(node, pledger)| (*node, pledger.instance.clone()));
         let members: BTreeMap<NodeId, Endpoint> = members.collect();
-        (members != self.permits).then_some(Action::Permit { members })
+        (members != self.permits || self.permit_failed).then_some(Action::Permit { members })
     }
 
     /// Promise 1: the agent promotes only with a running lease, a running process, and no open pledge to

@@ -1,4 +1,4 @@
-//! An instance changes its endpoint but stays on the same node.
+//! The agent keeps the store's replicas and primary as the leader names them, also when their endpoints change.
 
 use super::member::{Bench, acts, one, primary, replica, running};
 use tenure_core::{
@@ -55,4 +55,27 @@ fn a_replica_follows_its_primary_to_a_new_endpoint() {
         matches!(&what, Action::Follow { primary, .. } if *primary == moved()),
         "{what:?}"
     );
+}
+
+/// The store may have carried out the failed action. It would then lock out a replica that the leader counts on.
+#[test]
+fn a_failed_permit_is_undone_when_the_earlier_members_are_wanted_again() {
+    let mut bench = Bench::new();
+    bench.promoted(1);
+    let mut fewer = primary(1);
+    if let Wanted::Primary { members, .. } = &mut fewer.wanted {
+        members.remove(&NodeId(3));
+    }
+    let answers = bench.beats();
+    let (action, _) = one(&bench.granted(answers, fewer));
+    assert_eq!(acts(&bench.granted(answers, primary(1))), []);
+    bench.acted(
+        action,
+        Err("not answered; it may have been done".to_owned()),
+    );
+    let (action, what) = one(&bench.pass(300));
+    let is_for_both = matches!(&what, Action::Permit { members } if members.len() == 2);
+    assert!(is_for_both, "{what:?}");
+    bench.acted(action, Ok(ActionResult::Permits(None)));
+    assert_eq!(acts(&bench.pass(300)), []);
 }
