@@ -11,7 +11,7 @@ use tenure_core::Rejoin;
 use tenure_core::agent::{Action, ActionResult, Observed};
 
 use super::server::Server;
-use super::setup::{FENCE, Group, PLAIN, following, permission, position, see_linked};
+use super::setup::{FENCE, Group, PLAIN, endpoint, following, permission, position, see_linked};
 
 /// Makes probes rare, because a probe would count as a write of the successor.
 pub fn quiet(more: &str) -> String {
@@ -266,36 +266,50 @@ async fn a_restarted_primary_is_compared_by_its_saved_position() {
     see_linked(&mut *pair.driver).await;
 }
 
-/// Runs a future until it has waited `waits` times. None if it needs more.
-async fn within_waits<T>(mut waits: u32, doing: impl Future<Output = T>) -> Option<T> {
+/// Runs a future one step at a time, and drops it as soon as it has taken effect. None if it was dropped.
+async fn interrupted<T>(
+    doing: impl Future<Output = T>,
+    has_effect: impl AsyncFn() -> bool,
+) -> Option<T> {
     let mut doing = std::pin::pin!(doing);
-    let polled = std::future::poll_fn(|context| match doing.as_mut().poll(context) {
-        Poll::Ready(done) => Poll::Ready(Some(done)),
-        Poll::Pending if waits == 0 => Poll::Ready(None),
-        Poll::Pending => {
-            waits -= 1;
-            Poll::Pending
+    while !has_effect().await {
+        let mut is_woken = false;
+        let step = std::future::poll_fn(|context| match std::mem::replace(&mut is_woken, true) {
+            true => Poll::Ready(None),
+            false => doing.as_mut().poll(context).map(Some),
+        });
+        if let Some(ended) = step.await {
+            return Some(ended);
         }
-    });
-    polled.await
+    }
+    None
 }
 
-/// Each attempt gets one step further, so one of them ends just after it has attached the instance.
+/// Redis carries out the attach, but the driver does not see the answer. A timeout has the same result.
 #[tokio::test]
-async fn a_follow_that_is_interrupted_at_each_step_still_names_the_saved_writes() {
+async fn an_interrupted_follow_forgets_neither_the_saved_writes_nor_its_primary() {
     let mut pair = Pair::start(&quiet(""), &["--save", ""]).await;
     pair.part().await;
     set(&pair.old, "alone", "1");
     pair.promote_by_hand().await;
-    for waits in 0..1_000 {
-        pair.driver.observe().await;
-        if let Some(Ok(followed)) = within_waits(waits, pair.follow()).await {
-            let ActionResult::Follows(Some((Rejoin::Ahead, note))) = followed else {
-                panic!("after {waits} attempts: {followed:?}");
-            };
-            assert!(note.as_str().contains("1 changes"), "{note}");
-            return;
-        }
+    // The retry must find the link still down.
+    let delay = ["CONFIG", "SET", "repl-diskless-sync-delay", "600"];
+    assert!(pair.new.client().ask(&delay).is("OK"));
+    let is_attached = async || pair.old.client().info("role") == "slave";
+    let follow = following(2, &pair.new);
+    while let Some(ended) = interrupted(pair.driver.act(follow.clone()), is_attached).await {
+        assert!(
+            matches!(ended, Err(DriverError::UnderWay { .. })),
+            "{ended:?}"
+        );
     }
-    panic!("no attempt has succeeded");
+
+    let (rejoin, note) = pair.follows().await;
+    assert_eq!(rejoin, Rejoin::Ahead, "{note}");
+    assert!(note.contains("1 changes"), "{note}");
+    pair.new.kill();
+    pair.new.launch();
+    let primary = endpoint(&pair.new);
+    let sees = pair.driver.act(Action::Probe { primary }).await;
+    assert_eq!(sees, Ok(ActionResult::Sees(false)), "it was restarted");
 }

@@ -207,15 +207,17 @@ impl Redis {
         pipe.cmd("REPLICAOF").arg(&host).arg(port);
         // End any pause, so that waiting writers get the error that this instance is a replica.
         pipe.cmd("CLIENT").arg("UNPAUSE");
-        let answers = self.send(&["REPLICAOF"], &pipe).await?;
-        answers.all_done()?;
-        self.supervisor.quiesced_until = None;
+        // The commands may time out and still take effect. The retry would not come here again, so take notes first.
         self.recovery.aim_at(theirs.replication.track.offset);
-        self.followed = Some(Followed {
+        self.attaching = Some(Followed {
             epoch,
             primary: primary.clone(),
             run: theirs.run.clone(),
         });
+        let answers = self.send(&["REPLICAOF"], &pipe).await?;
+        answers.all_done()?;
+        self.supervisor.quiesced_until = None;
+        self.followed = self.attaching.take();
         // Errors are ignored here. The next observation notices a link that is down and a login that is still open.
         let _ = timeout(self.settings.link_within, self.linked(&host, port)).await;
         let _ = self.close_login().await;

@@ -8,7 +8,7 @@ use tenure_core::agent::ActionResult;
 use tenure_core::{Endpoint, Epoch, Rejoin};
 
 use super::super::store::{OnDiverged, RejoinResult};
-use super::attach::PrimaryStatus;
+use super::attach::{Followed, PrimaryStatus};
 use super::connection::host_and_port;
 use super::history::{compare, has_lost};
 use super::info::{Replication, Upstream, keys};
@@ -46,8 +46,11 @@ impl Redis {
         let own = self.stand_still().await?;
         let upstream = own.replication.upstream.as_ref();
         if self.is_on_its_way(upstream, &primary).await? {
-            if is_new && upstream.is_some_and(|it| it.linked) {
-                // Without the primary's run id the agent could not notice later that the primary was restarted.
+            // Without the primary's run id the agent could not notice later that the primary was restarted.
+            let is_this = |it: &Followed| it.epoch == epoch && it.primary == primary;
+            if let Some(attached) = self.attaching.take().filter(is_this) {
+                self.followed = Some(attached);
+            } else if is_new && upstream.is_some_and(|it| it.linked) {
                 self.remember_followed(epoch, &primary).await?;
             }
             if upstream.is_some_and(Upstream::is_down) {

@@ -124,6 +124,8 @@ pub(super) struct Redis {
     /// As primary: how many replicas a write needs.
     acks: Option<u32>,
     followed: Option<Followed>,
+    /// The primary of an attach that has not returned. Redis may have carried it out.
+    attaching: Option<Followed>,
     verdict: Verdict,
     received: Received,
     received_file: StateFile<SavedReceived>,
@@ -181,6 +183,7 @@ impl Redis {
             connections_at: None,
             acks,
             followed,
+            attaching: None,
             verdict: Verdict::default(),
             received,
             received_file,

@@ -39,7 +39,7 @@ impl Redis {
         (self.permits, self.acks) = (None, None);
         self.saving.forget();
         self.old_clients = None;
-        self.followed = None;
+        (self.followed, self.attaching) = (None, None);
         self.verdict = Verdict::default();
         self.received.forget();
         self.recovery.end();
