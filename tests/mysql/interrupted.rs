@@ -1,12 +1,16 @@
 //! An action of the driver ends halfway, as it does after a timeout. Its retry must reach the same result.
 
+use std::path::PathBuf;
 use std::task::Poll;
 
 use tenure_agent::driver::{self, Driver, InstanceAt};
 use tenure_core::agent::{Action, ActionResult};
-use tenure_core::{Endpoint, Presence, Rejoin};
-use testkit::mariadb::config::AGENT;
+use tenure_core::{Endpoint, Position, Rejoin};
+use testkit::mariadb::config::{AGENT, OPERATOR};
+use testkit::mariadb::dialect::Dialect;
+use testkit::mariadb::link;
 
+use super::setup::shown;
 use super::site::{Site, service};
 
 impl Site {
@@ -14,63 +18,90 @@ impl Site {
         Endpoint::new(&self.address(node).to_string()).expect("an address")
     }
 
+    fn driver_folder(&self, node: u64) -> PathBuf {
+        let services = self.agent_config(node).state_dir.join("services");
+        services.join(service().as_str())
+    }
+
     /// Makes a driver that goes on from the files of a node's agent. That agent must not run.
     fn bare_driver(&self, node: u64) -> Box<dyn Driver> {
-        let folder = self.agent_config(node).state_dir.join("services");
         let instance = InstanceAt {
             service: service(),
             endpoint: self.endpoint(node),
-            folder: folder.join(service().as_str()),
+            folder: self.driver_folder(node),
         };
         let settings = format!("password = {:?}", AGENT.password);
         driver::parse("mysql", instance, settings.parse().expect("TOML")).expect("valid")
     }
+
+    /// Repeats an action until it succeeds.
+    async fn act(&self, driver: &mut dyn Driver, action: &Action) -> ActionResult {
+        self.until(&format!("{action:?}"), async || {
+            driver.observe().await;
+            driver.act(action.clone()).await.ok()
+        })
+        .await
+    }
+
+    /// Interrupts a follow action as soon as the node's server has started its receiver.
+    async fn follow_halfway(&self, node: u64, driver: &mut dyn Driver, follow: &Action) {
+        let receives = async || self.receives(node).await;
+        self.until("the receiver starts", async || {
+            driver.observe().await;
+            let ended = interrupted(driver.act(follow.clone()), receives).await;
+            ended.is_none().then_some(())
+        })
+        .await;
+    }
+
+    async fn receives(&self, node: u64) -> bool {
+        let running = self.replica_column(node, "Slave_IO_Running").await;
+        running.is_some_and(|it| it != "No")
+    }
 }
 
-/// Runs a future until it has waited `waits` times. None if it needs more.
-async fn within_waits<T>(mut waits: u32, doing: impl Future<Output = T>) -> Option<T> {
+/// Runs a future one step at a time, and drops it as soon as it has taken effect. None if it was dropped.
+async fn interrupted<T>(
+    doing: impl Future<Output = T>,
+    has_effect: impl AsyncFn() -> bool,
+) -> Option<T> {
     let mut doing = std::pin::pin!(doing);
-    let polled = std::future::poll_fn(|context| match doing.as_mut().poll(context) {
-        Poll::Ready(done) => Poll::Ready(Some(done)),
-        Poll::Pending if waits == 0 => Poll::Ready(None),
-        Poll::Pending => {
-            waits -= 1;
-            Poll::Pending
-        }
-    });
-    polled.await
-}
-
-/// Repeats an action until it succeeds. Each attempt is interrupted one step later than the one before.
-async fn step_by_step(driver: &mut dyn Driver, action: Action) -> ActionResult {
-    let mut last = None;
-    for waits in 0..1_000 {
-        driver.observe().await;
-        last = within_waits(waits, driver.act(action.clone())).await;
-        if let Some(Ok(done)) = last {
-            return done;
+    while !has_effect().await {
+        let mut is_woken = false;
+        let step = std::future::poll_fn(|context| match std::mem::replace(&mut is_woken, true) {
+            true => Poll::Ready(None),
+            false => doing.as_mut().poll(context).map(Some),
+        });
+        if let Some(ended) = step.await {
+            return Some(ended);
         }
     }
-    panic!("no attempt has succeeded: {last:?}");
+    None
 }
 
-/// One of the attempts ends just after it has attached the old primary.
+/// A replica that still received after its answer to a survey could acknowledge writes that the failover loses.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follow_that_is_interrupted_at_each_step_still_says_how_the_old_primary_returned() {
+async fn after_an_interrupted_follow_an_old_primary_can_be_detached_and_says_how_it_returned() {
     let mut site = Site::start().await;
     let (old, epoch) = site.primary().await;
     site.kill(old);
     let (new, epoch) = site.serves_after(epoch).await;
     site.drop_agent(old);
     site.start_store(old);
+    let answers = async || {
+        link::tell(site.address(old), OPERATOR, &["DO 0"])
+            .await
+            .ok()
+    };
+    site.until("the old primary runs", answers).await;
     let mut driver = site.bare_driver(old);
-    site.until("the old primary runs", async || {
-        (driver.observe().await.presence == Presence::Running).then_some(())
-    })
-    .await;
-
     let primary = site.endpoint(new);
-    let followed = step_by_step(&mut *driver, Action::Follow { epoch, primary }).await;
+    let follow = Action::Follow { epoch, primary };
+    site.follow_halfway(old, &mut *driver, &follow).await;
+
+    site.act(&mut *driver, &Action::Detach).await;
+    assert!(!site.receives(old).await, "it is detached");
+    let followed = site.act(&mut *driver, &follow).await;
     let is_behind = matches!(followed, ActionResult::Follows(Some((Rejoin::Behind, _))));
     assert!(is_behind, "{followed:?}");
 
@@ -78,5 +109,72 @@ async fn a_follow_that_is_interrupted_at_each_step_still_says_how_the_old_primar
     site.start_agent(old).await;
     site.whole().await;
     site.all_alike().await;
+    site.stop().await;
+}
+
+/// The leader ignores the offset in an earlier epoch. It would pass over a replica that alone has the latest writes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_arrives_after_an_interrupted_follow_does_not_count_towards_the_old_epoch() {
+    let mut site = Site::patient().await;
+    let (_, epoch) = site.primary().await;
+    site.drop_agent(3);
+    let mut driver = site.bare_driver(3);
+    let primary = site.endpoint(1);
+    site.act(&mut *driver, &Action::Follow { epoch, primary })
+        .await;
+    let epoch = site.switchover(Some(2)).await.expect("node 2 is in sync");
+    site.act(&mut *driver, &Action::Detach).await;
+    let old = site.until("node 3 has applied all", async || {
+        let received = site.replica_status(3, "Gtid_IO_Pos").await;
+        let applied = shown(&site, 3, "VARIABLES LIKE 'gtid_slave_pos'").await;
+        driver
+            .observe()
+            .await
+            .position
+            .filter(|_| received == applied)
+    });
+    let old = old.await;
+    let delay = ["STOP SLAVE", "CHANGE MASTER TO MASTER_DELAY = 600"];
+    site.tell(3, &delay).await;
+
+    let primary = site.endpoint(2);
+    let follow = Action::Follow { epoch, primary };
+    site.follow_halfway(3, &mut *driver, &follow).await;
+    let has_all = async || site.has_received_all(3, 2).await.then_some(());
+    site.until("node 3 has the new epoch", has_all).await;
+    let now = driver.observe().await.position;
+    let is_wrong = |it: &Position| it.history == old.history && it.offset > old.offset;
+    assert_eq!(now.filter(is_wrong), None);
+    site.stop().await;
+}
+
+/// The agent removes its own transactions by deleting the log, and then sets the position again. It ends in between.
+pub async fn a_log_that_was_cut_halfway_gets_its_position_back(dialect: Dialect) {
+    let mut site = Site::of_store(dialect).await;
+    let mut load = site.load().await;
+    load.acknowledged(100).await;
+    load.rest().await;
+    site.all_alike().await;
+    site.drop_agent(3);
+    site.tell(3, &["STOP REPLICA", "RESET REPLICA ALL"]).await;
+    let (position, delete) = match dialect {
+        Dialect::MariaDb => ("gtid_binlog_pos", "RESET MASTER"),
+        Dialect::MySql => ("gtid_executed", "RESET BINARY LOGS AND GTIDS"),
+    };
+    let fork = shown(&site, 3, &format!("VARIABLES LIKE '{position}'")).await;
+    let tails = site.driver_folder(3).join("tails");
+    std::fs::create_dir_all(&tails).expect("a folder");
+    let mark = tails.join(format!("{}.forgets-beyond", service()));
+    std::fs::write(&mark, format!("- - {}\n", fork.replace('\n', ""))).expect("written");
+    site.tell(3, &[delete]).await;
+
+    let data = site.data_of(3);
+    let after = site.load().await;
+    after.acknowledged(100).await;
+    site.start_agent(3).await;
+    site.nothing_lost(after).await;
+    site.all_alike().await;
+    assert_eq!(site.data_of(3), data, "it needs no copy");
+    assert!(!mark.exists());
     site.stop().await;
 }

@@ -15,22 +15,27 @@ const NO_END: Millis = Millis(600_000);
 
 impl Site {
     /// Starts a site whose leader drops no replica, and waits for a silent agent.
-    async fn patient() -> Site {
+    pub async fn patient() -> Site {
         let site = Site::start().await;
         site.decide_by(|it| (it.replica_grace, it.agent_grace) = (NO_END, NO_END))
             .await;
         site
     }
 
-    /// One column of a replica's status.
-    async fn replica_status(&self, node: u64, column: &str) -> String {
+    /// One column of a server's replica status. None if the server has no primary.
+    pub async fn replica_column(&self, node: u64, column: &str) -> Option<String> {
         let rows = link::ask::<mysql_async::Row>(self.address(node), OPERATOR, "SHOW SLAVE STATUS");
         let rows = rows.await.expect("it answers");
-        let value = rows.first().and_then(|row| row.get(column));
+        rows.first().and_then(|row| row.get(column))
+    }
+
+    /// One column of a replica's status.
+    pub async fn replica_status(&self, node: u64, column: &str) -> String {
+        let value = self.replica_column(node, column).await;
         value.expect("it is a replica")
     }
 
-    async fn has_received_all(&self, replica: u64, primary: u64) -> bool {
+    pub async fn has_received_all(&self, replica: u64, primary: u64) -> bool {
         let logged = shown(self, primary, "VARIABLES LIKE 'gtid_binlog_pos'").await;
         self.replica_status(replica, "Gtid_IO_Pos").await == logged
     }

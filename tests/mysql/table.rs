@@ -7,7 +7,8 @@
 use testkit::mariadb::dialect::{Dialect, mysql_folder};
 
 use super::{
-    adopt, alone, hands, kills, operators, replicas, returns, secured, setup, switching, terms,
+    adopt, alone, hands, interrupted, kills, operators, replicas, returns, secured, setup,
+    switching, terms,
 };
 
 /// Whether MySQL is installed. Without MySQL, `cargo xtask test` skips its rows and reports that.
@@ -74,6 +75,7 @@ table! {
         kills::a_primary_whose_agent_is_gone_for_good_is_replaced_after_its_grace,
         alone::two_replicas_are_copied_from_a_primary_whose_commits_wait_for_them,
         returns::an_old_primary_with_transactions_of_its_own_saves_them_and_is_in_sync_again,
+        interrupted::a_log_that_was_cut_halfway_gets_its_position_back,
         switching::a_switchover_under_load_fails_no_commit,
         switching::a_long_transaction_in_the_way_is_ended,
         switching::a_read_lock_in_the_way_is_ended,

@@ -87,6 +87,7 @@ impl Mysql {
         let replica = own.replica.as_ref();
         self.has_everything(dialect, replica, &primary).await?;
         if self.is_at_it(dialect, &own, &primary) && !self.is_apart(dialect, &primary).await? {
+            self.forget_other_source(epoch, &primary);
             self.go_on(dialect, &primary).await?;
             return Ok(self.verdict.report());
         }
@@ -100,14 +101,16 @@ impl Mysql {
         let own = self.received_is_safe(dialect, own, &theirs).await?;
         let compared = self.made_to_fit(dialect, own, epoch, &primary).await?;
         self.verdict.note(compared, was_primary);
-        self.save_role();
         if purged {
             self.copied_since_purged(dialect, &primary).await?;
         }
+        // The attach may time out and still take effect. The instance would then acknowledge writes while it counts as
+        // a fenced primary. So take notes first.
+        self.remember(AssignedRole::Replica);
+        self.forget_other_source(epoch, &primary);
         self.attach(dialect, &primary).await?;
         self.is_fed_by(&primary, &theirs);
         self.supervisor.fence_due = false;
-        self.assigned = Some(AssignedRole::Replica);
         self.upkeep.is_misattached = false;
         Ok(self.verdict.report())
     }
@@ -163,6 +166,13 @@ impl Mysql {
     fn needs_reconnect(&self, replica: &Replica) -> bool {
         let has_failed = !replica.receives() && !replica.receive_error.is_empty();
         replica.applies && (replica.receiving == "No" || (has_failed && self.stuck.is_none()))
+    }
+
+    /// Forgets an earlier primary. Otherwise transactions of the new primary would count towards the earlier epoch, and
+    /// a failover would pass over the replica that has most of them.
+    fn forget_other_source(&mut self, epoch: Epoch, primary: &Endpoint) {
+        self.source
+            .take_if(|it| it.epoch != epoch.0 || it.primary != *primary);
     }
 
     /// Records the epoch of the transactions that the instance receives from now on.

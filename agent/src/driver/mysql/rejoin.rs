@@ -187,21 +187,23 @@ impl Mysql {
         let _ = std::fs::remove_file(self.rewinding());
     }
 
-    /// Sets the position of a server whose data was copied. Its log is empty, but a file says how far the
-    /// copy goes.
+    /// Sets the position of a server that has data but an empty log. A file has the position, after a copy and after
+    /// an interrupted [`Self::rewound`].
     pub(super) async fn begun_after_copy(
         &mut self,
         dialect: Dialect,
         holding: DataSet,
     ) -> Result<DataSet, DriverError> {
         let is_copy = holding.gtids.is_empty() && holding.lineage.epoch().is_some();
-        if !is_copy || dialect == Dialect::MySql {
+        let fork = is_copy.then(|| stands_in(dialect, &self.rewinding()));
+        let fork = fork.flatten();
+        // MySQL's clone sets the position by itself.
+        if !is_copy || (dialect == Dialect::MySql && fork.is_none()) {
             self.rewound_for_good();
             return Ok(holding);
         }
         let folder = PathBuf::from(&self.last.datadir);
-        let mark = self.rewinding();
-        let Some(gtids) = stands_in(&mark).or_else(|| copied_up_to(&folder)) else {
+        let Some(gtids) = fork.or_else(|| copied_up_to(&folder)) else {
             return Err(DriverError::Held(format!(
                 "{} has data but an empty binary log, so its position is not known: set gtid_binlog_state \
                  to the position of the copy (`RESET MASTER; SET GLOBAL gtid_binlog_state = '...'`)",
@@ -209,10 +211,16 @@ impl Mysql {
             )));
         };
         let stop = dialect.forget_primary();
-        let text = format!(
-            "{stop}; RESET MASTER; SET GLOBAL gtid_binlog_state = '{gtids}'; \
-             SET GLOBAL gtid_slave_pos = '{gtids}'"
-        );
+        let text = match dialect {
+            Dialect::MariaDb => format!(
+                "{stop}; RESET MASTER; SET GLOBAL gtid_binlog_state = '{gtids}'; \
+                 SET GLOBAL gtid_slave_pos = '{gtids}'"
+            ),
+            Dialect::MySql => format!(
+                "{stop}; SET GLOBAL super_read_only = 0; SET GLOBAL gtid_purged = '{gtids}'; \
+                 SET GLOBAL super_read_only = 1"
+            ),
+        };
         self.send("setting the position of the copy", &text).await?;
         self.rewound_for_good();
         // The files are valid only right after the copy. If the log is deleted later, they would give an outdated
@@ -240,13 +248,13 @@ impl Mysql {
 fn copied_up_to(folder: &Path) -> Option<Gtids> {
     COPY_SAYS
         .iter()
-        .find_map(|name| stands_in(&folder.join(name)))
+        .find_map(|name| stands_in(Dialect::MariaDb, &folder.join(name)))
 }
 
 /// Reads GTIDs from the third word of a file.
-fn stands_in(path: &Path) -> Option<Gtids> {
+fn stands_in(dialect: Dialect, path: &Path) -> Option<Gtids> {
     let text = std::fs::read_to_string(path).ok()?;
-    let gtids = Gtids::read(Dialect::MariaDb, text.split_whitespace().nth(2)?)?;
+    let gtids = Gtids::read(dialect, text.split_whitespace().nth(2)?)?;
     (!gtids.is_empty()).then_some(gtids)
 }
 

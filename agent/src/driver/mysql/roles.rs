@@ -11,7 +11,7 @@ use super::dialect::Dialect;
 use super::gtid::Gtids;
 use super::lineage::{self, Lineage};
 use super::process::is_same;
-use super::status::Replication;
+use super::status::{Replica, Replication};
 use super::{AssignedRole, DriverError, Mysql, Verdict};
 
 /// How long the agent waits for the primary's answer when it checks whether the primary is alive.
@@ -283,8 +283,9 @@ impl Mysql {
 
     pub(super) async fn detach(&mut self) -> Result<ActionResult, DriverError> {
         let (dialect, own) = self.is_as_seen().await?;
-        // A primary receives nothing, so there is nothing to stop.
-        if own.replica.is_some() && !self.was_primary() {
+        // A primary may still have old replication settings. There is nothing to stop unless its receiver runs.
+        let may_receive = |it: &Replica| it.receiving != "No" || !self.was_primary();
+        if own.replica.as_ref().is_some_and(may_receive) {
             self.receives_no_more(dialect).await?;
         }
         self.at(dialect).await
