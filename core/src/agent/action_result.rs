@@ -22,15 +22,17 @@ impl Agent {
         if matches!(running.what, Action::Follow { .. }) {
             instance.unseen = true;
         }
-        if matches!(running.what, Action::Permit { .. }) {
-            instance.permit_failed = result.is_err();
-        }
         match result {
             Ok(action_result) => instance.did(next, running.what, running.survey_id, action_result),
             Err(why) => {
                 instance.seen.note = crate::Note::truncated(&why);
                 if matches!(running.what, Action::Probe { .. }) {
                     instance.sees_primary = None;
+                }
+                // The driver stops enforcing the terms and the permits when a fence begins. If the lease is renewed
+                // before a fence succeeds, only another promotion restores them.
+                if matches!(running.what, Action::Fence { .. }) {
+                    instance.terms = None;
                 }
                 instance.wait(now);
             }
@@ -99,7 +101,7 @@ impl Instance {
                 }
             }
             Action::Permit { members } => {
-                self.permits = members;
+                (self.permits, self.permit_open) = (members, false);
                 // Only the position after the other replicas were detached covers all that they
                 // acknowledged.
                 self.seen.position = position(action_result);

@@ -7,7 +7,7 @@ use crate::{
     CopyOrder, Directive, Endpoint, Epoch, Health, HolderStatus, Member, Millis, Moment, NodeId,
     Presence, PrimaryState, Returned, Surveyed, Wanted,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) use running::Running;
 
@@ -65,9 +65,9 @@ pub(super) struct Instance {
     /// The members that may acknowledge, with their endpoints. A replica that moved needs a new
     /// permission.
     pub(super) permits: BTreeMap<NodeId, Endpoint>,
-    /// Whether the latest `Permit` failed. The store may then permit other members than `permits`, so the agent
-    /// sends `Permit` again even for the same members.
-    pub(super) permit_failed: bool,
+    /// Whether the latest `Permit` has not succeeded yet. The store may then permit other members than `permits`, so
+    /// the agent sends `Permit` again even for the same members.
+    pub(super) permit_open: bool,
     pub(super) surveyed: Option<Surveyed>,
     pub(super) sees_primary: Option<bool>,
     pub(super) returned: Option<Returned>,
@@ -120,7 +120,7 @@ impl Instance {
             upstream: None,
             followed_at: Moment(0),
             permits: BTreeMap::new(),
-            permit_failed: false,
+            permit_open: false,
             surveyed: None,
             sees_primary: None,
             returned: None,
@@ -269,7 +269,23 @@ impl Instance {
         let members = members.iter().filter(|(node, _)| !detached.contains(node));
         let members = members.map(|(node, pledger)| (*node, pledger.instance.clone()));
         let members: BTreeMap<NodeId, Endpoint> = members.collect();
-        (members != self.permits || self.permit_failed).then_some(Action::Permit { members })
+        (members != self.permits || self.permit_open).then_some(Action::Permit { members })
+    }
+
+    /// The permitted members, as the leader hears of them. Empty if they are unknown.
+    ///
+    /// Promise 3: the leader drops a detached member once this list lacks it. An open `Permit` may let that member in
+    /// again, so the list names it until a `Permit` has succeeded.
+    pub(super) fn reported_permits(&self) -> Vec<NodeId> {
+        let mut nodes: BTreeSet<NodeId> = self.permits.keys().copied().collect();
+        let wanted = self.directive.as_ref().map(|it| &it.wanted);
+        if let Some(Wanted::Primary { detached, .. }) = wanted
+            && self.permit_open
+            && !nodes.is_empty()
+        {
+            nodes.extend(detached);
+        }
+        nodes.into_iter().collect()
     }
 
     /// Promise 1: the agent promotes only with a running lease, a running process, and no open pledge to

@@ -80,7 +80,7 @@ impl Instance {
             },
             data_intact: self.data_intact,
             primary_state: self.primary_state,
-            permits: self.permits.keys().copied().collect(),
+            permits: self.reported_permits(),
             linked: self.follows.is_some()
                 && self.seen.role == Observed::Following { linked: true },
             stalled: self.seen.stalled,

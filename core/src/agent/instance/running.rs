@@ -70,7 +70,11 @@ impl Instance {
                 self.probed_at = now;
                 None
             }
-            Action::Fence { .. } | Action::Resume | Action::Permit { .. } => None,
+            Action::Permit { .. } => {
+                self.permit_open = true;
+                None
+            }
+            Action::Fence { .. } | Action::Resume => None,
         };
         self.running = Some(Running {
             id,

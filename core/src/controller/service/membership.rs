@@ -20,6 +20,8 @@ pub(super) struct Membership {
     pub proposed: bool,
     /// The member that the primary must detach before the log can drop it.
     pub detached: Option<NodeId>,
+    /// The latest grant number when the leader chose that member.
+    detached_after: u64,
     /// The primary's position once it had detached that member.
     detached_at: Option<Position>,
     /// Since when members have been silent, failing or not linked.
@@ -44,7 +46,7 @@ impl Membership {
         let next = self
             .with_newcomers(view)
             .or_else(|| self.with_synced(view, observed))
-            .or_else(|| self.without_lost(view));
+            .or_else(|| self.without_lost(view, effects.latest_number()));
         let Some((in_sync, syncing)) = next else {
             return;
         };
@@ -219,7 +221,7 @@ impl Membership {
     ///
     /// First the primary detaches the member. Then every remaining in-sync member must reach the primary's
     /// position. Only then does the leader propose the change.
-    fn without_lost(&mut self, view: &View<'_>) -> Option<Sets> {
+    fn without_lost(&mut self, view: &View<'_>, latest: u64) -> Option<Sets> {
         let grace = view.ctx.automation().replica_grace;
         let overdue = |node: &NodeId| {
             let since = self.unfit_since.get(node);
@@ -242,10 +244,12 @@ impl Membership {
             return None;
         }
         if self.detached.replace(lost) != Some(lost) {
-            self.detached_at = None;
+            (self.detached_after, self.detached_at) = (latest, None);
         }
         let at_primary = view.status(primary)?;
-        if at_primary.presence != Presence::Running {
+        // An older report may show an earlier detach of this member. A grant that withdrew it may still be on its way.
+        let is_fresh = view.primary()?.beat.heard > (view.cluster.term, self.detached_after);
+        if !is_fresh || at_primary.presence != Presence::Running {
             return None;
         }
         let others = stay.iter().filter(|node| **node != primary);

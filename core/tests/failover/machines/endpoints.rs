@@ -6,6 +6,16 @@ use tenure_core::{
     agent::{Action, ActionResult, Observed},
 };
 
+const TIMED_OUT: &str = "not answered; it may have been done";
+
+fn without_n3() -> Directive {
+    let mut directive = primary(1);
+    if let Wanted::Primary { detached, .. } = &mut directive.wanted {
+        detached.insert(NodeId(3));
+    }
+    directive
+}
+
 fn moved() -> Endpoint {
     Endpoint::new("n2:2").expect("a valid value")
 }
@@ -57,22 +67,49 @@ fn a_replica_follows_its_primary_to_a_new_endpoint() {
     );
 }
 
+/// The leader takes the report as proof that a member cannot acknowledge writes.
+#[test]
+fn a_detach_is_not_reported_while_an_open_permit_may_undo_it() {
+    let mut bench = Bench::new();
+    bench.promoted(1);
+    let answers = bench.beats();
+    let (action, _) = one(&bench.granted(answers, without_n3()));
+    bench.acted(action, Ok(ActionResult::Permits(None)));
+    let answers = bench.beats();
+    assert_eq!(bench.status().permits, [NodeId(2)]);
+    let (action, _) = one(&bench.granted(answers, primary(1)));
+    bench.granted(answers, without_n3());
+    bench.beats();
+    assert_eq!(bench.status().permits, [NodeId(2), NodeId(3)], "running");
+    bench.acted(action, Err(TIMED_OUT.to_owned()));
+    bench.beats();
+    assert_eq!(bench.status().permits, [NodeId(2), NodeId(3)], "failed");
+}
+
+/// The driver forgets the permitted members when a fence begins.
+#[test]
+fn a_primary_that_keeps_its_role_after_a_failed_fence_is_promoted_again() {
+    let mut bench = Bench::new();
+    bench.promoted(1);
+    let (action, what) = one(&bench.pass(1_100));
+    assert!(matches!(what, Action::Fence { .. }), "{what:?}");
+    let answers = bench.beats();
+    bench.acted(action, Err(TIMED_OUT.to_owned()));
+    let mut out = bench.granted(answers, primary(1));
+    out.extend(bench.pass(300));
+    let (_, what) = one(&out);
+    assert!(matches!(what, Action::Promote { .. }), "{what:?}");
+}
+
 /// The store may have carried out the failed action. It would then lock out a replica that the leader counts on.
 #[test]
 fn a_failed_permit_is_undone_when_the_earlier_members_are_wanted_again() {
     let mut bench = Bench::new();
     bench.promoted(1);
-    let mut fewer = primary(1);
-    if let Wanted::Primary { members, .. } = &mut fewer.wanted {
-        members.remove(&NodeId(3));
-    }
     let answers = bench.beats();
-    let (action, _) = one(&bench.granted(answers, fewer));
+    let (action, _) = one(&bench.granted(answers, without_n3()));
     assert_eq!(acts(&bench.granted(answers, primary(1))), []);
-    bench.acted(
-        action,
-        Err("not answered; it may have been done".to_owned()),
-    );
+    bench.acted(action, Err(TIMED_OUT.to_owned()));
     let (action, what) = one(&bench.pass(300));
     let is_for_both = matches!(&what, Action::Permit { members } if members.len() == 2);
     assert!(is_for_both, "{what:?}");

@@ -47,6 +47,28 @@ fn the_primary_detaches_neither_of_two_lost_replicas() {
     assert!(detached(scene.says(1, serving(1))).is_empty());
 }
 
+/// The primary may still get the grant that withdrew the first detach. n3 could then acknowledge writes again.
+#[test]
+fn a_report_of_an_earlier_detach_drops_no_replica() {
+    let mut scene = without_n3();
+    scene.says(2, idle());
+    scene.run(5_000);
+    scene.settle();
+    let mut earlier = serving(1);
+    earlier.permits = vec![NodeId(2)];
+    scene.says_with(1, earlier.clone(), (5, 1));
+    scene.statuses.remove(&1);
+    scene.says(2, following());
+    scene.run(40);
+    scene.settle();
+    assert_eq!(scene.bench.state.assignment().in_sync, nodes(&[1, 2, 3]));
+
+    scene.says(1, earlier);
+    scene.run(40);
+    scene.settle();
+    assert_eq!(scene.bench.state.assignment().in_sync, nodes(&[1, 2]));
+}
+
 #[test]
 fn a_first_synchronisation_may_outlast_the_grace() {
     let mut scene = Scene::elected(&strict());

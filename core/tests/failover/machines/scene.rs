@@ -77,10 +77,14 @@ impl Scene {
 
     /// Sends a heartbeat that confirms every grant so far. Returns the node's directive.
     pub fn says(&mut self, node: u64, status: InstanceStatus) -> Directive {
+        self.says_with(node, status, (5, u64::MAX / 2 + self.sequence + 1))
+    }
+
+    /// Sends a heartbeat that confirms the grants up to `heard`: a term and a number.
+    pub fn says_with(&mut self, node: u64, status: InstanceStatus, heard: (u64, u64)) -> Directive {
         self.statuses.insert(node, status.clone());
         self.sequence += 1;
         let session = if node == 1 { self.session } else { 7 };
-        let heard = (5, u64::MAX / 2 + self.sequence);
         let heartbeat = beat(session, self.sequence, heard, status);
         self.bench.answer(node, heartbeat).directives.remove(0)
     }
