@@ -5,7 +5,7 @@ use std::task::Poll;
 
 use tenure_agent::driver::{self, Driver, InstanceAt};
 use tenure_core::agent::{Action, ActionResult};
-use tenure_core::{Endpoint, Position, Rejoin};
+use tenure_core::{Endpoint, Millis, Position, Rejoin};
 use testkit::mariadb::config::{AGENT, OPERATOR};
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
@@ -145,6 +145,25 @@ async fn what_arrives_after_an_interrupted_follow_does_not_count_towards_the_old
     let now = driver.observe().await.position;
     let is_wrong = |it: &Position| it.history == old.history && it.offset > old.offset;
     assert_eq!(now.filter(is_wrong), None);
+    site.stop().await;
+}
+
+/// The leader dies during a switchover, so nobody ends the pause.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn settings_are_still_restored_after_a_pause_that_ran_out() {
+    let mut site = Site::patient().await;
+    let (primary, _) = site.primary().await;
+    site.drop_agent(primary);
+    let mut driver = site.bare_driver(primary);
+    let lasting = Millis(500);
+    site.act(&mut *driver, &Action::Quiesce { lasting }).await;
+    site.tell(primary, &["SET GLOBAL sync_binlog = 0"]).await;
+    site.until("sync_binlog is restored", async || {
+        driver.observe().await;
+        let value = shown(&site, primary, "VARIABLES LIKE 'sync_binlog'").await;
+        (value == "1").then_some(())
+    })
+    .await;
     site.stop().await;
 }
 

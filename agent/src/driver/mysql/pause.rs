@@ -36,6 +36,11 @@ impl Pause {
         Self { give_back, holding }
     }
 
+    /// Whether the lock has ended because its time ran out.
+    pub(super) fn is_over(&self) -> bool {
+        self.holding.is_finished()
+    }
+
     /// The connection, which still holds the lock. None if the time is over.
     pub(super) async fn take(self) -> Option<Connection> {
         // This fails if the time is over.

@@ -180,6 +180,8 @@ impl Mysql {
 
     /// Repairs what differs from what the agent needs. The next observation retries what fails now.
     pub(super) async fn keep_up(&mut self, dialect: Dialect, seen: &Status) {
+        // A pause can run out without a resume, such as when the leader dies during a switchover.
+        self.pause.take_if(|pause| pause.is_over());
         let held = self.pause.is_some()
             || self.supervisor.quiesced_until.is_some()
             || self.copying.is_some();
