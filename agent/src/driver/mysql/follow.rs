@@ -172,7 +172,7 @@ impl Mysql {
     /// a failover would pass over the replica that has most of them.
     fn forget_other_source(&mut self, epoch: Epoch, primary: &Endpoint) {
         self.source
-            .take_if(|it| it.epoch != epoch.0 || it.primary != *primary);
+            .take_if(|it| it.epoch < epoch.0 || it.primary != *primary);
     }
 
     /// Records the epoch of the transactions that the instance receives from now on.

@@ -50,7 +50,7 @@ impl Redis {
             let is_this = |it: &Followed| it.epoch == epoch && it.primary == primary;
             if let Some(attached) = self.attaching.take().filter(is_this) {
                 self.followed = Some(attached);
-            } else if is_new && upstream.is_some_and(|it| it.linked) {
+            } else if is_new && upstream.is_some_and(|it| it.linked || it.syncing) {
                 self.remember_followed(epoch, &primary).await?;
             }
             if upstream.is_some_and(Upstream::is_down) {
