@@ -148,7 +148,7 @@ async fn what_arrives_after_an_interrupted_follow_does_not_count_towards_the_old
     site.stop().await;
 }
 
-/// The leader dies during a switchover, so nobody ends the pause.
+/// The driver gets no `Resume` after its pause, as when the leader dies during a switchover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn settings_are_still_restored_after_a_pause_that_ran_out() {
     let mut site = Site::patient().await;

@@ -31,7 +31,7 @@ const PAGE_RECORDS: usize = 512;
 /// Events that are merged into one portion, give or take one revision.
 const PORTION_EVENTS: usize = 4_096;
 
-/// How far a watcher has come, including the portion that is being sent.
+/// A watcher's progress. The server counts the current portion as sent.
 enum Stage {
     /// The snapshot's pages up to this key. Records change while pages are sent. So the tail begins at the
     /// revision at which the first page was read.
