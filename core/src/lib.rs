@@ -100,6 +100,6 @@ pub use state::State;
 pub use status::{Finding, Problem, Severity};
 pub use subject::Subject;
 pub use text::{Attributes, Endpoint, Note, TextError};
-pub use time::{Millis, Moment, Timestamp};
+pub use time::{Millis, Moment, Period, PeriodError, Timestamp};
 pub use view::{Filter, RecordKind};
 pub use watch::{Batch, Compacted, Ring};

@@ -62,3 +62,134 @@ impl Moment {
         Millis(self.0.saturating_sub(earlier.0) / 1_000)
     }
 }
+
+/// A length of time as people write it in flags and files: a whole number and a unit, such as `350ms`, `10s`, `2m`,
+/// `1h` or `7d`. At most a year. Zero needs no unit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct Period(pub Millis);
+
+/// Each unit of a [`Period`] with its milliseconds, longest first.
+const UNITS: [(&str, u64); 5] = [
+    ("d", 86_400_000),
+    ("h", 3_600_000),
+    ("m", 60_000),
+    ("s", 1_000),
+    ("ms", 1),
+];
+
+/// A text that is no [`Period`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PeriodError(String);
+
+impl fmt::Display for PeriodError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} is no time: write {}", self.0, Period::FORM)
+    }
+}
+
+impl std::error::Error for PeriodError {}
+
+impl Period {
+    const FORM: &str = "a whole number with ms, s, m, h or d, such as \"350ms\", up to a year";
+    const YEAR_MS: u64 = 366 * 86_400_000;
+
+    /// This many milliseconds.
+    #[must_use]
+    pub const fn from_millis(ms: u64) -> Self {
+        Self(Millis(ms))
+    }
+}
+
+impl From<Period> for std::time::Duration {
+    fn from(period: Period) -> Self {
+        Self::from_millis(period.0.0)
+    }
+}
+
+impl std::str::FromStr for Period {
+    type Err = PeriodError;
+
+    fn from_str(text: &str) -> Result<Self, PeriodError> {
+        let in_unit = |(unit, ms): &(&str, u64)| {
+            let number: u64 = text.strip_suffix(unit)?.parse().ok()?;
+            number.checked_mul(*ms)
+        };
+        let ms = UNITS
+            .iter()
+            .find_map(in_unit)
+            .or((text == "0").then_some(0));
+        ms.filter(|ms| *ms <= Self::YEAR_MS)
+            .map(Self::from_millis)
+            .ok_or_else(|| PeriodError(text.chars().take(40).collect()))
+    }
+}
+
+impl fmt::Display for Period {
+    /// Uses the longest unit that gives a whole number.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let total = self.0.0;
+        let whole = |(unit, ms): &(&str, u64)| {
+            let number = total.checked_div(*ms).filter(|number| *number > 0)?;
+            total.is_multiple_of(*ms).then(|| format!("{number}{unit}"))
+        };
+        f.pad(UNITS.iter().find_map(whole).as_deref().unwrap_or("0s"))
+    }
+}
+
+impl Serialize for Period {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Period {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Text;
+        impl serde::de::Visitor<'_> for Text {
+            type Value = Period;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                write!(f, "a time in quotes: {}", Period::FORM)
+            }
+
+            fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Period, E> {
+                text.parse().map_err(E::custom)
+            }
+        }
+        deserializer.deserialize_str(Text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_period_has_a_unit_and_reads_back_as_it_prints() {
+        let good = [
+            ("0s", 0),
+            ("350ms", 350),
+            ("90s", 90_000),
+            ("2m", 120_000),
+            ("1h", 3_600_000),
+            ("7d", 604_800_000),
+        ];
+        for (text, ms) in good {
+            assert_eq!(text.parse(), Ok(Period::from_millis(ms)));
+            assert_eq!(Period::from_millis(ms).to_string(), text);
+        }
+        assert_eq!("0".parse(), Ok(Period::default()));
+        for bad in [
+            "",
+            "10",
+            "s",
+            "-1s",
+            "1.5s",
+            "1 s",
+            "367d",
+            "18446744073709551615h",
+        ] {
+            assert!(bad.parse::<Period>().is_err(), "{bad}");
+        }
+    }
+}
