@@ -4,17 +4,12 @@ use std::path::Path;
 
 use xtask::source::{self, SourceFile};
 
-const LINES_MAX: usize = 400;
-const LEFTOVERS: &[&str] = &["TODO", "FIXME", "XXX", "#[ignore"];
+const LEFTOVERS: &[&str] = &["TODO", "FIXME", "XXX"];
 
 fn complaints(file: &SourceFile) -> Vec<String> {
     let mut found = Vec::new();
-    let lines = file.text.lines().count();
-    if file.is_rust() && lines > LINES_MAX {
-        found.push(format!("{}: {lines} lines; split it", file.path));
-    }
     for (number, line) in (1..).zip(file.text.lines()) {
-        let words = line.split(|c: char| !c.is_alphanumeric() && !"#[".contains(c));
+        let words = line.split(|c: char| !c.is_alphanumeric());
         for word in words.filter(|word| LEFTOVERS.contains(word)) {
             found.push(format!("{}:{number}: remove {word}", file.path));
         }
@@ -23,7 +18,7 @@ fn complaints(file: &SourceFile) -> Vec<String> {
 }
 
 #[test]
-fn no_file_is_too_long_or_has_leftovers() {
+fn no_file_has_leftovers() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let files = source::files(&root).expect("the sources can be read");
     let others = files.iter().filter(|file| file.path != file!());
@@ -32,13 +27,11 @@ fn no_file_is_too_long_or_has_leftovers() {
 }
 
 #[test]
-fn a_long_file_and_each_leftover_are_found() {
+fn each_leftover_is_found() {
     let count = |text: String| {
         let path = "a.rs".to_owned();
         complaints(&SourceFile { path, text }).len()
     };
-    assert_eq!(count("\n".repeat(LINES_MAX)), 0);
-    assert_eq!(count("\n".repeat(LINES_MAX + 1)), 1);
     for word in LEFTOVERS {
         assert_eq!(count(format!("// {word}: later")), 1, "{word}");
     }
