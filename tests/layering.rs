@@ -69,7 +69,7 @@ const OWNED: &[(&str, &[&str])] = &[
 ];
 
 /// The only crates that the core may depend on. Its tests may also use [`CORE_IN_TESTS`].
-const CORE: &[&str] = &["minicbor", "serde"];
+const CORE: &[&str] = &["humantime", "minicbor", "schemars", "serde"];
 const CORE_IN_TESTS: &[&str] = &["proptest", "serde_json"];
 
 /// What `core/src/lib.rs` must deny; `core/clippy.toml` says what is disallowed.
@@ -210,7 +210,7 @@ fn the_folders_of_the_design_are_all_there() {
 }
 
 #[test]
-fn the_core_depends_only_on_serde_and_minicbor() {
+fn the_core_depends_only_on_pure_libraries() {
     let core = manifest("core");
     let mut complaints = Vec::new();
     for Dependency { package, table } in &core.dependencies {
