@@ -20,7 +20,12 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("server", &["core", "proto", "storage", GARBLE, PORTS]),
     ("client", &["core", "proto"]),
     ("agent", &["core", "client", GARBLE, PORTS]),
-    ("cli", &["core", "server", "agent", "client", GARBLE]),
+    // The demo uses what users have.
+    ("demo", &["client", "agent"]),
+    (
+        "cli",
+        &["core", "server", "agent", "client", "demo", GARBLE],
+    ),
     ("tests", EVERYTHING),
     ("tests/recorder", &[]),
     ("tests/system", EVERYTHING),
@@ -45,6 +50,7 @@ const EVERYTHING: &[&str] = &[
     "server",
     "client",
     "agent",
+    "demo",
     "cli",
     "tests",
     "tests/recorder",

@@ -18,6 +18,7 @@ mod membership;
 mod monitoring;
 mod mysql;
 mod namespaces;
+mod operator;
 mod ports;
 mod power_loss;
 mod redis;

@@ -1,34 +1,65 @@
 //! The HTTP API, and the page in a real browser. The checks are scripts for Node, in `tests/web`.
 
-use testkit::{cluster::binary, tools};
+use serde_json::json;
+use testkit::site::example::{Example, Options};
+use testkit::{cluster::binary, process::Process, tools, wait::Wait};
 
-fn passes(script: &str) {
-    let mut node = tools::command("node");
-    node.arg(tools::in_repository("tests/web").join(script));
-    node.env(
-        binary::PROGRAM,
-        binary::tenure().expect("the program builds"),
-    );
-    let output = node.output().expect("node starts");
-    let said = [output.stdout, output.stderr].concat();
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&said)
-    );
+const OPEN: Options = Options {
+    servers: 3,
+    redis: true,
+    secure: false,
+};
+
+/// Runs a script against the example. `kit.js` reads `site.json`. A server or store that the script kills starts again.
+async fn passes(script: &str, options: Options) {
+    let mut example = Example::start(options).await.expect("the example starts");
+    let (dir, apis) = (example.dir.path(), &example.apis);
+    let site = example.site.as_mut().expect("Redis is real");
+    let mut keep_running = || {
+        let pid = |process: &mut Process| {
+            if process.check().is_err() {
+                process.start().expect("it starts again");
+            }
+            process.pid()
+        };
+        let servers: Vec<_> = example.servers.iter_mut().map(pid).collect();
+        let stores = site.nodes.iter_mut().map(|it| &mut it.stores[0].process);
+        let pids = json!({"server": servers, "store": stores.map(pid).collect::<Vec<_>>()});
+        let now = json!({"servers": apis, "login": example.login, "pids": pids});
+        std::fs::write(dir.join("site.new"), now.to_string()).expect("a file");
+        std::fs::rename(dir.join("site.new"), dir.join("site.json")).expect("a file");
+    };
+    keep_running();
+    let log = std::fs::File::create(dir.join("node.log")).expect("a file");
+    let mut node = tokio::process::Command::from(tools::command("node"));
+    node.arg(tools::in_repository("tests/web").join(script))
+        .env(binary::PROGRAM, binary::tenure().expect("it is built"))
+        .env("TENURE_EXAMPLE", dir)
+        .stdout(log.try_clone().expect("a file"))
+        .stderr(log)
+        .kill_on_drop(true);
+    let mut node = node.spawn().expect("node starts");
+    let ended = Wait::seconds(500).find(async || {
+        keep_running();
+        node.try_wait().expect("a child can be waited for")
+    });
+    let passed = ended.await.is_some_and(|status| status.success());
+    let said = std::fs::read_to_string(dir.join("node.log")).expect("a text");
+    assert!(passed, "{said}");
 }
 
-#[test]
-fn the_api_answers_as_the_command_line_and_keeps_other_sites_out() {
-    passes("api.test.js");
+#[tokio::test]
+async fn the_api_answers_as_the_command_line_and_keeps_other_sites_out() {
+    passes("api.test.js", OPEN).await;
 }
 
-#[test]
-fn the_page_answers_an_operators_questions() {
-    passes("page.test.js");
+#[tokio::test]
+async fn the_page_answers_an_operators_questions() {
+    passes("page.test.js", Options { servers: 1, ..OPEN }).await;
 }
 
-#[test]
-fn in_a_secure_cluster_each_caller_of_http_has_its_own_rights() {
-    passes("secure.test.js");
+#[tokio::test]
+async fn in_a_secure_cluster_each_caller_of_http_has_its_own_rights() {
+    let secure = true;
+    passes("secure.test.js", Options { secure, ..OPEN }).await;
 }

@@ -35,23 +35,12 @@ pub struct AgentArgs {
 }
 
 pub async fn run(args: AgentArgs) -> Result<Exit, Failure> {
-    run_with(args, |launch| launch).await
-}
-
-/// Runs an agent. `bring` adds to its [`Launch`] what a configuration cannot name, such as drivers.
-///
-/// # Errors
-/// When the configuration is invalid, or the agent cannot start or fails.
-pub async fn run_with(
-    args: AgentArgs,
-    bring: impl FnOnce(Launch) -> Launch,
-) -> Result<Exit, Failure> {
-    args.daemon.take_up()?;
+    args.daemon.take_up();
     let config = Config::load(&args.config).map_err(Failure::invalid)?;
     let mut stop = signals::Stop::new(false)?;
     let mut upgrade = signals::Upgrade::new()?;
     let handle = tokio::select! {
-        started = bring(Launch::new(config)).start() => started.map_err(failure)?,
+        started = Launch::new(config).start() => started.map_err(failure)?,
         signal = stop.next() => return Ok(before_it_started(signal)),
         signal = upgrade.next() => return Ok(before_it_started(signal)),
     };

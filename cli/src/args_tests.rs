@@ -133,7 +133,6 @@ fn invalid_command_lines_are_refused() {
         ("tenure settings set", ErrorKind::MissingRequiredArgument),
         ("tenure history --limit 0", ErrorKind::ValueValidation),
         ("tenure raft remove 0", ErrorKind::ValueValidation),
-        ("tenure dev --servers 0", ErrorKind::ValueValidation),
         ("tenure plan", ErrorKind::MissingRequiredArgument),
     ];
     all_refused(&table);

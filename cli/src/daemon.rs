@@ -1,9 +1,7 @@
-//! Options and setup that `server` and `agent` share: logging, open files, and the end of their parent.
+//! Options and setup that `server` and `agent` share: logging and open files.
 
-use crate::exit::{Exit, Failure};
 use clap::{Args, ValueEnum};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use std::io::Read;
 use tracing::level_filters::LevelFilter;
 
 /// The options of a long-running process.
@@ -12,9 +10,6 @@ pub struct DaemonArgs {
     /// Log level; logs go to stderr
     #[arg(long, value_enum, default_value_t = LogLevel::Info)]
     log: LogLevel,
-    /// Exit at once when stdin closes, so that the process never outlives its parent
-    #[arg(long, hide = true)]
-    die_with_parent: bool,
 }
 
 /// The log level.
@@ -41,13 +36,9 @@ impl From<LogLevel> for LevelFilter {
 
 impl DaemonArgs {
     /// Applies the options to the whole process. Call it once, before anything else.
-    pub fn take_up(&self) -> Result<(), Failure> {
-        if self.die_with_parent {
-            die_with_parent()?;
-        }
+    pub fn take_up(&self) {
         log_to_stderr(self.log);
         allow_more_files();
-        Ok(())
     }
 }
 
@@ -78,19 +69,4 @@ fn allow_more_files() {
     if let Err(why) = setrlimit(Resource::Nofile, limit) {
         tracing::warn!(%why, ?current, wanted, "cannot raise the limit of open files");
     }
-}
-
-/// Ends this process as soon as stdin closes. The system closes it even when the parent was killed.
-fn die_with_parent() -> Result<(), Failure> {
-    let watch = || {
-        let mut byte = [0];
-        // End of file and a read error both mean that the parent is gone.
-        while matches!(std::io::stdin().lock().read(&mut byte), Ok(1)) {}
-        std::process::exit(Exit::Ok.code().into());
-    };
-    std::thread::Builder::new()
-        .name("parent".to_owned())
-        .spawn(watch)
-        .map(drop)
-        .map_err(|why| Failure::local(format!("cannot start a thread: {why}")))
 }

@@ -5,6 +5,7 @@
 //! | servers and agents inside the test's process | [`site::in_process`] |
 //! | servers and agents as processes, on loopback or in network namespaces | [`site::processes`] |
 //! | the same with TLS and identities | `secure` of [`site::launcher::Launcher`], and [`site::secure`] |
+//! | the eleven nodes of the example, most of them only records | [`site::example`] |
 //! | servers alone, for tests of consensus | [`cluster`] |
 //! | one store | [`redis::Redis`], [`mariadb::server::Mariadb`] |
 //! | clients that write during a failover | [`failover::writers`] |

@@ -1,15 +1,14 @@
 // The HTTP API of a follower, which must ask the leader for many answers.
 const assert = require('node:assert/strict');
-const { after, before, test } = require('node:test');
+const { before, test } = require('node:test');
 const kit = require('./kit.js');
 
 let dev, base, api;
 before(async () => {
-  dev = await kit.dev('--no-redis');
+  dev = await kit.example();
   base = dev.follower;
   api = (await kit.request(`${base}/v1/openapi.json`)).json;
 });
-after(() => dev.stop());
 
 // Where a value differs from its schema. A field that the schema lacks is a difference too.
 function misfits(value, schema, at = '') {

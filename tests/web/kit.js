@@ -1,4 +1,4 @@
-// Starts `tenure dev` and a browser, for the tests and the bench of the page.
+// Finds the example cluster that `tests/web.rs` has started, and starts commands and a browser.
 const { execFile, spawn } = require('node:child_process');
 const { once } = require('node:events');
 const fs = require('node:fs');
@@ -8,7 +8,7 @@ const path = require('node:path');
 const readline = require('node:readline');
 const { setTimeout: sleep } = require('node:timers/promises');
 
-const PROGRAM = process.env.TENURE_PROGRAM ?? 'target/release/tenure';
+const PROGRAM = process.env.TENURE_PROGRAM;
 // How long anything may take on a busy machine.
 const BOUND_MS = 90e3;
 const folder = fs.mkdtempSync(path.join(os.tmpdir(), 'tenure-web-'));
@@ -46,18 +46,20 @@ const run = (...words) => new Promise((done) => {
   execFile(PROGRAM, ['--json', ...words], { env, maxBuffer: 1 << 26 }, (_, out, error) => done(out || error));
 }).then(JSON.parse);
 
-async function dev(...options) {
-  const it = start('dev', '--no-view', '--free-ports', ...options);
-  const ready = await it.line(({ event }) => event === 'ready');
-  const servers = /ask ([^;]+)/.exec(ready.text)[1].split(',');
+async function example() {
+  const dir = process.env.TENURE_EXAMPLE;
+  const read = () => JSON.parse(fs.readFileSync(path.join(dir, 'site.json')));
+  const { servers, login } = read();
   const ask = (...words) => run('--server', servers.join(), ...words);
-  const pidOf = (process, name) => it.lines.findLast((one) => one.event === 'started' && one.process === process && (one.node ?? one.server) === name).pid;
+  // The process of a server, by its number, or of a store, by its node.
+  const pidOf = (process, name) => read().pids[process][`${name}`.at(-1) - 1];
   // Waits until all replicas are in sync and a failover would work. Returns the assignment.
   const settled = () => until('redis-server settles', async () => {
     const now = await ask('primary', 'redis-server');
     return now.in_sync?.length === 3 && (await ask('explain', 'redis-server')).hold?.kind === 'nothing' && now;
   });
-  return { ...it, servers, ask, pidOf, settled, follower: `http://${servers[ready.server % servers.length]}` };
+  const leader = await until('a leader', async () => (await ask(...(login ? ['--login', login] : []), 'status')).leader);
+  return { dir, login, servers, ask, pidOf, settled, follower: `http://${servers[leader % servers.length]}` };
 }
 
 // Unlike fetch, this sends any header.
@@ -89,4 +91,4 @@ async function browser() {
   return { page, errors, loaded, stop: () => chromium.close() };
 }
 
-module.exports = { browser, dev, folder, open, post, request, run, sleep, start, until };
+module.exports = { browser, example, folder, open, post, request, run, sleep, start, until };

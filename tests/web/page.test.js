@@ -8,12 +8,12 @@ let dev, ui, browser, page, old, now;
 before(async () => {
   browser = await kit.browser();
   page = browser.page;
-  dev = await kit.dev('--no-redis', '--servers', '1');
+  dev = await kit.example();
   // On a busy machine, only the test may move the primary.
   assert.ok((await dev.ask('automation', 'set', 'switchover=30s', 'fast_lease=10s', 'replica_grace=30s', 'stuck_after=30s')).revision);
   assert.ok((await dev.ask('service', 'update', 'redis-server', '--anti-flap-ms', '3600000')).revision);
 });
-after(() => Promise.all([browser, ui, dev].map((it) => it?.stop())));
+after(() => Promise.all([browser, ui].map((it) => it?.stop())));
 
 const sees = (role, name, text) => page.getByRole(role, { name }).filter({ hasText: text }).first().waitFor();
 const press = (role, name) => page.getByRole(role, { name, exact: true, disabled: false }).first().press('Enter');

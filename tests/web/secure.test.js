@@ -3,26 +3,22 @@
 const assert = require('node:assert/strict');
 const { once } = require('node:events');
 const fs = require('node:fs');
-const { after, before, test } = require('node:test');
+const { before, test } = require('node:test');
 const kit = require('./kit.js');
 
 const file = (name) => `${kit.folder}/${name}.pem`;
 const as = (name) => ({ ca, key: fs.readFileSync(file(name)), cert: fs.readFileSync(file(name)) });
 const PAUSE = { cluster: true, reason: 'a test' };
-let dev, admin, ca, base, found;
+let dev, admin, ca, base;
 before(async () => {
-  const data = `${kit.folder}/data`;
-  dev = await kit.dev('--no-redis', '--secure', '--data-dir', data);
-  found = (pattern) => `${data}/${fs.readdirSync(data, { recursive: true }).find((it) => pattern.test(it))}`;
-  const login = found(/^server-1.*login\.pem$/);
-  admin = (...words) => dev.ask('--login', login, ...words);
+  dev = await kit.example();
+  admin = (...words) => dev.ask('--login', dev.login, ...words);
   ca = (await admin('authority', 'show')).pem;
   base = dev.follower.replace('http', 'https');
   for (const role of ['operator', 'reader', 'service']) {
     await kit.run('join', (await admin('invite', 'login', role, '--role', role)).line, '--out', file(role));
   }
 });
-after(() => dev.stop());
 
 test('a stranger gets only the checks', async () => {
   for (const server of [base, dev.follower]) {
@@ -73,7 +69,8 @@ test('a revocation ends an open stream', async () => {
 });
 
 test('a stranger who may see the page may not act', async () => {
-  fs.appendFileSync(found(/^server-3.server\.toml$/), '\n[access]\nstrangers_may_see = ["page"]\n');
+  const config = `${dev.dir}/server-3.toml`;
+  fs.writeFileSync(config, `access.strangers_may_see = ["page"]\n${fs.readFileSync(config)}`);
   process.kill(dev.pidOf('server', 3), 'SIGKILL');
   const plain = `http://${dev.servers[2]}`;
   await kit.until('server 3 is back', async () => (await kit.request(`${plain}/ready`).catch(() => ({}))).code === 200);

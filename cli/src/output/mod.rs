@@ -4,13 +4,11 @@
 pub mod amount;
 mod bar;
 mod escape;
-mod screen;
 pub mod shape;
 mod table;
 
 pub use bar::Bar;
 pub use escape::escape;
-pub use screen::{Line, Screen, Style};
 pub use table::Grid;
 
 use crate::exit::{Exit, Failure, Why};

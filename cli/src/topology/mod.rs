@@ -20,8 +20,9 @@ use tenure_core::{
 };
 use toml::Table;
 
-/// The example of eleven nodes that `dev` builds.
-pub const EXAMPLE: &str = include_str!("../../../examples/topology.toml");
+/// The example of eleven nodes.
+#[cfg(test)]
+const EXAMPLE: &str = include_str!("../../../examples/topology.toml");
 
 /// The weight of a node if the file does not set it.
 const WEIGHT_DEFAULT: u32 = 100;

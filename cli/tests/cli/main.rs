@@ -1,6 +1,5 @@
 //! Tests that run the `tenure` binary as a user would.
 
-mod dev;
+mod demo;
 mod exit_codes;
-mod failover;
 mod launch;

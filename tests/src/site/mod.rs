@@ -1,6 +1,7 @@
 //! A site: three servers, and three nodes with an agent and stores each.
 
 pub mod config;
+pub mod example;
 pub mod in_process;
 pub mod launcher;
 pub mod operator;

@@ -1,14 +1,12 @@
-//! The agent's driver for the built-in service.
+//! The agent's driver for the stand-in.
 
-use super::super::line::{Answer, Line};
+use crate::line::{Answer, Line};
 use std::{
     io,
-    path::PathBuf,
-    sync::Arc,
     time::{Duration, Instant},
 };
 use tenure_agent::driver::{Driver, DriverError, DriverFuture, PresenceSender, PresenceWatch};
-use tenure_core::{
+use tenure_client::core::{
     Endpoint, Health, Millis, Note, Position, Presence, Rejoin,
     agent::{Action, ActionResult, Observation, Observed},
 };
@@ -18,12 +16,10 @@ use tokio::{task::JoinHandle, time::sleep};
 const ANSWER_WITHIN: Duration = Duration::from_millis(400);
 /// Poll interval for a process that has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Minimum time between two starts.
-const START_EVERY: Duration = Duration::from_secs(1);
 
 /// The driver of one instance.
-pub struct BuiltIn {
-    at: Arc<Place>,
+pub struct StandIn {
+    address: String,
     /// One connection for observations and one for actions. A fence never waits behind an observation.
     watching: Option<Line>,
     acting: Option<Line>,
@@ -31,12 +27,6 @@ pub struct BuiltIn {
     watch: Option<JoinHandle<()>>,
     last: Seen,
     answered: Instant,
-}
-
-/// The address of the instance, and the folder of its node.
-struct Place {
-    endpoint: Endpoint,
-    folder: PathBuf,
 }
 
 /// The state that an instance reports.
@@ -59,7 +49,7 @@ impl Default for Seen {
     }
 }
 
-impl Drop for BuiltIn {
+impl Drop for StandIn {
     fn drop(&mut self) {
         if let Some(watch) = &self.watch {
             watch.abort();
@@ -67,11 +57,11 @@ impl Drop for BuiltIn {
     }
 }
 
-impl BuiltIn {
-    /// The driver of the instance at this endpoint. `folder` is the folder of its node.
-    pub fn new(endpoint: Endpoint, folder: PathBuf) -> Self {
+impl StandIn {
+    /// The driver of the instance at this address.
+    pub fn new(address: String) -> Self {
         Self {
-            at: Arc::new(Place { endpoint, folder }),
+            address,
             watching: None,
             acting: None,
             presence: PresenceSender::new(),
@@ -82,21 +72,20 @@ impl BuiltIn {
     }
 
     async fn look(&mut self) -> Observation {
-        let (presence, health, note) =
-            match ask(&mut self.watching, &self.at.endpoint, "STATE").await {
-                Ok(seen) => {
-                    self.presence.say(Presence::Running);
-                    self.last = seen;
-                    self.answered = Instant::now();
-                    (Presence::Running, Health::Healthy, String::new())
-                }
-                Err(why) if why.kind() == io::ErrorKind::ConnectionRefused => {
-                    self.presence.say(Presence::Exited);
-                    self.last = Seen::default();
-                    (Presence::Exited, Health::Failing, why.to_string())
-                }
-                Err(why) => (self.presence.now(), Health::Failing, why.to_string()),
-            };
+        let (presence, health, note) = match ask(&mut self.watching, &self.address, "STATE").await {
+            Ok(seen) => {
+                self.presence.say(Presence::Running);
+                self.last = seen;
+                self.answered = Instant::now();
+                (Presence::Running, Health::Healthy, String::new())
+            }
+            Err(why) if why.kind() == io::ErrorKind::ConnectionRefused => {
+                self.presence.say(Presence::Exited);
+                self.last = Seen::default();
+                (Presence::Exited, Health::Failing, why.to_string())
+            }
+            Err(why) => (self.presence.now(), Health::Failing, why.to_string()),
+        };
         let silent = self.answered.elapsed().as_millis();
         let is_stalled = health == Health::Failing && self.last.role == Observed::Writable;
         let stalled = u64::try_from(silent).unwrap_or(u64::MAX);
@@ -118,19 +107,18 @@ impl BuiltIn {
 
     async fn carry_out(&mut self, action: Action) -> Result<ActionResult, DriverError> {
         if let Action::Probe { primary } = &action {
-            let answers = ask(&mut None, primary, "STATE").await.is_ok();
+            let answers = ask(&mut None, primary.as_str(), "STATE").await.is_ok();
             return Ok(ActionResult::Sees(answers));
         }
         let command = command(&action);
-        let endpoint = self.at.endpoint.clone();
-        let asked = ask(&mut self.acting, &endpoint, &command).await;
+        let asked = ask(&mut self.acting, &self.address, &command).await;
         // A process that does not run takes no writes, so it counts as fenced.
         let is_fence = matches!(action, Action::Fence { .. });
         if is_fence && asked.as_ref().is_err_and(is_refused) {
             return Ok(ActionResult::At(None));
         }
         let seen = asked.map_err(|why| DriverError::Unreachable {
-            endpoint: endpoint.to_string(),
+            endpoint: self.address.clone(),
             why: why.to_string(),
         })?;
         action_result(&action, seen)
@@ -181,7 +169,7 @@ fn action_result(action: &Action, seen: Seen) -> Result<ActionResult, DriverErro
             let tail = match rejoin {
                 Rejoin::Identical | Rejoin::Behind => "",
                 Rejoin::Ahead | Rejoin::Diverged => {
-                    "writes that only this instance had are lost: the built-in service saves nothing"
+                    "writes that only this instance had are lost: the stand-in saves nothing"
                 }
             };
             (rejoin, Note::new(tail).unwrap_or_default())
@@ -191,10 +179,10 @@ fn action_result(action: &Action, seen: Seen) -> Result<ActionResult, DriverErro
 
 /// Sends a command over the kept connection, or over a new one. After an error the connection is dropped,
 /// because a late answer would be taken for that of the next command.
-async fn ask(kept: &mut Option<Line>, endpoint: &Endpoint, words: &str) -> io::Result<Seen> {
+async fn ask(kept: &mut Option<Line>, address: &str, words: &str) -> io::Result<Seen> {
     let mut line = match kept.take() {
         Some(line) => line,
-        None => Line::connect(endpoint.as_str()).await?,
+        None => Line::connect(address).await?,
     };
     match line.ask(words, ANSWER_WITHIN).await? {
         Answer::Done(told) => {
@@ -236,7 +224,7 @@ fn read(told: &str) -> Option<Seen> {
     })
 }
 
-impl Driver for BuiltIn {
+impl Driver for StandIn {
     fn observe(&mut self) -> DriverFuture<'_, Observation> {
         Box::pin(self.look())
     }
@@ -246,57 +234,26 @@ impl Driver for BuiltIn {
     }
 
     fn presence(&mut self) -> PresenceWatch {
-        let (at, teller) = (self.at.clone(), self.presence.clone());
+        let (address, teller) = (self.address.clone(), self.presence.clone());
         self.watch
-            .get_or_insert_with(|| tokio::spawn(watch(at, teller)));
+            .get_or_insert_with(|| tokio::spawn(watch(address, teller)));
         self.presence.watch()
     }
 }
 
-/// Watches the process of the instance through an idle connection, which closes when the process ends. Starts
-/// the instance if it does not run.
-async fn watch(at: Arc<Place>, teller: PresenceSender) {
-    let mut started: Option<Instant> = None;
+/// Watches the process of the instance through an idle connection, which closes when the process ends.
+async fn watch(address: String, teller: PresenceSender) {
     loop {
-        match Line::connect(at.endpoint.as_str()).await {
+        match Line::connect(&address).await {
             Ok(mut canary) => {
                 teller.say(Presence::Running);
                 // The instance never writes to this connection. The read returns when the process ends.
                 let _ended = canary.line().await;
                 continue;
             }
-            Err(why) if is_refused(&why) => {
-                teller.say(Presence::Exited);
-                if started.is_none_or(|at| at.elapsed() >= START_EVERY) {
-                    started = Some(Instant::now());
-                    at.start().await;
-                }
-            }
+            Err(why) if is_refused(&why) => teller.say(Presence::Exited),
             Err(_) => teller.say(Presence::Unknown),
         }
         sleep(LOOK_EVERY).await;
-    }
-}
-
-impl Place {
-    async fn start(&self) {
-        let Ok(own) = std::env::current_exe() else {
-            return;
-        };
-        let mut program = tokio::process::Command::new(&own);
-        program
-            .args(["dev-part", "exec", "--folder"])
-            .arg(&self.folder)
-            .arg("--")
-            .arg(&own)
-            .args(["dev-part", "store", "--listen", self.endpoint.as_str()])
-            .stdin(std::process::Stdio::null())
-            .kill_on_drop(true);
-        // The start program exits at once. If the instance does not come up, the watch starts it again.
-        match program.status().await {
-            Ok(status) if status.success() => {}
-            Ok(status) => tracing::warn!(%status, "the instance was not started"),
-            Err(why) => tracing::warn!(%why, "the instance was not started"),
-        }
     }
 }

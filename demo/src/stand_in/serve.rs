@@ -1,10 +1,10 @@
 //! A running instance: it answers clients, replicas and its agent, and pulls data from its primary.
 
-use super::{
-    super::line::{Answer, Line},
-    state::{Role, State, Track, number},
+use super::state::{Role, State, Track, number};
+use crate::{
+    Error,
+    line::{Answer, Line},
 };
-use crate::exit::{Exit, Failure};
 use std::{
     collections::BTreeMap,
     io,
@@ -34,14 +34,13 @@ const WAIT_MAX: u64 = 60_000;
 type Shared = Arc<watch::Sender<State>>;
 
 /// Serves until the process ends. A new instance starts fenced.
-pub async fn run(listen: SocketAddr) -> Result<Exit, Failure> {
+pub async fn run(listen: SocketAddr) -> Result<(), Error> {
     let listener = TcpListener::bind(listen).await;
-    let listener =
-        listener.map_err(|why| Failure::local(format!("cannot listen on {listen}: {why}")))?;
+    let listener = listener.map_err(Error::system(format!("listen on {listen}")))?;
     let shared: Shared = Arc::new(watch::Sender::new(State::default()));
     tokio::spawn(follow(shared.clone(), listen.to_string()));
     serve(listener, shared).await;
-    Ok(Exit::Ok)
+    Ok(())
 }
 
 async fn serve(listener: TcpListener, shared: Shared) {
@@ -81,9 +80,13 @@ struct Connection {
 impl Connection {
     async fn run(&mut self) -> io::Result<()> {
         loop {
-            let line = self.line.line().await?;
-            let words: Vec<&str> = line.split_whitespace().collect();
+            let mut words = self.line.command().await?;
+            if let Some(verb) = words.first_mut() {
+                verb.make_ascii_uppercase();
+            }
+            let words: Vec<&str> = words.iter().map(String::as_str).collect();
             let answer = match words.as_slice() {
+                ["PING"] => Ok("+PONG".to_owned()),
                 ["SET", key, value] => self.set(key, value).await,
                 ["GET", key] => Ok(self.get(key)),
                 ["WAIT", replicas, ms] => self.wait(replicas, ms).await,

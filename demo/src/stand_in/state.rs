@@ -140,7 +140,11 @@ impl State {
                 let permits: &BTreeSet<String> = self.permits.insert(permits);
                 self.attached.retain(|replica, _| permits.contains(replica));
             }
-            _ => return Err(format!("ERR no such command: {}", words.join(" "))),
+            _ => {
+                return Err(
+                    "ERR unknown command: the stand-in knows PING, GET, SET and WAIT".to_owned(),
+                );
+            }
         }
         Ok(())
     }

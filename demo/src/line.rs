@@ -1,5 +1,5 @@
 //! A minimal client of the Redis protocol: commands are plain lines, and answers have the Redis format. The
-//! real `redis-server` and the built-in service both support it.
+//! real `redis-server` and the stand-in both support it.
 
 use std::{io, time::Duration};
 use tokio::{
@@ -11,7 +11,7 @@ use tokio::{
 /// Timeout of a connect. The server is on the same machine.
 const CONNECT_WITHIN: Duration = Duration::from_millis(250);
 /// Maximum length of an answer, in bytes.
-pub const ANSWER_MAX: u64 = 64 * 1024;
+const ANSWER_MAX: u64 = 64 * 1024;
 
 /// An answer in the Redis protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub enum Answer {
     Value(Option<String>),
 }
 
-/// A connection to `redis-server` or to the built-in service.
+/// A connection to `redis-server` or to the stand-in.
 #[derive(Debug)]
 pub struct Line {
     stream: BufReader<TcpStream>,
@@ -102,6 +102,31 @@ impl Line {
             Some(value) => Ok(Answer::Value(Some(value.to_owned()))),
             None => Err(io::ErrorKind::UnexpectedEof.into()),
         }
+    }
+
+    /// The words of the next command, which is a plain line or an array. No word may contain a space.
+    ///
+    /// # Errors
+    /// The error of the system, or an invalid command.
+    pub async fn command(&mut self) -> io::Result<Vec<String>> {
+        let line = self.line().await?;
+        let Some(count) = line.strip_prefix('*') else {
+            return Ok(line.split_whitespace().map(str::to_owned).collect());
+        };
+        let mut words = Vec::new();
+        for _ in 0..count.parse::<u8>().map_err(|_| senseless(&line))? {
+            match self.read().await? {
+                Answer::Value(Some(word)) if !word.contains(char::is_whitespace) => {
+                    words.push(word)
+                }
+                Answer::Done(_) | Answer::Refused(_) | Answer::Number(_) | Answer::Value(_) => {
+                    self.send(&["-ERR the stand-in takes no spaces in a word"])
+                        .await?;
+                    return Err(senseless(&line));
+                }
+            }
+        }
+        Ok(words)
     }
 
     /// The next line, without its end.

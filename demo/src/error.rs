@@ -1,0 +1,58 @@
+//! Why the demo ended.
+
+use std::{fmt::Display, io, time::Duration};
+
+/// Why the demo, or one of its processes, ended. Starting it again is safe.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// This machine refused a file, a port or a process.
+    #[error("cannot {what}: {why}")]
+    System {
+        /// What the demo tried.
+        what: String,
+        /// The system's error.
+        why: io::Error,
+    },
+    /// A process ended before the site was ready.
+    #[error("{name} did not start; the end of its log:\n{log}")]
+    NotStarted {
+        /// The process.
+        name: String,
+        /// The last lines of its log.
+        log: String,
+    },
+    /// The site did not reach a state in time.
+    #[error("waited {} s for {what}; last seen: {last}. Is this machine very busy?", within.as_secs())]
+    Late {
+        /// The state.
+        what: &'static str,
+        /// How long the demo waited.
+        within: Duration,
+        /// What the demo saw last.
+        last: String,
+    },
+    /// The primary lacks a write that the writer was told is safe.
+    #[error("write {acknowledged} was acknowledged, but the last write at the primary is {found}")]
+    Lost {
+        /// The number of the last acknowledged write.
+        acknowledged: u64,
+        /// The number of the last write that the primary has.
+        found: u64,
+    },
+    /// A call to the servers failed.
+    #[error(transparent)]
+    Cluster(#[from] tenure_client::Error),
+    /// The file of the stand-in's agent is invalid.
+    #[error(transparent)]
+    Config(#[from] tenure_agent::ConfigError),
+    /// The stand-in's agent failed.
+    #[error(transparent)]
+    Agent(#[from] tenure_agent::Error),
+}
+
+impl Error {
+    pub(crate) fn system(what: impl Display) -> impl FnOnce(io::Error) -> Self {
+        let what = what.to_string();
+        |why| Self::System { what, why }
+    }
+}

@@ -1,0 +1,106 @@
+//! The janitor cleans up after the demo. It is a process of its own, because a demo that gets SIGKILL can do nothing.
+//!
+//! All processes of the site are in the janitor's process group. The janitor's stdin is a pipe from the demo, and the
+//! system closes that pipe when the demo ends for any reason.
+
+use crate::{Error, handle, say};
+use rustix::process::{Pid, Signal, getpid, kill_process};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    process::Stdio,
+    time::{Duration, Instant},
+};
+use tokio::{
+    io::{AsyncBufReadExt, BufReader},
+    process::{Child, Command},
+    signal::unix::SignalKind,
+};
+
+/// How long killed processes may take to end.
+const ENDED_WITHIN: Duration = Duration::from_secs(10);
+
+/// The demo's handle of its janitor.
+pub struct Janitor {
+    child: Child,
+    /// The process group that every process of the site must join.
+    pub group: i32,
+    /// The folder for all files of the site.
+    pub folder: PathBuf,
+}
+
+impl Janitor {
+    /// Starts the janitor, and waits until it has made the folder.
+    pub async fn start(tenure: &Path) -> io::Result<Self> {
+        let mut child = Command::new(tenure)
+            .args(["dev-part", "janitor"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .process_group(0)
+            .spawn()?;
+        let group = child.id().and_then(|id| i32::try_from(id).ok());
+        let folder = match child.stdout.take() {
+            Some(said) => BufReader::new(said).lines().next_line().await?,
+            None => None,
+        };
+        let (group, folder) = group
+            .zip(folder)
+            .ok_or_else(|| io::Error::other("it ended at once"))?;
+        Ok(Self {
+            child,
+            group,
+            folder: folder.into(),
+        })
+    }
+
+    /// Waits until the janitor has cleaned up.
+    pub async fn finish(mut self) -> io::Result<()> {
+        // `wait` closes the janitor's stdin first.
+        let status = self.child.wait().await?;
+        match status.success() {
+            true => Ok(()),
+            false => Err(io::Error::other(format!("the janitor ended, {status}"))),
+        }
+    }
+}
+
+/// The work of the janitor's process.
+pub fn work() -> Result<(), Error> {
+    // The janitor must outlive the demo. The system sends SIGHUP to the group if the demo dies while a process is
+    // frozen, and a person may send SIGTERM to every `tenure`.
+    let _ignored = [
+        handle(SignalKind::hangup())?,
+        handle(SignalKind::terminate())?,
+        handle(SignalKind::interrupt())?,
+    ];
+    let made = tempfile::Builder::new().prefix("tenure-dev-").tempdir();
+    let folder = made.map_err(Error::system("make a temporary folder"))?;
+    say(&folder.path().to_string_lossy());
+    // An error, too, means that the demo is gone.
+    let _gone = io::copy(&mut io::stdin().lock(), &mut io::sink());
+    // A process that still runs could make new files while the folder is removed.
+    let until = Instant::now() + ENDED_WITHIN;
+    while kill_the_others() > 0 && Instant::now() < until {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    folder.close().map_err(Error::system("remove the data"))
+}
+
+/// Sends SIGKILL to the other running processes of the janitor's group, and counts them.
+fn kill_the_others() -> usize {
+    let own = getpid();
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = entries.filter_map(|it| Pid::from_raw(it.file_name().to_str()?.parse().ok()?));
+    pids.filter(|pid| *pid != own && running_group(*pid) == Some(own))
+        .filter(|pid| kill_process(*pid, Signal::KILL).is_ok())
+        .count()
+}
+
+/// The group of a process. None once the process has ended.
+fn running_group(pid: Pid) -> Option<Pid> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    // The name may contain any character. The state, the parent and the group follow it.
+    let mut fields = stat.rsplit(") ").next()?.split(' ');
+    fields.next().filter(|state| *state != "Z")?;
+    Pid::from_raw(fields.nth(1)?.parse().ok()?)
+}

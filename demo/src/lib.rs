@@ -1,0 +1,104 @@
+//! `tenure dev`: a small site on this machine. The demo kills the site's primary under load, and shows what happened.
+//! Then the site stays up to be played with.
+//!
+//! The demo uses what users have: the client library, the agent's library, and the program `tenure`. Every server,
+//! agent and store is a process of its own, so that a person can kill it.
+
+mod error;
+mod janitor;
+mod line;
+mod processes;
+mod show;
+mod site;
+mod stand_in;
+mod writer;
+
+pub use error::Error;
+
+use std::{net::SocketAddr, path::PathBuf};
+use tokio::signal::unix::{SignalKind, signal};
+
+/// The options of `tenure dev`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+This starts three servers, three nodes with a store, and a writer. It kills the primary, and shows the receipt
+and the writer's gap. Then the site stays up to be played with. Ctrl-C stops everything and removes the data.
+
+The store is redis-server if that is on PATH. Otherwise a small built-in store stands in for it.
+
+Example:
+  tenure dev")]
+pub struct Options {
+    /// Leave the ports from 7400 alone, even if they are free
+    #[arg(long)]
+    free_ports: bool,
+    /// Use the built-in stand-in, even if redis-server is installed
+    #[arg(long)]
+    no_redis: bool,
+}
+
+/// A process of the demo that `tenure` has no command for. [`run`] starts it as `tenure dev-part ...`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Part {
+    /// Make the demo's folder; when stdin closes, end the demo's processes and remove the folder
+    Janitor,
+    /// Run one instance of the stand-in
+    Store {
+        /// Address to listen on
+        address: SocketAddr,
+    },
+    /// Run an agent with the driver of the stand-in
+    Agent {
+        /// Configuration file of the agent
+        config: PathBuf,
+        /// Address of the node's instance
+        store: SocketAddr,
+    },
+}
+
+impl Part {
+    /// Runs this process until it ends.
+    ///
+    /// # Errors
+    /// The process cannot start, or fails.
+    pub async fn run(self) -> Result<(), Error> {
+        match self {
+            Self::Janitor => janitor::work(),
+            Self::Store { address } => stand_in::serve(address).await,
+            Self::Agent { config, store } => stand_in::agent(&config, store).await,
+        }
+    }
+}
+
+/// Runs the demo until SIGINT, SIGTERM or SIGHUP. The running program must be `tenure`, which the demo starts again.
+///
+/// # Errors
+/// The site does not come up, or its first failover fails. No process and no file is left then either.
+pub async fn run(options: Options) -> Result<(), Error> {
+    let mut interrupt = handle(SignalKind::interrupt())?;
+    let mut terminate = handle(SignalKind::terminate())?;
+    let mut hangup = handle(SignalKind::hangup())?;
+    let mut site = site::Site::prepare(&options).await?;
+    let shown = tokio::select! {
+        failed = show::run(&mut site) => failed.map(drop),
+        _ = interrupt.recv() => Ok(()),
+        _ = terminate.recv() => Ok(()),
+        _ = hangup.recv() => Ok(()),
+    };
+    let stopped = site.processes.stop().await;
+    shown.and(stopped)?;
+    say("\nStopped. The data is removed.");
+    Ok(())
+}
+
+/// Takes a signal that would otherwise end the process.
+fn handle(kind: SignalKind) -> Result<tokio::signal::unix::Signal, Error> {
+    signal(kind).map_err(Error::system("handle signals"))
+}
+
+/// Prints a text and the end of its line.
+fn say(text: &str) {
+    use std::io::Write as _;
+    // The site is of use without its output, and must still be cleaned up when the terminal is gone.
+    let _unread = writeln!(std::io::stdout().lock(), "{text}");
+}

@@ -1,0 +1,385 @@
+//! What the demo does and says: it starts the site, kills the primary, and then reports what a person does to the site.
+
+use crate::{
+    Error, say,
+    site::{Site, THREE, on_path},
+    writer::{Gap, KEY, Writer},
+};
+use rustix::process::{Pid, Signal, kill_process};
+use std::{
+    convert::Infallible,
+    io,
+    time::{Duration, Instant},
+};
+use tenure_client::{
+    Client, Consistency, FailoverOptions, Options, Primary, PrimaryWatcher, Resolved,
+    core::{
+        Epoch, Health, Millis, NodeName, NodeRef, Phase, Policy, PrimaryPolicy, Role,
+        controller::HoldCode,
+    },
+};
+use tokio::{process::Command, time::timeout};
+
+/// How long each step may take on a busy machine.
+const STEP_WITHIN: Duration = Duration::from_secs(60);
+/// How many writes are acknowledged before the kill.
+const WRITES_BEFORE: u64 = 300;
+
+/// Runs until an error, or until the future is dropped.
+pub async fn run(site: &mut Site) -> Result<Infallible, Error> {
+    say("Starting three servers, the nodes db-1 to db-3, and the node app-1 with a proxy.");
+    say(&match &site.redis {
+        Some(redis) => format!("Each db node runs a real Redis, {}.", redis.display()),
+        None => "Each db node runs a stand-in for Redis: a toy store that is built into this demo.\n\
+                 The failovers are real. With redis-server on PATH, and without --no-redis, the store is real too."
+            .to_owned(),
+    });
+    site.start()?;
+    let options = Options {
+        actor: "tenure dev".to_owned(),
+        deadline: STEP_WITHIN,
+        ..Options::default()
+    };
+    let client = Client::new(site.servers(), options)?;
+    let show = Show { site, client };
+    let mut writer = tokio::select! {
+        writer = show.set_up() => writer?,
+        failed = site.processes.first_end() => return Err(failed),
+    };
+    let mut follow = show.client.follow(site.service.clone()).await?;
+    let primary = show.fail_over(&mut follow, &mut writer).await?;
+    show.invite(&primary).await?;
+    show.report(follow, writer, primary.epoch).await
+}
+
+struct Show<'a> {
+    site: &'a Site,
+    client: Client,
+}
+
+impl Show<'_> {
+    /// Adds the service, makes db-1 its first primary, and starts the writer. The agents add their nodes and instances.
+    async fn set_up(&self) -> Result<Writer, Error> {
+        let (admin, service) = (self.client.admin(), &self.site.service);
+        let policy = Policy::Primary(PrimaryPolicy {
+            replicas: 2,
+            // With the usual minute, the leader would hold the failover after a person's first kill.
+            anti_flap_ms: Millis(0),
+            ..PrimaryPolicy::default()
+        });
+        // An attempt with an unknown outcome may have worked. So each step looks before it acts.
+        until("the servers", async || {
+            if self.resolve().await.is_err() {
+                let added = admin.add_service(service.clone(), policy).await;
+                added.map_err(|why| why.to_string())?;
+            }
+            Ok(())
+        })
+        .await?;
+        until("the first primary", async || {
+            if self.healthy().await?.primary().is_none() {
+                let options = FailoverOptions {
+                    to: NodeName::new("db-1").ok().map(NodeRef::Name),
+                    ..FailoverOptions::default()
+                };
+                let named = admin.failover(service, options).await;
+                named.map_err(|why| why.to_string())?;
+            }
+            Ok(())
+        })
+        .await?;
+        self.settled().await?;
+        let mut writer = Writer::start(self.site.ports.proxy());
+        say("A writer writes through the proxy. It counts a write once a replica has it (WAIT 1).");
+        let enough = writer.acknowledged.wait_for(|it| *it >= WRITES_BEFORE);
+        within("the first writes", async { enough.await.ok().map(drop) }).await?;
+        Ok(writer)
+    }
+
+    async fn resolve(&self) -> Result<Resolved, String> {
+        let read = self.client.discovery();
+        let resolved = read.resolve(&self.site.service, Consistency::Linearizable);
+        resolved.await.map_err(|why| why.to_string())
+    }
+
+    /// The service, if all its instances are healthy.
+    async fn healthy(&self) -> Result<Resolved, String> {
+        let now = self.resolve().await?;
+        let mut reports = now.instances.iter().map(|it| &it.report);
+        match reports.find(|it| it.health != Health::Healthy) {
+            Some(ill) => Err(format!("an instance is not healthy: {}", ill.note)),
+            None if now.instances.len() < THREE.len() => Err("an agent has not joined".to_owned()),
+            None => Ok(now),
+        }
+    }
+
+    /// Waits until the primary serves, both replicas are in sync, and the leader has nothing left to do.
+    async fn settled(&self) -> Result<(), Error> {
+        until("a primary with two replicas in sync", async || {
+            let now = self.healthy().await?;
+            let assigned = now.primary().zip(now.assignment.as_ref());
+            let serves = assigned.is_some_and(|(primary, it)| {
+                primary.report.role == Some((Role::Primary, it.epoch))
+                    && it.in_sync.len() == THREE.len()
+            });
+            let explained = self.client.admin().explain(&self.site.service).await;
+            let decision = explained.map_err(|why| why.to_string())?.1.decision;
+            match decision {
+                Err(hold) if serves && hold.kind() == HoldCode::Nothing => Ok(()),
+                Err(_) | Ok(_) => Err(self.tenure(&["explain"]).await),
+            }
+        })
+        .await
+    }
+
+    /// Kills the primary, and shows what happened. Returns the new primary.
+    async fn fail_over(
+        &self,
+        follow: &mut PrimaryWatcher,
+        writer: &mut Writer,
+    ) -> Result<Primary, Error> {
+        let old = within("the primary", async { follow.serving().await.ok() }).await?;
+        let (node, pid) = self.process(&old);
+        // A gap from before the kill must not pass for the gap of the failover.
+        while let Ok(gap) = writer.gaps.try_recv() {
+            say(&checked(gap)?);
+        }
+        say(&format!("\nKilling the primary, {node}, with SIGKILL."));
+        kill(pid).map_err(Error::system(format!("kill the store of {node}")))?;
+        let gap = within("the next acknowledged write", writer.gaps.recv()).await?;
+        let next = async { next_primary(follow, old.epoch).await.ok() };
+        let new = within("a new primary", next).await?;
+        // `status` warns until a person has seen a failover.
+        let admin = self.client.admin();
+        admin
+            .acknowledge(self.site.service.clone(), new.epoch)
+            .await?;
+        self.show_receipt(new.epoch).await;
+        say(&format!(
+            "The receipt's times are the leader's. They count from the last heartbeat of {node}, before the kill.\n"
+        ));
+        say(&checked(gap)?);
+        say(
+            "That time is the writer's. It counts from one acknowledged write to the next, which needs a replica again.\n",
+        );
+        self.settled().await?;
+        say(&format!(
+            "{node} is back as a replica. The demo has acknowledged the receipt, as an operator would."
+        ));
+        Ok(new)
+    }
+
+    /// The node of a primary, and the process of its store.
+    fn process(&self, primary: &Primary) -> (String, Option<u32>) {
+        let site = self.site;
+        let is_it = |node: &u16| site.ports.store(*node).to_string() == primary.endpoint.as_str();
+        match THREE.into_iter().find(is_it) {
+            Some(node) => (
+                format!("db-{node}"),
+                site.processes.pid(&site.store_name(node)),
+            ),
+            None => (primary.endpoint.to_string(), None),
+        }
+    }
+
+    /// Prints the latest receipt. The last step of its timeline arrives a moment after the new primary serves.
+    async fn show_receipt(&self, epoch: Epoch) {
+        let complete = until("the receipt", async || {
+            let read = self.client.admin();
+            let read = read.receipts(Some(&self.site.service), 1).await;
+            let (_, latest) = read.map_err(|why| why.to_string())?;
+            // A primary that a person named by hand has no receipt to wait for.
+            let mut own = latest.iter().filter(|it| it.epoch == epoch);
+            match own.all(|it| it.account.timeline.contains_key(&Phase::Confirmed)) {
+                true => Ok(()),
+                false => Err("its timeline is not complete".to_owned()),
+            }
+        });
+        if let Err(late) = complete.await {
+            say(&late.to_string());
+        }
+        say(&format!(
+            "\n{}",
+            self.tenure(&["receipts", "--limit=1"]).await
+        ));
+    }
+
+    /// Runs a command of `tenure` on the service, and returns all that it prints.
+    async fn tenure(&self, words: &[&str]) -> String {
+        let ran = Command::new(&self.site.tenure)
+            .args(words)
+            .arg(self.site.service.as_str())
+            .args(["--server", &self.site.servers().join(",")])
+            .env_remove("TENURE_LOGIN")
+            .kill_on_drop(true)
+            .output();
+        match ran.await {
+            Ok(it) => String::from_utf8_lossy(&[it.stdout, it.stderr].concat())
+                .trim_end()
+                .to_owned(),
+            Err(why) => format!("cannot run {}: {why}", self.site.tenure.display()),
+        }
+    }
+
+    /// Prints the addresses, and the commands to try.
+    async fn invite(&self, primary: &Primary) -> Result<(), Error> {
+        let Site { service, ports, .. } = self.site;
+        let (api, proxy, sentinel) = (ports.api(1), ports.proxy(), ports.sentinel(1));
+        let speaks = match self.site.redis {
+            Some(_) => "",
+            None => "; the stand-in knows only PING, GET, SET and WAIT",
+        };
+        say(&format!(
+            "\nThe site stays up until Ctrl-C.\n  \
+             page      http://{api}\n  \
+             proxy     {proxy} leads to the primary{speaks}\n  \
+             Sentinel  {sentinel} names the primary of \"{service}\"\n  \
+             logs      {}\n\nTry these in a second terminal:",
+            self.site.processes.folder().display()
+        ));
+        // Without `--server`, a command would go to the real cluster if this machine has a login of one.
+        let tenure = format!(
+            "{} --server {api}",
+            quoted(&self.site.tenure.to_string_lossy())
+        );
+        let (node, pid) = self.process(primary);
+        let mut lines = vec![
+            format!("{tenure} status"),
+            format!("{tenure} explain {service}"),
+            format!("{tenure} what-if node lost {node}"),
+            format!("{tenure} switchover {service}"),
+        ];
+        if on_path("redis-cli").is_some() {
+            lines.push(format!("redis-cli -p {} GET {KEY}", proxy.port()));
+            lines.push(format!(
+                "redis-cli -p {} SENTINEL GET-MASTER-ADDR-BY-NAME {service}",
+                sentinel.port()
+            ));
+        }
+        lines.extend(pid.map(|pid| format!("kill -9 {pid}   # the store of {node}, now primary")));
+        let status = self
+            .client
+            .admin()
+            .status(Consistency::Linearizable)
+            .await?;
+        lines.extend(status.leader.and_then(|leader| {
+            let pid = self.site.processes.pid(&format!("server-{}", leader.0))?;
+            Some(format!("kill -9 {pid}   # server {}, now leader", leader.0))
+        }));
+        say(&format!("  {}\n", lines.join("\n  ")));
+        Ok(())
+    }
+
+    /// Reports each later change of primary, and each gap of the writer.
+    async fn report(
+        &self,
+        mut follow: PrimaryWatcher,
+        mut writer: Writer,
+        mut epoch: Epoch,
+    ) -> Result<Infallible, Error> {
+        loop {
+            tokio::select! {
+                primary = next_primary(&mut follow, epoch) => {
+                    let primary = primary?;
+                    epoch = primary.epoch;
+                    self.show_receipt(epoch).await;
+                    if let (node, Some(pid)) = self.process(&primary) {
+                        say(&format!("{node} is primary now. To kill its store: kill -9 {pid}"));
+                    }
+                }
+                // A person may allow loss, or kill every store. The site stays up then.
+                Some(gap) = writer.gaps.recv() => {
+                    say(&checked(gap).unwrap_or_else(|lost| format!("LOST: {lost}")));
+                }
+            }
+        }
+    }
+}
+
+/// Describes a gap in which no acknowledged write was lost.
+fn checked(gap: Gap) -> Result<String, Error> {
+    let (acknowledged, found, ms) = (gap.acknowledged, gap.found, gap.lasted.as_millis());
+    if found < acknowledged {
+        return Err(Error::Lost {
+            acknowledged,
+            found,
+        });
+    }
+    Ok(format!(
+        "The writer's gap was {ms} ms. It read its counter back: all {acknowledged} acknowledged writes are there."
+    ))
+}
+
+/// Waits for a primary that serves in a later epoch. You may drop the future and call again.
+async fn next_primary(follow: &mut PrimaryWatcher, after: Epoch) -> Result<Primary, Error> {
+    loop {
+        match follow.current() {
+            Some(primary) if primary.epoch > after => return Ok(primary),
+            Some(_) | None => follow.changed().await?,
+        }
+    }
+}
+
+fn kill(pid: Option<u32>) -> io::Result<()> {
+    let pid = pid.and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?));
+    let pid = pid.ok_or_else(|| io::Error::other("it does not run"))?;
+    Ok(kill_process(pid, Signal::KILL)?)
+}
+
+/// Repeats a check until it passes. Its error says what it has seen.
+async fn until(
+    what: &'static str,
+    mut check: impl AsyncFnMut() -> Result<(), String>,
+) -> Result<(), Error> {
+    let began = Instant::now();
+    while let Err(last) = check().await {
+        if began.elapsed() > STEP_WITHIN {
+            return Err(late(what, last));
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    Ok(())
+}
+
+async fn within<T>(what: &'static str, step: impl Future<Output = Option<T>>) -> Result<T, Error> {
+    let done = timeout(STEP_WITHIN, step).await.ok().flatten();
+    done.ok_or_else(|| late(what, "none".to_owned()))
+}
+
+fn late(what: &'static str, last: String) -> Error {
+    let within = STEP_WITHIN;
+    Error::Late { what, within, last }
+}
+
+/// Quotes a text as one word of a shell.
+fn quoted(text: &str) -> String {
+    match text
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c))
+    {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gap_with_a_missing_write_is_a_loss() {
+        let gap = |found| Gap {
+            lasted: Duration::ZERO,
+            acknowledged: 7,
+            found,
+        };
+        assert!(matches!(checked(gap(6)), Err(Error::Lost { .. })));
+        assert!(checked(gap(7)).is_ok() && checked(gap(8)).is_ok());
+    }
+
+    #[test]
+    fn a_path_is_one_word_of_a_shell() {
+        assert_eq!(quoted("/usr/bin/tenure"), "/usr/bin/tenure");
+        assert_eq!(quoted("/it's mine/tenure"), r"'/it'\''s mine/tenure'");
+    }
+}

@@ -1,0 +1,200 @@
+//! The commands of an operator, on the eleven nodes of the example.
+
+use serde_json::Value;
+use std::process::Output;
+use testkit::site::example::{Example, Options};
+
+const OPEN: Options = Options {
+    servers: 3,
+    redis: false,
+    secure: false,
+};
+
+/// The exit code, and stdout as JSON.
+fn json(output: &Output) -> (Option<i32>, Value) {
+    let value = serde_json::from_slice(&output.stdout);
+    let value = value.unwrap_or_else(|why| panic!("{why}: {output:?}"));
+    (output.status.code(), value)
+}
+
+/// Runs a command, checks its exit code, and returns its stdout.
+fn text(dev: &Example, code: i32, args: &[&str]) -> String {
+    let output = dev.ask(args);
+    let (out, err) = (
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr),
+    );
+    assert_eq!(output.status.code(), Some(code), "{args:?}: {out}{err}");
+    format!("{out}{err}")
+}
+
+/// Runs each command line, and checks its exit code.
+fn day(dev: &Example, lines: &[(&str, i32)]) {
+    for (line, code) in lines {
+        let args: Vec<&str> = line.split_whitespace().collect();
+        text(dev, *code, &args);
+    }
+}
+
+#[tokio::test]
+async fn everyday_operator_commands_work() {
+    let dev = Example::start(OPEN).await.unwrap();
+    let primary = text(&dev, 0, &["primary", "mysql-server"]);
+    assert_eq!(primary, "10.0.2.1:3306 epoch 1 node db-1\n");
+    let moved = [
+        "set-primary",
+        "mysql-server",
+        "--to",
+        "db-2",
+        "--expected-epoch",
+        "1",
+    ];
+    let done = text(&dev, 0, &moved);
+    assert!(
+        done.starts_with("db-2 is primary of mysql-server, epoch 2 (revision "),
+        "{done}"
+    );
+    let rejected = text(&dev, 1, &moved);
+    let why = "error: rejected: service mysql-server is at another epoch (expected 1, is 2)\n";
+    assert_eq!(rejected, why);
+
+    day(
+        &dev,
+        &[
+            ("primary web-server", 2),
+            ("primary nothing", 1),
+            ("pin set db-3 down --for 2h --reason disk", 0),
+            ("set-primary mysql-server --to db-3 --expected-epoch 2", 1),
+            ("pin list", 0),
+            ("pin remove db-3", 0),
+            ("pin remove db-3", 1),
+            ("set-in-sync mysql-server db-1 db-2", 0),
+            ("set-in-sync mysql-server db-1", 1),
+            ("node drain search-3 --reason disks", 0),
+            ("status", 1),
+            ("node activate search-3", 0),
+            ("node activate search-3 --expected 1", 1),
+            ("node update search-3 --weight 50 --label disk=nvme", 0),
+            ("node join search-3", 0),
+            ("node list", 0),
+            ("settings set --history-max 500", 0),
+            ("settings show", 0),
+            ("raft status", 0),
+            ("raft checkpoint 1", 0),
+            ("raft digest", 0),
+            ("raft transfer", 0),
+        ],
+    );
+    assert_eq!(
+        text(&dev, 0, &["history", "--limit", "5"]).lines().count(),
+        6
+    );
+}
+
+#[tokio::test]
+async fn a_service_is_added_changed_and_removed() {
+    let dev = Example::start(OPEN).await.unwrap();
+    day(
+        &dev,
+        &[
+            (
+                "service add queue --kind primary --replicas 0 --write-acks 0",
+                0,
+            ),
+            ("primary queue", 2),
+            ("status", 2),
+            ("instance add queue db-1 10.0.2.1:5672", 0),
+            ("instance update queue db-1 --preference 7", 0),
+            (
+                "instance report queue db-1 --health degraded --position a:7",
+                0,
+            ),
+            ("set-primary queue --to db-1 --expected-epoch 0", 0),
+            ("primary queue", 0),
+            ("status", 0),
+            ("instance remove queue db-1", 1),
+            ("instance add queue db-2 10.0.2.2:5672", 0),
+            ("service remove queue", 1),
+            ("instance remove queue db-2", 0),
+            ("service update queue --loss available", 0),
+            ("service list", 0),
+        ],
+    );
+    let (code, shown) = json(&dev.ask(&["instance", "show", "queue", "db-1", "--json"]));
+    assert_eq!(
+        (code, &shown["position"]["offset"]),
+        (Some(0), &7.into()),
+        "{shown:#}"
+    );
+    assert_eq!(shown["health"], "degraded");
+    // The last instance is the primary, which goes with its service.
+    day(&dev, &[("service remove queue", 0), ("primary queue", 1)]);
+}
+
+/// A joining node cannot drain, so a removal that drained it first would always fail.
+#[tokio::test]
+async fn a_joining_node_is_removed_with_its_instance_of_copies() {
+    let dev = Example::start(OPEN).await.unwrap();
+    day(
+        &dev,
+        &[
+            ("node add storage-4 --zone b", 0),
+            ("instance add git-server storage-4 10.0.3.4:9418", 0),
+            ("node remove storage-4", 0),
+            ("instance show git-server storage-4", 1),
+            ("node show storage-4", 1),
+        ],
+    );
+}
+
+#[tokio::test]
+async fn a_topology_file_is_compared_and_applied() {
+    let dev = Example::start(OPEN).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("topology.toml");
+    let example = std::fs::read_to_string(dev.dir.path().join("topology.toml")).unwrap();
+    std::fs::write(&file, &example).unwrap();
+    let path = file.to_str().unwrap();
+    assert!(text(&dev, 0, &["diff", "-f", path]).starts_with("nothing to do"));
+
+    std::fs::write(&file, format!("{example}\n[nodes.db-4]\nzone = \"a\"\n")).unwrap();
+    assert_eq!(
+        text(&dev, 1, &["diff", "-f", path]),
+        "   1. add node db-4\n"
+    );
+    assert_eq!(
+        text(&dev, 0, &["plan", "-f", path]),
+        "   1. add node db-4\n"
+    );
+    assert!(text(&dev, 3, &["apply", "-f", path]).contains("repeat with --yes"));
+    assert!(text(&dev, 0, &["apply", "-f", path, "--yes"]).contains("done: 1 step(s)"));
+    text(&dev, 0, &["diff", "-f", path]);
+
+    std::fs::write(&file, &example).unwrap();
+    let held = text(&dev, 1, &["diff", "-f", path]);
+    assert!(
+        held.starts_with("held: node db-4: not in the topology"),
+        "{held}"
+    );
+    let (code, plan) = json(&dev.ask(&["apply", "-f", path, "--remove", "--yes", "--json"]));
+    assert_eq!(
+        (code, &plan["applied"]),
+        (Some(0), &true.into()),
+        "{plan:#}"
+    );
+    let step = serde_json::json!({"code": "remove_node", "values": {"node": "db-4"}, "sentence": "remove node db-4"});
+    assert_eq!(plan["steps"], serde_json::json!([step]));
+}
+
+#[tokio::test]
+async fn the_secure_cluster_serves_only_logins() {
+    let options = Options {
+        servers: 1,
+        secure: true,
+        ..OPEN
+    };
+    let mut dev = Example::start(options).await.unwrap();
+    text(&dev, 0, &["primary", "redis-server"]);
+    dev.login = None;
+    assert!(text(&dev, 3, &["status"]).contains("it has no login"));
+}
