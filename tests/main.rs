@@ -13,6 +13,7 @@ mod docs;
 mod hygiene;
 mod layering;
 mod linearizable;
+mod logs;
 mod many_services;
 mod membership;
 mod monitoring;

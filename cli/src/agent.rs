@@ -34,8 +34,8 @@ pub struct AgentArgs {
     daemon: DaemonArgs,
 }
 
-pub async fn run(args: AgentArgs) -> Result<Exit, Failure> {
-    args.daemon.take_up();
+pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, Failure> {
+    args.daemon.take_up(json);
     let config = Config::load(&args.config).map_err(Failure::invalid)?;
     let mut stop = signals::Stop::new(false)?;
     let mut upgrade = signals::Upgrade::new()?;

@@ -1,54 +1,65 @@
 //! Options and setup that `server` and `agent` share: logging and open files.
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::level_filters::LevelFilter;
+use tracing_subscriber::{Layer, filter::Targets, layer::SubscriberExt, util::SubscriberInitExt};
 
 /// The options of a long-running process.
 #[derive(Debug, Args)]
 pub struct DaemonArgs {
-    /// Log level; logs go to stderr
-    #[arg(long, value_enum, default_value_t = LogLevel::Info)]
-    log: LogLevel,
-}
-
-/// The log level.
-#[derive(Debug, Clone, Copy, ValueEnum)]
-enum LogLevel {
-    Off,
-    Error,
-    Warn,
-    Info,
-    Debug,
-}
-
-impl From<LogLevel> for LevelFilter {
-    fn from(level: LogLevel) -> Self {
-        match level {
-            LogLevel::Off => Self::OFF,
-            LogLevel::Error => Self::ERROR,
-            LogLevel::Warn => Self::WARN,
-            LogLevel::Info => Self::INFO,
-            LogLevel::Debug => Self::DEBUG,
-        }
-    }
+    /// What to log to stderr: off, error, warn, info or debug; also for single modules, as in warn,audit=info
+    #[arg(long, value_name = "LEVEL,MODULE=LEVEL,..", default_value = "info", value_parser = filter)]
+    log: Targets,
 }
 
 impl DaemonArgs {
     /// Applies the options to the whole process. Call it once, before anything else.
-    pub fn take_up(&self) {
-        log_to_stderr(self.log);
+    pub fn take_up(&self, json: bool) {
+        let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+        let lines = match json {
+            true => lines
+                .json()
+                .flatten_event(true)
+                .with_span_list(false)
+                .boxed(),
+            false => lines
+                .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()))
+                .boxed(),
+        };
+        tracing_subscriber::registry()
+            .with(self.log.clone())
+            .with(lines)
+            .init();
         allow_more_files();
     }
 }
 
-fn log_to_stderr(level: LogLevel) {
-    let colours = std::io::IsTerminal::is_terminal(&std::io::stderr());
-    tracing_subscriber::fmt()
-        .with_max_level(LevelFilter::from(level))
-        .with_writer(std::io::stderr)
-        .with_ansi(colours)
-        .init();
+/// Parses `--log`. The parser of [`Targets`] would take a mistyped level for the name of a module, and log nothing.
+fn filter(text: &str) -> Result<Targets, String> {
+    let (mut all, mut modules) = (LevelFilter::INFO, Vec::new());
+    for part in text.split(',') {
+        match part.split_once('=') {
+            Some((module, word)) => modules.push((module, level(word)?)),
+            None => all = level(part)?,
+        }
+    }
+    // At `info`, openraft prints its inner state, in lines of 1,500 characters. A later entry replaces this one.
+    let quiet = Targets::new().with_target("openraft", all.min(LevelFilter::WARN));
+    Ok(quiet.with_default(all).with_targets(modules))
+}
+
+fn level(word: &str) -> Result<LevelFilter, String> {
+    match word {
+        "off" => Ok(LevelFilter::OFF),
+        "error" => Ok(LevelFilter::ERROR),
+        "warn" => Ok(LevelFilter::WARN),
+        "info" => Ok(LevelFilter::INFO),
+        "debug" => Ok(LevelFilter::DEBUG),
+        _ => Err(format!(
+            "{word:?} is no level: use off, error, warn, info or debug"
+        )),
+    }
 }
 
 /// The most open files that one process needs: connections of agents, clients and watchers.
@@ -68,5 +79,34 @@ fn allow_more_files() {
     };
     if let Err(why) = setrlimit(Resource::Nofile, limit) {
         tracing::warn!(%why, ?current, wanted, "cannot raise the limit of open files");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tracing::Level;
+
+    #[test]
+    fn a_module_has_its_own_level_and_openraft_is_quiet_unless_named() {
+        for (text, module, level, logs) in [
+            ("debug", "openraft::engine", Level::INFO, false),
+            ("info", "openraft::engine", Level::WARN, true),
+            ("off", "openraft::engine", Level::ERROR, false),
+            ("openraft=info", "openraft::engine", Level::INFO, true),
+            ("openraft=info", "tenure_server", Level::INFO, true),
+            ("audit=info,warn", "audit", Level::INFO, true),
+            ("audit=info,warn", "tenure_server", Level::INFO, false),
+        ] {
+            let found = filter(text).unwrap().would_enable(module, &level);
+            assert_eq!(found, logs, "{text}: {module} at {level}");
+        }
+    }
+
+    #[test]
+    fn a_mistyped_level_is_refused() {
+        for text in ["inof", "audit=", "info,", "openraft"] {
+            assert!(filter(text).is_err(), "{text}");
+        }
     }
 }

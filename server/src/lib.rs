@@ -22,6 +22,7 @@ mod ports;
 mod process;
 mod raft;
 mod session;
+mod spans;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

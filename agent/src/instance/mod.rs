@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::agent::{ActionResult, Observation, Observed};
-use tenure_core::{Health, Millis, Note, Presence, ServiceName};
+use tenure_core::{Epoch, Health, Millis, Note, Presence, ServiceName};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
+use tracing::{Instrument, Span};
 
 use crate::clock;
 use crate::driver::{Driver, PresenceWatch};
@@ -70,7 +71,7 @@ impl TaskContext {
         if presence != Presence::Exited {
             return false;
         }
-        tracing::warn!(service = %self.service, "the instance's process is gone");
+        tracing::warn!("the instance's process is gone");
         let gone = Observation {
             presence,
             health: Health::Failing,
@@ -122,27 +123,34 @@ impl Instance {
     /// Runs until its future is dropped.
     pub(crate) async fn run(mut self) {
         let mut look_at = Instant::now();
+        let mut span = self.span(None);
         loop {
             let context = &mut self.context;
             let slot = context.slot.clone();
-            let order = tokio::select! {
+            let mut order = tokio::select! {
                 biased;
                 presence = context.presence.changed() => {
-                    context.notice(presence).await;
+                    context.notice(presence).instrument(span.clone()).await;
                     look_at = Instant::now();
                     continue;
                 }
                 order = slot.take() => Some(order),
-                () = sleep_until(look_at) => self.look().await,
+                () = sleep_until(look_at) => self.look().instrument(span.clone()).await,
             };
-            match order {
-                Some(order) => {
-                    self.carry_out(order).await;
-                    look_at = Instant::now();
-                }
-                None => look_at = Instant::now() + self.context.pace(),
+            look_at = Instant::now() + self.context.pace();
+            while let Some(next) = order {
+                span = self.span(Some(next.epoch));
+                order = self.carry_out(next).instrument(span.clone()).await;
+                look_at = Instant::now();
             }
         }
+    }
+
+    /// The span of the log. The leader uses the same span, so one search finds a failover in all logs.
+    ///
+    /// It has the highest level. With a lower one, `--log warn` would print warnings without their service.
+    fn span(&self, epoch: Option<Epoch>) -> Span {
+        tracing::error_span!("service", name = %self.context.service, epoch = epoch.map(|it| it.0))
     }
 
     /// Observes the instance, and reports the result. Returns the fence if one interrupted the observation.
@@ -160,63 +168,60 @@ impl Instance {
         }
     }
 
-    async fn carry_out(&mut self, mut order: Order) {
-        loop {
-            let (action, name) = (order.action, format!("{:?}", order.what));
-            if order.until.is_some_and(|until| clock::now() >= until) {
-                let why = "the lease expired before the action started".to_owned();
-                let result = Err(why);
-                return self
-                    .context
-                    .tell(InstanceEvent::Done { action, result })
-                    .await;
-            }
-            if order.run != 0 && order.run != self.context.seen.run {
-                let why = "the instance was restarted since this action was issued".to_owned();
-                let result = Err(why);
-                return self
-                    .context
-                    .tell(InstanceEvent::Done { action, result })
-                    .await;
-            }
-            let gives_way = order.gives_way();
-            let began = Instant::now();
-            let context = &mut self.context;
-            let doing = self.driver.act(order.what);
-            tokio::pin!(doing);
-            let ended = loop {
-                match beside(context, doing.as_mut(), gives_way).await {
-                    // The action continues. It ends by itself within a bounded time.
-                    Ended::Exited => {}
-                    ended @ (Ended::Returned(_) | Ended::Preempted(_)) => break ended,
-                }
-            };
-            let service = &self.context.service;
-            let took_us = began.elapsed().as_micros();
-            let result = match ended {
-                Ended::Returned(result) => result,
-                Ended::Preempted(next) => {
-                    tracing::info!(%service, what = name, by = ?next.what, "interrupted");
-                    order = next;
-                    continue;
-                }
-                Ended::Exited => return,
-            };
-            match &result {
-                Ok(ActionResult::Sees(_) | ActionResult::Permits(_)) => {
-                    tracing::debug!(%service, what = name, took_us, "done");
-                }
-                Ok(action_result) => {
-                    tracing::info!(%service, what = name, took_us, ?action_result, "done")
-                }
-                Err(why) => tracing::warn!(%service, what = name, took_us, %why, "not done"),
-            }
-            let result = result.map_err(|why| why.to_string());
-            return self
-                .context
+    /// Carries out an order, and reports the result. Returns the order that interrupted it, if one did.
+    async fn carry_out(&mut self, order: Order) -> Option<Order> {
+        let (action, name) = (order.action, format!("{:?}", order.what));
+        if let Some(why) = self.too_late(&order) {
+            let result = Err(why.to_owned());
+            self.context
                 .tell(InstanceEvent::Done { action, result })
                 .await;
+            return None;
         }
+        let gives_way = order.gives_way();
+        let began = Instant::now();
+        let context = &mut self.context;
+        let doing = self.driver.act(order.what);
+        tokio::pin!(doing);
+        let ended = loop {
+            match beside(context, doing.as_mut(), gives_way).await {
+                // The action continues. It ends by itself within a bounded time.
+                Ended::Exited => {}
+                ended @ (Ended::Returned(_) | Ended::Preempted(_)) => break ended,
+            }
+        };
+        let took_us = began.elapsed().as_micros();
+        let result = match ended {
+            Ended::Returned(result) => result,
+            Ended::Preempted(next) => {
+                tracing::info!(what = name, by = ?next.what, "interrupted");
+                return Some(next);
+            }
+            Ended::Exited => return None,
+        };
+        match &result {
+            Ok(ActionResult::Sees(_) | ActionResult::Permits(_)) => {
+                tracing::debug!(what = name, took_us, "done");
+            }
+            Ok(action_result) => {
+                tracing::info!(what = name, took_us, ?action_result, "done")
+            }
+            Err(why) => tracing::warn!(what = name, took_us, %why, "not done"),
+        }
+        let result = result.map_err(|why| why.to_string());
+        self.context
+            .tell(InstanceEvent::Done { action, result })
+            .await;
+        None
+    }
+
+    /// Why an order must not begin any more. None if it may.
+    fn too_late(&self, order: &Order) -> Option<&'static str> {
+        if order.until.is_some_and(|until| clock::now() >= until) {
+            return Some("the lease expired before the action started");
+        }
+        let is_restarted = order.run != 0 && order.run != self.context.seen.run;
+        is_restarted.then_some("the instance was restarted since this action was issued")
     }
 }
 

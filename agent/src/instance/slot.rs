@@ -2,8 +2,8 @@
 
 use std::sync::{Mutex, MutexGuard};
 
-use tenure_core::Moment;
 use tenure_core::agent::Action;
+use tenure_core::{Epoch, Moment};
 use tokio::sync::Notify;
 
 use crate::lock;
@@ -14,6 +14,8 @@ pub(crate) struct Order {
     /// Identifies the order in [`InstanceEvent::Done`](super::InstanceEvent::Done).
     pub(crate) action: u64,
     pub(crate) what: Action,
+    /// The service's epoch as the agent knows it, for the log.
+    pub(crate) epoch: Epoch,
     /// The order must not begin at or after this time, because the lease that allows it has expired by then.
     pub(crate) until: Option<Moment>,
     /// The process that the order is for. 0 means any process.

@@ -210,10 +210,12 @@ impl EffectRunner {
             | Action::Measure
             | Action::Probe { .. } => None,
         };
+        let epoch = kept.map(|kept| kept.epoch).unwrap_or_default();
         if let Some(slot) = self.effects.slots.get(service) {
             slot.put(Order {
                 action,
                 what,
+                epoch,
                 until,
                 run,
             });

@@ -216,7 +216,7 @@ pub async fn run(command: Command, context: Context) -> Result<Exit, Failure> {
         Command::Join(args) => join::join(args, &context).await,
         Command::Access(command) => access::access(command, &context).await,
         Command::Authority(command) => access::authority(command, &context).await,
-        Command::Agent(args) => agent::run(args).await,
+        Command::Agent(args) => agent::run(args, context.global.json).await,
         Command::ProbeImage(args) => server::probe_image(&args),
         Command::Dev(args) => dev::run(args, &context).await,
         Command::DevPart(part) => dev::part(part).await,

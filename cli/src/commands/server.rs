@@ -53,7 +53,7 @@ pub struct ProbeImageArgs {
 }
 
 pub(super) async fn run(args: ServerArgs, global: Global) -> Result<Exit, Failure> {
-    args.daemon.take_up();
+    args.daemon.take_up(global.json);
     // Huge pages make the unused parts of all buffers resident: 39 KB for each connection instead of 24 KB.
     if let Err(why) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::debug!(%why, "cannot switch huge pages off");

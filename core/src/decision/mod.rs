@@ -23,7 +23,7 @@ pub enum Notice {
     /// A primary has failed, and a failover begins.
     Failed { service: ServiceName, cause: Cause, evidence: Evidence },
     /// The leader has decided not to act.
-    Held { hold: Hold },
+    Held { service: ServiceName, hold: Hold },
     /// A node reports a copy that the leader did not order.
     UnorderedCopy { node: NodeId, item: ItemName, version: u64 },
     /// A node reports that an order has failed. `error` quotes the node.

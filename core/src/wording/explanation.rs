@@ -188,7 +188,7 @@ impl Display for Notice {
                 cause,
                 evidence,
             } => write!(f, "{cause} of {service}: {evidence}"),
-            Self::Held { hold } => write!(f, "held: {hold}"),
+            Self::Held { hold, .. } => write!(f, "held: {hold}"),
             Self::UnorderedCopy {
                 node,
                 item,

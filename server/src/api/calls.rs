@@ -15,11 +15,13 @@ use tenure_proto::v1::{self, admin_server::Admin, discovery_server::Discovery};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
+use tracing::Instrument;
 
 use super::{admin, discovery, gate::Gate, metrics, refusal};
 use crate::caller::Caller;
 use crate::consensus::Consensus;
 use crate::pass::Pass;
+use crate::spans;
 
 /// A queued answer, with its call's slot. The slot is freed when the connection takes the answer.
 /// That bounds the queue of answers.
@@ -138,7 +140,7 @@ impl Service {
         }: v1::Call,
         handler: impl FnOnce(Request<Q>) -> F,
     ) -> Result<Bytes, Status> {
-        let began = Instant::now();
+        let (began, span) = (Instant::now(), spans::request(&method));
         let answer = async {
             self.gate.admit_call(caller, &method).await?;
             // Use `Internal`, because tonic gives that code to a plain call that cannot be decoded.
@@ -147,9 +149,9 @@ impl Service {
             request.extensions_mut().insert(caller.clone());
             Ok(handler(request).await?.get_ref().encode_to_vec().into())
         };
-        let answer: Result<Bytes, Status> = answer.await;
+        let answer: Result<Bytes, Status> = answer.instrument(span.clone()).await;
         let code = answer.as_ref().map_or_else(Status::code, |_| Code::Ok);
-        metrics::count_call(self.consensus.meters(), &method, code, began);
+        metrics::count_call(self.consensus.meters(), &span, &method, code, began);
         answer
     }
 }

@@ -2,7 +2,9 @@
 
 use super::refusal;
 use crate::{caller::Author, clock, consensus::Consensus};
-use tenure_core::{Ask, Command, Envelope, Outcome, RequestId, ServiceName, copies::CopiesCommand};
+use tenure_core::{
+    Ask, Command, Done, Envelope, Outcome, RequestId, ServiceName, copies::CopiesCommand,
+};
 use tenure_storage::format::encode_command;
 use tenure_storage::types::Payload;
 use tonic::Status;
@@ -75,5 +77,12 @@ pub(super) async fn commit(
         )));
     }
     let outcome = consensus.propose(Payload(payload)).await;
+    match &outcome {
+        Ok(Outcome::Done(Done { revision, .. }) | Outcome::Answered { revision, .. }) => {
+            tracing::debug!(revision = revision.0, "committed");
+        }
+        Ok(Outcome::Rejected(reject)) => tracing::debug!(%reject, "committed, and rejected"),
+        Err(why) => tracing::debug!(%why, "no commit is known"),
+    }
     outcome.map_err(refusal::propose)
 }

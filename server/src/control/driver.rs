@@ -10,15 +10,18 @@ use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tenure_core::controller::{Controller, Hold, Input, Moved, Output};
-use tenure_core::{Command, Moment, Outcome, State, Timestamp};
+use tenure_core::decision::Notice;
+use tenure_core::{Command, Epoch, Moment, Outcome, Phase, State, Timestamp};
 use tenure_proto::v1;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio::{sync::mpsc, task::unconstrained};
+use tracing::Span;
 
 use super::{Answer, ControlError, Request};
 use crate::clock::{self, Clock};
 use crate::consensus::{Consensus, LeaderStatus};
 use crate::hub::HeartbeatHub;
+use crate::spans;
 
 /// Longest interval between two ticks of the controller.
 const TICK: Duration = Duration::from_millis(20);
@@ -329,11 +332,23 @@ impl Driver {
                     let _gone = asked.send(Ok(answer));
                 }
             }
-            Output::Note(note) => tracing::info!(server = %self.consensus.id(), "{note}"),
+            Output::Note(notice) => self.log(&notice),
         }
     }
 
-    /// Counts a change of primary when the controller completes its receipt.
+    fn log(&self, notice: &Notice) {
+        let span = match notice {
+            Notice::Failed { service, .. } | Notice::Held { service, .. } => {
+                let reader = self.consensus.reader();
+                let epoch = reader.read(|state| state.assignment(service).map(|it| it.epoch));
+                spans::service(service, epoch.unwrap_or_default())
+            }
+            Notice::UnorderedCopy { .. } | Notice::OrderFailed { .. } => Span::none(),
+        };
+        span.in_scope(|| tracing::info!(server = %self.consensus.id(), "{notice}"));
+    }
+
+    /// Counts and logs a change of primary when the controller completes its receipt.
     /// A service's first primary does not count, because no outage came before it.
     fn count_change(&self, command: &Command) {
         if let Command::CompleteReceipt {
@@ -346,6 +361,9 @@ impl Driver {
             let receipt = reader.read(|state| state.receipt(service, *epoch).cloned());
             if let Some(receipt) = receipt.filter(|it| it.from.is_some()) {
                 meters.change(&receipt, timeline);
+                let ms = timeline.get(&Phase::Confirmed).map(|it| it.0);
+                spans::service(service, *epoch)
+                    .in_scope(|| tracing::info!(after_ms = ms, "the new primary serves"));
             }
         }
     }
@@ -355,6 +373,7 @@ impl Driver {
         let Some(lead) = &self.leads else { return };
         let term = lead.term;
         self.count_change(&command);
+        let promotion = log_promotion(&command);
         let submitted = self.consensus.submit_own("controller", command);
         let server = self.consensus.id();
         self.pending.push(Box::pin(async move {
@@ -362,8 +381,12 @@ impl Driver {
                 Ok(outcome) => outcome.await.map_err(|error| error.to_string()),
                 Err(why) => Err(why),
             };
-            if let Err(why) = &outcome {
-                tracing::info!(%server, why, "a proposal of the controller failed");
+            let _entered = promotion.as_ref().map(Span::enter);
+            match &outcome {
+                Err(why) => tracing::info!(%server, why, "a proposal of the controller failed"),
+                Ok(Outcome::Done(_)) if promotion.is_some() => tracing::info!("committed"),
+                // The controller answers a rejected promotion with a hold, which has its own line.
+                Ok(_) => {}
             }
             let outcome = outcome.ok();
             TaskResult::Outcome {
@@ -373,6 +396,24 @@ impl Driver {
             }
         }));
     }
+}
+
+/// Logs a command that promotes, and returns the span of the new epoch. None for any other command.
+fn log_promotion(command: &Command) -> Option<Span> {
+    let Command::Promote {
+        service,
+        to,
+        succeeds,
+        account,
+        ..
+    } = command
+    else {
+        return None;
+    };
+    let span = spans::service(service, Epoch(succeeds.0.saturating_add(1)));
+    let (node, cause) = (to.node.0, account.cause.code());
+    span.in_scope(|| tracing::info!(node, cause, "proposing a new primary"));
+    Some(span)
 }
 
 /// Waits until the state has everything that was committed before this server was elected. Gives up when this

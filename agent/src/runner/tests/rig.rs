@@ -373,6 +373,7 @@ impl Rig {
                 write_acks: 0,
                 strict: false,
             },
+            epoch: Epoch(1),
             until: Some(until),
             run,
         });

@@ -87,7 +87,7 @@ impl ServiceState {
         self.observed.leases.forget_past(view.now);
         self.unconfirmed.take_if(|it| it.complete(view, effects));
         if let Err(hold) = self.advance(view, effects) {
-            self.hold(view.now, hold, effects);
+            self.hold(view.name, view.now, hold, effects);
         }
         let heard = view.nodes().filter_map(|node| view.heard(node));
         let changed = heard.filter(|known| self.update_directive(view, known.member));
@@ -156,9 +156,12 @@ impl ServiceState {
     }
 
     /// Ends the change under way, and answers its operator. Keeps the reason for `explain`.
-    fn hold(&mut self, now: Moment, hold: Hold, effects: &mut Effects) {
+    fn hold(&mut self, service: &ServiceName, now: Moment, hold: Hold, effects: &mut Effects) {
         if self.held.as_ref().is_none_or(|(last, _)| *last != hold) {
-            effects.log(Notice::Held { hold: hold.clone() });
+            effects.log(Notice::Held {
+                service: service.clone(),
+                hold: hold.clone(),
+            });
         }
         if let Some(ask) = self.open_request() {
             effects.answer(ask, Err(hold.clone()));
@@ -228,7 +231,7 @@ impl ServiceState {
                 if change.is_repeated && reject.code == RejectCode::WrongEpoch => {}
             Outcome::Rejected(reject) => {
                 let reject = Box::new(reject);
-                self.hold(ctx.now, Hold::NotCommitted { reject }, effects);
+                self.hold(service, ctx.now, Hold::NotCommitted { reject }, effects);
             }
         }
     }

@@ -142,7 +142,7 @@ impl World {
                 Output::Propose { proposal, command } => self.propose(id, proposal, command),
                 Output::Answer { ask, answer } => drop(self.answers.insert(ask, answer)),
                 Output::Note(notice) => {
-                    if let Notice::Held { hold } = &notice {
+                    if let Notice::Held { hold, .. } = &notice {
                         self.count(&format!("held: {}", hold.kind()));
                     }
                     let text = notice.to_string();

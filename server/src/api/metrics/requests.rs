@@ -1,4 +1,4 @@
-//! Counts the requests on the API port.
+//! Counts and logs the requests on the API port.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -7,8 +7,10 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use tonic::Code;
+use tracing::{Instrument, Span};
 
 use crate::meters::{Meters, OTHER};
+use crate::spans;
 
 /// The names of gRPC's codes, by number.
 #[rustfmt::skip]
@@ -25,7 +27,8 @@ pub(in crate::api) async fn count(
     next: Next,
 ) -> Response {
     let (uri, began) = (request.uri().clone(), Instant::now());
-    let response = next.run(request).await;
+    let span = spans::request(uri.path());
+    let response = next.run(request).instrument(span.clone()).await;
     let (path, status, headers) = (uri.path(), response.status(), response.headers());
     let is_grpc = headers
         .get("content-type")
@@ -48,6 +51,7 @@ pub(in crate::api) async fn count(
     } else {
         ("http", route(path), status.as_str(), status.is_success())
     };
+    log_answer(&span, code, began);
     let exists = exists || meters.knows(surface, method);
     meters.request(
         surface,
@@ -59,8 +63,25 @@ pub(in crate::api) async fn count(
 }
 
 /// Counts a call that came on a stream.
-pub(in crate::api) fn count_call(meters: &Meters, path: &str, code: Code, began: Instant) {
+pub(in crate::api) fn count_call(
+    meters: &Meters,
+    span: &Span,
+    path: &str,
+    code: Code,
+    began: Instant,
+) {
+    log_answer(span, CODES[code as usize], began);
     meters.request("grpc", method(path), CODES[code as usize], began.elapsed());
+}
+
+fn log_answer(span: &Span, code: &str, began: Instant) {
+    span.in_scope(|| {
+        tracing::debug!(
+            code,
+            took_us = u64::try_from(began.elapsed().as_micros()).ok(),
+            "answered"
+        )
+    });
 }
 
 /// A gRPC path without the package.

@@ -1,0 +1,80 @@
+//! What an operator finds in the logs of servers and agents.
+
+use serde_json::Value;
+use testkit::failover::network::Host;
+use testkit::process::Process;
+use testkit::redis::{PROGRAM, Redis};
+use testkit::site::{NODES, config, launcher::Launcher, operator, processes::Site};
+use testkit::store::Store;
+use testkit::{cluster::binary, wait::Wait};
+
+const WAIT: Wait = Wait::seconds(60);
+
+/// Waits for a line with all of these texts, in the log of any of the processes.
+async fn line_with(processes: &[&Process], texts: &[&str]) -> String {
+    let find = async || {
+        let logs: String = processes.iter().map(|it| it.log()).collect();
+        let is_it = |line: &&str| texts.iter().all(|text| line.contains(text));
+        let found = logs.lines().find(is_it).map(str::to_owned);
+        found.ok_or(logs)
+    };
+    let found = WAIT.until(format!("a line with {texts:?}"), find).await;
+    found.unwrap_or_else(|why| panic!("{why}"))
+}
+
+#[tokio::test]
+async fn one_search_finds_a_failover_in_the_logs_of_leader_and_agents() {
+    let (tenure, dir) = (binary::tenure().unwrap(), tempfile::tempdir().unwrap());
+    let mut launcher = Launcher::new(dir.path(), None);
+    launcher.log = "info";
+    let hosts = [Host::LOOPBACK; NODES];
+    let (servers, apis) = launcher.servers(&tenure, &[Host::LOOPBACK]).unwrap();
+    let stores = Redis::start_on(&launcher, PROGRAM.as_ref(), &hosts, Redis::SERVICE, "");
+    let stores = vec![stores.await.unwrap()];
+    let site = Site::start(&launcher, &tenure, &apis, &hosts, stores, WAIT);
+    let mut site = site.await.unwrap();
+    let primary = site.replicating().await.unwrap();
+    site.store(primary).kill().unwrap();
+
+    let [old, new] = [1, 2].map(|epoch| format!("service{{name=redis-server epoch={epoch}}}"));
+    let agents: Vec<_> = site.nodes.iter().map(|it| &it.agent).collect();
+    line_with(&agents, &[&old, "process is gone"]).await;
+    line_with(&[&servers[0]], &[&old, "exited"]).await;
+    line_with(&[&servers[0]], &[&new, "proposing"]).await;
+    line_with(&[&servers[0]], &[&new, "committed"]).await;
+    line_with(&agents, &[&new, "Promote"]).await;
+    line_with(&agents, &[&new, "Follow"]).await;
+    line_with(&[&servers[0]], &[&new, "the new primary serves"]).await;
+    let log = servers[0].log();
+    let is_noise = |it: &&str| it.contains("INFO") && it.contains("openraft");
+    assert_eq!(log.lines().find(is_noise), None);
+    assert!(!log.contains("request{"), "{log}");
+}
+
+#[tokio::test]
+async fn a_server_logs_the_chosen_modules_as_json_and_numbers_its_requests() {
+    let (tenure, dir) = (binary::tenure().unwrap(), tempfile::tempdir().unwrap());
+    let (texts, apis) = config::servers(&[Host::LOOPBACK], dir.path()).unwrap();
+    let filter = "off,tenure_server::api=debug,openraft=info";
+    let words = ["server", "--json", "--log", filter, "--config"];
+    let launcher = Launcher::new(dir.path(), None);
+    let server = launcher.start(&Host::LOOPBACK, "server.toml", &tenure, &words, &texts[0]);
+    let mut server = server.unwrap();
+    let client = operator::connect(&apis, WAIT).await.unwrap();
+    let (service, policy) = ("a".parse().unwrap(), operator::lossless_policy());
+    let added = operator::add_service(&client, &service, policy, WAIT);
+    added.await.unwrap();
+
+    let parse = |line: &str| serde_json::from_str::<Value>(line).expect(line);
+    let committed = line_with(&[&server], &["\"committed\"", "Admin/Execute"]).await;
+    let id = format!("\"id\":{},", parse(&committed)["span"]["id"]);
+    let answered = line_with(&[&server], &["\"answered\"", &id]).await;
+    assert_eq!(parse(&answered)["code"], "ok");
+    line_with(&[&server], &["\"INFO\"", "\"target\":\"openraft"]).await;
+    server.kill().unwrap();
+    for line in server.log().lines() {
+        let target = parse(line)["target"].as_str().unwrap().to_owned();
+        let is_chosen = target.starts_with("tenure_server::api") || target.starts_with("openraft");
+        assert!(is_chosen, "{line}");
+    }
+}
