@@ -1,6 +1,5 @@
-//! Measures the local proxy beside a direct connection and HAProxy, and a plain client through failovers.
+//! Measures the local proxy beside a direct connection and HAProxy.
 
-mod failovers;
 mod speed;
 
 use std::io::Write as _;
@@ -30,15 +29,12 @@ struct Options {
     /// The program to measure
     #[arg(long, env = "TENURE_PROGRAM", default_value = "target/release/tenure")]
     tenure: PathBuf,
-    /// Turns of each path in each case; 0 skips the speed measurement
+    /// Turns of each path in each case
     #[arg(long, default_value_t = 5)]
     turns: usize,
     /// Requests of one turn with one client; the other cases scale with it
     #[arg(long, default_value_t = 20_000)]
     requests: u32,
-    /// Failovers of each kind
-    #[arg(long, default_value_t = 20)]
-    rounds: usize,
     /// Time limit in seconds
     #[arg(long, default_value_t = 1_800)]
     limit_s: u64,
@@ -103,12 +99,6 @@ async fn bench(options: &Options) -> Result<(), Error> {
         std::io::stdout(),
         "GET by redis-benchmark, medians of {} turns\n{speed}",
         options.turns
-    );
-    let failovers = failovers::measure(&mut site, local, options.rounds).await?;
-    let _closed = writeln!(
-        std::io::stdout(),
-        "SET and WAIT 1 through the proxy, {} rounds\n{failovers}",
-        options.rounds
     );
     site.stop().await
 }

@@ -1,4 +1,4 @@
-//! Measures a large site: many agents, watchers, services and items at once, and failovers under that load.
+//! Measures a large site: many agents, watchers, services and items at once, and a failover under that load.
 //!
 //! The servers, the client library and the core's agent are the real ones. The stores are models that obey at
 //! once. The bench always stops its processes and removes its data.
@@ -24,7 +24,6 @@ use testkit::Error;
 use testkit::site::launcher::Launcher;
 
 use crate::crowd::Crowd;
-use crate::member::Fault;
 use crate::primaries::Trio;
 use crate::site::Site;
 
@@ -59,7 +58,7 @@ struct Options {
     /// The watchers' `watch_silence`. Each watcher gets three signs of progress in this time.
     #[arg(long, value_name = "SECONDS", default_value_t = 3)]
     watch_silence_s: u64,
-    /// Failovers of single services. Each further node with primaries dies once.
+    /// Failovers of one service each: first alone, then in the full site.
     #[arg(long, default_value_t = 10)]
     rounds: usize,
     /// Measure the idle site for this long.
@@ -158,7 +157,12 @@ async fn bench(options: &Options) -> Result<(), Error> {
     ));
     site.idle(options.seconds, &crowd.processes).await?;
 
-    let caused = options.rounds + fail_over(&site, &trios, options).await?;
+    let mut caused = options.rounds;
+    if let Some(first) = trios.first() {
+        let times = first.singly(&site, options.rounds).await?;
+        say_times("one primary exits, in the full site", &times);
+        caused += times.len();
+    }
     let (changes, peers) = site.census().await?;
     say(&format!(
         "at the end: {changes} failovers after {caused} faults, {peers} of {} peers healthy, {} watches interrupted",
@@ -166,36 +170,4 @@ async fn bench(options: &Options) -> Result<(), Error> {
         crowd.interruptions()
     ));
     Ok(())
-}
-
-/// Fails single services on the first node, and each other node as a whole. Returns the number of lost primaries.
-async fn fail_over(site: &Site, trios: &[Trio], options: &Options) -> Result<usize, Error> {
-    let Some((first, others)) = trios.split_first() else {
-        return Ok(0);
-    };
-    let singles = first.singly(site, options.rounds).await?;
-    say_times("one primary exits, in the full site", &singles);
-    let (silent, exiting) = others.split_at(others.len() / 3);
-    for (trios, silence, what) in [
-        (exiting, false, "exit on one node"),
-        (silent, true, "fall silent with their node (lease 1 s)"),
-    ] {
-        let mut times = Vec::new();
-        for trio in trios {
-            let fault = if silence {
-                Fault::Silence
-            } else {
-                Fault::Exit(trio.services.clone())
-            };
-            times.push(trio.suffer(site, fault).await?);
-        }
-        say_times(
-            &format!(
-                "{} primaries {what}, until the last successor serves",
-                options.per_node
-            ),
-            &times,
-        );
-    }
-    Ok(singles.len() + others.len() * usize::from(options.per_node))
 }

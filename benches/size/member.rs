@@ -14,13 +14,6 @@ use tenure_core::{
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-pub enum Fault {
-    /// The stores of these services exit.
-    Exit(Vec<ServiceName>),
-    /// The whole node freezes. Its connections stay open.
-    Silence,
-}
-
 pub struct LightMember {
     agent: Agent,
     sessions: Sessions,
@@ -150,19 +143,16 @@ impl LightMember {
         }
     }
 
-    /// Runs until the sender of `faults` is dropped.
-    pub async fn run(mut self, mut faults: mpsc::UnboundedReceiver<Fault>) {
+    /// Lets the store of each service in `exits` exit. Runs until their sender is dropped.
+    pub async fn run(mut self, mut exits: mpsc::UnboundedReceiver<ServiceName>) {
         loop {
             tokio::select! {
                 () = self.granted() => {}
-                fault = faults.recv() => match fault {
-                    Some(Fault::Exit(services)) => {
-                        self.exited.extend(services.iter().cloned());
-                        self.handle(services.into_iter().map(exited).collect());
-                    }
-                    Some(Fault::Silence) => while faults.recv().await.is_some() {},
-                    None => return,
-                },
+                service = exits.recv() => {
+                    let Some(service) = service else { return };
+                    self.exited.insert(service.clone());
+                    self.handle(vec![exited(service)]);
+                }
             }
         }
     }

@@ -1,19 +1,15 @@
 //! Services with a primary, and their failovers.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use tenure_client::WatchEvent;
 use tenure_core::agent::Observed;
-use tenure_core::{
-    Command, Epoch, Filter, NodeId, NodeRef, Note, Record, RecordKind, Role, ServiceName,
-};
+use tenure_core::{Command, Epoch, Filter, NodeId, NodeRef, Note, Record, RecordKind, ServiceName};
 use testkit::Error;
 use testkit::site::operator::lossless_policy;
 use tokio::sync::mpsc;
 
-use crate::member::{Fault, LightMember};
+use crate::member::LightMember;
 use crate::site::{Site, WAIT, add_instance, name};
 
 const FAILOVER_BOUND: Duration = Duration::from_secs(30);
@@ -22,16 +18,9 @@ const REST: Duration = Duration::from_millis(230);
 
 /// Three nodes that share some services. The first node has all primaries.
 pub struct Trio {
-    pub services: Vec<ServiceName>,
+    services: Vec<ServiceName>,
     first: NodeId,
-    faults: Vec<mpsc::UnboundedSender<Fault>>,
-}
-
-fn filter(kind: RecordKind, services: &[ServiceName]) -> Filter {
-    Filter {
-        kinds: [kind].into(),
-        services: services.iter().cloned().collect(),
-    }
+    faults: Vec<mpsc::UnboundedSender<ServiceName>>,
 }
 
 impl Trio {
@@ -64,7 +53,10 @@ impl Trio {
             faults.push(fault);
         }
         site.execute(chosen).await?;
-        let assignments = filter(RecordKind::Assignment, &services);
+        let assignments = Filter {
+            kinds: [RecordKind::Assignment].into(),
+            services: services.iter().cloned().collect(),
+        };
         let in_sync = async || {
             let all = site
                 .list(&assignments)
@@ -87,64 +79,39 @@ impl Trio {
     pub async fn singly(&self, site: &Site, rounds: usize) -> Result<Vec<f64>, Error> {
         let mut times = Vec::new();
         for service in self.services.iter().take(rounds) {
-            times.push(
-                self.suffer(site, Fault::Exit(vec![service.clone()]))
-                    .await?,
-            );
+            times.push(self.fail_over(site, service).await?);
         }
         Ok(times)
     }
 
-    /// Inflicts a fault on the first node. Returns the milliseconds until the last new primary serves.
-    pub async fn suffer(&self, site: &Site, fault: Fault) -> Result<f64, Error> {
-        let services = match &fault {
-            Fault::Exit(services) => services,
-            Fault::Silence => &self.services,
-        };
-        let mut watch = site.client.watch(&filter(RecordKind::Instance, services));
-        let mut serving = BTreeMap::new();
-        while serving.is_empty() {
-            note(
-                &mut serving,
-                watch.next().await.map_err(Error::failed("watching"))?,
-            );
-        }
-        if serving.values().filter(|node| **node == self.first).count() < services.len() {
+    /// Lets one primary exit. Returns the milliseconds until a client knows that the new one serves.
+    async fn fail_over(&self, site: &Site, service: &ServiceName) -> Result<f64, Error> {
+        let follow = site.client.follow(service.clone()).await;
+        let mut follow = follow.map_err(Error::failed("following"))?;
+        tokio::time::sleep(REST).await;
+        if follow
+            .current()
+            .is_none_or(|it| it.member.node != self.first)
+        {
             return Err(Error::Refused(
                 "a primary has stopped without a fault: the site is overloaded".to_owned(),
             ));
         }
-        tokio::time::sleep(REST).await;
         let began = Instant::now();
         self.faults[0]
-            .send(fault)
+            .send(service.clone())
             .map_err(Error::failed("the fault"))?;
-        while serving.values().any(|node| *node == self.first) {
-            let event =
-                tokio::time::timeout_at((began + FAILOVER_BOUND).into(), watch.next()).await;
-            let event = event.map_err(Error::failed("waiting for the failover"))?;
-            note(&mut serving, event.map_err(Error::failed("watching"))?);
+        while follow
+            .current()
+            .is_none_or(|it| it.member.node == self.first)
+        {
+            let changed =
+                tokio::time::timeout_at((began + FAILOVER_BOUND).into(), follow.changed());
+            let changed = changed
+                .await
+                .map_err(Error::failed("waiting for the failover"))?;
+            changed.map_err(Error::failed("following"))?;
         }
         Ok(began.elapsed().as_secs_f64() * 1e3)
-    }
-}
-
-/// Notes the node that has last confirmed the role of primary, for each service.
-fn note(serving: &mut BTreeMap<ServiceName, NodeId>, event: WatchEvent) {
-    let records: Vec<Record> = match event {
-        WatchEvent::Snapshot { records, .. } => records,
-        WatchEvent::Changes { events, .. } => {
-            events.into_iter().filter_map(|it| it.after).collect()
-        }
-        WatchEvent::Progress { .. }
-        | WatchEvent::Compacted { .. }
-        | WatchEvent::Interrupted { .. } => return,
-    };
-    for record in records {
-        if let Record::Instance(instance) = record
-            && let Some((Role::Primary, _)) = instance.report.role
-        {
-            serving.insert(instance.service.clone(), instance.node);
-        }
     }
 }
