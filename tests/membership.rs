@@ -312,7 +312,7 @@ async fn wait_for_bound_folders(cluster: &Cluster) {
                 .list(&filter, Consistency::Linearizable)
                 .await;
             let records = listed.map_err(|error| error.to_string())?.records;
-            let is_bound = |record: &&Record| matches!(record, Record::Server(server) if server.store.is_some());
+            let is_bound = |record: &&Record| matches!(record, Record::Server(server) if server.folder_id.is_some());
             match records.iter().filter(is_bound).count() {
                 3 => Ok(()),
                 other => Err(format!("{other} of 3 are known")),

@@ -270,12 +270,12 @@ impl Channels {
     ) -> (BTreeMap<ServiceName, Arc<Slot>>, OrderBooks) {
         let (mut slots, mut books) = (BTreeMap::new(), OrderBooks::new());
         for (name, mut driver) in drivers {
-            if let Some(copy_store) = driver.copy_store() {
+            if let Some(copy_driver) = driver.copy_driver() {
                 let book = Arc::new(OrderBook::new(0));
                 books.insert(name.clone(), book.clone());
                 let worker = CopyWorker {
                     service: name.clone(),
-                    copy_store,
+                    copy_driver,
                     book,
                     tell: self.answer.clone(),
                 };

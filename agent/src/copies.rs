@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::driver::CopyStore;
+use crate::driver::CopyDriver;
 
 /// How many orders of one instance run at the same time. The others wait.
 const AT_A_TIME: usize = 4;
@@ -25,7 +25,7 @@ pub(crate) type OrderBooks = BTreeMap<ServiceName, Arc<OrderBook>>;
 /// The task that runs the copy orders of one instance.
 pub(crate) struct CopyWorker {
     pub(crate) service: ServiceName,
-    pub(crate) copy_store: Arc<dyn CopyStore>,
+    pub(crate) copy_driver: Arc<dyn CopyDriver>,
     pub(crate) book: Arc<OrderBook>,
     /// Receives the instance's reports.
     pub(crate) tell: mpsc::Sender<Input>,
@@ -41,41 +41,41 @@ impl CopyWorker {
         loop {
             tokio::select! {
                 order = OrderBook::next(&self.book), if orders.len() < AT_A_TIME => {
-                    orders.spawn(carry_out(self.copy_store.clone(), order));
+                    orders.spawn(carry_out(self.copy_driver.clone(), order));
                 }
                 Some(_) = orders.join_next() => {}
                 Some(_) = looking.join_next() => {}
                 _ = looks.tick(), if looking.is_empty() => {
-                    let (service, copy_store) = (self.service.clone(), self.copy_store.clone());
-                    looking.spawn(look(service, copy_store, self.book.clone()));
+                    let (service, copy_driver) = (self.service.clone(), self.copy_driver.clone());
+                    looking.spawn(look(service, copy_driver, self.book.clone()));
                 }
                 () = self.book.told() => {}
             }
-            if let Some(store) = self.book.news() {
+            if let Some(holder) = self.book.news() {
                 let service = self.service.clone();
                 // The receiver is gone when the agent ends.
-                let _ended = self.tell.send(Input::Stored { service, store }).await;
+                let _ended = self.tell.send(Input::Stored { service, holder }).await;
             }
         }
     }
 }
 
-async fn carry_out(copy_store: Arc<dyn CopyStore>, order: Order) {
+async fn carry_out(copy_driver: Arc<dyn CopyDriver>, order: Order) {
     let what = order.what().clone();
     let done = tokio::select! {
-        done = copy_store.carry_out(what) => done,
+        done = copy_driver.carry_out(what) => done,
         // The leader has withdrawn the order. Cancel it.
         () = order.given_up() => return,
     };
     match done {
-        Ok(Some(held)) => order.held(held),
+        Ok(Some(held)) => order.stored(held),
         Ok(None) => order.missing(),
         Err(why) => order.failed(why),
     }
 }
 
-async fn look(service: ServiceName, copy_store: Arc<dyn CopyStore>, book: Arc<OrderBook>) {
-    match copy_store.capacity().await {
+async fn look(service: ServiceName, copy_driver: Arc<dyn CopyDriver>, book: Arc<OrderBook>) {
+    match copy_driver.capacity().await {
         Ok(capacity) => {
             book.set_folder(capacity.folder);
             book.set_load(capacity.load);

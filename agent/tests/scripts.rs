@@ -12,8 +12,8 @@ use tenure_agent::driver::{Driver, InstanceAt, parse};
 use tenure_core::agent::{Action, ActionResult, Observed};
 use tenure_core::copies::{Checksum, ItemName};
 use tenure_core::{
-    CopyOrder, Endpoint, Epoch, Health, Held, Millis, NodeId, OrderKind, Presence, Rejoin,
-    ServiceName, Source,
+    CopyOrder, Endpoint, Epoch, Health, Millis, NodeId, OrderKind, Presence, Rejoin, ServiceName,
+    Source, StoredCopy,
 };
 
 /// Settings that enable the verbs for copies.
@@ -99,11 +99,11 @@ fn endpoint() -> Endpoint {
 #[tokio::test]
 async fn the_program_fetches_and_drops_copies_and_reports_free_space() {
     assert!(
-        store(STORE, "").driver.copy_store().is_none(),
+        store(STORE, "").driver.copy_driver().is_none(),
         "copies need `copies = true`"
     );
     let mut store = store(STORE, COPIES);
-    let copy_store = store.driver.copy_store().unwrap();
+    let copy_driver = store.driver.copy_driver().unwrap();
     let checksum = Checksum::new(&[0xab, 0x01]).unwrap();
     let order = |kind| CopyOrder {
         kind,
@@ -116,23 +116,26 @@ async fn the_program_fetches_and_drops_copies_and_reports_free_space() {
             endpoint: endpoint(),
         }),
     };
-    let held = Held {
+    let held = StoredCopy {
         version: 7,
         checksum: Some(checksum),
         size: 5,
     };
-    let fetched = copy_store.carry_out(order(OrderKind::Fetch)).await;
+    let fetched = copy_driver.carry_out(order(OrderKind::Fetch)).await;
     assert_eq!(fetched, Ok(Some(held)));
     let facts = "fetch\nTENURE_CHECKSUM=ab01\nTENURE_ENDPOINT=10.0.0.1:7000\nTENURE_FROM=10.0.0.2:7000\n\
                  TENURE_ITEM=a b/c\nTENURE_SERVICE=store\nTENURE_SIZE=9\nTENURE_VERSION=7\n";
     assert_eq!(store.told("fetch"), facts);
-    assert_eq!(copy_store.carry_out(order(OrderKind::Drop)).await, Ok(None));
-    let late = copy_store.carry_out(order(OrderKind::Verify)).await;
+    assert_eq!(
+        copy_driver.carry_out(order(OrderKind::Drop)).await,
+        Ok(None)
+    );
+    let late = copy_driver.carry_out(order(OrderKind::Verify)).await;
     assert!(
         late.unwrap_err().to_string().contains("100"),
         "the error names the timeout"
     );
-    let room = copy_store.capacity().await.unwrap();
+    let room = copy_driver.capacity().await.unwrap();
     let (free, total) = room.bytes.unwrap();
     assert!(0 < free && free <= total && room.folder != 0 && room.load == 250);
 }

@@ -141,7 +141,10 @@ async fn attend(client: &Client, agent: usize) {
             load: 0,
             orders: Vec::new(),
         };
-        member.handle(vec![Input::Stored { service, store }]);
+        member.handle(vec![Input::Stored {
+            service,
+            holder: store,
+        }]);
     }
     member.granted().await;
     tokio::spawn(async move {

@@ -106,7 +106,7 @@ impl LightMember {
                 .handle_all(Moment(now), std::mem::take(&mut inputs), &mut outputs);
             for output in outputs {
                 if let Output::Heartbeat(beat) = output {
-                    self.sessions.beat(beat);
+                    self.sessions.heartbeat(beat);
                 } else if let Output::Act {
                     service,
                     action,

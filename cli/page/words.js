@@ -32,7 +32,7 @@ export const rank = (level) => (RANKS.includes(level) ? RANKS.indexOf(level) : R
 export const worst = (findings) => RANKS.find((level) => findings.some((it) => it.severity === level)) ?? 'ok';
 export const healthLevel = (health) => ({ healthy: 'ok', starting: 'moving', failing: 'critical' })[health] ?? 'warning';
 
-export const isFailover = ({ cause }) => ['exited', 'node_lost', 'agent_lost', 'stuck', 'deaf'].includes(cause);
+export const isFailover = ({ cause }) => ['exited', 'node_lost', 'agent_lost', 'stuck', 'one_way_partition'].includes(cause);
 
 export const cause = ({ cause, from }) => ({
   first: 'The service had no primary yet',
@@ -40,7 +40,7 @@ export const cause = ({ cause, from }) => ({
   node_lost: `The node ${from} fell silent`,
   agent_lost: `The agent on ${from} fell silent`,
   stuck: `${from} answered, but took no writes`,
-  deaf: `${from} could not hear the servers`,
+  one_way_partition: `${from} could not hear the servers`,
   switchover: 'An operator asked for a switchover',
   drain: `${from} was drained or stopped`,
   operator: 'An operator asked for a failover',

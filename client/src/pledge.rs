@@ -12,7 +12,7 @@ use std::{
 };
 use tenure_core::{Endpoint, NodeId, PledgeRequest, access::Principal};
 use tenure_proto::identity::Presented;
-use tenure_proto::net::{Admission, Door, Listener, Remote, Security, Visitors};
+use tenure_proto::net::{Acceptor, Admission, Connections, Listener, Remote, Security};
 use tenure_proto::v1::{
     self,
     pledge_client::PledgeClient,
@@ -81,9 +81,9 @@ pub async fn serve(listen: SocketAddr) -> io::Result<PledgeListener> {
 /// # Errors
 /// As for [`serve`].
 pub async fn serve_as(listen: SocketAddr, login: Option<&Login>) -> io::Result<PledgeListener> {
-    let door = login.map(|login| Door {
+    let acceptor = login.map(|login| Acceptor {
         credentials: login.credentials().clone(),
-        visitors: Visitors::new(STRANGERS_MAX, PER_AGENT_MAX),
+        connections: Connections::new(STRANGERS_MAX, PER_AGENT_MAX),
         admit: Box::new(|remote| match remote.presented().and_then(node_of) {
             Some(_) => Admission::Known,
             None => Admission::Refused,
@@ -101,7 +101,7 @@ pub async fn serve_as(listen: SocketAddr, login: Option<&Login>) -> io::Result<P
             .add_service(
                 PledgeServer::new(PledgeHandler { ask }).max_decoding_message_size(4 << 10),
             )
-            .serve_with_incoming(listener.incoming().through(door))
+            .serve_with_incoming(listener.incoming().through(acceptor))
             .await;
         if let Err(error) = served {
             tracing::error!(%error, "other agents can no longer ask for pledges");
@@ -149,7 +149,9 @@ impl Pledge for PledgeHandler {
         let remote: Option<Arc<Remote>> = request.extensions().get().cloned().flatten();
         let request = PledgeRequest::try_from(request.into_inner());
         let request = request.map_err(|why| Status::invalid_argument(why.to_string()))?;
-        if remote.is_some_and(|it| it.presented().and_then(node_of) != Some(request.holder.node)) {
+        if remote
+            .is_some_and(|it| it.presented().and_then(node_of) != Some(request.leaseholder.node))
+        {
             return Err(Status::permission_denied("a node may only ask for itself"));
         }
         let (answer, answered) = oneshot::channel();

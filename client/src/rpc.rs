@@ -54,7 +54,7 @@ requests! {
     admin.switchover(SwitchoverRequest) -> MovedResponse;
     admin.transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse;
     admin.what_if(WhatIfRequest) -> WhatIfResponse;
-    copies.empty_store(EmptyStoreRequest) -> EmptyStoreResponse;
+    copies.empty_holder(EmptyHolderRequest) -> EmptyHolderResponse;
     copies.list(ListItemsRequest) -> ListItemsResponse;
     copies.locate(LocateRequest) -> LocateResponse;
     copies.obstacles(ObstaclesRequest) -> ObstaclesResponse;

@@ -56,7 +56,7 @@ fn beat(sequence: u64) -> Heartbeat {
         sees_primary: None,
         surveyed: None,
         returned: None,
-        store: None,
+        holder: None,
     };
     Heartbeat {
         session: SESSION,
@@ -108,7 +108,7 @@ async fn every_server_hears_every_heartbeat_and_may_grant() {
     let all: BTreeSet<usize> = [0, 1, 2].into();
     until(&cluster, "three sessions", |inner| inner.sayings.len() == 3).await;
     for sequence in 1..=3 {
-        sessions.beat(beat(sequence));
+        sessions.heartbeat(beat(sequence));
         let everybody = |inner: &fake::Inner| heard(inner, sequence) == all;
         until(&cluster, "every server got the heartbeat", everybody).await;
     }
@@ -140,7 +140,7 @@ async fn a_slow_peer_spares_the_followers_until_the_leader_misses_a_heartbeat() 
     for (sequence, servers) in [(1, 3), (2, 1), (3, 3)] {
         let mut beat = beat(sequence);
         beat.statuses[0].report.role = Some((tenure_core::Role::Peer, Epoch(0)));
-        sessions.beat(beat);
+        sessions.heartbeat(beat);
         until(&cluster, "the heartbeat arrived", |it| {
             heard(it, sequence).len() >= servers
         })
@@ -165,7 +165,7 @@ async fn a_slow_peer_spares_the_followers_until_the_leader_misses_a_heartbeat() 
 async fn a_closed_session_is_reopened_and_starts_with_the_latest_heartbeat() {
     let cluster = Cluster::start(2).await;
     let mut sessions = sessions(&cluster).await;
-    sessions.beat(beat(1));
+    sessions.heartbeat(beat(1));
     until(&cluster, "both servers got the heartbeat", |inner| {
         heard(inner, 1).len() == 2
     })
@@ -212,7 +212,7 @@ async fn a_slow_server_delays_no_other_and_gets_the_latest_heartbeat() {
     // Send more heartbeats than the connection's flow-control windows hold.
     let last = 4_000;
     for sequence in 1..=last {
-        sessions.beat(beat(sequence));
+        sessions.heartbeat(beat(sequence));
         tokio::task::yield_now().await;
     }
     cluster.shared.hearing.send_replace(true);
@@ -282,7 +282,7 @@ async fn sessions_follow_changes_of_the_server_list() {
     // One initial server is enough, even one that has left the cluster.
     let client = Client::new([cluster.api(0)], options()).unwrap();
     let sessions = Sessions::start(&client, member(), SESSION, "c");
-    sessions.beat(beat(1));
+    sessions.heartbeat(beat(1));
     until(&cluster, "the other servers have sessions", |inner| {
         heard(inner, 1).is_superset(&[1, 2].into())
     })
@@ -328,7 +328,7 @@ fn pledge_request(epoch: u64) -> PledgeRequest {
     PledgeRequest {
         service: ServiceName::new("redis").unwrap(),
         of: NodeId(6),
-        holder: member(),
+        leaseholder: member(),
         epoch: Epoch(epoch),
         lasting: Millis(1_000),
     }

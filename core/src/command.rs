@@ -56,7 +56,7 @@ pub enum Command {
         #[n(0)] id: ServerId,
         /// The random id of its data folder.
         #[cbor(with = "crate::stored::folder_id")]
-        #[n(1)] store: u128,
+        #[n(1)] folder_id: u128,
     },
     /// Records that a server was removed.
     #[n(6)] RetireServer {

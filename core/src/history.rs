@@ -67,7 +67,7 @@ pub enum HistoryEvent {
         #[n(3)] cause: Option<Cause>,
     },
     /// An operator discarded all copies of an instance.
-    #[n(14)] Emptied { #[n(0)] store: Subject, #[n(1)] accept_loss: bool },
+    #[n(14)] Emptied { #[n(0)] holder: Subject, #[n(1)] accept_loss: bool },
     /// An admin made an invite.
     #[n(15)] Invited { #[n(0)] role: Role, #[n(1)] name: Option<LoginName>, #[n(2)] uses: u32 },
     /// A server, node or login got its identity.

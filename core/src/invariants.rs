@@ -275,7 +275,7 @@ fn revisions(state: &State, found: &mut Found) {
             Record::Automation(automation) => automation.modified,
             Record::Pause(pause) => pause.modified,
             Record::Receipt(_)
-            | Record::Store(_)
+            | Record::Holder(_)
             | Record::Access(_)
             | Record::Rebalance(_)
             | Record::Item(_) => {

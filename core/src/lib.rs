@@ -77,7 +77,9 @@ pub use id::{ClientId, Epoch, Incarnation, LogIndex, Loss, Member, NodeId, Revis
 pub use instance::{Health, Instance, Position, Report, Role};
 pub use name::{HookName, LoginName, NameError, NodeName, ServiceName, Zone};
 pub use node::{Lifecycle, Node, NodeRef};
-pub use orders::{CopyOrder, Held, HolderStatus, OrderKind, OrderProgress, OrderReport, Source};
+pub use orders::{
+    CopyOrder, HolderStatus, OrderKind, OrderProgress, OrderReport, Source, StoredCopy,
+};
 pub use outcome::{Applied, Created, Done, Outcome};
 pub use pause::{Pause, Scope};
 pub use pin::{Pin, PinKind};

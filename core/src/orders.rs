@@ -67,7 +67,7 @@ pub enum OrderProgress {
     /// The order is running, and has moved this many bytes so far.
     Moved(u64),
     /// The order is done. The value describes the copy that the node has stored durably.
-    Held(Held),
+    Stored(StoredCopy),
     /// After a drop: the node has no copy any more. After a verification: the node should have a copy,
     /// but has none.
     Missing,
@@ -77,7 +77,7 @@ pub enum OrderProgress {
 
 /// The copy of an item on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Held {
+pub struct StoredCopy {
     /// The version of the copy's data.
     pub version: u64,
     /// The checksum of the data that the node read from its disk.
@@ -109,7 +109,7 @@ impl HolderStatus {
             let progress = match &report.progress {
                 OrderProgress::Moved(_) => OrderProgress::Moved(0),
                 other @ (OrderProgress::Waiting
-                | OrderProgress::Held(_)
+                | OrderProgress::Stored(_)
                 | OrderProgress::Missing
                 | OrderProgress::Failed(_)) => other.clone(),
             };

@@ -24,7 +24,7 @@ pub enum Cause {
     /// The primary answered, but took no writes.
     #[n(4)] Stuck,
     /// The primary's agent sent heartbeats but received no grants, and had fenced its instance.
-    #[n(5)] Deaf,
+    #[n(5)] OneWayPartition,
     /// An operator asked for a switchover.
     #[n(6)] Switchover,
     /// The primary's node is being drained.
@@ -41,7 +41,7 @@ impl Cause {
         Self::NodeLost,
         Self::AgentLost,
         Self::Stuck,
-        Self::Deaf,
+        Self::OneWayPartition,
         Self::Switchover,
         Self::Drain,
         Self::Operator,
@@ -56,7 +56,7 @@ impl Cause {
             Self::NodeLost => "node_lost",
             Self::AgentLost => "agent_lost",
             Self::Stuck => "stuck",
-            Self::Deaf => "deaf",
+            Self::OneWayPartition => "one_way_partition",
             Self::Switchover => "switchover",
             Self::Drain => "drain",
             Self::Operator => "operator",
@@ -67,7 +67,11 @@ impl Cause {
     #[must_use]
     pub fn is_failover(self) -> bool {
         match self {
-            Self::Exited | Self::NodeLost | Self::AgentLost | Self::Stuck | Self::Deaf => true,
+            Self::Exited
+            | Self::NodeLost
+            | Self::AgentLost
+            | Self::Stuck
+            | Self::OneWayPartition => true,
             Self::First | Self::Switchover | Self::Drain | Self::Operator => false,
         }
     }

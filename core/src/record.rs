@@ -1,7 +1,7 @@
 //! The state as records. Watchers receive them, checkpoints write them, and snapshots contain them.
 
 use crate::access::{AccessKey, AccessRecord};
-use crate::copies::{ItemName, ItemRecord, Rebalance, StoreRecord};
+use crate::copies::{HolderRecord, ItemName, ItemRecord, Rebalance};
 use crate::{
     Assignment, Automation, Client, ClientId, Epoch, HistoryEntry, Instance, Node, NodeId, Pause,
     Pin, Receipt, Revision, Scope, ServerId, ServerRecord, Service, ServiceName, Settings,
@@ -39,7 +39,7 @@ pub enum Key {
     /// The receipt of a change of primary.
     Receipt(ServiceName, Epoch),
     /// What the state knows about a holder of copies, in addition to its node's record.
-    Store(ServiceName, NodeId),
+    Holder(ServiceName, NodeId),
     /// A running or paused rebalance.
     Rebalance(ServiceName),
     /// An item.
@@ -61,7 +61,7 @@ impl Key {
                 | Self::Client(_)
                 | Self::Receipt(..)
                 | Self::Delivery(_)
-                | Self::Store(..)
+                | Self::Holder(..)
                 | Self::Rebalance(_)
                 | Self::Item(..)
         )
@@ -75,7 +75,7 @@ impl Key {
             | Self::Assignment(name)
             | Self::Instance(name, _)
             | Self::Receipt(name, _)
-            | Self::Store(name, _)
+            | Self::Holder(name, _)
             | Self::Rebalance(name)
             | Self::Item(name, _)
             | Self::Pause(Scope::Service(name)) => Some(name),
@@ -109,7 +109,7 @@ impl fmt::Display for Key {
             Self::Automation => write!(f, "automation"),
             Self::Pause(scope) => write!(f, "pause of {scope}"),
             Self::Receipt(service, epoch) => write!(f, "receipt of {service} at epoch {epoch}"),
-            Self::Store(service, node) => write!(f, "copies of {service} on node {node}"),
+            Self::Holder(service, node) => write!(f, "copies of {service} on node {node}"),
             Self::Rebalance(service) => write!(f, "rebalance of {service}"),
             Self::Item(service, item) => write!(f, "item {item} of {service}"),
             Self::Access(key) => key.fmt(f),
@@ -145,7 +145,7 @@ pub enum Record {
     /// The receipt of a change of primary.
     Receipt(Arc<Receipt>),
     /// What the state knows about a holder of copies, in addition to its node's record.
-    Store(Arc<StoreRecord>),
+    Holder(Arc<HolderRecord>),
     /// A running or paused rebalance.
     Rebalance(Arc<Rebalance>),
     /// An item.
@@ -174,7 +174,7 @@ impl Record {
             Self::Automation(_) => Key::Automation,
             Self::Pause(pause) => Key::Pause(pause.scope.clone()),
             Self::Receipt(receipt) => Key::Receipt(receipt.service.clone(), receipt.epoch),
-            Self::Store(store) => Key::Store(store.service.clone(), store.node),
+            Self::Holder(holder) => Key::Holder(holder.service.clone(), holder.node),
             Self::Rebalance(rebalance) => Key::Rebalance(rebalance.service.clone()),
             Self::Item(item) => Key::Item(item.service.clone(), item.item.name.clone()),
             Self::Access(record) => Key::Access(record.key()),

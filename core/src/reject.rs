@@ -70,7 +70,7 @@ codes! {
     /// The server's id belonged to a removed server.
     ServerIdUsed = 21;
     /// The server's data folder is not the one that it was bound to.
-    StoreMismatch = 22;
+    FolderMismatch = 22;
     /// The client is not registered, or its registration was dropped. So it is unknown whether an earlier
     /// try was applied.
     UnknownClient = 23;
@@ -93,7 +93,7 @@ codes! {
     /// Items would be left with too few fresh copies; the detail names the first of them.
     CopiesNeeded = 32;
     /// Copies on the node are still known.
-    StoreHoldsCopies = 33;
+    HolderHasCopies = 33;
     /// The service still has items.
     ServiceHasItems = 34;
     /// The service does not store copies of items by its kind.

@@ -42,7 +42,7 @@ pub struct ServerRecord {
     /// folder has forgotten its votes, so it is refused. Clients get 0 in place of the id.
     #[serde(skip)]
     #[cbor(with = "crate::stored::optional_folder_id")]
-    #[n(3)] pub store: Option<u128>,
+    #[n(3)] pub folder_id: Option<u128>,
     /// Whether the server may take part in consensus.
     #[n(4)] pub status: ServerStatus,
     /// The revision that last changed this record.

@@ -67,7 +67,7 @@ pub struct InstanceStatus {
     /// How a former primary rejoined as a replica.
     pub returned: Option<Returned>,
     /// As holder of copies: the report on itself.
-    pub store: Option<HolderStatus>,
+    pub holder: Option<HolderStatus>,
 }
 
 /// Whether an instance's process exists.
@@ -92,14 +92,14 @@ pub enum PrimaryState {
     Idle(Epoch),
     /// The member may be taking writes in this epoch.
     Primary(Epoch),
-    /// The member is the primary of this epoch, and holds writes back for a switchover.
+    /// The member is the primary of this epoch, and pauses writes for a switchover.
     Quiesced(Epoch),
 }
 
 impl PrimaryState {
     /// The epoch in which the member may be taking writes, if any.
     #[must_use]
-    pub fn holds(self) -> Option<Epoch> {
+    pub fn writes_in(self) -> Option<Epoch> {
         match self {
             Self::Idle(_) => None,
             Self::Primary(epoch) | Self::Quiesced(epoch) => Some(epoch),
@@ -185,7 +185,7 @@ pub struct Directive {
     /// The epoch of this decision. An agent ignores a directive with an earlier epoch than it has seen.
     pub epoch: Epoch,
     /// The primary of this epoch, as the log names it. The instance pledges to no other member.
-    pub holder: Option<Member>,
+    pub leaseholder: Option<Member>,
     /// The role that the instance should have.
     pub wanted: Wanted,
     /// As primary: hold writes back, for this long at most.
@@ -247,7 +247,7 @@ pub struct PledgeRequest {
     /// The node that is asked. If another node gets the request under the same address, it refuses.
     pub of: NodeId,
     /// The primary that asks for the pledge.
-    pub holder: Member,
+    pub leaseholder: Member,
     /// The epoch of the primary.
     pub epoch: Epoch,
     /// How long the member must refuse promotion.

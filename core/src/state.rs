@@ -205,7 +205,7 @@ impl State {
             Key::Receipt(service, epoch) => {
                 self.receipt(service, *epoch).cloned().map(Record::Receipt)
             }
-            Key::Store(service, node) => self.store(service, *node),
+            Key::Holder(service, node) => self.holder(service, *node),
             Key::Rebalance(service) => self.rebalance(service).cloned().map(Record::Rebalance),
             Key::Item(service, name) => self.item(service, name),
             Key::Access(key) => self.access.get(key).map(Record::Access),
@@ -237,7 +237,7 @@ impl State {
                 let of_service = self.receipts.entry(receipt.service.clone()).or_default();
                 drop(of_service.insert(receipt.epoch, receipt));
             }
-            Record::Store(store) => self.put_store(&store),
+            Record::Holder(holder) => self.put_holder(&holder),
             Record::Rebalance(one) => drop(self.rebalances.insert(one.service.clone(), one)),
             Record::Item(item) => self.put_item(&item),
             Record::Access(record) => self.access.put(record),
@@ -260,7 +260,7 @@ impl State {
             Key::Automation => self.automation = Arc::default(),
             Key::Pause(scope) => drop(self.pauses.remove(scope)),
             Key::Receipt(service, epoch) => self.delete_receipt(service, *epoch),
-            Key::Store(service, node) => self.delete_store(service, *node),
+            Key::Holder(service, node) => self.delete_holder(service, *node),
             Key::Rebalance(service) => drop(self.rebalances.remove(service)),
             Key::Item(service, name) => self.delete_item(service, name),
             Key::Access(key) => self.access.delete(key),

@@ -61,7 +61,7 @@ impl RecordKind {
             | Key::Client(_)
             | Key::Receipt(..)
             | Key::Delivery(_)
-            | Key::Store(..)
+            | Key::Holder(..)
             | Key::Access(_)
             | Key::Rebalance(_)
             | Key::Item(..) => None,

@@ -69,7 +69,7 @@ impl World {
                 | Record::Client(_)
                 | Record::Receipt(_)
                 | Record::Delivery(_)
-                | Record::Store(_)
+                | Record::Holder(_)
                 | Record::Access(_)
                 | Record::Rebalance(_)
                 | Record::Item(_),
@@ -148,7 +148,7 @@ impl World {
         }
         world.must(Command::BindServer {
             id: ServerId(1),
-            store: 7,
+            folder_id: 7,
         });
         world.must(Command::RetireServer { id: ServerId(2) });
         world.must(Command::SetPin {

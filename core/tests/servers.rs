@@ -7,10 +7,10 @@ use tenure_core::{
 
 use Expect::{Changes, Nothing, Rejects};
 
-fn bind(server: u64, store: u128) -> Command {
+fn bind(server: u64, folder_id: u128) -> Command {
     Command::BindServer {
         id: ServerId(server),
-        store,
+        folder_id,
     }
 }
 
@@ -37,7 +37,7 @@ fn servers_are_admitted_bound_and_retired_for_good() {
             "another folder",
             bind(1, 8),
             Rejects(
-                RejectCode::StoreMismatch,
+                RejectCode::FolderMismatch,
                 Subject::Server(ServerId(1)),
                 None,
             ),
@@ -69,7 +69,7 @@ fn a_server_that_moves_keeps_its_folder() {
     let Some(Record::Server(server)) = world.state.get(&Key::Server(ServerId(1))) else {
         panic!("server 1 is there");
     };
-    assert_eq!(server.store, Some(7));
+    assert_eq!(server.folder_id, Some(7));
     assert_eq!(server.raft, endpoint(7_009));
     assert_eq!(server.status, ServerStatus::Admitted);
 }

@@ -7,7 +7,7 @@ use tenure_core::{
     NodeId,
     controller::{RebalanceProgress, RepairProgress, VerifyProgress},
     copies::{
-        Accepted, Checksum, CopyState, Item, ItemName, Located, Refusal, Reported, Store, Summary,
+        Accepted, Checksum, CopyState, Holder, Item, ItemName, Located, Refusal, Reported, Summary,
     },
 };
 
@@ -218,16 +218,16 @@ impl From<&VerifyProgress> for v1::VerifyStatus {
     }
 }
 
-impl From<&Store> for v1::StoreStatus {
-    fn from(store: &Store) -> Self {
-        let (fresh, fresh_bytes) = store.fresh();
+impl From<&Holder> for v1::HolderSummary {
+    fn from(holder: &Holder) -> Self {
+        let (fresh, fresh_bytes) = holder.fresh();
         Self {
-            node: store.node().0,
-            zone: store.zone().map(ToString::to_string).unwrap_or_default(),
-            weight: store.weight(),
-            lost: store.is_lost(),
-            draining: store.is_draining(),
-            items: store.items(),
+            node: holder.node().0,
+            zone: holder.zone().map(ToString::to_string).unwrap_or_default(),
+            weight: holder.weight(),
+            lost: holder.is_lost(),
+            draining: holder.is_draining(),
+            items: holder.items(),
             fresh,
             fresh_bytes,
             ..Self::default()

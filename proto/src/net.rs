@@ -1,7 +1,7 @@
 //! Accepts and opens connections, over TCP or over the network of a whole-system simulation. The code above the
 //! connection is the same for both.
 //!
-//! All TLS is here too: [`Security`] for the end that opens a connection, [`Door`] for the end that accepts it.
+//! All TLS is here too: [`Security`] for the end that opens a connection, [`Acceptor`] for the end that accepts it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,15 +21,15 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::codegen::{Service, http::Uri};
 use tonic::transport::{Channel, Endpoint, Error};
 
+mod acceptor;
 mod connection;
-mod door;
+mod connections;
 mod tls;
-mod visitors;
 
+pub use acceptor::{Acceptor, Admission};
 pub use connection::Connection;
-pub use door::{Admission, Door};
+pub use connections::{Connections, Remote};
 pub use tls::{Credentials, Expect, Security};
-pub use visitors::{Remote, Visitors};
 
 /// The wait before the next address of a name is tried.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(20);
@@ -241,12 +241,14 @@ enum Source {
 }
 
 impl Incoming {
-    /// The connections that a door admits; all of them without a door. Must be called within a runtime.
+    /// The connections that an acceptor admits; all of them without an acceptor. Must be called within a runtime.
     #[must_use]
-    pub fn through(self, door: Option<Door>) -> Self {
-        let Some(door) = door else { return self };
+    pub fn through(self, acceptor: Option<Acceptor>) -> Self {
+        let Some(acceptor) = acceptor else {
+            return self;
+        };
         let (admit, admitted) = mpsc::channel(64);
-        tokio::spawn(door.keep(self, admit));
+        tokio::spawn(acceptor.keep(self, admit));
         Self(Source::Admitted(admitted))
     }
 }

@@ -1,6 +1,6 @@
 //! The parts that only a secure server has: its keys, its connected callers, and its record of refusals.
 //!
-//! `api/gate.rs` judges requests with these parts, and `api/access/upkeep.rs` keeps them current.
+//! `api/gate.rs` judges requests with these parts, and `api/access/reconcile.rs` keeps them current.
 
 mod audit;
 mod keyring;
@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use tenure_core::access::{Concern, Denied, Fingerprint, Principal};
 use tenure_core::{Finding, Millis, ServerId, State, Subject};
 use tenure_proto::identity::Presented;
-use tenure_proto::net::{Admission, Door, Remote, Security, Visitors};
+use tenure_proto::net::{Acceptor, Admission, Connections, Remote, Security};
 use tenure_storage::StateReader;
 
 use crate::config::Surface;
@@ -34,9 +34,9 @@ pub(crate) struct Access {
     pub(crate) audit: Audit,
     pub(crate) strangers_may_see: Vec<Surface>,
     /// The connections to the API.
-    pub(crate) api: Arc<Visitors>,
+    pub(crate) api: Arc<Connections>,
     /// The connections to the port for servers.
-    pub(crate) raft: Arc<Visitors>,
+    pub(crate) raft: Arc<Connections>,
     /// The keys that this server has found at the addresses of other servers.
     pub(crate) seen: Mutex<BTreeMap<ServerId, Fingerprint>>,
     /// The clock skew between this server and each other server.
@@ -58,8 +58,8 @@ impl Access {
             keyring,
             audit: Audit::default(),
             strangers_may_see,
-            api: Visitors::new(strangers, API_PER_KEY),
-            raft: Visitors::new(strangers.min(128), RAFT_PER_KEY),
+            api: Connections::new(strangers, API_PER_KEY),
+            raft: Connections::new(strangers.min(128), RAFT_PER_KEY),
             seen: Mutex::default(),
             clocks: Mutex::default(),
             is_current: AtomicBool::new(false),
@@ -77,8 +77,8 @@ impl Access {
     }
 
     /// The API serves strangers too: they may join, and they learn why they are refused.
-    pub(crate) fn api_door(self: &Arc<Self>) -> Door {
-        self.door(&self.api, |access, remote| {
+    pub(crate) fn api_acceptor(self: &Arc<Self>) -> Acceptor {
+        self.acceptor(&self.api, |access, remote| {
             match remote.presented().map(|who| access.identify(who)) {
                 Some(Ok(())) => Admission::Known,
                 Some(Err(_)) | None => Admission::Stranger,
@@ -87,8 +87,8 @@ impl Access {
     }
 
     /// The port for servers reads requests only from servers.
-    pub(crate) fn raft_door(self: &Arc<Self>) -> Door {
-        self.door(&self.raft, |access, remote| {
+    pub(crate) fn raft_acceptor(self: &Arc<Self>) -> Acceptor {
+        self.acceptor(&self.raft, |access, remote| {
             let why = match remote.presented().map(|who| (who, &who.principal)) {
                 Some((who, Principal::Server(id))) => match access.is_server(*id, who) {
                     // A removed server may stay only while its vote is needed. The handler decides that.
@@ -113,15 +113,15 @@ impl Access {
         })
     }
 
-    fn door(
+    fn acceptor(
         self: &Arc<Self>,
-        visitors: &Arc<Visitors>,
+        connections: &Arc<Connections>,
         admit: fn(&Access, &Remote) -> Admission,
-    ) -> Door {
+    ) -> Acceptor {
         let access = self.clone();
-        Door {
+        Acceptor {
             credentials: self.keyring.credentials.clone(),
-            visitors: visitors.clone(),
+            connections: connections.clone(),
             admit: Box::new(move |remote| admit(&access, remote)),
         }
     }

@@ -20,7 +20,7 @@ pub(crate) struct Caller {
     /// The caller's display name. The gate sets it after accepting the caller's key.
     pub(crate) name: Arc<OnceLock<String>>,
     /// Whether `strangers_may_see` makes this caller a reader.
-    pub(crate) is_onlooker: bool,
+    pub(crate) is_anonymous: bool,
     /// The certificate and the address of a caller for whom a server speaks. Such a caller has no `remote`.
     pub(crate) named: Option<Arc<(Presented, IpAddr)>>,
 }

@@ -28,7 +28,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The reason why this server must not take part, and what to do.
 pub(crate) async fn form(
     own: u64,
-    store: u128,
+    folder_id: u128,
     servers: &[Peer],
     raft: &Raft,
     links: &Arc<Links>,
@@ -47,7 +47,7 @@ pub(crate) async fn form(
             Ok(true) | Err(_) => return Ok(()),
         }
         let answers = ask(own, servers, links).await;
-        check_welcome(own, store, &answers)?;
+        check_welcome(own, folder_id, &answers)?;
         let formed = answers.iter().any(|(_, hello)| hello.formed);
         let unformed = answers.iter().filter(|(_, hello)| !hello.formed).count() + 1;
         if formed && !waiting {
@@ -79,7 +79,7 @@ async fn ask(own: u64, servers: &[Peer], links: &Arc<Links>) -> Vec<(u64, Hello)
 
 /// Checks what the others know of this server. Fails when this server was removed, or has lost its data
 /// folder.
-fn check_welcome(own: u64, store: u128, answers: &[(u64, Hello)]) -> Result<(), String> {
+fn check_welcome(own: u64, folder_id: u128, answers: &[(u64, Hello)]) -> Result<(), String> {
     for (peer, hello) in answers {
         if hello.retired {
             return Err(format!(
@@ -88,7 +88,10 @@ fn check_welcome(own: u64, store: u128, answers: &[(u64, Hello)]) -> Result<(), 
                  add it with `tenure raft add`"
             ));
         }
-        if hello.known_store.is_some_and(|known| known != store) {
+        if hello
+            .known_folder_id
+            .is_some_and(|known| known != folder_id)
+        {
             return Err(format!(
                 "server {peer} knows server {own} by another data folder: this folder is new and lacks the \
                  votes that server {own} gave. Put the right folder back. If it is lost, run `tenure raft \

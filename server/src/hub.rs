@@ -149,8 +149,8 @@ impl HeartbeatHub {
 
 /// Whether the heartbeat may be delayed, because no failover or repair depends on it.
 fn is_routine(beat: &Heartbeat) -> bool {
-    let mut stores = beat.statuses.iter().filter_map(|it| it.store.as_ref());
-    beat.is_of_peers() && stores.all(|store| store.orders.is_empty())
+    let mut holders = beat.statuses.iter().filter_map(|it| it.holder.as_ref());
+    beat.is_of_peers() && holders.all(|holder| holder.orders.is_empty())
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ mod spans;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use access::new_authority;
-pub use api::http::{Visitor, Web};
+pub use api::http::{HttpCaller, Web};
 pub use config::{Config, ConfigError};
 pub use consensus::{Consensus, GroupStatus, PeerStatus, ServerRole};
 pub use error::{MembershipError, Peer, ProposeError, ReadError};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tenure_proto::net::{self, Listener};
 use tenure_storage::{
-    Accept, Checkpoints, DataFolder, FolderHistory, Identity, LogOptions, OpenError, Probe, Store,
-    StoreError, StoreOptions, accept_copy, work,
+    Accept, Checkpoints, DataFolder, FolderHistory, Identity, LogOptions, OpenError, Probe,
+    Storage, StorageError, StorageOptions, accept_folder, work,
 };
 use thiserror::Error;
 use tokio::sync::watch;
@@ -49,7 +49,7 @@ pub enum StartError {
     Folder(#[from] OpenError),
     /// The contents of the data folder could not be opened.
     #[error(transparent)]
-    Store(#[from] StoreError),
+    Storage(#[from] StorageError),
     /// The server cannot listen on an address.
     #[error("cannot listen on {what}.listen = {address}: {why}")]
     Listen {
@@ -77,7 +77,7 @@ impl Server {
     ///
     /// # Errors
     /// [`StartError::Folder`]; a retry is safe.
-    pub fn accept_copy(config: &Config, all: bool) -> Result<(), StartError> {
+    pub fn accept_folder(config: &Config, all: bool) -> Result<(), StartError> {
         let identity = Identity {
             cluster: config.cluster.clone(),
             server: config.server.0,
@@ -85,7 +85,7 @@ impl Server {
         // Opening the folder locks it, and checks that it belongs to this server.
         let folder = DataFolder::open(&config.data_dir, identity)?;
         let how = if all { Accept::Restored } else { Accept::Moved };
-        Ok(accept_copy(folder.path(), how)?)
+        Ok(accept_folder(folder.path(), how)?)
     }
 
     /// Opens the data folder, joins the group and serves. Returns once the ports are open. A new cluster
@@ -172,7 +172,7 @@ async fn start_api(
 ) -> Result<(JoinHandle<()>, Option<Threads>), StartError> {
     let consensus = parts.consensus.clone();
     let (control, hub) = (parts.control.clone(), parts.hub.clone());
-    let door = consensus.access().map(|it| it.api_door());
+    let acceptor = consensus.access().map(|it| it.api_acceptor());
     let handle = threads.handle();
     let routes = handle.spawn(async move { api::routes(consensus, control, hub, web).await });
     let (routes, directory) = routes
@@ -182,7 +182,7 @@ async fn start_api(
     let mut limit = limiter::Limit::api();
     let port_threads = ports::start(config, directory, &mut limit).await?;
     Ok((
-        handle.spawn(serve_api(routes, listener, door, limit, stop)),
+        handle.spawn(serve_api(routes, listener, acceptor, limit, stop)),
         port_threads,
     ))
 }
@@ -206,7 +206,7 @@ async fn open(config: &Config) -> Result<Opened, StartError> {
             program,
             args: vec!["probe-image".into()],
         });
-        let options = StoreOptions {
+        let options = StorageOptions {
             probe,
             events_max: config.keeping.events_max,
             log: LogOptions {
@@ -215,7 +215,7 @@ async fn open(config: &Config) -> Result<Opened, StartError> {
                 ..LogOptions::default()
             },
         };
-        let store = Store::open(&folder, options)?;
+        let store = Storage::open(&folder, options)?;
         past.begin(store.log.reader().durable_batch())?;
         Ok(Opened {
             folder,

@@ -193,13 +193,14 @@ async fn hear(
 }
 
 fn beat(message: v1::MemberMessage, session: u64) -> Result<Heartbeat, Status> {
-    let Some(member_message::Kind::Beat(beat)) = message.kind else {
+    let Some(member_message::Kind::Heartbeat(beat)) = message.kind else {
         return Err(refusal::invalid("a heartbeat must follow the hello"));
     };
-    let beat = Heartbeat::try_from(beat).map_err(|error| refusal::invalid(error.within("beat")))?;
+    let beat =
+        Heartbeat::try_from(beat).map_err(|error| refusal::invalid(error.within("heartbeat")))?;
     if beat.session != session {
         return Err(refusal::invalid(format!(
-            "beat.session: is {}, and the hello says {session}",
+            "heartbeat.session: is {}, and the hello says {session}",
             beat.session
         )));
     }

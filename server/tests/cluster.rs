@@ -119,7 +119,7 @@ async fn after_formation_every_server_is_bound_to_its_data_folder() {
     eventually("three servers are bound", || async {
         let bound = reader.read(|state| {
             let servers = state.servers().values();
-            servers.filter(|server| server.store.is_some()).count()
+            servers.filter(|server| server.folder_id.is_some()).count()
         });
         (bound == 3).then_some(())
     })

@@ -52,7 +52,7 @@ async fn every_server_locates_placed_and_written_items() {
         let status = there.status(status).await.expect("numbers").into_inner();
         assert_eq!((status.items, status.unwritten), (3, 1));
         assert_eq!(status.under_replicated, 1);
-        assert_eq!(status.stores.len(), 5);
+        assert_eq!(status.holders.len(), 5);
     }
     let list = v1::ListItemsRequest {
         service: SERVICE.into(),

@@ -174,8 +174,8 @@ async fn copies_of_a_lost_holder_are_replaced_and_cleaned_up_when_it_returns() {
     world.set(2, WELL);
     eventually("the holder is back", || async {
         let status = world.status().await?;
-        let stores = status.stores.iter();
-        let lost = stores.filter(|store| store.lost).count();
+        let holders = status.holders.iter();
+        let lost = holders.filter(|holder| holder.lost).count();
         (lost == 0).then_some(())
     })
     .await;
@@ -190,8 +190,8 @@ async fn a_drain_empties_the_node_and_an_unsafe_drain_is_refused_with_the_items(
     assert_eq!(world.lifecycle(1, Lifecycle::Draining).await, Ok(()));
     eventually("the node is empty", || async {
         let status = world.status().await?;
-        let store = status.stores.iter().find(|store| store.node == 1)?;
-        (store.items == 0).then_some(())
+        let holder = status.holders.iter().find(|holder| holder.node == 1)?;
+        (holder.items == 0).then_some(())
     })
     .await;
     world.whole(3, &[1]).await;
@@ -306,9 +306,9 @@ async fn a_node_that_returns_with_another_disk_is_filled_again() {
             let leader = world.cluster.leader().await;
             let reader = world.cluster.consensus(leader).reader();
             reader.read(|state| {
-                let stores = state.ledger(&service())?.stores();
-                stores
-                    .map(tenure_core::copies::Store::folder)
+                let holders = state.ledger(&service())?.holders();
+                holders
+                    .map(tenure_core::copies::Holder::folder)
                     .eq(folders)
                     .then_some(())
             })
@@ -360,15 +360,15 @@ async fn a_rebalance_fills_a_new_node_and_survives_the_loss_of_the_leader() {
     let led = world.cluster.leader().await;
     eventually("it moves", || async {
         let status = world.status().await?;
-        let store = status.stores.iter().find(|store| store.node == 5)?;
-        (store.fresh > 0).then_some(())
+        let holder = status.holders.iter().find(|holder| holder.node == 5)?;
+        (holder.fresh > 0).then_some(())
     })
     .await;
     world.cluster.stop(led).await;
     eventually("the rebalance has finished", || async {
         let status = world.status().await?;
-        let store = status.stores.iter().find(|store| store.node == 5)?;
-        (status.rebalance.is_none() && store.fresh == dry.moves).then_some(())
+        let holder = status.holders.iter().find(|holder| holder.node == 5)?;
+        (status.rebalance.is_none() && holder.fresh == dry.moves).then_some(())
     })
     .await;
     world.whole(2, &[]).await;

@@ -34,7 +34,7 @@ async fn a_new_cluster_allows_all_commands_before_its_last_server_starts() {
     eventually("two servers are bound", || async {
         let bound = reader.read(|state| {
             let servers = state.servers().values();
-            servers.filter(|server| server.store.is_some()).count()
+            servers.filter(|server| server.folder_id.is_some()).count()
         });
         (bound == 2).then_some(())
     })

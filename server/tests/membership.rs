@@ -146,7 +146,7 @@ async fn a_lost_data_folder_is_refused_with_what_to_do() {
     eventually("server 3 is bound", || async {
         let bound = |state: &tenure_core::State| {
             let server = state.servers().get(&ServerId(3))?;
-            server.store
+            server.folder_id
         };
         reader.read(bound).map(|_| ())
     })

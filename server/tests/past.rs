@@ -32,7 +32,7 @@ fn put_back(cluster: &Cluster, id: u64, copied: &Path) {
 
 fn accept(cluster: &Cluster, id: u64, all: bool) {
     let me = &cluster.peers[usize::try_from(id - 1).expect("small")];
-    Server::accept_copy(&cluster.config(id, me), all).expect("accepted");
+    Server::accept_folder(&cluster.config(id, me), all).expect("accepted");
 }
 
 async fn start(cluster: &Cluster, id: u64) -> Result<tenure_server::Running, StartError> {
@@ -184,7 +184,7 @@ async fn only_one_of_two_servers_with_the_same_id_survives() {
     let config = tenure_server::Config::parse(Path::new("twin.toml"), &text).expect("valid");
     let refused = Server::start(config.clone()).await.err().expect("a copy");
     assert!(refused.to_string().contains("is a copy"), "{refused}");
-    Server::accept_copy(&config, false).expect("accepted");
+    Server::accept_folder(&config, false).expect("accepted");
     let second = Server::start(config).await.expect("starts");
     let ended = tokio::time::timeout(BOUND, second.wait()).await;
     ended.expect("stops by itself").expect_err("refused");

@@ -38,7 +38,7 @@ async fn an_invalid_hello_is_refused_with_the_reason() {
         (message(Kind::Hello(elsewhere)), "asks for \"elsewhere\""),
         (message(Kind::Hello(nobody)), "hello.member: is missing"),
         (message(Kind::Hello(hello(0, 7))), "hello.member.node is"),
-        (message(Kind::Beat(beat(7, 1))), "must be a hello"),
+        (message(Kind::Heartbeat(beat(7, 1))), "must be a hello"),
         (v1::MemberMessage { kind: None }, "must be a hello"),
     ];
     for (first, says) in firsts {
@@ -68,8 +68,8 @@ async fn an_invalid_heartbeat_ends_the_session_with_the_reason() {
         ..beat(7, 1)
     };
     for (wrong, says) in [
-        (nonsense, "beat.statuses[0].service"),
-        (beat(8, 1), "beat.session: is 8, and the hello says 7"),
+        (nonsense, "heartbeat.statuses[0].service"),
+        (beat(8, 1), "heartbeat.session: is 8, and the hello says 7"),
     ] {
         let (mut session, _) = Session::welcomed(&api, hello(1, 7)).await;
         assert!(session.beat(wrong).await);

@@ -18,7 +18,7 @@ use tenure_core::{
 };
 use tenure_storage::format::encode_command;
 use tenure_storage::types::{Entry, EntryPayload, Payload, log_id};
-use tenure_storage::{DataFolder, Identity, Store, StoreOptions};
+use tenure_storage::{DataFolder, Identity, Storage, StorageOptions};
 
 type Outcome = Result<(), Box<dyn Error>>;
 
@@ -60,13 +60,13 @@ fn all(arguments: &[String]) -> Outcome {
     Ok(())
 }
 
-fn open(path: &Path) -> Result<Store, Box<dyn Error>> {
+fn open(path: &Path) -> Result<Storage, Box<dyn Error>> {
     let identity = Identity {
         cluster: "load-time".into(),
         server: 1,
     };
     let folder = DataFolder::open(path.join("data"), identity)?;
-    Ok(Store::open(&folder, StoreOptions::default())?)
+    Ok(Storage::open(&folder, StorageOptions::default())?)
 }
 
 fn measure(path: &Path) -> Outcome {
@@ -132,7 +132,7 @@ async fn fill(path: &Path, count: u64) -> Outcome {
 }
 
 /// The cost of a typical checkpoint, after few changes.
-async fn small_checkpoint(store: &mut Store, index: u64) -> Result<u64, Box<dyn Error>> {
+async fn small_checkpoint(store: &mut Storage, index: u64) -> Result<u64, Box<dyn Error>> {
     let command = |n| Command::AddNode {
         name: name(&format!("late-{n}")),
         zone: None,
@@ -150,7 +150,7 @@ async fn small_checkpoint(store: &mut Store, index: u64) -> Result<u64, Box<dyn 
     Ok(index + 1_000)
 }
 
-async fn write(store: &mut Store, entries: Vec<Entry>) -> Result<Duration, Box<dyn Error>> {
+async fn write(store: &mut Storage, entries: Vec<Entry>) -> Result<Duration, Box<dyn Error>> {
     store.log.blocking_append(entries.clone()).await?;
     let items = entries.into_iter().map(|entry| Ok((entry, None)));
     let started = Instant::now();

@@ -180,7 +180,7 @@ pub enum OpenError {
         "{} is a copy of server {server}'s data folder. It may lack votes and changes that were \
          acknowledged after it was copied. Start server {server} with its original folder. If that \
          folder was moved here after the last stop, accept it: `tenure server --config FILE \
-         --accept-copy moved`. Otherwise run `tenure raft remove {server}` and add a server with an \
+         --accept-folder moved`. Otherwise run `tenure raft remove {server}` and add a server with an \
          empty folder and a new id",
         path.display()
     )]

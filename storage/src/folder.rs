@@ -26,7 +26,7 @@ mod history;
 mod identity;
 
 pub(crate) use file::FileKind;
-pub use history::{Accept, FolderHistory, Reached, Seen, accept_copy};
+pub use history::{Accept, FolderHistory, Reached, Seen, accept_folder};
 use identity::FILE as IDENTITY;
 
 const LOG: &str = "log";
@@ -46,7 +46,7 @@ pub struct Identity {
 pub struct DataFolder {
     path: PathBuf,
     identity: Identity,
-    store: u128,
+    folder_id: u128,
     /// The folder itself, locked. Closing the handle releases the lock.
     _lock: Arc<File>,
 }
@@ -74,7 +74,7 @@ impl DataFolder {
         Ok(DataFolder {
             path: path.to_owned(),
             identity,
-            store: stored.store,
+            folder_id: stored.folder_id,
             _lock: Arc::new(lock),
         })
     }
@@ -90,8 +90,8 @@ impl DataFolder {
     }
 
     /// A random id from the creation of the folder. Files with another id were not written here.
-    pub fn store_id(&self) -> u128 {
-        self.store
+    pub fn folder_id(&self) -> u128 {
+        self.folder_id
     }
 
     /// The folder of the write-ahead log.
@@ -164,14 +164,14 @@ fn create(path: &Path, identity: &Identity) -> Result<identity::Stored, OpenErro
     let body = identity::Stored {
         cluster: identity.cluster.clone(),
         server: identity.server,
-        store: random_id(path)?,
+        folder_id: random_id(path)?,
     };
     for folder in [path.join(LOG), path.join(IMAGE)] {
         if !folder.is_dir() {
             fs::create_dir(&folder).map_err(|e| DiskError::new("create folder", &folder, e))?;
         }
     }
-    segment::create(&RealDisk, &path.join(LOG), body.store)?;
+    segment::create(&RealDisk, &path.join(LOG), body.folder_id)?;
     Ok(IDENTITY.write(path, |_| Ok(body))?)
 }
 
@@ -258,10 +258,10 @@ mod tests {
         let temp = tempfile::tempdir().expect("temp");
         let path = temp.path().join("a/b");
         let first = DataFolder::open(&path, mine()).expect("create");
-        let store = first.store_id();
+        let folder_id = first.folder_id();
         drop(first);
         let again = DataFolder::open(&path, mine()).expect("reopen");
-        assert_eq!(again.store_id(), store);
+        assert_eq!(again.folder_id(), folder_id);
         assert!(again.log_dir().is_dir() && again.image_dir().is_dir());
     }
 

@@ -16,7 +16,7 @@
 //! - `save_committed`: nothing. The position is written with the next batch, or at the latest when the log is
 //!   closed. After a crash the log may have an older position, but never one beyond the entries.
 //! - Dropping the [`LogStore`]: everything that was queued.
-//! - [`Store::open`]: nothing new, except a checkpoint that a crash had interrupted: the
+//! - [`Storage::open`]: nothing new, except a checkpoint that a crash had interrupted: the
 //!   call completes it.
 //! - `apply`: nothing. The log has the applied entries, and a restart applies them again.
 //! - `build_snapshot`, [`Checkpoints::make`]: the state as of the returned entry,
@@ -46,14 +46,14 @@ pub mod work;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use error::{Damage, DiskError, OpenError};
-pub use folder::{Accept, DataFolder, FolderHistory, Identity, Reached, Seen, accept_copy};
+pub use folder::{Accept, DataFolder, FolderHistory, Identity, Reached, Seen, accept_folder};
 pub use image::{ImageError, Probe, probe_image};
 pub use live::Progress;
 pub use log_store::{LogReader, LogStore};
 pub use snapshot::{SnapshotData, SnapshotError, SnapshotInbox, SnapshotReceiver};
 pub use state_machine::StateMachine;
 pub use state_reader::{StateDigest, StateReader};
-pub use store::{Checkpoints, Store, StoreError, StoreOptions};
+pub use store::{Checkpoints, Storage, StorageError, StorageOptions};
 pub use wal::{LogError, Options as LogOptions};
 
 /// The files of the log, for tests that damage them or cut the power.

@@ -73,7 +73,7 @@ impl LogStore {
     /// As [`LogStore::open`].
     pub fn open_with(folder: &DataFolder, options: Options) -> Result<LogStore, OpenError> {
         let disk = Arc::new(RealDisk);
-        let mut log = LogStore::open_on(disk, &folder.log_dir(), folder.store_id(), options)?;
+        let mut log = LogStore::open_on(disk, &folder.log_dir(), folder.folder_id(), options)?;
         log._folder = Some(folder.clone());
         Ok(log)
     }

@@ -18,7 +18,7 @@ use crate::wal;
 
 /// How a store is opened.
 #[derive(Debug, Clone)]
-pub struct StoreOptions {
+pub struct StorageOptions {
     /// How to test whether the image can be opened, in a process that may crash.
     pub probe: Probe,
     /// Number of events that are kept for watchers. An event is one record that changed.
@@ -27,7 +27,7 @@ pub struct StoreOptions {
     pub log: wal::Options,
 }
 
-impl Default for StoreOptions {
+impl Default for StorageOptions {
     fn default() -> Self {
         Self {
             probe: Probe::None,
@@ -40,7 +40,7 @@ impl Default for StoreOptions {
 /// Why a store was not opened. The inner errors say what to do. A retry helps only after
 /// [`OpenError::InUse`].
 #[derive(Debug, Clone, Error)]
-pub enum StoreError {
+pub enum StorageError {
     /// The log was not opened.
     #[error(transparent)]
     Log(#[from] OpenError),
@@ -51,7 +51,7 @@ pub enum StoreError {
 
 /// An open store.
 #[derive(Debug)]
-pub struct Store {
+pub struct Storage {
     /// The log and the vote, for openraft.
     pub log: LogStore,
     /// The state machine, for openraft.
@@ -66,7 +66,7 @@ pub struct Store {
     pub set_aside: Option<std::path::PathBuf>,
 }
 
-impl Store {
+impl Storage {
     /// Opens the log and the image of `folder`, and loads the state. Blocks the thread for a second or more
     /// per million records.
     ///
@@ -74,8 +74,8 @@ impl Store {
     /// replaces it, and the state catches up as entries are applied.
     ///
     /// # Errors
-    /// [`StoreError`] says what is wrong and what to do about it.
-    pub fn open(folder: &DataFolder, options: StoreOptions) -> Result<Self, StoreError> {
+    /// [`StorageError`] says what is wrong and what to do about it.
+    pub fn open(folder: &DataFolder, options: StorageOptions) -> Result<Self, StorageError> {
         let log = LogStore::open_with(folder, options.log)?;
         let purged = log.purged();
         let opened = open_image(folder, &options.probe, purged)?;
@@ -139,7 +139,7 @@ fn open_image(
 }
 
 fn open_and_load(folder: &DataFolder, probe: &Probe) -> Result<(Image, State), ImageError> {
-    let image = Image::open(&folder.image_dir(), folder.store_id(), probe)?;
+    let image = Image::open(&folder.image_dir(), folder.folder_id(), probe)?;
     let state = image.load()?;
     Ok((image, state))
 }

@@ -3,7 +3,7 @@
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use tenure_storage::types::TypeConfig;
-use tenure_storage::{DataFolder, Identity, LogStore, StateMachine, Store, StoreOptions};
+use tenure_storage::{DataFolder, Identity, LogStore, StateMachine, Storage, StorageOptions};
 
 struct Stores;
 
@@ -17,7 +17,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, tempfile::TempDir> for Sto
             server: 1,
         };
         let folder = DataFolder::open(temp.path().join("data"), identity).expect("folder");
-        let store = Store::open(&folder, StoreOptions::default()).expect("store");
+        let store = Storage::open(&folder, StorageOptions::default()).expect("store");
         Ok((temp, store.log, store.machine))
     }
 }

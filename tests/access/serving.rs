@@ -52,7 +52,7 @@ async fn forge_exit(world: &World) {
         ..Default::default()
     };
     let beat = v1::MemberMessage {
-        kind: Some(v1::member_message::Kind::Beat(beat)),
+        kind: Some(v1::member_message::Kind::Heartbeat(beat)),
     };
     let messages = vec![
         raw::hello(node_of(&login_of(world, 1))).encode_to_vec(),

@@ -57,15 +57,15 @@ fn methods() -> Vec<String> {
     all
 }
 
-pub fn pledge_request(of: NodeId, holder: NodeId) -> PledgeRequest {
-    let holder = Member {
-        node: holder,
+pub fn pledge_request(of: NodeId, leaseholder: NodeId) -> PledgeRequest {
+    let leaseholder = Member {
+        node: leaseholder,
         incarnation: Incarnation(1),
     };
     PledgeRequest {
         service: service("blobs"),
         of,
-        holder,
+        leaseholder,
         epoch: Epoch(1),
         lasting: Millis(1_000),
     }
@@ -79,7 +79,7 @@ fn request(method: &str) -> Vec<u8> {
         from: 3,
         to: 1,
         reached: Some(raft::Reached::default()),
-        store: vec![3; 16].into(),
+        folder_id: vec![3; 16].into(),
         ..Default::default()
     });
     match method.rsplit('.').next().unwrap_or_default() {

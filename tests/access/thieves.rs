@@ -206,7 +206,7 @@ async fn nobody_can_pose_as_a_server_or_read_its_secrets() {
         .await;
     for record in listed.expect("records").records {
         assert!(
-            !matches!(record, Record::Server(it) if it.store > Some(0)),
+            !matches!(record, Record::Server(it) if it.folder_id > Some(0)),
             "clients see the id of a data folder"
         );
     }
@@ -224,7 +224,7 @@ async fn nobody_can_pose_as_a_server_or_read_its_secrets() {
         from: 9,
         to: 1,
         reached: Some(raft::Reached::default()),
-        store: vec![9; 16].into(),
+        folder_id: vec![9; 16].into(),
         ..Default::default()
     });
     let link = raft::LinkRequest {
@@ -286,11 +286,11 @@ fn only_one_private_file_has_the_authority(world: &World) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deputy_invents_no_method_and_sends_no_heartbeat() {
+async fn an_impersonation_invents_no_method_and_sends_no_heartbeat() {
     let world = World::start(1).await;
     let to = tonic::transport::Endpoint::from_shared(format!("http://{}", world.apis[0]));
     let to = to
-        .and_then(|it| it.user_agent("tenure-for/onlooker"))
+        .and_then(|it| it.user_agent("tenure-for/anonymous"))
         .expect("an address");
     let server = raw::security(world.root.login().expect("a login"));
     for (security, method, why) in [

@@ -18,12 +18,12 @@ use super::wire::connect;
 const CONNECTIONS: usize = 500;
 const STREAMS: usize = 2_000;
 
-fn identity(cluster: &str, from: u64, to: u64, store: usize) -> Option<pb::Identity> {
+fn identity(cluster: &str, from: u64, to: u64, folder_id: usize) -> Option<pb::Identity> {
     Some(pb::Identity {
         cluster: cluster.to_owned(),
         from,
         to,
-        store: vec![7; store].into(),
+        folder_id: vec![7; folder_id].into(),
         ..pb::Identity::default()
     })
 }
@@ -46,7 +46,7 @@ async fn start() -> Cluster {
     let mut cluster = Cluster::start(Options::default()).await.expect("a cluster");
     let client = patient(&cluster.endpoints()).await.expect("a client");
     let bound =
-        |record: &Record| matches!(record, Record::Server(server) if server.store.is_some());
+        |record: &Record| matches!(record, Record::Server(server) if server.folder_id.is_some());
     let known = until(
         "all servers known by their folders",
         SETTLE_BOUND,

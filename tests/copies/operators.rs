@@ -34,7 +34,7 @@ async fn tenure(site: &Site, args: &[&str], code: i32) -> Output {
 /// How many items each node has copies of, by name.
 async fn held(site: &Site) -> Vec<(String, u64)> {
     let status = site.whole().await;
-    let held = status.stores.into_iter().map(|it| (it.name, it.items));
+    let held = status.holders.into_iter().map(|it| (it.name, it.items));
     held.collect()
 }
 

@@ -128,7 +128,7 @@ impl Site {
     pub async fn joined(&self, nodes: usize) {
         self.wait("all nodes have joined", async || {
             let status = self.status().await?;
-            let ready = status.stores.iter().filter(|store| !store.lost).count();
+            let ready = status.holders.iter().filter(|store| !store.lost).count();
             (ready == nodes)
                 .then_some(())
                 .ok_or_else(|| format!("{ready} of {nodes} nodes"))

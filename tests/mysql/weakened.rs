@@ -64,7 +64,7 @@ async fn a_weakened_wait_for_replicas_is_restored_and_nothing_is_lost() {
                 .await;
             tally.since("said", before);
             let held =
-                format!("writes were held: semi-synchronous replication is not safe: {said}");
+                format!("writes were blocked: semi-synchronous replication is not safe: {said}");
             assert!(facts.contains(&held), "{facts}");
             site.until("the wait is restored", || async {
                 (site.wait_of(primary).await == firm).then_some(())

@@ -42,7 +42,7 @@ test('each role has its own rights', async () => {
 test('only a server may name another caller', async () => {
   for (const [options, code] of [[as('service'), '7'], [{ ca }, '16']]) {
     const session = require('node:http2').connect(base, options);
-    const call = session.request({ ':method': 'POST', ':path': '/tenure.v1.Admin/History', 'content-type': 'application/grpc', 'user-agent': 'tenure-for/onlooker' });
+    const call = session.request({ ':method': 'POST', ':path': '/tenure.v1.Admin/History', 'content-type': 'application/grpc', 'user-agent': 'tenure-for/anonymous' });
     const [headers] = await once(call.end(Buffer.alloc(5)), 'response');
     session.destroy();
     assert.equal(headers['grpc-status'], code);

@@ -38,7 +38,7 @@ pub const RULES: &[&str] = &[
     "controller/service/change.rs",
     "controller/service/directive.rs",
     "controller/service/failover.rs",
-    "controller/service/gate.rs",
+    "controller/service/restraint.rs",
     "controller/service/leases.rs",
     "controller/service/membership.rs",
     "controller/service/mod.rs",

@@ -40,8 +40,8 @@ fn follows(linked: bool) -> Observation {
 fn shared(observations: &[(&str, Observation)], at: Moment) -> Arc<SharedState> {
     let held = PersistentService {
         epoch: Epoch(4),
-        holds: Some(Epoch(4)),
-        held: Some(Epoch(4)),
+        writes_in: Some(Epoch(4)),
+        wrote_in: Some(Epoch(4)),
         run: 1,
         data_intact: true,
         leased_until: clock::now().after(Millis(60_000)),

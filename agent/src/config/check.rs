@@ -187,7 +187,7 @@ impl Checker<'_> {
                 role: proxy.role.unwrap_or(Role::Primary),
                 wait: Duration::from_millis(wait),
                 connections_max: at_most("connections_max", connections, 500_000)?,
-                hold_refusals: proxy.hold_refusals.unwrap_or(true),
+                delay_refusals: proxy.delay_refusals.unwrap_or(true),
             });
         }
         Ok(checked)

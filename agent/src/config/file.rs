@@ -51,7 +51,7 @@ pub(super) struct Proxy {
     pub(super) role: Option<Role>,
     pub(super) wait_ms: Option<u64>,
     pub(super) connections_max: Option<u64>,
-    pub(super) hold_refusals: Option<bool>,
+    pub(super) delay_refusals: Option<bool>,
 }
 
 #[derive(Debug, Deserialize)]

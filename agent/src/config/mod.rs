@@ -90,7 +90,7 @@ pub(crate) struct ProxyConfig {
     /// How long a new connection may wait for an instance.
     pub(crate) wait: Duration,
     pub(crate) connections_max: u64,
-    pub(crate) hold_refusals: bool,
+    pub(crate) delay_refusals: bool,
 }
 
 /// One service of the node.

@@ -29,7 +29,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use tenure_core::agent::{Action, ActionResult, Observation};
-use tenure_core::{CopyOrder, Endpoint, Held, ServiceName};
+use tenure_core::{CopyOrder, Endpoint, ServiceName, StoredCopy};
 
 /// The future of a driver's call. After it was dropped, the driver is ready for the next call.
 pub type DriverFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -48,7 +48,7 @@ pub trait Driver: Send {
     fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>>;
 
     /// The interface for copies of items. None if the instance holds no copies. The agent calls this once.
-    fn copy_store(&mut self) -> Option<Arc<dyn CopyStore>> {
+    fn copy_driver(&mut self) -> Option<Arc<dyn CopyDriver>> {
         None
     }
 
@@ -70,13 +70,16 @@ pub type ProbeTimes = prometheus_client::metrics::histogram::Histogram;
 ///
 /// A future may be dropped at any time, when its order is no longer wanted. The caller needs no timeout,
 /// because the driver's settings limit how long each call takes.
-pub trait CopyStore: Send + Sync {
+pub trait CopyDriver: Send + Sync {
     /// Carries out an order. Returns what the instance durably has of the item afterwards. None if it has
     /// nothing.
     ///
     /// # Errors
     /// [`DriverError`]. A retry is safe. The leader repeats the order, maybe with another source.
-    fn carry_out(&self, order: CopyOrder) -> DriverFuture<'_, Result<Option<Held>, DriverError>>;
+    fn carry_out(
+        &self,
+        order: CopyOrder,
+    ) -> DriverFuture<'_, Result<Option<StoredCopy>, DriverError>>;
 
     /// Measures the space for copies, and the load.
     ///

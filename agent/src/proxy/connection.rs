@@ -199,7 +199,7 @@ impl Proxy {
     async fn copy(&self, client: &mut dyn Socket, instance: &mut TcpStream) -> io::Result<()> {
         let (mut answers, mut requests) = (Flow::default(), Flow::default());
         let hold = |answer: &[u8]| {
-            (self.config.hold_refusals && is_refusal(answer)).then_some(())?;
+            (self.config.delay_refusals && is_refusal(answer)).then_some(())?;
             let epoch = self.routes.borrow().epoch?;
             self.hold.until(epoch, Instant::now())
         };

@@ -34,7 +34,7 @@ impl Rig {
             role: Role::Primary,
             wait,
             connections_max: 2,
-            hold_refusals: true,
+            delay_refusals: true,
         };
         let listener = Listener::bind(&config.listen).unwrap();
         let Listener::Tcp(tcp) = &listener else {

@@ -41,7 +41,7 @@ pub(crate) trait Link: Send {
 
 impl Link for Sessions {
     fn beat(&self, beat: Heartbeat) {
-        Sessions::beat(self, beat);
+        Sessions::heartbeat(self, beat);
     }
 
     async fn grant(&mut self) -> Option<Grant> {

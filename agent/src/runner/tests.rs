@@ -26,7 +26,7 @@ async fn a_primary_is_promoted_by_a_grant_and_fenced_when_it_ends() {
         .await;
     assert_eq!(idle.primary_state, PrimaryState::Idle(Epoch(0)));
     rig.grant(LEASE, primary(Epoch(1)));
-    let holds = |kept: &PersistentService| kept.holds == Some(Epoch(1));
+    let holds = |kept: &PersistentService| kept.writes_in == Some(Epoch(1));
     rig.acts(|action| {
         matches!(
             action,
@@ -103,8 +103,8 @@ async fn an_exit_is_reported_at_once_during_any_action() {
 async fn a_restarted_agent_keeps_the_saved_lease() {
     let held = PersistentService {
         epoch: Epoch(3),
-        holds: Some(Epoch(3)),
-        held: Some(Epoch(3)),
+        writes_in: Some(Epoch(3)),
+        wrote_in: Some(Epoch(3)),
         run: 1,
         data_intact: true,
         leased_until: clock::now().after(Millis(60_000)),
@@ -140,7 +140,7 @@ async fn another_agent_is_answered() {
     let request = |epoch| PledgeRequest {
         service: service(),
         of: NodeId(1),
-        holder: member(9),
+        leaseholder: member(9),
         epoch: Epoch(epoch),
         lasting: Millis(500),
     };
@@ -149,7 +149,7 @@ async fn another_agent_is_answered() {
         "the agent does not know the service's epoch"
     );
     let mut directive = replica(Epoch(2), NodeId(9));
-    directive.holder = Some(member(9));
+    directive.leaseholder = Some(member(9));
     rig.grant(LEASE, directive);
     rig.acts(|action| matches!(action, Action::Follow { .. }))
         .await;
@@ -175,7 +175,7 @@ async fn a_primary_asks_for_pledges_when_no_grant_arrives() {
     rig.promoted(LEASE, directive).await;
     let pledging = tokio::spawn(async move {
         while let Some(question) = questions.next().await {
-            assert_eq!(question.request.holder, member(1));
+            assert_eq!(question.request.leaseholder, member(1));
             question.answer(true);
         }
     });
@@ -221,7 +221,7 @@ async fn a_full_disk_prevents_pledges_but_not_fences() {
     let request = PledgeRequest {
         service: service(),
         of: NodeId(1),
-        holder: member(9),
+        leaseholder: member(9),
         epoch: Epoch(2),
         lasting: Millis(500),
     };

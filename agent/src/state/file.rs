@@ -169,15 +169,15 @@ mod tests {
     fn kept(epoch: u64, names: &[&str]) -> PersistentState {
         let service = PersistentService {
             epoch: Epoch(epoch),
-            holds: Some(Epoch(epoch)),
-            held: Some(Epoch(epoch)),
+            writes_in: Some(Epoch(epoch)),
+            wrote_in: Some(Epoch(epoch)),
             run: epoch,
             data_intact: true,
             leased_until: Moment(epoch * 1_000),
             pledged_until: Moment(7),
             surveyed: Epoch(1),
             terms: None,
-            holder: None,
+            leaseholder: None,
         };
         let services = names.iter();
         PersistentState {

@@ -143,12 +143,12 @@ mod tests {
     fn one_agent_at_a_time() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a/b");
-        let held = Folder::open(&path).unwrap();
+        let wrote_in = Folder::open(&path).unwrap();
         assert_eq!(
             Folder::open(&path).unwrap_err(),
             StateError::InUse { path: path.clone() }
         );
-        drop(held);
+        drop(wrote_in);
         let again = Folder::open(&path).unwrap();
         again.replace("x", b"one").unwrap();
         again.replace("x", b"two").unwrap();

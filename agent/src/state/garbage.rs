@@ -34,17 +34,17 @@ fn kept() -> impl Strategy<Value = PersistentState> {
         terms,
     );
     let service = service.prop_map(
-        |((epoch, run, data_intact, [a, b, c]), holds, held, terms)| PersistentService {
+        |((epoch, run, data_intact, [a, b, c]), writes_in, wrote_in, terms)| PersistentService {
             epoch: Epoch(epoch),
-            holds,
-            held,
+            writes_in,
+            wrote_in,
             run,
             data_intact,
             leased_until: Moment(a),
             pledged_until: Moment(b),
             surveyed: Epoch(c),
             terms,
-            holder: holds.map(|Epoch(any)| Member {
+            leaseholder: writes_in.map(|Epoch(any)| Member {
                 node: NodeId(any),
                 incarnation: Incarnation(any),
             }),

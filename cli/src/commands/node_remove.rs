@@ -95,7 +95,7 @@ async fn take_away(
 ) -> Result<(), Failure> {
     let id = NodeRef::Id(node.id);
     let copies = cluster.client().copies(service.clone());
-    if let Err(why) = copies.empty_store(&id, accept_loss).await {
+    if let Err(why) = copies.empty_holder(&id, accept_loss).await {
         let why = evacuation::explained(why.into(), cluster, node, Step::Removal);
         return Err(why.await);
     }

@@ -19,19 +19,19 @@ SIGTERM or SIGINT stops the server after it has handed leadership over. A second
 Exit codes: 0 stopped, 2 the server could not start or failed, 3 the configuration is invalid.
 
 A server does not start on a copied data folder, or on one that is older than the other servers remember.
-With such a folder it could vote twice, and the cluster could lose acknowledged changes. `--accept-copy`
+With such a folder it could vote twice, and the cluster could lose acknowledged changes. `--accept-folder`
 accepts the folder once, and exits.
 
 Example:
   tenure server --config /etc/tenure/server.toml
-  tenure server --config /etc/tenure/server.toml --accept-copy moved")]
+  tenure server --config /etc/tenure/server.toml --accept-folder moved")]
 pub struct ServerArgs {
     /// Configuration file, in TOML
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
     /// Accept the data folder even though it is a copy, and exit
     #[arg(long, value_enum, value_name = "WHY")]
-    accept_copy: Option<Copied>,
+    accept_folder: Option<Copied>,
     #[command(flatten)]
     daemon: DaemonArgs,
 }
@@ -61,9 +61,9 @@ pub(super) async fn run(args: ServerArgs, global: Global) -> Result<Exit, Failur
     // The log and the image contain everything that clients stored. Other users must not read them.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let config = Config::load(&args.config).map_err(Failure::invalid)?;
-    if let Some(why) = args.accept_copy {
+    if let Some(why) = args.accept_folder {
         let all = matches!(why, Copied::Restored);
-        Server::accept_copy(&config, all).map_err(|why| Failure::new(Why::Server, why))?;
+        Server::accept_folder(&config, all).map_err(|why| Failure::new(Why::Server, why))?;
         let folder = config.data_dir().display();
         output::remark(&format!("{folder} is accepted; start the server"));
         return Ok(Exit::Ok);

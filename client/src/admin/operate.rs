@@ -159,7 +159,7 @@ impl Admin {
             | Record::Pause(_)
             | Record::Receipt(_)
             | Record::Delivery(_)
-            | Record::Store(_)
+            | Record::Holder(_)
             | Record::Access(_)
             | Record::Rebalance(_)
             | Record::Item(_) => None,
@@ -204,7 +204,7 @@ impl Admin {
             | Record::Automation(_)
             | Record::Receipt(_)
             | Record::Delivery(_)
-            | Record::Store(_)
+            | Record::Holder(_)
             | Record::Access(_)
             | Record::Rebalance(_)
             | Record::Item(_) => None,

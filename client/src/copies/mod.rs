@@ -10,7 +10,7 @@ mod write;
 
 pub use operate::{Balanced, BalancedNode, Obstacles, RebalanceAction};
 pub use status::{
-    CopiesStatus, Differing, RebalanceStatus, RepairStatus, StoreStatus, VerifyStatus,
+    CopiesStatus, Differing, HolderSummary, RebalanceStatus, RepairStatus, VerifyStatus,
 };
 pub use tenure_core::copies::Refusal as ItemRefusal;
 pub use types::{CopyOf, HolderAt, ItemCopies, Items, Located, Locations, PlaceItem};

@@ -17,7 +17,7 @@ pub struct CopiesStatus {
     /// The numbers of items and copies.
     pub summary: Summary,
     /// The nodes that hold copies, by id.
-    pub stores: Vec<StoreStatus>,
+    pub holders: Vec<HolderSummary>,
     /// The progress of the repair. Only the leader knows it, so this is None when another server answered.
     pub repair: Option<RepairStatus>,
     /// The current rebalance, if there is one.
@@ -28,7 +28,7 @@ pub struct CopiesStatus {
 
 /// One node that holds copies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct StoreStatus {
+pub struct HolderSummary {
     /// The node's id.
     #[serde(rename = "node_id")]
     pub node: NodeId,
@@ -183,7 +183,7 @@ impl Copies {
         let status = CopiesStatus {
             header: Header::from_wire(wire.header)?,
             summary: summary(&wire),
-            stores: wire.stores.into_iter().map(store).collect(),
+            holders: wire.holders.into_iter().map(holder).collect(),
             repair: wire.repair.map(repair),
             rebalance: wire.rebalance.map(rebalance),
             verify: wire.verify.map(verify),
@@ -206,8 +206,8 @@ fn summary(wire: &v1::CopiesStatusResponse) -> Summary {
     }
 }
 
-fn store(wire: v1::StoreStatus) -> StoreStatus {
-    StoreStatus {
+fn holder(wire: v1::HolderSummary) -> HolderSummary {
+    HolderSummary {
         node: NodeId(wire.node),
         name: wire.name,
         zone: wire.zone,

@@ -63,7 +63,7 @@ struct Entry {
 impl Entry {
     fn is_over(&self) -> bool {
         match self.progress {
-            OrderProgress::Held(_) | OrderProgress::Missing | OrderProgress::Failed(_) => true,
+            OrderProgress::Stored(_) | OrderProgress::Missing | OrderProgress::Failed(_) => true,
             OrderProgress::Waiting | OrderProgress::Moved(_) => false,
         }
     }
@@ -72,7 +72,7 @@ impl Entry {
     fn is_another(&self, order: &CopyOrder) -> bool {
         match self.progress {
             OrderProgress::Waiting | OrderProgress::Failed(_) => self.order != *order,
-            OrderProgress::Held(_) | OrderProgress::Missing => {
+            OrderProgress::Stored(_) | OrderProgress::Missing => {
                 self.order.checksum != order.checksum
             }
             OrderProgress::Moved(_) => false,

@@ -2,10 +2,10 @@
 
 use super::book::{OrderBook, OrderName, Taken, name};
 use std::sync::Arc;
-use tenure_core::{CopyOrder, Held, OrderProgress, limits::ORDER_WHY_BYTES_MAX};
+use tenure_core::{CopyOrder, OrderProgress, StoredCopy, limits::ORDER_WHY_BYTES_MAX};
 use tokio::sync::watch;
 
-/// An order for a holder of copies. Report the outcome with [`Order::held`], [`Order::missing`] or
+/// An order for a holder of copies. Report the outcome with [`Order::copy`], [`Order::missing`] or
 /// [`Order::failed`]. Dropping the order reports a failure.
 ///
 /// Discard fetched data unless they have the version and the checksum of the order. Report them only after
@@ -51,10 +51,10 @@ impl Order {
         self.book.tell(&self.name(), self.serial, moved);
     }
 
-    /// Reports success. `held` is the copy that the node now has durably. Its checksum must come from the
+    /// Reports success. `copy` is the copy that the node now has durably. Its checksum must come from the
     /// data on disk.
-    pub fn held(self, held: Held) {
-        self.finish(OrderProgress::Held(held));
+    pub fn stored(self, copy: StoredCopy) {
+        self.finish(OrderProgress::Stored(copy));
     }
 
     /// Reports that the node has no copy. For a drop order, this means success. For a verify order, it

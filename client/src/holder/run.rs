@@ -78,18 +78,18 @@ impl Runner {
 
     /// Passes new reports of the process to the state machine.
     fn tell(&mut self) {
-        if let Some(store) = self.book.news() {
+        if let Some(holder) = self.book.news() {
             let service = self.service.clone();
             let (health, note) = self.book.health();
             let seen = self.observation(health, note);
             self.feed(Input::Observed { service, seen });
-            self.feed(self.stored(store));
+            self.feed(self.stored(holder));
         }
     }
 
-    fn stored(&self, store: HolderStatus) -> Input {
+    fn stored(&self, holder: HolderStatus) -> Input {
         let service = self.service.clone();
-        Input::Stored { service, store }
+        Input::Stored { service, holder }
     }
 
     fn observation(&self, health: Health, note: Note) -> Observation {
@@ -108,7 +108,7 @@ impl Runner {
         self.machine.handle(self.now(), input, &mut out);
         for output in out {
             match output {
-                Output::Heartbeat(beat) => self.sessions.beat(beat),
+                Output::Heartbeat(beat) => self.sessions.heartbeat(beat),
                 Output::Orders { orders, .. } => self.book.take(orders),
                 Output::Act { .. }
                 | Output::AskPledge { .. }

@@ -171,7 +171,7 @@ impl SessionTask {
                 if let Some((beat, only)) = beat
                     && only.zip(id.get()).is_none_or(|(only, id)| only == *id)
                 {
-                    let kind = member_message::Kind::Beat(beat.as_ref().into());
+                    let kind = member_message::Kind::Heartbeat(beat.as_ref().into());
                     return Some((kind, (beats, id)));
                 }
             }

@@ -79,7 +79,7 @@ impl Sessions {
     /// new session starts with the latest one too.
     ///
     /// A peer with an interval above 1 s sends most heartbeats to the leader alone, while the leader answers each one.
-    pub fn beat(&self, beat: Heartbeat) {
+    pub fn heartbeat(&self, beat: Heartbeat) {
         let only = lock(&self.route).only(&beat, tokio::time::Instant::now());
         self.beats.send_replace(Some((Arc::new(beat), only)));
     }

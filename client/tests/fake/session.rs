@@ -66,7 +66,7 @@ impl Server {
             let Ok(Some(message)) = messages.message().await else {
                 return;
             };
-            if let Some(member_message::Kind::Beat(beat)) = message.kind {
+            if let Some(member_message::Kind::Heartbeat(beat)) = message.kind {
                 self.shared.lock().beats.push((self.at, beat));
             }
         }

@@ -60,7 +60,7 @@ impl Instance {
                 self.seen.position = None;
                 // If the process restarted during the promotion, the instance holds no epoch any more. It
                 // is fenced next.
-                if self.primary_state.holds() == Some(epoch) {
+                if self.primary_state.writes_in() == Some(epoch) {
                     self.promoted = Some(epoch);
                     self.taken_over = false;
                 }

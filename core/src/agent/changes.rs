@@ -124,8 +124,8 @@ impl Agent {
                 self.kept.services.insert(service.clone(), kept);
                 changed = true;
             }
-            let holds = instance.primary_state.holds().is_some();
-            let pledgers = instance.pledgers.as_ref().filter(|_| holds);
+            let may_write = instance.primary_state.writes_in().is_some();
+            let pledgers = instance.pledgers.as_ref().filter(|_| may_write);
             if self.kept.pledgers.get(service) != pledgers {
                 match pledgers {
                     Some(pledgers) => self.kept.pledgers.insert(service.clone(), pledgers.clone()),
@@ -146,7 +146,7 @@ fn essence(status: &InstanceStatus) -> InstanceStatus {
     essence.report.note = crate::Note::default();
     essence.report.attributes = crate::Attributes::default();
     essence.stalled = Millis(u64::from(status.stalled > Millis(0)));
-    essence.store = status.store.as_ref().map(crate::HolderStatus::essence);
+    essence.holder = status.holder.as_ref().map(crate::HolderStatus::essence);
     if let Some(surveyed) = &mut essence.surveyed {
         surveyed.pledged = Millis(0);
     }

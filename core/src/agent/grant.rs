@@ -99,7 +99,7 @@ impl Instance {
             self.returned = None;
         }
         self.epoch = directive.epoch;
-        self.holder = directive.holder;
+        self.leaseholder = directive.leaseholder;
         match &directive.wanted {
             Wanted::Primary { members, .. } => {
                 self.pledgers = self.whom_to_ask(members);

@@ -49,7 +49,7 @@ pub(super) struct Instance {
     /// The instance pledges nothing for this epoch or an earlier one.
     pub(super) refuses: Epoch,
     /// The primary that the latest directive named. The instance pledges to no other member.
-    pub(super) holder: Option<Member>,
+    pub(super) leaseholder: Option<Member>,
     /// The epoch for which the driver confirmed that the instance takes writes.
     pub(super) promoted: Option<Epoch>,
     /// The terms of the last promotion: how many replicas must have a write, and whether that is strict.
@@ -83,13 +83,13 @@ pub(super) struct Instance {
     /// When the driver last received an action.
     told_at: Moment,
     /// The latest epoch in which the instance took writes.
-    held: Option<Epoch>,
+    wrote_in: Option<Epoch>,
     /// The process that the driver saw last.
     pub(super) run: u64,
     /// Whether the instance still has every write that it ever acknowledged.
     pub(super) data_intact: bool,
     /// The latest report of the instance as a holder of copies.
-    pub(super) store: Option<HolderStatus>,
+    pub(super) holder: Option<HolderStatus>,
     /// The latest orders for the holder of copies.
     pub(super) orders: Vec<CopyOrder>,
 }
@@ -100,7 +100,7 @@ impl Instance {
             epoch: kept.epoch,
             directive: None,
             seen: Observation::nothing(),
-            primary_state: match kept.holds {
+            primary_state: match kept.writes_in {
                 Some(epoch) => PrimaryState::Primary(epoch),
                 None => PrimaryState::Idle(kept.epoch),
             },
@@ -112,10 +112,10 @@ impl Instance {
             pledges: Pledges::default(),
             pledged_until: kept.pledged_until,
             refuses: kept.surveyed,
-            holder: kept.holder,
-            promoted: kept.holds,
+            leaseholder: kept.leaseholder,
+            promoted: kept.writes_in,
             terms: kept.terms,
-            taken_over: kept.holds.is_some(),
+            taken_over: kept.writes_in.is_some(),
             follows: None,
             upstream: None,
             followed_at: Moment(0),
@@ -131,10 +131,10 @@ impl Instance {
             probed_at: Moment(0),
             fenced_softly: false,
             told_at: Moment(0),
-            held: kept.held,
+            wrote_in: kept.wrote_in,
             run: kept.run,
             data_intact: kept.data_intact,
-            store: None,
+            holder: None,
             orders: Vec::new(),
         }
     }
@@ -142,28 +142,28 @@ impl Instance {
     pub(super) fn kept(&self) -> PersistentService {
         PersistentService {
             epoch: self.epoch,
-            holds: self.primary_state.holds(),
-            held: self.held,
+            writes_in: self.primary_state.writes_in(),
+            wrote_in: self.wrote_in,
             run: self.run,
             data_intact: self.data_intact,
-            leased_until: self.authority_until(),
+            leased_until: self.may_write_until(),
             pledged_until: self.pledged_until,
             surveyed: self.refuses,
-            holder: self.holder,
+            leaseholder: self.leaseholder,
             terms: self.terms,
         }
     }
 
     /// Until when the instance may take writes, by grants or by pledges.
-    pub(super) fn authority_until(&self) -> Moment {
+    pub(super) fn may_write_until(&self) -> Moment {
         self.leased_until.max(self.pledges.until)
     }
 
     /// The epoch in which the instance may take writes now. Promise 1: for each service, at most one agent may have
     /// such an epoch at a time.
     pub(super) fn primary_by(&self, now: Moment) -> Option<Epoch> {
-        let epoch = self.primary_state.holds()?;
-        (now < self.authority_until() && self.is_wanted_primary()).then_some(epoch)
+        let epoch = self.primary_state.writes_in()?;
+        (now < self.may_write_until() && self.is_wanted_primary()).then_some(epoch)
     }
 
     /// Whether the leader wants a primary here. After a restart of the agent, a primary keeps its role until the
@@ -176,7 +176,7 @@ impl Instance {
 
     /// The instance takes no more writes. The heartbeat `next` is the first one to report this.
     pub(super) fn let_go(&mut self, next: u64) {
-        if self.primary_state.holds().is_some() {
+        if self.primary_state.writes_in().is_some() {
             self.primary_state = PrimaryState::Idle(self.epoch);
             self.idle_since = next;
         }
@@ -190,14 +190,15 @@ impl Instance {
     /// Whether the instance has no role left to hand over. It takes no writes now. In addition, it was
     /// never primary, or its process exited, or a later epoch has begun.
     pub(super) fn has_handed_over(&self) -> bool {
-        let later = self.held.is_none_or(|held| held < self.epoch);
-        self.primary_state.holds().is_none() && (later || self.seen.presence == Presence::Exited)
+        let later = self.wrote_in.is_none_or(|wrote_in| wrote_in < self.epoch);
+        self.primary_state.writes_in().is_none()
+            && (later || self.seen.presence == Presence::Exited)
     }
 
     /// Notes that a heartbeat was sent. If it reported the instance as idle, earlier grants are void from
     /// now on. The leader may promote another instance because of this report.
     pub(super) fn said(&mut self, sequence: u64) {
-        if self.primary_state.holds().is_none() {
+        if self.primary_state.writes_in().is_none() {
             self.idle_since = sequence;
             self.leased_until = Moment(0);
         }
@@ -308,7 +309,7 @@ impl Instance {
                 Wanted::Primary { strict, .. } => strict,
                 Wanted::Replica { .. } | Wanted::Standby | Wanted::Peer => true,
             });
-        strict && !self.data_intact && self.held == Some(self.epoch)
+        strict && !self.data_intact && self.wrote_in == Some(self.epoch)
     }
 
     fn as_replica(&self, now: Moment, directive: &Directive, primary: NodeId) -> Option<Action> {
@@ -385,8 +386,11 @@ impl Instance {
 
     /// When the agent must look at the instance again, even if nothing happens.
     pub(super) fn due(&self) -> Option<Moment> {
-        let holds = self.primary_state.holds().filter(|_| !self.is_fencing());
-        let ends = holds.map(|_| self.authority_until().max(self.not_before));
+        let writes_in = self
+            .primary_state
+            .writes_in()
+            .filter(|_| !self.is_fencing());
+        let ends = writes_in.map(|_| self.may_write_until().max(self.not_before));
         let waits = [self.not_before, self.adopted_until].into_iter();
         let waits = waits.filter(|until| *until > Moment(0));
         ends.into_iter().chain(waits).min()

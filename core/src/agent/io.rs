@@ -27,7 +27,7 @@ pub enum Input {
         /// The service whose copies the holder stores.
         service: ServiceName,
         /// The holder's report on itself and on its orders.
-        store: HolderStatus,
+        holder: HolderStatus,
     },
     /// A driver finished an action.
     Acted {
@@ -143,9 +143,11 @@ pub struct PersistentService {
     /// The latest epoch that the agent has heard of.
     pub epoch: Epoch,
     /// The epoch in which the instance may be taking writes, if any.
-    pub holds: Option<Epoch>,
+    #[serde(rename = "holds")]
+    pub writes_in: Option<Epoch>,
     /// The latest epoch in which the instance took writes.
-    pub held: Option<Epoch>,
+    #[serde(rename = "held")]
+    pub wrote_in: Option<Epoch>,
     /// The process that the driver saw last.
     pub run: u64,
     /// Whether that process still has every write that the instance ever acknowledged.
@@ -158,8 +160,8 @@ pub struct PersistentService {
     pub surveyed: Epoch,
     /// The primary that the latest directive named. Without it a restarted agent could not pledge to any
     /// primary.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub holder: Option<Member>,
+    #[serde(rename = "holder", skip_serializing_if = "Option::is_none")]
+    pub leaseholder: Option<Member>,
     /// The terms of the last promotion: how many replicas must have a write, and whether that is strict.
     /// None while unknown.
     #[serde(skip_serializing_if = "Option::is_none")]

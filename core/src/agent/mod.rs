@@ -161,9 +161,9 @@ impl Agent {
         match input {
             Input::Granted(grant) => self.granted(grant, done),
             Input::Observed { service, seen } => self.observed(&service, seen),
-            Input::Stored { service, store } => {
+            Input::Stored { service, holder } => {
                 if let Some(instance) = self.instances.get_mut(&service) {
-                    instance.store = Some(store);
+                    instance.holder = Some(holder);
                 }
             }
             Input::Acted {
@@ -224,10 +224,10 @@ impl Agent {
             return false;
         };
         let may = is_meant
-            && instance.holder == Some(request.holder)
+            && instance.leaseholder == Some(request.leaseholder)
             && instance.epoch == request.epoch
             && instance.refuses < request.epoch
-            && instance.primary_state.holds().is_none()
+            && instance.primary_state.writes_in().is_none()
             && request.lasting <= self.lease.max(self.pledge_max);
         if may {
             let until = lease::granter_until(now, request.lasting, drift);
@@ -268,7 +268,7 @@ impl Agent {
                 what: PledgeRequest {
                     service: service.clone(),
                     of: node,
-                    holder: member,
+                    leaseholder: member,
                     epoch,
                     lasting,
                 },

@@ -37,8 +37,8 @@ impl Instance {
     /// Whether the instance should take writes as primary but refuses them. An earlier agent process may
     /// have stopped during a promotion or a fence. The agent then promotes the instance again.
     fn is_fallen_back(&self, role: Observed) -> bool {
-        let holds = self.primary_state.holds();
-        let done = holds.is_some() && self.promoted == holds && !self.is_fencing();
+        let writes_in = self.primary_state.writes_in();
+        let done = writes_in.is_some() && self.promoted == writes_in && !self.is_fencing();
         done && match role {
             Observed::Fenced => true,
             Observed::Following { .. } => self.taken_over,
@@ -87,7 +87,7 @@ impl Instance {
             sees_primary: self.sees_primary,
             surveyed,
             returned: self.returned.clone(),
-            store: self.store.clone(),
+            holder: self.holder.clone(),
         }
     }
 }

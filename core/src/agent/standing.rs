@@ -23,10 +23,10 @@ impl Agent {
     #[must_use]
     pub fn standing(&self, service: &ServiceName, now: Moment) -> Standing {
         let instance = self.instances.get(service);
-        let Some(instance) = instance.filter(|it| it.primary_state.holds().is_some()) else {
+        let Some(instance) = instance.filter(|it| it.primary_state.writes_in().is_some()) else {
             return Standing::Idle;
         };
-        let left = instance.authority_until().since(now);
+        let left = instance.may_write_until().since(now);
         match instance.primary_by(now) {
             Some(_) if now < instance.leased_until => Standing::Leased(left),
             Some(_) => Standing::Pledged(left),

@@ -3,8 +3,8 @@
 
 use super::{Verdict, at_most, known_service, present_node};
 use crate::copies::{
-    Accepted, CopiesCommand, ItemName, Ledger, Obstacles, OneCopy, Placing, Rebalance,
-    RebalanceStep, Refusal, Removing, StoreRecord,
+    Accepted, CopiesCommand, HolderRecord, ItemName, Ledger, Obstacles, OneCopy, Placing,
+    Rebalance, RebalanceStep, Refusal, Removing,
 };
 use crate::{
     Detail, Instance, Key, Member, Node, NodeId, NodeRef, Record, Reject, RejectCode, ServiceName,
@@ -126,27 +126,27 @@ fn instance(change: &Change<'_>, name: &ServiceName, node: &Node) -> Result<Arc<
 
 fn turn(change: &mut Change<'_>, name: &ServiceName, of: Member, lost: bool) -> Verdict {
     let node = member(change, name, of)?;
-    let store = change.state.ledger(name).and_then(|it| it.store(node.id));
-    let Some((was, folder)) = store.map(|store| (store.is_lost(), store.folder())) else {
+    let holder = change.state.ledger(name).and_then(|it| it.holder(node.id));
+    let Some((was, folder)) = holder.map(|holder| (holder.is_lost(), holder.folder())) else {
         return Ok(None);
     };
     if was != lost {
-        put_store(change, name, node.id, lost, folder);
+        put_holder(change, name, node.id, lost, folder);
     }
     Ok(None)
 }
 
-fn put_store(change: &mut Change<'_>, name: &ServiceName, node: NodeId, lost: bool, folder: u64) {
+fn put_holder(change: &mut Change<'_>, name: &ServiceName, node: NodeId, lost: bool, folder: u64) {
     if lost || folder != 0 {
         let service = name.clone();
-        change.put(Record::Store(Arc::new(StoreRecord {
+        change.put(Record::Holder(Arc::new(HolderRecord {
             service,
             node,
             lost,
             folder,
         })));
     } else {
-        change.delete(&Key::Store(name.clone(), node));
+        change.delete(&Key::Holder(name.clone(), node));
     }
 }
 
@@ -159,7 +159,7 @@ fn renew(change: &mut Change<'_>, name: &ServiceName, of: Member, folder: u64) -
     let Some(ledger) = change.state.ledger_mut(name) else {
         return Ok(None);
     };
-    let known = ledger.store(node).map_or(0, crate::copies::Store::folder);
+    let known = ledger.holder(node).map_or(0, crate::copies::Holder::folder);
     if known == folder {
         return Ok(None);
     }
@@ -170,7 +170,7 @@ fn renew(change: &mut Change<'_>, name: &ServiceName, of: Member, folder: u64) -
     };
     drop(ledger.renew(node, folder));
     touch(change, name, held);
-    change.touched.push(Key::Store(name.clone(), node));
+    change.touched.push(Key::Holder(name.clone(), node));
     Ok(None)
 }
 
@@ -246,14 +246,14 @@ pub(super) fn check_drain(state: &State, node: &Node) -> Result<(), Reject> {
 /// Promise 9: refuses to remove an instance while the ledger has copies on its node. There is no
 /// exception.
 pub(super) fn check_removal(state: &State, name: &ServiceName, node: &Node) -> Result<(), Reject> {
-    let Some(store) = state.ledger(name).and_then(|ledger| ledger.store(node.id)) else {
+    let Some(holder) = state.ledger(name).and_then(|ledger| ledger.holder(node.id)) else {
         return Ok(());
     };
-    if store.items() == 0 {
+    if holder.items() == 0 {
         return Ok(());
     }
     let subject = Subject::instance(name, &node.name);
-    let reject = Reject::new(RejectCode::StoreHoldsCopies, subject).values(0, store.items());
+    let reject = Reject::new(RejectCode::HolderHasCopies, subject).values(0, holder.items());
     Err(reject)
 }
 

@@ -69,8 +69,8 @@ fn event(state: &State, command: &Command) -> Option<Event> {
             cause: Some(account.cause),
         },
         Command::Copies { service, what: CopiesCommand::Empty { node, accept_loss } } => {
-            let store = instance(service, &NodeRef::Id(*node));
-            Event::Emptied { store, accept_loss: *accept_loss }
+            let holder = instance(service, &NodeRef::Id(*node));
+            Event::Emptied { holder, accept_loss: *accept_loss }
         }
         Command::Acknowledge { service, epoch } => Event::Acknowledged { service: service.clone(), epoch: *epoch },
         Command::Access(what) => return access_event(state, what),

@@ -4,7 +4,7 @@ use super::{Verdict, known_service, node, present_node, unchanged, within_limit}
 use crate::{
     Assignment, Command, Detail, Endpoint, Incarnation, Instance, Key, Member, NodeId, NodeRef,
     Record, Reject, RejectCode, Report, Revision, ServiceName, Subject, change::Change,
-    copies::STORES_MAX, limits::INSTANCES_MAX,
+    copies::HOLDERS_MAX, limits::INSTANCES_MAX,
 };
 use std::sync::Arc;
 
@@ -68,7 +68,7 @@ fn add(
     )?;
     if let Some(ledger) = change.state.ledger(name) {
         let subject = Subject::Holders(name.clone());
-        within_limit(subject, ledger.stores().count(), STORES_MAX)?;
+        within_limit(subject, ledger.holders().count(), HOLDERS_MAX)?;
     }
     let instance = Instance {
         service: name.clone(),
@@ -128,7 +128,7 @@ fn remove(
         }
     }
     super::copies::check_removal(change.state, name, &node)?;
-    change.delete(&Key::Store(name.clone(), node.id));
+    change.delete(&Key::Holder(name.clone(), node.id));
     change.delete(&Key::Instance(name.clone(), node.id));
     Ok(None)
 }

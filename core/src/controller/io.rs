@@ -161,7 +161,7 @@ pub struct Forecast {
 
 /// What monitoring asks the leader about a service with a primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outlook {
+pub struct ServiceForecast {
     /// The decision if the primary's node were lost now, as in a [`Forecast`].
     pub successor: Result<NodeId, Hold>,
     /// Why the leader does not act although something is wrong now.

@@ -129,7 +129,7 @@ impl LeaderState {
                 .beat
                 .statuses
                 .iter()
-                .filter(|it| it.primary_state.holds().is_some());
+                .filter(|it| it.primary_state.writes_in().is_some());
             let assignments = claimed.filter_map(|it| ctx.state.assignment(&it.service));
             let unmoved = assignments.filter(|it| it.primary == Some(known.member));
             services.extend(unmoved.map(|it| it.service.clone()));

@@ -28,7 +28,7 @@ pub use crate::decision::{Hold, HoldCode};
 pub use cluster::Hearing;
 pub use context::Site;
 pub use copies::{CopiesProgress, RebalanceProgress, RepairProgress, VerifyProgress};
-pub use io::{Explanation, Forecast, Input, Moved, OperatorRequest, Outlook, Output};
+pub use io::{Explanation, Forecast, Input, Moved, OperatorRequest, Output, ServiceForecast};
 
 use crate::copies::ItemName;
 use crate::{Command, Millis, Moment, NodeId, Reject, ServerId, ServiceName, State, Timestamp};
@@ -205,15 +205,20 @@ impl Controller {
     /// What monitoring needs to know about one service. The cost does not grow with the other services.
     /// None when this server does not lead, or when the service's kind has no primary.
     #[must_use]
-    pub fn outlook(
+    pub fn service_forecast(
         &self,
         now: Moment,
         wall: Timestamp,
         state: &State,
         service: &ServiceName,
-    ) -> Option<Outlook> {
+    ) -> Option<ServiceForecast> {
         let ctx = self.context(now, wall, state);
-        read(self.leader.as_ref()?, ctx, service, ServiceState::outlook)
+        read(
+            self.leader.as_ref()?,
+            ctx,
+            service,
+            ServiceState::service_forecast,
+        )
     }
 
     /// How many orders of a kind the holders of a service's copies have. 0 when this server does not lead.

@@ -32,11 +32,11 @@ fn items(ledger: &Ledger, found: &mut Found) {
         let Some(row) = ledger.slab.get(slot) else {
             continue;
         };
-        let stores: BTreeSet<u16> = row.cells().iter().map(|cell| cell.store()).collect();
-        let known = stores
+        let holders: BTreeSet<u16> = row.cells().iter().map(|cell| cell.holder()).collect();
+        let known = holders
             .iter()
-            .all(|number| ledger.stores.get(*number).is_some());
-        found.check(1, known && stores.len() == row.cells().len(), || {
+            .all(|number| ledger.holders.get(*number).is_some());
+        found.check(1, known && holders.len() == row.cells().len(), || {
             format!("copies of {slot}: {:?}", row.cells())
         });
         let bounded = row.cells().len() <= COPIES_MAX && (1..=16).contains(&row.wanted);
@@ -70,7 +70,7 @@ fn counts(ledger: &Ledger, found: &mut Found) {
         };
         counts.add(slot, row.size, ledger.tally(row));
         for cell in row.cells() {
-            let (items, fresh, bytes) = held.entry(cell.store()).or_default();
+            let (items, fresh, bytes) = held.entry(cell.holder()).or_default();
             items.insert(slot);
             if cell.is_fresh() {
                 *fresh = fresh.saturating_add(1);
@@ -96,16 +96,16 @@ fn counts(ledger: &Ledger, found: &mut Found) {
     found.check(4, same(&counts, &ledger.counts), || {
         format!("counted {:?}, a full scan gives {counts:?}", ledger.counts)
     });
-    for (number, store) in ledger.stores.iter() {
+    for (number, holder) in ledger.holders.iter() {
         let (items, fresh, bytes) = held.remove(&number).unwrap_or_default();
-        let agrees = store.items.iter().eq(items.iter().copied())
-            && store.items.len() == u64::try_from(items.len()).unwrap_or(u64::MAX)
-            && (store.fresh, store.fresh_bytes) == (fresh, bytes);
+        let agrees = holder.items.iter().eq(items.iter().copied())
+            && holder.items.len() == u64::try_from(items.len()).unwrap_or(u64::MAX)
+            && (holder.fresh, holder.fresh_bytes) == (fresh, bytes);
         found.check(4, agrees, || {
             format!(
                 "node {}: {:?}, a full scan gives {items:?}, {fresh}, {bytes}",
-                store.node,
-                store.fresh()
+                holder.node,
+                holder.fresh()
             )
         });
     }
@@ -188,7 +188,7 @@ mod tests {
             (4, |ledger| ledger.counts.spare.insert(1)),
             (4, |ledger| ledger.slab.get_mut(2).unwrap().size = 11),
             (4, |ledger| {
-                ledger.stores.get_mut(0).unwrap().items.insert(77)
+                ledger.holders.get_mut(0).unwrap().items.insert(77)
             }),
             (5, |ledger| ledger.slab.get_mut(0).unwrap().version = 0),
             (5, |ledger| {
@@ -211,7 +211,7 @@ mod tests {
         older.change(0, |row| row.version = 0);
         assert!(numbers(&check_step(&before, &older, true)).contains(&6));
         let mut fewer = before.clone();
-        let node = fewer.stores().next().unwrap().node();
+        let node = fewer.holders().next().unwrap().node();
         fewer.remove_node(node, TooFew::AcceptLoss).unwrap();
         assert_eq!(
             numbers(&check_step(&before, &fewer, false)),

@@ -4,7 +4,7 @@
 use super::counts::Tally;
 use super::ledger::name_of;
 use super::row::{Cell, Row};
-use super::{CopyState, ItemName, Ledger, Obstacles, Refusal, Store};
+use super::{CopyState, Holder, ItemName, Ledger, Obstacles, Refusal};
 use crate::NodeId;
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ impl Ledger {
     /// # Errors
     /// [`Refusal::NoSuchNode`].
     pub fn lose(&mut self, node: NodeId) -> Result<(), Refusal> {
-        self.turn(node, |store| store.lost = true)
+        self.turn(node, |holder| holder.lost = true)
     }
 
     /// Marks a lost node as back. Its copies count again, except those that missed a write.
@@ -34,7 +34,7 @@ impl Ledger {
     /// # Errors
     /// [`Refusal::NoSuchNode`].
     pub fn regain(&mut self, node: NodeId) -> Result<(), Refusal> {
-        self.turn(node, |store| store.lost = false)
+        self.turn(node, |holder| holder.lost = false)
     }
 
     /// Marks a node as draining. Its copies no longer count but are still read. So each replacement
@@ -47,7 +47,7 @@ impl Ledger {
         if let TooFew::Refuse { name } = too_few {
             self.refuse(node, self.drain_obstacles(node, name)?)?;
         }
-        self.turn(node, |store| store.draining = true)
+        self.turn(node, |holder| holder.draining = true)
     }
 
     /// Ends the drain of a node.
@@ -55,14 +55,14 @@ impl Ledger {
     /// # Errors
     /// [`Refusal::NoSuchNode`].
     pub fn stop_drain(&mut self, node: NodeId) -> Result<(), Refusal> {
-        self.turn(node, |store| store.draining = false)
+        self.turn(node, |holder| holder.draining = false)
     }
 
     /// Restores the id of a node's data from its record. This changes no copy.
     pub(crate) fn set_folder(&mut self, node: NodeId, folder: u64) -> Result<(), Refusal> {
-        let number = self.stores.number(node)?;
-        if let Some(store) = self.stores.get_mut(number) {
-            store.folder = folder;
+        let number = self.holders.number(node)?;
+        if let Some(holder) = self.holders.get_mut(number) {
+            holder.folder = folder;
         }
         Ok(())
     }
@@ -73,10 +73,10 @@ impl Ledger {
     /// # Errors
     /// [`Refusal::NoSuchNode`].
     pub fn renew(&mut self, node: NodeId, folder: u64) -> Result<(), Refusal> {
-        let number = self.stores.number(node)?;
-        let known = self.stores.get(number).map_or(0, Store::folder);
-        if let Some(store) = self.stores.get_mut(number) {
-            store.folder = folder;
+        let number = self.holders.number(node)?;
+        let known = self.holders.get(number).map_or(0, Holder::folder);
+        if let Some(holder) = self.holders.get_mut(number) {
+            holder.folder = folder;
         }
         if known == 0 || known == folder {
             return Ok(());
@@ -96,7 +96,7 @@ impl Ledger {
     /// Names of the items with a copy on the node in any state, including removed items.
     #[must_use]
     pub fn items_on(&self, node: NodeId) -> Vec<ItemName> {
-        let Ok(number) = self.stores.number(node) else {
+        let Ok(number) = self.holders.number(node) else {
             return Vec::new();
         };
         let rows = self.slots_of(number).into_iter();
@@ -107,7 +107,8 @@ impl Ledger {
     /// Whether the ledger has no copy on the node. Then its removal loses nothing.
     #[must_use]
     pub fn is_evacuated(&self, node: NodeId) -> bool {
-        self.store(node).is_none_or(|store| store.items.len() == 0)
+        self.holder(node)
+            .is_none_or(|holder| holder.items.len() == 0)
     }
 
     /// Removes a node for good, with its copies.
@@ -120,13 +121,13 @@ impl Ledger {
             self.refuse(node, self.removal_obstacles(node, name)?)?;
         }
         self.empty(node)?;
-        self.stores.remove(node);
+        self.holders.remove(node);
         Ok(())
     }
 
     /// Forgets all copies on a node. The caller has checked that none is needed, or accepted the loss.
     pub(crate) fn empty(&mut self, node: NodeId) -> Result<(), Refusal> {
-        let number = self.stores.number(node)?;
+        let number = self.holders.number(node)?;
         for slot in self.slots_of(number) {
             self.change(slot, |row| row.remove(number));
             self.forget_if_gone(slot);
@@ -140,13 +141,16 @@ impl Ledger {
     /// # Errors
     /// [`Refusal::NoSuchNode`].
     pub fn drain_obstacles(&self, node: NodeId, name: usize) -> Result<Obstacles, Refusal> {
-        let takers: Vec<&Store> = self.stores().filter(|store| store.takes_copies()).collect();
-        let zones = |left: &[&Store]| {
-            let zones: BTreeSet<_> = left.iter().map(|store| store.zone()).collect();
+        let takers: Vec<&Holder> = self
+            .holders()
+            .filter(|holder| holder.takes_copies())
+            .collect();
+        let zones = |left: &[&Holder]| {
+            let zones: BTreeSet<_> = left.iter().map(|holder| holder.zone()).collect();
             zones.len()
         };
         let before = zones(&takers);
-        let left: Vec<&Store> = takers.into_iter().filter(|it| it.node != node).collect();
+        let left: Vec<&Holder> = takers.into_iter().filter(|it| it.node != node).collect();
         let (nodes, after) = (left.len(), zones(&left));
         let spread = self.policy.spread_zones;
         self.obstacles(node, name, |row, number| {
@@ -171,7 +175,7 @@ impl Ledger {
         name: usize,
         stands_in_the_way: impl Fn(&Row, u16) -> bool,
     ) -> Result<Obstacles, Refusal> {
-        let number = self.stores.number(node)?;
+        let number = self.holders.number(node)?;
         let mut count = 0_u64;
         let mut first: BTreeSet<&[u8]> = BTreeSet::new();
         let rows = self.slots_of(number).into_iter();
@@ -201,29 +205,29 @@ impl Ledger {
     }
 
     fn slots_of(&self, number: u16) -> Vec<u32> {
-        let store = self.stores.get(number);
-        store.map_or_else(Vec::new, |store| store.items.iter().collect())
+        let holder = self.holders.get(number);
+        holder.map_or_else(Vec::new, |holder| holder.items.iter().collect())
     }
 
     /// Changes the status of a node, and the counters of every item with a copy there. This writes no
     /// item. It reads each item once, in memory order.
-    fn turn(&mut self, node: NodeId, turn: impl Fn(&mut Store)) -> Result<(), Refusal> {
-        let number = self.stores.number(node)?;
+    fn turn(&mut self, node: NodeId, turn: impl Fn(&mut Holder)) -> Result<(), Refusal> {
+        let number = self.holders.number(node)?;
         let slots = self.slots_of(number);
-        let Some(store) = self.stores.get_mut(number) else {
+        let Some(holder) = self.holders.get_mut(number) else {
             return Ok(());
         };
-        let was = (store.lost, store.draining);
-        turn(store);
-        let is = (store.lost, store.draining);
+        let was = (holder.lost, holder.draining);
+        turn(holder);
+        let is = (holder.lost, holder.draining);
         for slot in slots {
             let Some(row) = self.slab.get(slot) else {
                 continue;
             };
-            self.stores.stand(number, was);
-            let old = Tally::of(row, &self.stores);
-            self.stores.stand(number, is);
-            let new = Tally::of(row, &self.stores);
+            self.holders.stand(number, was);
+            let old = Tally::of(row, &self.holders);
+            self.holders.stand(number, is);
+            let new = Tally::of(row, &self.holders);
             if old != new {
                 self.counts.subtract(slot, row.size, old);
                 self.counts.add(slot, row.size, new);

@@ -2,10 +2,10 @@
 //! search.
 
 use super::counts::{Counts, Danger, Tally};
+use super::holders::{Holder, Holders};
 use super::item::COPIES_MAX;
 use super::names::Names;
 use super::row::{Cell, Row, Slab};
-use super::stores::{Store, Stores};
 use super::{CopyState, Counted, ItemId, ItemName, Refusal};
 use crate::{CopiesPolicy, NodeId, Zone};
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ pub struct Ledger {
     pub(super) policy: CopiesPolicy,
     pub(super) slab: Slab,
     pub(super) names: Names,
-    pub(super) stores: Stores,
+    pub(super) holders: Holders,
     pub(super) counts: Counts,
 }
 
@@ -62,8 +62,8 @@ impl Held {
         self.cells.split_at(self.count).0
     }
 
-    fn has(&self, store: u16) -> bool {
-        self.cells().iter().any(|cell| cell.store() == store)
+    fn has(&self, holder: u16) -> bool {
+        self.cells().iter().any(|cell| cell.holder() == holder)
     }
 }
 
@@ -107,7 +107,7 @@ impl Ledger {
         zone: Option<Zone>,
         weight: u32,
     ) -> Result<(), Refusal> {
-        self.stores.add(node, zone, weight)
+        self.holders.add(node, zone, weight)
     }
 
     /// Sets a node's zone and weight. This alone moves no copy.
@@ -120,22 +120,22 @@ impl Ledger {
         zone: Option<Zone>,
         weight: u32,
     ) -> Result<(), Refusal> {
-        let number = self.stores.number(node)?;
-        if let Some(store) = self.stores.get_mut(number) {
-            (store.zone, store.weight) = (zone, weight);
+        let number = self.holders.number(node)?;
+        if let Some(holder) = self.holders.get_mut(number) {
+            (holder.zone, holder.weight) = (zone, weight);
         }
         Ok(())
     }
 
     /// The nodes that hold copies or may hold some, by id.
-    pub fn stores(&self) -> impl Iterator<Item = &Store> {
-        self.stores.iter().map(|(_, store)| store)
+    pub fn holders(&self) -> impl Iterator<Item = &Holder> {
+        self.holders.iter().map(|(_, holder)| holder)
     }
 
     /// The given node as a holder of copies.
     #[must_use]
-    pub fn store(&self, node: NodeId) -> Option<&Store> {
-        self.stores.get(self.stores.number(node).ok()?)
+    pub fn holder(&self, node: NodeId) -> Option<&Holder> {
+        self.holders.get(self.holders.number(node).ok()?)
     }
 
     /// The totals of the service. The cost does not grow with the items.
@@ -191,7 +191,7 @@ impl Ledger {
         let slot = self.slab.insert(row);
         self.names.insert(&self.slab, slot);
         if let Some(row) = self.slab.get(slot) {
-            let tally = Tally::of(row, &self.stores);
+            let tally = Tally::of(row, &self.holders);
             self.counts.add(slot, row.size, tally);
             let held = Held::of(row);
             self.count_copies(slot, None, Some(&held));
@@ -201,7 +201,7 @@ impl Ledger {
 
     pub(super) fn delete(&mut self, slot: u32) {
         if let Some(row) = self.slab.get(slot) {
-            let tally = Tally::of(row, &self.stores);
+            let tally = Tally::of(row, &self.holders);
             self.counts.subtract(slot, row.size, tally);
             let held = Held::of(row);
             self.count_copies(slot, Some(&held), None);
@@ -215,9 +215,9 @@ impl Ledger {
         let Some(row) = self.slab.get_mut(slot) else {
             return;
         };
-        let (before, old) = (Held::of(row), Tally::of(row, &self.stores));
+        let (before, old) = (Held::of(row), Tally::of(row, &self.holders));
         change(row);
-        let (after, new) = (Held::of(row), Tally::of(row, &self.stores));
+        let (after, new) = (Held::of(row), Tally::of(row, &self.holders));
         if (old, before.size) != (new, after.size) {
             self.counts.subtract(slot, before.size, old);
             self.counts.add(slot, after.size, new);
@@ -229,17 +229,17 @@ impl Ledger {
         for (held, other, more) in [(before, after, false), (after, before, true)] {
             let Some(held) = held else { continue };
             for cell in held.cells() {
-                let Some(store) = self.stores.get_mut(cell.store()) else {
+                let Some(holder) = self.holders.get_mut(cell.holder()) else {
                     continue;
                 };
                 if cell.is_fresh() {
-                    store.count_fresh(held.size, more);
+                    holder.count_fresh(held.size, more);
                 }
-                let stays = other.is_some_and(|other| other.has(cell.store()));
+                let stays = other.is_some_and(|other| other.has(cell.holder()));
                 match (stays, more) {
                     (true, _) => {}
-                    (false, true) => store.items.insert(slot),
-                    (false, false) => store.items.remove(slot),
+                    (false, true) => holder.items.insert(slot),
+                    (false, false) => holder.items.remove(slot),
                 }
             }
         }
@@ -263,7 +263,7 @@ impl Ledger {
     }
 
     pub(super) fn tally(&self, row: &Row) -> Tally {
-        Tally::of(row, &self.stores)
+        Tally::of(row, &self.holders)
     }
 }
 

@@ -59,18 +59,22 @@ impl Ledger {
         let mut fresh = Vec::with_capacity(row.cells().len());
         let mut writable = Vec::with_capacity(row.cells().len());
         for cell in row.cells() {
-            let Some(store) = self.stores.get(cell.store()).filter(|store| !store.lost) else {
+            let Some(holder) = self
+                .holders
+                .get(cell.holder())
+                .filter(|holder| !holder.lost)
+            else {
                 continue;
             };
             if cell.is_dropping() {
                 continue;
             }
-            writable.push(store.node);
+            writable.push(holder.node);
             if cell.is_fresh() {
-                let elsewhere = reader.zone.is_some() && reader.zone != store.zone.as_ref();
-                let load = reader.loads.get(&store.node).copied().unwrap_or_default();
-                let draw = placement::draw(key, store.node, 1);
-                fresh.push((elsewhere, store.draining, load, draw, store.node));
+                let elsewhere = reader.zone.is_some() && reader.zone != holder.zone.as_ref();
+                let load = reader.loads.get(&holder.node).copied().unwrap_or_default();
+                let draw = placement::draw(key, holder.node, 1);
+                fresh.push((elsewhere, holder.draining, load, draw, holder.node));
             }
         }
         fresh.sort_unstable();

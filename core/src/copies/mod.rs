@@ -28,6 +28,7 @@ mod attempts;
 mod check;
 mod command;
 mod counts;
+mod holders;
 mod item;
 mod leaving;
 mod ledger;
@@ -42,7 +43,6 @@ pub mod repair;
 mod row;
 mod salvage;
 mod slots;
-mod stores;
 mod tidy;
 mod told;
 mod writes;
@@ -51,6 +51,7 @@ pub use attempts::Attempts;
 pub use check::{check, check_step};
 pub use command::{CopiesCommand, OneCopy, Placing, RebalanceStep, Removing};
 pub use counts::Danger;
+pub use holders::Holder;
 pub use item::{
     CHECKSUM_BYTES_MAX, COPIES_MAX, Checksum, CopyState, ITEM_NAME_BYTES_MAX,
     ITEMS_PER_REQUEST_MAX, ItemId, ItemName, Stage, WANTED_MAX,
@@ -58,9 +59,8 @@ pub use item::{
 pub use leaving::TooFew;
 pub use ledger::{Ledger, Summary};
 pub use locate::{Located, Reader};
-pub use records::{ItemRecord, Rebalance, StoreRecord};
+pub use records::{HolderRecord, ItemRecord, Rebalance};
 pub use refusal::{Counted, NameFault, Obstacles, Refusal};
-pub(crate) use row::STORES_MAX;
-pub use stores::Store;
+pub(crate) use row::HOLDERS_MAX;
 pub use told::Item;
 pub use writes::{Accepted, Checked, Reported};

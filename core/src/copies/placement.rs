@@ -195,9 +195,9 @@ impl Ledger {
     /// new ones.
     #[must_use]
     pub fn chooser(&self) -> Chooser {
-        let stores = self.stores().filter(|store| store.counts());
+        let holders = self.holders().filter(|holder| holder.counts());
         Chooser::new(
-            stores.map(|store| (store.node(), store.zone(), store.weight())),
+            holders.map(|holder| (holder.node(), holder.zone(), holder.weight())),
             self.policy.spread_zones,
         )
     }

@@ -52,7 +52,7 @@ pub fn rebalance(
             continue;
         }
         let has = |node: NodeId| {
-            let number = ledger.stores.number(node).ok();
+            let number = ledger.holders.number(node).ok();
             number.is_some_and(|number| row.cell(number).is_some())
         };
         let may = |node| has(node) || Planner::has_room(views, node, row.size);
@@ -62,8 +62,8 @@ pub fn rebalance(
             continue;
         }
         let fresh = row.cells().iter().filter(|cell| cell.is_fresh());
-        let on = fresh.filter_map(|cell| ledger.stores.get(cell.store()));
-        let leave = on.map(super::Store::node).filter(|to| !ideal.contains(to));
+        let on = fresh.filter_map(|cell| ledger.holders.get(cell.holder()));
+        let leave = on.map(super::Holder::node).filter(|to| !ideal.contains(to));
         let item = ItemId(slot);
         moves.leave.extend(leave.map(|to| Assign { item, to }));
         for to in ideal {

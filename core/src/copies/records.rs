@@ -18,7 +18,7 @@ pub struct ItemRecord {
 /// What the state knows about a node as a holder of copies, in addition to the node's own record.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
-pub struct StoreRecord {
+pub struct HolderRecord {
     /// The service whose copies the node holds.
     #[n(0)] pub service: ServiceName,
     /// The node that holds the copies.

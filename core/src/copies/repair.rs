@@ -120,7 +120,7 @@ impl<'a> Planner<'a> {
             sending: BTreeMap::new(),
             receiving: BTreeMap::new(),
             left: limits.cluster,
-            open: ledger.stores().filter(|store| store.counts()).count(),
+            open: ledger.holders().filter(|holder| holder.counts()).count(),
             plan: Plan::default(),
         };
         for ((_, to), attempt) in &attempts.0 {
@@ -193,17 +193,17 @@ impl<'a> Planner<'a> {
         let (mut kept, mut unfinished) = (Vec::new(), Vec::new());
         let (mut barred, mut given_up) = (Vec::new(), Vec::new());
         for cell in row.cells() {
-            let Some(store) = ledger.stores.get(cell.store()) else {
+            let Some(holder) = ledger.holders.get(cell.holder()) else {
                 continue;
             };
             if cell.is_dropping() {
-                barred.push(store.node);
+                barred.push(holder.node);
                 continue;
             }
-            match (store.counts(), cell.is_fresh()) {
-                (true, true) => kept.push(store.node),
-                (true, false) => unfinished.push((cell.state() == CopyState::Syncing, store.node)),
-                (false, _) => barred.push(store.node),
+            match (holder.counts(), cell.is_fresh()) {
+                (true, true) => kept.push(holder.node),
+                (true, false) => unfinished.push((cell.state() == CopyState::Syncing, holder.node)),
+                (false, _) => barred.push(holder.node),
             }
         }
         unfinished.sort_unstable();
@@ -231,9 +231,9 @@ impl<'a> Planner<'a> {
     /// The number of fresh copies on lost nodes that may still return within the grace.
     fn returning(&self, row: &Row) -> usize {
         let waited_for = |cell: &&Cell| {
-            let store = self.ledger.stores.get(cell.store());
-            let lost = store.filter(|store| store.lost && !store.draining);
-            let view = lost.and_then(|store| self.views.get(&store.node));
+            let holder = self.ledger.holders.get(cell.holder());
+            let lost = holder.filter(|holder| holder.lost && !holder.draining);
+            let view = lost.and_then(|holder| self.views.get(&holder.node));
             let lost_at = view.and_then(|view| view.lost_at);
             cell.is_fresh() && lost_at.is_some_and(|at| self.now < at.after(self.limits.grace))
         };
@@ -306,8 +306,10 @@ impl<'a> Planner<'a> {
     /// The node to fetch from: the one that sends to the fewest nodes, then the least busy one.
     fn source(&self, row: &Row) -> Option<NodeId> {
         let fresh = row.cells().iter().filter(|cell| cell.is_fresh());
-        let stores = fresh.filter_map(|cell| self.ledger.stores.get(cell.store()));
-        let nodes = stores.filter(|store| !store.lost).map(|store| store.node);
+        let holders = fresh.filter_map(|cell| self.ledger.holders.get(cell.holder()));
+        let nodes = holders
+            .filter(|holder| !holder.lost)
+            .map(|holder| holder.node);
         let load = |node| {
             let sending = self.sending.get(&node).copied().unwrap_or_default();
             let load = self.views.get(&node).map_or(0, |view| view.load);

@@ -39,12 +39,12 @@ impl Planner<'_> {
         };
         let cells = row.cells().iter();
         let unknown = cells.filter(|cell| cell.state() == CopyState::Syncing);
-        let stores = unknown.filter_map(|cell| ledger.stores.get(cell.store()));
-        for store in stores.filter(|store| !store.lost) {
+        let holders = unknown.filter_map(|cell| ledger.holders.get(cell.holder()));
+        for holder in holders.filter(|holder| !holder.lost) {
             self.plan.salvage.push(Transfer {
                 item,
-                from: store.node,
-                to: store.node,
+                from: holder.node,
+                to: holder.node,
                 version: row.version,
                 checksum: row.checksum(),
                 bytes: 0,

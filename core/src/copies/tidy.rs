@@ -17,10 +17,14 @@ impl Planner<'_> {
         let lacks = ledger.tally(row).missing > 0;
         let (mut counted, mut unfinished) = (Vec::new(), Vec::new());
         for cell in row.cells() {
-            let Some(store) = ledger.stores.get(cell.store()).filter(|store| !store.lost) else {
+            let Some(holder) = ledger
+                .holders
+                .get(cell.holder())
+                .filter(|holder| !holder.lost)
+            else {
                 continue;
             };
-            let to = store.node;
+            let to = holder.node;
             if cell.is_dropping() {
                 self.plan.delete.push(Assign { item, to });
                 continue;
@@ -28,7 +32,7 @@ impl Planner<'_> {
             if lacks {
                 continue;
             }
-            match (store.draining, cell.is_fresh()) {
+            match (holder.draining, cell.is_fresh()) {
                 (true, _) => self.plan.drop.push(Assign { item, to }),
                 (false, true) => counted.push(to),
                 (false, false) => unfinished.push(to),

@@ -3,7 +3,7 @@
 use super::item::ITEMS_PER_REQUEST_MAX;
 use super::ledger::{check_copies, name_of};
 use super::row::{Cell, Row};
-use super::{Checksum, CopyState, ItemId, ItemName, Ledger, Refusal, Stage, Store};
+use super::{Checksum, CopyState, Holder, ItemId, ItemName, Ledger, Refusal, Stage};
 use crate::NodeId;
 use minicbor::{Decode, Encode};
 
@@ -46,7 +46,7 @@ impl Ledger {
     /// An item as clients see it.
     #[must_use]
     pub fn item(&self, id: ItemId) -> Option<Item> {
-        self.told(id.0, Store::shown)
+        self.told(id.0, Holder::shown)
     }
 
     /// An item as it is stored, even if it was removed. The status of the nodes is not part of it.
@@ -83,7 +83,7 @@ impl Ledger {
     /// Whether a node has a copy of the item that still needs data.
     #[must_use]
     pub fn is_unfinished(&self, id: ItemId, node: NodeId) -> bool {
-        let (row, number) = (self.slab.get(id.0), self.stores.number(node).ok());
+        let (row, number) = (self.slab.get(id.0), self.holders.number(node).ok());
         let cell = row.zip(number).and_then(|(row, number)| row.cell(number));
         cell.is_some_and(|cell| !cell.is_fresh() && !cell.is_dropping())
     }
@@ -93,17 +93,17 @@ impl Ledger {
     #[must_use]
     pub fn copy_state(&self, id: ItemId, name: &ItemName, node: NodeId) -> Option<CopyState> {
         let row = self.slab.get(id.0)?;
-        let number = self.stores.number(node).ok()?;
+        let number = self.holders.number(node).ok()?;
         let cell = row.cell(number)?;
-        let store = self.stores.get(number)?;
-        (row.name() == name.as_str().as_bytes()).then(|| store.shown(cell))
+        let holder = self.holders.get(number)?;
+        (row.name() == name.as_str().as_bytes()).then(|| holder.shown(cell))
     }
 
-    fn told(&self, slot: u32, state: impl Fn(&Store, Cell) -> CopyState) -> Option<Item> {
+    fn told(&self, slot: u32, state: impl Fn(&Holder, Cell) -> CopyState) -> Option<Item> {
         let row = self.slab.get(slot)?;
         let shown = |cell: &Cell| {
-            let store = self.stores.get(cell.store())?;
-            Some((store.node, state(store, *cell)))
+            let holder = self.holders.get(cell.holder())?;
+            Some((holder.node, state(holder, *cell)))
         };
         let mut copies: Vec<_> = row.cells().iter().filter_map(shown).collect();
         copies.sort_unstable();
@@ -158,7 +158,7 @@ impl Ledger {
         (row.stage, row.follows) = (item.stage, item.follows);
         row.set_checksum(item.checksum);
         for (node, state) in &item.copies {
-            let number = self.stores.number(*node)?;
+            let number = self.holders.number(*node)?;
             if row.cell(number).is_some() {
                 let (item, node) = (item.name.clone(), *node);
                 return Err(Refusal::AlreadyACopy { item, node });
@@ -180,16 +180,16 @@ impl Ledger {
 /// Two ledgers are equal if their contents are. Where the items are in memory does not matter.
 impl PartialEq for Ledger {
     fn eq(&self, other: &Self) -> bool {
-        let stores = |ledger: &Self| -> Vec<_> {
-            let stand = |store: &Store| {
-                let ways = (store.is_lost(), store.is_draining(), store.folder());
-                (store.node(), store.zone().cloned(), store.weight(), ways)
+        let holders = |ledger: &Self| -> Vec<_> {
+            let stand = |holder: &Holder| {
+                let ways = (holder.is_lost(), holder.is_draining(), holder.folder());
+                (holder.node(), holder.zone().cloned(), holder.weight(), ways)
             };
-            ledger.stores().map(stand).collect()
+            ledger.holders().map(stand).collect()
         };
         self.policy == other.policy
             && self.names.len() == other.names.len()
-            && stores(self) == stores(other)
+            && holders(self) == holders(other)
             && self.all_stored().eq(other.all_stored())
     }
 }

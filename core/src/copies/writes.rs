@@ -117,7 +117,7 @@ impl Ledger {
         }
         self.change(slot, |row| {
             row.stage = Stage::Removed;
-            let held: Vec<u16> = row.cells().iter().map(|cell| cell.store()).collect();
+            let held: Vec<u16> = row.cells().iter().map(|cell| cell.holder()).collect();
             for number in held {
                 row.set(number, CopyState::Dropping);
             }
@@ -156,10 +156,10 @@ impl Ledger {
         let mut holders = Vec::with_capacity(report.holders.len());
         let mut usable = 0_usize;
         for node in &report.holders {
-            let number = self.holder(&report.item, row, *node)?;
+            let number = self.holder_number(&report.item, row, *node)?;
             if !holders.contains(&number) {
                 holders.push(number);
-                let lost = self.stores.get(number).is_none_or(|store| store.lost);
+                let lost = self.holders.get(number).is_none_or(|holder| holder.lost);
                 usable = usable.saturating_add((!lost).into());
             }
         }
@@ -251,7 +251,7 @@ impl Ledger {
 
     fn verify_one(&mut self, checked: &Checked) -> Result<bool, Refusal> {
         let (slot, row) = self.row(&checked.item)?;
-        let number = self.holder(&checked.item, row, checked.node)?;
+        let number = self.holder_number(&checked.item, row, checked.node)?;
         let item = checked.item.clone();
         let (given, actual) = (checked.version, row.version);
         if given != actual || !row.is_written() {
@@ -303,7 +303,7 @@ impl Ledger {
     /// for any other copy, if the item has no fresh copy to read from.
     pub fn drop_copy(&mut self, item: &ItemName, node: NodeId) -> Result<(), Refusal> {
         let (slot, row) = self.row(item)?;
-        let number = self.holder(item, row, node)?;
+        let number = self.holder_number(item, row, node)?;
         if self.is_needed(row, number) {
             let item = item.clone();
             return Err(Refusal::CopyNeeded { item, node });
@@ -319,7 +319,7 @@ impl Ledger {
     /// if the copy was not dropped, or was assigned to the node again since.
     pub fn dropped(&mut self, item: &ItemName, node: NodeId) -> Result<(), Refusal> {
         let slot = self.names.find(&self.slab, item.as_str().as_bytes());
-        let number = self.stores.number(node)?;
+        let number = self.holders.number(node)?;
         let Some(slot) = slot else {
             return Err(Refusal::NoSuchItem(item.clone()));
         };
@@ -338,7 +338,7 @@ impl Ledger {
 
     /// Whether an item needs this copy.
     pub(super) fn is_needed(&self, row: &Row, number: u16) -> bool {
-        let (Some(cell), Some(store)) = (row.cell(number), self.stores.get(number)) else {
+        let (Some(cell), Some(holder)) = (row.cell(number), self.holders.get(number)) else {
             return false;
         };
         let tally = self.tally(row);
@@ -346,7 +346,7 @@ impl Ledger {
             return false;
         }
         if cell.is_fresh() {
-            let counted = tally.counted.saturating_sub(store.counts().into());
+            let counted = tally.counted.saturating_sub(holder.counts().into());
             counted < row.wanted
         } else {
             tally.usable == 0
@@ -354,16 +354,16 @@ impl Ledger {
     }
 
     fn taker(&self, node: NodeId) -> Result<u16, Refusal> {
-        let number = self.stores.number(node)?;
-        let store = self.stores.get(number);
-        if store.is_some_and(super::Store::counts) {
+        let number = self.holders.number(node)?;
+        let holder = self.holders.get(number);
+        if holder.is_some_and(super::Holder::counts) {
             return Ok(number);
         }
         Err(Refusal::NodeTakesNone(node))
     }
 
-    fn holder(&self, item: &ItemName, row: &Row, node: NodeId) -> Result<u16, Refusal> {
-        let number = self.stores.number(node)?;
+    fn holder_number(&self, item: &ItemName, row: &Row, node: NodeId) -> Result<u16, Refusal> {
+        let number = self.holders.number(node)?;
         if row.cell(number).is_some_and(|cell| !cell.is_dropping()) {
             return Ok(number);
         }
@@ -379,7 +379,7 @@ fn overwrite(row: &mut Row, report: &Reported) {
     row.stage = Stage::Written;
     row.set_checksum(report.checksum);
     let fresh = row.cells().iter().filter(|cell| cell.is_fresh());
-    let fresh: Vec<u16> = fresh.map(|cell| cell.store()).collect();
+    let fresh: Vec<u16> = fresh.map(|cell| cell.holder()).collect();
     for number in fresh {
         row.set(number, CopyState::Stale);
     }

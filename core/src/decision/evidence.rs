@@ -31,8 +31,8 @@ pub enum Evidence {
     #[n(6)] Restarted { #[n(0)] service: ServiceName, #[n(1)] node: NodeName },
     /// The process was restarted, and may lack acknowledged writes.
     #[n(7)] MayLackWrites { #[n(0)] service: ServiceName, #[n(1)] node: NodeName },
-    /// A write has made no progress. `remark` quotes the agent's report.
-    #[n(8)] Stalled { #[n(0)] node: NodeName, #[n(1)] stalled: Millis, #[n(2)] remark: Note },
+    /// A write has made no progress. `note` quotes the agent's report.
+    #[n(8)] Stalled { #[n(0)] node: NodeName, #[n(1)] stalled: Millis, #[n(2)] note: Note },
     /// The primary is heard, but has taken no writes.
     #[n(9)] Idle { #[n(0)] node: NodeName, #[n(1)] idle: Millis, #[n(2)] cause: Cause },
     /// Neither the leader nor a majority of the servers has heard the agent.

@@ -88,7 +88,7 @@ pub enum Fact {
         offset: Option<u64>,
         stalled: Millis,
         sees_primary: Option<bool>,
-        remark: Note,
+        note: Note,
     },
     /// Whether the leader has a quorum, and whether a majority of the servers relays heartbeats to it.
     Leader { has_quorum: bool, hears_majority: bool },

@@ -2,7 +2,7 @@
 //! Items, and other facts about a holder, are records of their own.
 
 use super::State;
-use crate::copies::{ItemName, ItemRecord, Ledger, Rebalance, StoreRecord, TooFew};
+use crate::copies::{HolderRecord, ItemName, ItemRecord, Ledger, Rebalance, TooFew};
 use crate::{Lifecycle, NodeId, Policy, Record, Service, ServiceName};
 use std::sync::Arc;
 
@@ -37,23 +37,23 @@ impl State {
         Some(Record::Item(Arc::new(ItemRecord { service, item })))
     }
 
-    pub(super) fn store(&self, service: &ServiceName, node: NodeId) -> Option<Record> {
-        let store = self.ledger(service)?.store(node)?;
-        let (lost, folder) = (store.is_lost(), store.folder());
-        let record = StoreRecord {
+    pub(super) fn holder(&self, service: &ServiceName, node: NodeId) -> Option<Record> {
+        let holder = self.ledger(service)?.holder(node)?;
+        let (lost, folder) = (holder.is_lost(), holder.folder());
+        let record = HolderRecord {
             service: service.clone(),
             node,
             lost,
             folder,
         };
-        (lost || folder != 0).then(|| Record::Store(Arc::new(record)))
+        (lost || folder != 0).then(|| Record::Holder(Arc::new(record)))
     }
 
     /// Records of stores, rebalances and items, in key order.
     pub(super) fn copies_records(&self) -> impl Iterator<Item = Record> {
-        let stores = self.ledgers.iter().flat_map(|(service, ledger)| {
-            let nodes = ledger.stores().map(crate::copies::Store::node);
-            nodes.filter_map(|node| self.store(service, node))
+        let holders = self.ledgers.iter().flat_map(|(service, ledger)| {
+            let nodes = ledger.holders().map(crate::copies::Holder::node);
+            nodes.filter_map(|node| self.holder(service, node))
         });
         let rebalances = self.rebalances.values().cloned().map(Record::Rebalance);
         let items = self.ledgers.iter().flat_map(|(service, ledger)| {
@@ -63,7 +63,7 @@ impl State {
             };
             ledger.all_stored().map(record)
         });
-        stores.chain(rebalances).chain(items)
+        holders.chain(rebalances).chain(items)
     }
 
     pub(super) fn put_service(&mut self, service: Arc<Service>) {
@@ -85,7 +85,7 @@ impl State {
         self.ledgers.remove(service);
     }
 
-    pub(super) fn put_store(&mut self, record: &StoreRecord) {
+    pub(super) fn put_holder(&mut self, record: &HolderRecord) {
         let Some(ledger) = self.ledger_mut(&record.service) else {
             return;
         };
@@ -98,7 +98,7 @@ impl State {
         });
     }
 
-    pub(super) fn delete_store(&mut self, service: &ServiceName, node: NodeId) {
+    pub(super) fn delete_holder(&mut self, service: &ServiceName, node: NodeId) {
         if let Some(ledger) = self.ledger_mut(service) {
             drop(ledger.set_folder(node, 0));
             drop(ledger.regain(node));
@@ -119,34 +119,34 @@ impl State {
     }
 
     /// Adds a node as a store, because it has an instance of the service.
-    pub(super) fn add_store(&mut self, service: &ServiceName, node: NodeId) {
+    pub(super) fn add_holder(&mut self, service: &ServiceName, node: NodeId) {
         if let Some(ledger) = self.ledger_mut(service)
-            && ledger.store(node).is_none()
+            && ledger.holder(node).is_none()
         {
             drop(ledger.add_node(node, None, 0));
-            self.sync_store(service, node);
+            self.sync_holder(service, node);
         }
     }
 
-    pub(super) fn remove_store(&mut self, service: &ServiceName, node: NodeId) {
+    pub(super) fn remove_holder(&mut self, service: &ServiceName, node: NodeId) {
         if let Some(ledger) = self.ledger_mut(service) {
             drop(ledger.remove_node(node, TooFew::AcceptLoss));
         }
     }
 
     /// Copies the zone, the weight and the lifecycle of a node to its stores.
-    pub(super) fn sync_stores(&mut self, node: NodeId) {
+    pub(super) fn sync_holders(&mut self, node: NodeId) {
         let services: Vec<ServiceName> = self.services_on(node).cloned().collect();
         for service in services {
-            self.sync_store(&service, node);
+            self.sync_holder(&service, node);
         }
     }
 
-    fn sync_store(&mut self, service: &ServiceName, node: NodeId) {
+    fn sync_holder(&mut self, service: &ServiceName, node: NodeId) {
         let Some(record) = self.nodes.get(&node).cloned() else {
             return;
         };
-        let Some(store) = self.ledger(service).and_then(|ledger| ledger.store(node)) else {
+        let Some(holder) = self.ledger(service).and_then(|ledger| ledger.holder(node)) else {
             return;
         };
         let weight = match record.lifecycle {
@@ -154,8 +154,8 @@ impl State {
             Lifecycle::Joining | Lifecycle::Maintenance | Lifecycle::Removed => 0,
         };
         let drains = record.lifecycle == Lifecycle::Draining;
-        let stands = (store.zone(), store.weight()) == (record.zone.as_ref(), weight);
-        let turns = store.is_draining() != drains;
+        let stands = (holder.zone(), holder.weight()) == (record.zone.as_ref(), weight);
+        let turns = holder.is_draining() != drains;
         let Some(ledger) = self.ledger_mut(service).filter(|_| !stands || turns) else {
             return;
         };

@@ -12,7 +12,7 @@ impl State {
         }
         let id = node.id;
         self.nodes.insert(id, node);
-        self.sync_stores(id);
+        self.sync_holders(id);
     }
 
     pub(super) fn delete_node(&mut self, id: NodeId) {
@@ -33,7 +33,7 @@ impl State {
             self.derived.instance_count = self.derived.instance_count.saturating_add(1);
             let services = self.derived.services_on.entry(node).or_default();
             services.insert(service.clone());
-            self.add_store(&service, node);
+            self.add_holder(&service, node);
         }
     }
 
@@ -47,7 +47,7 @@ impl State {
         if of_service.is_empty() {
             self.instances.remove(service);
         }
-        self.remove_store(service, node);
+        self.remove_holder(service, node);
         self.derived.instance_count = self.derived.instance_count.saturating_sub(1);
         if let Some(services) = self.derived.services_on.get_mut(&node) {
             services.remove(service);

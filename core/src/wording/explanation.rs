@@ -46,7 +46,7 @@ impl Display for SwitchoverStep {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Approach => "the candidate applies what it has received",
-            Self::Quiesce => "writes are being held back",
+            Self::Quiesce => "writes are being paused",
             Self::CatchUp | Self::Verify => "the candidate catches up",
             Self::Fence => "the old primary is being fenced",
         })
@@ -79,12 +79,12 @@ impl Display for Fact {
                 offset,
                 stalled,
                 sees_primary,
-                remark,
+                note,
             } => {
                 let (process, role) = (process(*presence), role(*primary_state, *linked));
                 write!(f, "{node}: heard {silent} ago, {process}, {health}, {role}")?;
                 progress(f, *offset, *stalled, *sees_primary)?;
-                f.write_str(&aside(remark))
+                f.write_str(&aside(note))
             }
             Self::Leader {
                 has_quorum,
@@ -146,7 +146,7 @@ fn process(presence: Presence) -> &'static str {
 fn role(primary_state: PrimaryState, linked: bool) -> String {
     match primary_state {
         PrimaryState::Primary(epoch) => format!("primary in epoch {epoch}"),
-        PrimaryState::Quiesced(epoch) => format!("primary in epoch {epoch}, writes held back"),
+        PrimaryState::Quiesced(epoch) => format!("primary in epoch {epoch}, writes paused"),
         PrimaryState::Idle(_) if linked => "following".to_owned(),
         PrimaryState::Idle(_) => "takes no writes".to_owned(),
     }

@@ -67,8 +67,11 @@ impl fmt::Display for HistoryEvent {
                 write!(f, "epoch {epoch} of {service} was acknowledged")
             }
             Self::RotationFinished => write!(f, "the old authorities were retired"),
-            Self::Emptied { store, accept_loss } => {
-                write!(f, "copies of {store} were discarded")?;
+            Self::Emptied {
+                holder,
+                accept_loss,
+            } => {
+                write!(f, "copies of {holder} were discarded")?;
                 if *accept_loss {
                     write!(f, ", and the loss of items with no other copy was accepted")?;
                 }

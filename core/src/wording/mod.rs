@@ -79,10 +79,10 @@ pub fn join<T: fmt::Display>(items: &[T], separator: &str) -> String {
 }
 
 /// An agent's remark in parentheses, if it made one.
-fn aside(remark: &crate::Note) -> String {
-    match remark.as_str() {
+fn aside(note: &crate::Note) -> String {
+    match note.as_str() {
         "" => String::new(),
-        remark => format!(" ({remark})"),
+        note => format!(" ({note})"),
     }
 }
 

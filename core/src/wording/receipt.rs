@@ -13,7 +13,7 @@ impl Display for Evidence {
             Self::OperatorAsked => write!(f, "an operator asked for it"),
             Self::WritesHeldBack { node } => write!(
                 f,
-                "{node}: its writes were held back, and it has nothing that the new primary \
+                "{node}: its writes were paused, and it has nothing that the new primary \
                  lacks"
             ),
             Self::Rebooted {
@@ -40,11 +40,11 @@ impl Display for Evidence {
             Self::Stalled {
                 node,
                 stalled,
-                remark,
+                note,
             } => write!(
                 f,
                 "{node} answers, but a write has made no progress for {stalled}{}",
-                aside(remark)
+                aside(note)
             ),
             Self::Idle { node, idle, cause } => write!(
                 f,
@@ -115,7 +115,7 @@ impl Display for Cause {
             Self::NodeLost => "node lost",
             Self::AgentLost => "agent lost",
             Self::Stuck => "stuck",
-            Self::Deaf => "node hears nothing",
+            Self::OneWayPartition => "one-way partition",
             Self::Switchover => "switchover",
             Self::Drain => "drain",
             Self::Operator => "operator",

@@ -49,7 +49,7 @@ fn predicate(code: RejectCode) -> &'static str {
         RejectCode::NeverPrimary => "must never be primary (preference 0)",
         RejectCode::BadInSyncSet => "cannot have this in-sync set",
         RejectCode::ServerIdUsed => "was removed, and its id is never used again",
-        RejectCode::StoreMismatch => "now has another data folder",
+        RejectCode::FolderMismatch => "now has another data folder",
         RejectCode::UnknownClient => "is not registered (any more)",
         RejectCode::RequestSettled => "has settled this request already",
         RejectCode::RequestWindowFull => "has too many requests under way",
@@ -60,7 +60,7 @@ fn predicate(code: RejectCode) -> &'static str {
         RejectCode::NotProven => "is not proven to hold every acknowledged write",
         RejectCode::KeptByAgents => "is managed by agents",
         RejectCode::CopiesNeeded => "holds copies that are needed",
-        RejectCode::StoreHoldsCopies => "still holds copies",
+        RejectCode::HolderHasCopies => "still holds copies",
         RejectCode::ServiceHasItems => "still has items",
         RejectCode::NotACopiesService => "is not a service that stores copies of items",
         RejectCode::NodeIsHeard => "has a running agent already",
@@ -77,10 +77,10 @@ fn advice(reject: &Reject) -> &'static str {
         (RejectCode::NotInSync, _) => {
             "choose one of the in-sync set, or accept the loss explicitly"
         }
-        (RejectCode::StoreMismatch, _) => {
+        (RejectCode::FolderMismatch, _) => {
             "remove it, and add it again with an id that was never used"
         }
-        (RejectCode::StoreHoldsCopies, _) => {
+        (RejectCode::HolderHasCopies, _) => {
             "drain the node and wait, or empty it first (that shows the items at risk)"
         }
         (RejectCode::ServiceHasItems, _) => "remove its items first",

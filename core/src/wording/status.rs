@@ -24,10 +24,10 @@ impl fmt::Display for Problem {
                 write!(f, "{have} healthy peer(s) of {need} needed")
             }
             Self::TooFewHoldersToWrite { have, need } => {
-                write!(f, "{have} healthy store(s), a write needs {need}")
+                write!(f, "{have} healthy holder(s), a write needs {need}")
             }
             Self::TooFewHolders { have, need } => {
-                write!(f, "{have} healthy store(s) for {need} copies")
+                write!(f, "{have} healthy holder(s) for {need} copies")
             }
             Self::InstancesFailing(count) => write!(f, "{count} instance(s) failing"),
             Self::InstanceWarns { node, warning } => write!(f, "{node}: {warning}"),

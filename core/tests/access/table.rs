@@ -32,7 +32,7 @@ fn commands() -> Vec<Command> {
         Command::SetSettings { expected, history_max: 9, clients_max: 9 },
         Command::RaiseFeatureLevel { from: 1, to: 1 },
         admit(9, 9),
-        Command::BindServer { id: ServerId(3), store: 1 },
+        Command::BindServer { id: ServerId(3), folder_id: 1 },
         Command::RetireServer { id: ServerId(3) },
         add_node("x"),
         Command::UpdateNode { node: named("a"), expected, zone: None, labels: none(), weight: 1 },

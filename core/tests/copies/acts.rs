@@ -106,7 +106,7 @@ impl World {
 
     pub(super) fn drain_or_not(&mut self, counts: &mut Counts) {
         let node = self.any_node();
-        if self.ledger.store(node).unwrap().is_draining() {
+        if self.ledger.holder(node).unwrap().is_draining() {
             self.step(false, "stop drain", |ledger| ledger.stop_drain(node))
                 .unwrap();
             return counts.see("drains stopped");
@@ -120,7 +120,7 @@ impl World {
     }
 
     pub(super) fn remove_or_add(&mut self, counts: &mut Counts) {
-        if self.ledger.stores().count() <= NODES_MIN || self.dice.percent(20) {
+        if self.ledger.holders().count() <= NODES_MIN || self.dice.percent(20) {
             let (node, zone) = (NodeId(self.next_node), zone(self.dice.below(4)));
             self.next_node += 1;
             self.step(false, "add", |ledger| ledger.add_node(node, zone, 100))

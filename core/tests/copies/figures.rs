@@ -47,8 +47,8 @@ fn per_second(items: u64, since: Instant) -> u64 {
 
 fn fill(ledger: &mut Ledger, items: u64) {
     let nodes: Vec<_> = ledger
-        .stores()
-        .map(|store| (store.node(), store.zone().cloned(), store.weight()))
+        .holders()
+        .map(|holder| (holder.node(), holder.zone().cloned(), holder.weight()))
         .collect();
     let nodes = nodes
         .iter()
@@ -151,7 +151,7 @@ fn losses(ledger: &mut Ledger, items: u64, nodes: u64) {
     ledger.lose(lost).unwrap();
     println!(
         "one node lost: {} items recounted in {:?}",
-        ledger.store(lost).unwrap().items(),
+        ledger.holder(lost).unwrap().items(),
         start.elapsed()
     );
     let lost_at = Some(Moment(0));
@@ -218,9 +218,9 @@ fn restart(ledger: &Ledger) {
         per_second(items.clone().count() as u64, start)
     );
     let mut restored = Ledger::new(*ledger.policy());
-    for store in ledger.stores() {
+    for holder in ledger.holders() {
         restored
-            .add_node(store.node(), store.zone().cloned(), store.weight())
+            .add_node(holder.node(), holder.zone().cloned(), holder.weight())
             .unwrap();
     }
     let start = Instant::now();

@@ -128,7 +128,7 @@ fn repair_waits_for_a_lost_node_which_keeps_its_copies() {
     let whole = ledger.list(None, 100);
     ledger.lose(NodeId(1)).unwrap();
     let (limits, views) = (unlimited(), lost_since(1, 0));
-    let held = ledger.store(NodeId(1)).unwrap().items();
+    let held = ledger.holder(NodeId(1)).unwrap().items();
     let none = Attempts::default();
     let waits = plan(
         &ledger,
@@ -282,7 +282,7 @@ fn a_drain_empties_the_node_and_never_reduces_redundancy() {
     let mut ledger = ledger(5, 5);
     fill(&mut ledger, 200);
     ledger.drain(NodeId(2), REFUSE).unwrap();
-    let held = ledger.store(NodeId(2)).unwrap().items();
+    let held = ledger.holder(NodeId(2)).unwrap().items();
     assert_eq!(ledger.summary().under_replicated, held);
     assert_eq!(ledger.summary().by_usable, BTreeMap::from([(3, 200)]));
     let made = run(&mut ledger, &Views::new(), &unlimited(), Moment(0));
@@ -355,7 +355,7 @@ fn rebalance_gives_a_new_node_its_share_as_the_dry_run_predicts() {
     run(&mut ledger, &Views::new(), &unlimited(), Moment(0));
     let after = rebalance::rebalance(&ledger, &Views::new(), None, u32::MAX, usize::MAX);
     assert_eq!((after.assign.len(), ledger.summary().spare), (0, 0));
-    assert!(ledger.store(NodeId(6)).unwrap().items() > 200);
+    assert!(ledger.holder(NodeId(6)).unwrap().items() > 200);
     assert_eq!(ledger.summary().by_usable, BTreeMap::from([(3, 600)]));
 }
 

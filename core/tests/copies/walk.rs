@@ -100,7 +100,7 @@ impl World {
     }
 
     pub(super) fn any_node(&mut self) -> NodeId {
-        let nodes: Vec<NodeId> = self.ledger.stores().map(|store| store.node()).collect();
+        let nodes: Vec<NodeId> = self.ledger.holders().map(|holder| holder.node()).collect();
         self.dice.pick(nodes).unwrap()
     }
 
@@ -157,7 +157,7 @@ impl World {
     /// Brings all nodes back and ends all drains. Every item must then settle with exactly its
     /// wanted fresh copies.
     fn heal(&mut self, counts: &mut Counts) {
-        let nodes: Vec<NodeId> = self.ledger.stores().map(|store| store.node()).collect();
+        let nodes: Vec<NodeId> = self.ledger.holders().map(|holder| holder.node()).collect();
         for node in nodes {
             self.lost.remove(&node);
             self.step(false, "regain", |ledger| ledger.regain(node))
@@ -200,23 +200,23 @@ impl World {
     /// Checks that a ledger restored from the stored rows equals this one.
     fn restore(&self) {
         let mut restored = Ledger::new(*self.ledger.policy());
-        for store in self.ledger.stores() {
+        for holder in self.ledger.holders() {
             restored
-                .add_node(store.node(), store.zone().cloned(), store.weight())
+                .add_node(holder.node(), holder.zone().cloned(), holder.weight())
                 .unwrap();
         }
         let items: Vec<_> = self.ledger.all_stored().collect();
         for item in &items {
             restored.restore(item).unwrap();
         }
-        for store in self.ledger.stores() {
-            if store.is_draining() {
+        for holder in self.ledger.holders() {
+            if holder.is_draining() {
                 restored
-                    .drain(store.node(), super::TooFew::AcceptLoss)
+                    .drain(holder.node(), super::TooFew::AcceptLoss)
                     .unwrap();
             }
-            if store.is_lost() {
-                restored.lose(store.node()).unwrap();
+            if holder.is_lost() {
+                restored.lose(holder.node()).unwrap();
             }
         }
         assert_eq!(restored, self.ledger);

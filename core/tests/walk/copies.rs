@@ -80,9 +80,9 @@ impl Generator<'_> {
 
     fn holder(&mut self, service: &ServiceName) -> NodeId {
         let ledger = self.state.ledger(service);
-        let stores = ledger.into_iter().flat_map(|ledger| ledger.stores());
-        let stores: Vec<NodeId> = stores.map(|store| store.node()).collect();
-        let known = self.dice.pick(stores).filter(|_| self.dice.percent(90));
+        let holders = ledger.into_iter().flat_map(|ledger| ledger.holders());
+        let holders: Vec<NodeId> = holders.map(|holder| holder.node()).collect();
+        let known = self.dice.pick(holders).filter(|_| self.dice.percent(90));
         known.unwrap_or_else(|| NodeId(1 + self.dice.below(6)))
     }
 

@@ -150,7 +150,7 @@ impl Generator<'_> {
             0..2 => admit(id.0, self.dice.below(2)),
             2..4 => Command::BindServer {
                 id,
-                store: self.dice.below(2).into(),
+                folder_id: self.dice.below(2).into(),
             },
             _ => Command::RetireServer { id },
         }
@@ -381,7 +381,7 @@ fn modified(record: &Record) -> Option<Revision> {
         | Record::Client(_)
         | Record::Receipt(_)
         | Record::Delivery(_)
-        | Record::Store(_)
+        | Record::Holder(_)
         | Record::Access(_)
         | Record::Rebalance(_)
         | Record::Item(_) => return None,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_client::core::{CopyOrder, Held, OrderKind};
+use tenure_client::core::{CopyOrder, OrderKind, StoredCopy};
 use tenure_client::{Holder, HolderError, Order};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -72,7 +72,7 @@ async fn carry_out(node: &Node, order: Order) {
     tracing::debug!(kind = ?what.kind, item = %what.item, version = what.version, "order received");
     match what.kind {
         OrderKind::Fetch => match fetch(node, &order, &what).await {
-            Ok(held) => order.held(held),
+            Ok(held) => order.stored(held),
             Err(why) => order.failed(why),
         },
         OrderKind::Drop => drop_copy(node, order, &what).await,
@@ -80,7 +80,7 @@ async fn carry_out(node: &Node, order: Order) {
     }
 }
 
-async fn fetch(node: &Node, order: &Order, what: &CopyOrder) -> Result<Held, String> {
+async fn fetch(node: &Node, order: &Order, what: &CopyOrder) -> Result<StoredCopy, String> {
     let expected = match &what.checksum {
         Some(checksum) => Some(Sum::try_from(checksum)?),
         None => None,
@@ -115,7 +115,7 @@ async fn fetch(node: &Node, order: &Order, what: &CopyOrder) -> Result<Held, Str
         Ok(sum)
     });
     let sum = kept.await.map_err(|why| why.to_string())?;
-    Ok(Held {
+    Ok(StoredCopy {
         version,
         checksum: sum.checksum(),
         size,
@@ -123,7 +123,7 @@ async fn fetch(node: &Node, order: &Order, what: &CopyOrder) -> Result<Held, Str
 }
 
 /// Marks an existing copy as needed, so that a running sweep does not delete it.
-async fn keep_again(node: &Node, what: &CopyOrder, held: Held) -> Result<Held, String> {
+async fn keep_again(node: &Node, what: &CopyOrder, held: StoredCopy) -> Result<StoredCopy, String> {
     let (item, version) = (what.item.clone(), what.version);
     let marked = node.on_disk(move |files| files.mark(item.as_str(), version));
     marked.await.map_err(|why| why.to_string())?;
@@ -139,7 +139,7 @@ async fn drop_copy(node: &Node, order: Order, what: &CopyOrder) {
     match removed.await {
         Ok(None) => order.missing(),
         Ok(Some(later)) => match read(node, what, later).await {
-            Ok(held) => order.held(held),
+            Ok(held) => order.stored(held),
             Err(why) => order.failed(why),
         },
         Err(why) => order.failed(why),
@@ -154,7 +154,7 @@ async fn verify(node: &Node, order: Order, what: &CopyOrder) {
         found = read(node, what, other).await;
     }
     match found {
-        Ok(held) => order.held(held),
+        Ok(held) => order.stored(held),
         // Reading has set a damaged file aside, so the copy is gone.
         Err(FileError::Absent { .. } | FileError::Damaged { .. }) => order.missing(),
         Err(
@@ -166,11 +166,11 @@ async fn verify(node: &Node, order: Order, what: &CopyOrder) {
 }
 
 /// Reads a copy from the disk and computes its checksum. The inventory could be wrong.
-async fn read(node: &Node, what: &CopyOrder, version: u64) -> Result<Held, FileError> {
+async fn read(node: &Node, what: &CopyOrder, version: u64) -> Result<StoredCopy, FileError> {
     let item = what.item.clone();
     let read = node.on_disk(move |files| files.read(item.as_str(), version));
     let (held, _) = read.await?;
-    Ok(Held {
+    Ok(StoredCopy {
         version,
         checksum: held.sum.checksum(),
         size: held.size,

@@ -41,7 +41,7 @@ impl TryFrom<v1::ServerRecord> for ServerRecord {
             id: server_id("id", wire.id)?,
             raft: field::endpoint("raft", &wire.raft)?,
             api: field::endpoint("api", &wire.api)?,
-            store: wire.bound.then_some(0),
+            folder_id: wire.bound.then_some(0),
             status: status("status", wire.status)?,
             modified: Revision(wire.modified),
         })
@@ -55,7 +55,7 @@ impl From<&ServerRecord> for v1::ServerRecord {
             raft: server.raft.as_str().to_owned(),
             api: server.api.as_str().to_owned(),
             // In an open cluster, a client with the folder's id could pose as the server. So the message omits the id.
-            bound: server.store.is_some(),
+            bound: server.folder_id.is_some(),
             status: v1::ServerStatus::from(server.status).into(),
             modified: server.modified.0,
         }

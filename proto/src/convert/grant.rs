@@ -66,7 +66,7 @@ impl TryFrom<v1::Directive> for Directive {
         Ok(Self {
             service: field::service_name("service", &wire.service)?,
             epoch: Epoch(wire.epoch),
-            holder: holder(wire.holder)?,
+            leaseholder: leaseholder(wire.leaseholder)?,
             wanted: wanted(wire.wanted)?,
             quiesce: wire.quiesce_ms.map(Millis),
             survey: wire.survey,
@@ -81,7 +81,7 @@ impl From<&Directive> for v1::Directive {
         Self {
             service: directive.service.as_str().to_owned(),
             epoch: directive.epoch.0,
-            holder: directive.holder.map(Into::into),
+            leaseholder: directive.leaseholder.map(Into::into),
             wanted: Some(wanted_to_wire(&directive.wanted)),
             quiesce_ms: directive.quiesce.map(|quiesce| quiesce.0),
             survey: directive.survey,
@@ -91,9 +91,9 @@ impl From<&Directive> for v1::Directive {
     }
 }
 
-fn holder(wire: Option<v1::Member>) -> Result<Option<Member>, ParseError> {
+fn leaseholder(wire: Option<v1::Member>) -> Result<Option<Member>, ParseError> {
     let parsed = wire.map(Member::try_from).transpose();
-    parsed.map_err(|error| error.within("holder"))
+    parsed.map_err(|error| error.within("leaseholder"))
 }
 
 fn wanted(wire: Option<v1::directive::Wanted>) -> Result<Wanted, ParseError> {
@@ -185,7 +185,7 @@ impl TryFrom<v1::PledgeRequest> for PledgeRequest {
         Ok(Self {
             service: field::service_name("service", &wire.service)?,
             of: NodeId(wire.of),
-            holder: field::message("holder", wire.holder)?,
+            leaseholder: field::message("leaseholder", wire.leaseholder)?,
             epoch: Epoch(wire.epoch),
             lasting: Millis(wire.lasting_ms),
         })
@@ -197,7 +197,7 @@ impl From<&PledgeRequest> for v1::PledgeRequest {
         Self {
             service: request.service.as_str().to_owned(),
             of: request.of.0,
-            holder: Some(request.holder.into()),
+            leaseholder: Some(request.leaseholder.into()),
             epoch: request.epoch.0,
             lasting_ms: request.lasting.0,
         }

@@ -100,7 +100,7 @@ impl TryFrom<v1::InstanceStatus> for InstanceStatus {
             sees_primary: wire.sees_primary,
             surveyed: field::optional("surveyed", wire.surveyed)?,
             returned: field::optional("returned", wire.returned)?,
-            store: field::optional("store", wire.store)?,
+            holder: field::optional("holder", wire.holder)?,
         })
     }
 }
@@ -119,7 +119,7 @@ impl From<&InstanceStatus> for v1::InstanceStatus {
             sees_primary: status.sees_primary,
             surveyed: status.surveyed.as_ref().map(Into::into),
             returned: status.returned.as_ref().map(Into::into),
-            store: status.store.as_ref().map(Into::into),
+            holder: status.holder.as_ref().map(Into::into),
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::{field, node::node_id};
 use crate::{ParseError, copies::checksum_to_wire, v1};
 use tenure_core::{
-    CopyOrder, Held, HolderStatus, OrderKind, OrderProgress, OrderReport, Source,
+    CopyOrder, HolderStatus, OrderKind, OrderProgress, OrderReport, Source, StoredCopy,
     copies::{Checksum, ItemName},
     limits::{ORDER_REPORTS_MAX, ORDER_WHY_BYTES_MAX, ORDERS_PER_GRANT_MAX},
 };
@@ -101,13 +101,13 @@ impl TryFrom<v1::HolderStatus> for HolderStatus {
 }
 
 impl From<&HolderStatus> for v1::HolderStatus {
-    fn from(store: &HolderStatus) -> Self {
+    fn from(holder: &HolderStatus) -> Self {
         Self {
-            folder: store.folder,
-            free_bytes: store.free,
-            total_bytes: store.total,
-            load_permille: store.load,
-            orders: store.orders.iter().map(Into::into).collect(),
+            folder: holder.folder,
+            free_bytes: holder.free,
+            total_bytes: holder.total,
+            load_permille: holder.load,
+            orders: holder.orders.iter().map(Into::into).collect(),
         }
     }
 }
@@ -120,9 +120,9 @@ impl TryFrom<v1::OrderReport> for OrderReport {
         let progress = match wire.progress {
             None => OrderProgress::Waiting,
             Some(Progress::MovedBytes(moved)) => OrderProgress::Moved(moved),
-            Some(Progress::Held(wire)) => OrderProgress::Held(Held {
+            Some(Progress::Stored(wire)) => OrderProgress::Stored(StoredCopy {
                 version: wire.version,
-                checksum: checksum("held.checksum", &wire.checksum)?,
+                checksum: checksum("stored.checksum", &wire.checksum)?,
                 size: wire.size,
             }),
             Some(Progress::Missing(Missing {})) => OrderProgress::Missing,
@@ -148,11 +148,11 @@ fn cut(mut why: String) -> String {
 
 impl From<&OrderReport> for v1::OrderReport {
     fn from(report: &OrderReport) -> Self {
-        use v1::order_report::{Held as WireHeld, Missing, Progress};
+        use v1::order_report::{Missing, Progress, StoredCopy as WireCopy};
         let progress = match &report.progress {
             OrderProgress::Waiting => None,
             OrderProgress::Moved(moved) => Some(Progress::MovedBytes(*moved)),
-            OrderProgress::Held(held) => Some(Progress::Held(WireHeld {
+            OrderProgress::Stored(held) => Some(Progress::Stored(WireCopy {
                 version: held.version,
                 checksum: checksum_to_wire(held.checksum.as_ref()),
                 size: held.size,

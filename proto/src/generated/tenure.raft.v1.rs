@@ -12,7 +12,7 @@ pub struct KeysResponse {
     pub key: ::prost::alloc::string::String,
     /// The hashes of the authorities whose keys this server has on disk.
     #[prost(bytes = "bytes", repeated, tag = "2")]
-    pub held: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    pub authorities: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     /// This server's wall clock, in milliseconds since 1970.
     #[prost(uint64, tag = "3")]
     pub wall_ms: u64,
@@ -25,7 +25,7 @@ pub struct RelayUp {
     /// Unchanged heartbeats of members, each a tenure.v1.Heartbeat. An empty list means that the relay works,
     /// but there was no heartbeat lately.
     #[prost(message, repeated, tag = "2")]
-    pub beats: ::prost::alloc::vec::Vec<RelayedHeartbeat>,
+    pub heartbeats: ::prost::alloc::vec::Vec<RelayedHeartbeat>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RelayedHeartbeat {
@@ -34,7 +34,7 @@ pub struct RelayedHeartbeat {
     #[prost(uint64, tag = "2")]
     pub incarnation: u64,
     #[prost(bytes = "bytes", tag = "3")]
-    pub beat: ::prost::bytes::Bytes,
+    pub heartbeat: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RelayDown {
@@ -53,7 +53,7 @@ pub struct Identity {
     pub to: u64,
     /// The random id of the sender's data folder.
     #[prost(bytes = "bytes", tag = "4")]
-    pub store: ::prost::bytes::Bytes,
+    pub folder_id: ::prost::bytes::Bytes,
     /// The position of the sender's own log.
     #[prost(message, optional, tag = "5")]
     pub reached: ::core::option::Option<Reached>,
@@ -81,7 +81,7 @@ pub struct Reached {
 pub struct Seen {
     /// The id of the peer's data folder.
     #[prost(bytes = "bytes", tag = "1")]
-    pub store: ::prost::bytes::Bytes,
+    pub folder_id: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "2")]
     pub reached: ::core::option::Option<Reached>,
 }
@@ -97,13 +97,13 @@ pub struct HelloResponse {
     #[prost(uint64, tag = "2")]
     pub server: u64,
     #[prost(bytes = "bytes", tag = "3")]
-    pub store: ::prost::bytes::Bytes,
+    pub folder_id: ::prost::bytes::Bytes,
     /// Whether this server has a log or a vote.
     #[prost(bool, tag = "4")]
     pub formed: bool,
     /// The id of the caller's data folder, as this server's state records it. Empty if the state has none.
     #[prost(bytes = "bytes", tag = "5")]
-    pub known_store: ::prost::bytes::Bytes,
+    pub known_folder_id: ::prost::bytes::Bytes,
     /// Whether the caller's id was retired.
     #[prost(bool, tag = "6")]
     pub retired: bool,

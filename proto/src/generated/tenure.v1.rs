@@ -892,7 +892,7 @@ pub enum Cause {
     NodeLost = 3,
     AgentLost = 4,
     Stuck = 5,
-    Deaf = 6,
+    OneWayPartition = 6,
     Switchover = 7,
     Drain = 8,
     Operator = 9,
@@ -910,7 +910,7 @@ impl Cause {
             Self::NodeLost => "CAUSE_NODE_LOST",
             Self::AgentLost => "CAUSE_AGENT_LOST",
             Self::Stuck => "CAUSE_STUCK",
-            Self::Deaf => "CAUSE_DEAF",
+            Self::OneWayPartition => "CAUSE_ONE_WAY_PARTITION",
             Self::Switchover => "CAUSE_SWITCHOVER",
             Self::Drain => "CAUSE_DRAIN",
             Self::Operator => "CAUSE_OPERATOR",
@@ -925,7 +925,7 @@ impl Cause {
             "CAUSE_NODE_LOST" => Some(Self::NodeLost),
             "CAUSE_AGENT_LOST" => Some(Self::AgentLost),
             "CAUSE_STUCK" => Some(Self::Stuck),
-            "CAUSE_DEAF" => Some(Self::Deaf),
+            "CAUSE_ONE_WAY_PARTITION" => Some(Self::OneWayPartition),
             "CAUSE_SWITCHOVER" => Some(Self::Switchover),
             "CAUSE_DRAIN" => Some(Self::Drain),
             "CAUSE_OPERATOR" => Some(Self::Operator),
@@ -4172,7 +4172,7 @@ pub mod member_message {
         #[prost(message, tag = "1")]
         Hello(super::Hello),
         #[prost(message, tag = "2")]
-        Beat(super::Heartbeat),
+        Heartbeat(super::Heartbeat),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4283,7 +4283,7 @@ pub struct InstanceStatus {
     pub data_intact: bool,
     /// Only for a holder of copies of items.
     #[prost(message, optional, tag = "12")]
-    pub store: ::core::option::Option<HolderStatus>,
+    pub holder: ::core::option::Option<HolderStatus>,
 }
 /// The report of a holder of copies about itself and its orders.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4320,7 +4320,7 @@ pub struct OrderReport {
 /// Nested message and enum types in `OrderReport`.
 pub mod order_report {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-    pub struct Held {
+    pub struct StoredCopy {
         #[prost(uint64, tag = "1")]
         pub version: u64,
         #[prost(bytes = "bytes", tag = "2")]
@@ -4338,7 +4338,7 @@ pub mod order_report {
         MovedBytes(u64),
         /// The order is done. The node now has this copy durably.
         #[prost(message, tag = "5")]
-        Held(Held),
+        Stored(StoredCopy),
         /// The order failed for this reason. The node does not retry it by itself.
         #[prost(string, tag = "6")]
         Failed(::prost::alloc::string::String),
@@ -4404,7 +4404,7 @@ pub struct Directive {
     pub orders: ::prost::alloc::vec::Vec<CopyOrder>,
     /// The primary of this epoch. The instance pledges to no other member. Absent when there is no primary.
     #[prost(message, optional, tag = "11")]
-    pub holder: ::core::option::Option<Member>,
+    pub leaseholder: ::core::option::Option<Member>,
     #[prost(oneof = "directive::Wanted", tags = "3, 4, 5, 6")]
     pub wanted: ::core::option::Option<directive::Wanted>,
 }
@@ -4484,7 +4484,7 @@ pub struct PledgeRequest {
     #[prost(string, tag = "1")]
     pub service: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
-    pub holder: ::core::option::Option<Member>,
+    pub leaseholder: ::core::option::Option<Member>,
     #[prost(uint64, tag = "3")]
     pub epoch: u64,
     #[prost(uint64, tag = "4")]
@@ -5441,7 +5441,7 @@ pub struct CopiesStatusResponse {
     #[prost(message, repeated, tag = "8")]
     pub by_usable: ::prost::alloc::vec::Vec<copies_status_response::Usable>,
     #[prost(message, repeated, tag = "9")]
-    pub stores: ::prost::alloc::vec::Vec<StoreStatus>,
+    pub holders: ::prost::alloc::vec::Vec<HolderSummary>,
     /// The progress of repairs. Only the leader knows it, so other servers leave these fields out.
     #[prost(message, optional, tag = "10")]
     pub repair: ::core::option::Option<RepairStatus>,
@@ -5461,7 +5461,7 @@ pub mod copies_status_response {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct StoreStatus {
+pub struct HolderSummary {
     #[prost(uint64, tag = "1")]
     pub node: u64,
     #[prost(string, tag = "2")]
@@ -5764,7 +5764,7 @@ pub mod rebalance_response {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct EmptyStoreRequest {
+pub struct EmptyHolderRequest {
     #[prost(string, tag = "1")]
     pub service: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
@@ -5776,7 +5776,7 @@ pub struct EmptyStoreRequest {
     pub actor: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct EmptyStoreResponse {
+pub struct EmptyHolderResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<Header>,
 }
@@ -6118,11 +6118,11 @@ pub mod copies_client {
         }
         /// Removes all copies on a node from the ledger, so that its instance can be removed. Refused while an item
         /// needs its copy there, unless `accept_loss` is set.
-        pub async fn empty_store(
+        pub async fn empty_holder(
             &mut self,
-            request: impl tonic::IntoRequest<super::EmptyStoreRequest>,
+            request: impl tonic::IntoRequest<super::EmptyHolderRequest>,
         ) -> std::result::Result<
-            tonic::Response<super::EmptyStoreResponse>,
+            tonic::Response<super::EmptyHolderResponse>,
             tonic::Status,
         > {
             self.inner
@@ -6135,11 +6135,11 @@ pub mod copies_client {
                 })?;
             let codec = crate::codec::Small::default();
             let path = http::uri::PathAndQuery::from_static(
-                "/tenure.v1.Copies/EmptyStore",
+                "/tenure.v1.Copies/EmptyHolder",
             );
             let mut req = request.into_request();
             req.extensions_mut()
-                .insert(GrpcMethod::new("tenure.v1.Copies", "EmptyStore"));
+                .insert(GrpcMethod::new("tenure.v1.Copies", "EmptyHolder"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -6228,11 +6228,11 @@ pub mod copies_server {
         >;
         /// Removes all copies on a node from the ledger, so that its instance can be removed. Refused while an item
         /// needs its copy there, unless `accept_loss` is set.
-        async fn empty_store(
+        async fn empty_holder(
             &self,
-            request: tonic::Request<super::EmptyStoreRequest>,
+            request: tonic::Request<super::EmptyHolderRequest>,
         ) -> std::result::Result<
-            tonic::Response<super::EmptyStoreResponse>,
+            tonic::Response<super::EmptyHolderResponse>,
             tonic::Status,
         >;
     }
@@ -6705,23 +6705,25 @@ pub mod copies_server {
                     };
                     Box::pin(fut)
                 }
-                "/tenure.v1.Copies/EmptyStore" => {
+                "/tenure.v1.Copies/EmptyHolder" => {
                     #[allow(non_camel_case_types)]
-                    struct EmptyStoreSvc<T: Copies>(pub Arc<T>);
-                    impl<T: Copies> tonic::server::UnaryService<super::EmptyStoreRequest>
-                    for EmptyStoreSvc<T> {
-                        type Response = super::EmptyStoreResponse;
+                    struct EmptyHolderSvc<T: Copies>(pub Arc<T>);
+                    impl<
+                        T: Copies,
+                    > tonic::server::UnaryService<super::EmptyHolderRequest>
+                    for EmptyHolderSvc<T> {
+                        type Response = super::EmptyHolderResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::EmptyStoreRequest>,
+                            request: tonic::Request<super::EmptyHolderRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as Copies>::empty_store(&inner, request).await
+                                <T as Copies>::empty_holder(&inner, request).await
                             };
                             Box::pin(fut)
                         }
@@ -6732,7 +6734,7 @@ pub mod copies_server {
                     let max_encoding_message_size = self.max_encoding_message_size;
                     let inner = self.inner.clone();
                     let fut = async move {
-                        let method = EmptyStoreSvc(inner);
+                        let method = EmptyHolderSvc(inner);
                         let codec = crate::codec::Small::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

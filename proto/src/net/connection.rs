@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 use tonic::transport::server::Connected;
 
-use super::visitors::Visit;
+use super::connections::Entry;
 use super::{Remote, Wire};
 
 /// How long a stranger's connection lasts. This limit stops slow attacks such as Slowloris.
@@ -32,7 +32,7 @@ pub struct Connection {
 
 /// Ends a connection that was cut, or that is beyond the limits for strangers.
 struct Guard {
-    visit: Visit,
+    entry: Entry,
     until: Pin<Box<Sleep>>,
     received: usize,
     is_over: bool,
@@ -50,11 +50,11 @@ impl Connection {
         Self::new(wire, Some(Ipv4Addr::UNSPECIFIED.into()), None)
     }
 
-    pub(super) fn admitted(wire: Box<dyn Wire>, visit: Visit) -> Self {
-        let address = visit.remote.address();
+    pub(super) fn admitted(wire: Box<dyn Wire>, entry: Entry) -> Self {
+        let address = entry.remote.address();
         let until = Box::pin(sleep(STRANGER_LASTS));
         let guard = Guard {
-            visit,
+            entry,
             until,
             received: 0,
             is_over: false,
@@ -80,7 +80,7 @@ impl Connection {
     /// The other end. None at a port without identities.
     #[must_use]
     pub fn remote(&self) -> Option<Arc<Remote>> {
-        Some(self.guard.as_ref()?.visit.remote.clone())
+        Some(self.guard.as_ref()?.entry.remote.clone())
     }
 
     /// Waits for the first byte. The next read gets it again.
@@ -94,8 +94,8 @@ impl Connection {
     /// Writes check this too. Otherwise a caller that never reads could stay connected.
     fn wire(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut Box<dyn Wire>>> {
         if let Some(guard) = &mut self.guard {
-            let is_beyond = !guard.visit.remote.stays() && guard.until.as_mut().poll(cx).is_ready();
-            if guard.is_over || is_beyond || Pin::new(&mut guard.visit.cut).poll(cx).is_ready() {
+            let is_beyond = !guard.entry.remote.stays() && guard.until.as_mut().poll(cx).is_ready();
+            if guard.is_over || is_beyond || Pin::new(&mut guard.entry.cut).poll(cx).is_ready() {
                 guard.is_over = true;
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
@@ -130,7 +130,7 @@ impl AsyncRead for Connection {
             .as_ref()
             .filter(|it| it.received > STRANGER_BYTES)
         {
-            ready!(guard.visit.remote.poll_stays(cx));
+            ready!(guard.entry.remote.poll_stays(cx));
         }
         ready!(Pin::new(&mut self.wire).poll_read(cx, into))?;
         if let Some(guard) = &mut self.guard {

@@ -2,7 +2,7 @@
 
 mod admin;
 mod keys;
-pub(super) mod upkeep;
+pub(super) mod reconcile;
 mod who;
 
 use std::sync::Arc;

@@ -248,12 +248,12 @@ impl v1::copies_server::Copies for Service {
             .map(Response::new)
     }
 
-    async fn empty_store(
+    async fn empty_holder(
         &self,
-        request: Request<v1::EmptyStoreRequest>,
-    ) -> Result<Response<v1::EmptyStoreResponse>, Status> {
+        request: Request<v1::EmptyHolderRequest>,
+    ) -> Result<Response<v1::EmptyHolderResponse>, Status> {
         let author = parse::author(&request, &request.get_ref().actor)?;
-        self.empty_copy_store(author, request.into_inner())
+        self.empty_the_holder(author, request.into_inner())
             .await
             .map(Response::new)
     }

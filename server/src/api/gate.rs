@@ -1,7 +1,7 @@
 //! The gate: no request reaches a handler of a secure cluster before the core's rules have allowed it.
 
-pub(super) mod deputy;
 mod guarded;
+pub(super) mod impersonation;
 mod table;
 
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl Gate {
         if is_public && caller.presented().is_none() {
             caller.remote.iter().for_each(|it| it.let_stay());
             return Ok(Caller {
-                is_onlooker: true,
+                is_anonymous: true,
                 ..caller.clone()
             });
         }
@@ -78,7 +78,7 @@ impl Gate {
     /// Checks the caller's key, and its right to `ask`. Without an `ask`, checks only the key.
     async fn check(&self, caller: &Caller, ask: Option<Ask<'_>>, what: &str) -> Result<(), Status> {
         if !self.consensus.is_secure()
-            || (caller.is_onlooker && matches!(ask, Some(Ask::Read | Ask::Inspect)))
+            || (caller.is_anonymous && matches!(ask, Some(Ask::Read | Ask::Inspect)))
         {
             return Ok(());
         }

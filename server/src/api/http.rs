@@ -1,7 +1,7 @@
 //! HTTP without gRPC on the API port: health checks, the page and the JSON API.
 
 use super::{
-    gate::{Gate, deputy},
+    gate::{Gate, impersonation},
     read::Reads,
 };
 use crate::{caller::Caller, config::Surface, consensus::Consensus};
@@ -25,7 +25,7 @@ const READY_AGE: Duration = Duration::from_secs(3);
 /// Answers the HTTP requests for which the server has no route. The program `tenure` uses this for its page and `/v1`.
 pub trait Web: Send + Sync {
     /// Answers one request. The future runs on the threads of the API, so it must leave long work to others.
-    fn answer(&self, visitor: Visitor, request: Request) -> BoxFuture<'static, Response>;
+    fn answer(&self, http_caller: HttpCaller, request: Request) -> BoxFuture<'static, Response>;
 
     /// Builds the answer to a caller whom the server did not admit. `for_now` says that a retry may help.
     fn refuse(&self, why: &str, for_now: bool) -> Response;
@@ -33,7 +33,7 @@ pub trait Web: Send + Sync {
 
 /// What the server knows about an HTTP request.
 #[derive(Debug, Clone)]
-pub struct Visitor {
+pub struct HttpCaller {
     /// Where the API of this server listens.
     pub api: SocketAddr,
     /// In a secure cluster: the user agent that limits the server's login to this caller's rights. Without this user
@@ -96,13 +96,15 @@ async fn other(consensus: Consensus, gate: Gate, web: Mounted, request: Request)
         Ok(caller) => caller,
         Err(why) => return web.refuse(why.message(), why.code() == Code::Unavailable),
     };
-    let visitor = Visitor {
+    let http_caller = HttpCaller {
         api,
-        user_agent: consensus.is_secure().then(|| deputy::user_agent(&caller)),
+        user_agent: consensus
+            .is_secure()
+            .then(|| impersonation::user_agent(&caller)),
         key: caller.presented().map(|it| (it.principal.clone(), it.key)),
         name: caller.name().map(str::to_owned),
     };
-    let response = web.answer(visitor, request).await;
+    let response = web.answer(http_caller, request).await;
     if !has_type(response.headers(), "text/event-stream") {
         return response;
     }

@@ -46,7 +46,7 @@ pub async fn routes(
 ) -> Result<(Routes, directory::Directory), tonic_reflection::server::Error> {
     let reads = Reads::start(consensus.clone());
     let gate = gate::Gate::new(consensus.clone(), reads.clone());
-    access::upkeep::start(consensus.clone(), reads.clone());
+    access::reconcile::start(consensus.clone(), reads.clone());
     let access = AccessServer::new(access::Service {
         consensus: consensus.clone(),
         reads: reads.clone(),

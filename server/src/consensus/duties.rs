@@ -103,7 +103,8 @@ fn commands(
     for known in servers {
         let peer = &known.peer;
         match state.servers().get(&peer.id) {
-            Some(record) if record.status == ServerStatus::Retired || record.store.is_some() => {}
+            Some(record)
+                if record.status == ServerStatus::Retired || record.folder_id.is_some() => {}
             Some(_) => due.extend(bind(consensus, peer.id)),
             None => {
                 // Parsing cannot fail here: invalid endpoints were refused when the server was configured.
@@ -158,8 +159,8 @@ fn raise(
 }
 
 fn bind(consensus: &Consensus, id: ServerId) -> Option<Command> {
-    let store = consensus.links().peers.seen_store(id.0)?;
-    Some(Command::BindServer { id, store })
+    let folder_id = consensus.links().peers.seen_folder_id(id.0)?;
+    Some(Command::BindServer { id, folder_id })
 }
 
 /// Completes changes of the group that this leader or an earlier one began.
@@ -237,7 +238,7 @@ mod tests {
                         id: ServerId(*id),
                         raft: endpoint(*id),
                         api: endpoint(id + 100),
-                        store: None,
+                        folder_id: None,
                         status,
                         modified: tenure_core::Revision(1),
                     }

@@ -56,7 +56,7 @@ impl<'a> Event<'a> {
         | Removed(of)
         | Paused(of)
         | Resumed(of)
-        | Emptied { store: of, .. } = what
+        | Emptied { holder: of, .. } = what
             && let Subject::Service(service)
             | Subject::Policy(service)
             | Subject::Instance { service, .. } = of

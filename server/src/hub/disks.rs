@@ -41,14 +41,14 @@ pub(crate) struct DiskReports(Mutex<BTreeMap<ServiceName, BTreeMap<NodeId, DiskR
 impl DiskReports {
     /// Takes the reports from a member's heartbeat.
     pub(crate) fn hear(&self, node: NodeId, beat: &Heartbeat) {
-        if beat.statuses.iter().all(|status| status.store.is_none()) {
+        if beat.statuses.iter().all(|status| status.holder.is_none()) {
             return;
         }
         let at = Instant::now();
         let mut all = lock(&self.0);
         for status in &beat.statuses {
-            if let Some(store) = &status.store {
-                let (free, total, load) = (store.free, store.total, store.load);
+            if let Some(holder) = &status.holder {
+                let (free, total, load) = (holder.free, holder.total, holder.load);
                 let report = DiskReport {
                     at,
                     free,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config as RaftConfig, SnapshotPolicy};
-use tenure_proto::net::{Door, Listener};
-use tenure_storage::{Checkpoints, DataFolder, FolderHistory, OpenError, Store};
+use tenure_proto::net::{Acceptor, Listener};
+use tenure_storage::{Checkpoints, DataFolder, FolderHistory, OpenError, Storage};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -29,7 +29,7 @@ pub(super) type Ended = Option<Result<(), String>>;
 /// What a server has open on disk.
 pub(super) struct Opened {
     pub(super) folder: DataFolder,
-    pub(super) store: Store,
+    pub(super) store: Storage,
     pub(super) past: FolderHistory,
 }
 
@@ -54,16 +54,16 @@ pub(super) async fn assemble(
     listener: Listener,
 ) -> Result<Parts, StartError> {
     let id = config.server.0;
-    let store_id = folder.store_id();
+    let folder_id = folder.folder_id();
     let listener = adopt(listener)?;
-    let known = Arc::new(RollbackGuard::new(store_id, store.log.reader(), past));
+    let known = Arc::new(RollbackGuard::new(folder_id, store.log.reader(), past));
     let listed = config.servers.iter();
     let access = super::secure::access(&config, &own.api, &store.reader).await?;
-    let door = access.as_ref().map(|it| it.raft_door());
+    let acceptor = access.as_ref().map(|it| it.raft_acceptor());
     let peers = Peers::new(
         config.cluster.clone(),
         id,
-        store_id,
+        folder_id,
         store.reader.clone(),
         config.timing.election_max,
         known,
@@ -84,7 +84,7 @@ pub(super) async fn assemble(
     .map_err(|error| StartError::Consensus(error.to_string()))?;
     peers.attach(raft.clone());
     let service = Service::new(peers.clone(), raft.clone(), store.inbox, hub.clone());
-    tokio::spawn(serve_raft(service, listener, door));
+    tokio::spawn(serve_raft(service, listener, acceptor));
     let (end, ended) = watch::channel(None);
     tokio::spawn(watch_end(raft.clone(), end.clone()));
     tokio::spawn(positions(links.clone(), raft.clone()));
@@ -107,7 +107,7 @@ pub(super) async fn assemble(
     tokio::spawn(watch_control(task, end.clone()));
     tokio::spawn(async move {
         let servers = with_own(config.servers, &own);
-        if let Err(why) = formation::form(id, store_id, &servers, &raft, &links).await {
+        if let Err(why) = formation::form(id, folder_id, &servers, &raft, &links).await {
             tracing::error!(server = id, "{why}");
             end.send_replace(Some(Err(why)));
         }
@@ -169,7 +169,7 @@ fn raft_config(config: &Config) -> Result<RaftConfig, StartError> {
     .map_err(|error| StartError::Consensus(error.to_string()))
 }
 
-async fn serve_raft(service: Service, listener: Listener, door: Option<Door>) {
+async fn serve_raft(service: Service, listener: Listener, acceptor: Option<Acceptor>) {
     let served = tonic::transport::Server::builder()
         .tcp_nodelay(true)
         .initial_stream_window_size(8 << 20)
@@ -177,7 +177,10 @@ async fn serve_raft(service: Service, listener: Listener, door: Option<Door>) {
         .http2_keepalive_interval(Some(Duration::from_secs(1)))
         .http2_keepalive_timeout(Some(Duration::from_secs(2)))
         .add_service(service.into_server())
-        .serve_with_incoming(limited(listener.incoming().through(door), Limit::raft()))
+        .serve_with_incoming(limited(
+            listener.incoming().through(acceptor),
+            Limit::raft(),
+        ))
         .await;
     if let Err(error) = served {
         tracing::error!(%error, "the port of consensus is closed");
@@ -187,7 +190,7 @@ async fn serve_raft(service: Service, listener: Listener, door: Option<Door>) {
 pub(super) async fn serve_api(
     routes: tonic::service::Routes,
     listener: Listener,
-    door: Option<Door>,
+    acceptor: Option<Acceptor>,
     limit: Limit,
     stop: CancellationToken,
 ) {
@@ -202,7 +205,7 @@ pub(super) async fn serve_api(
         .http2_keepalive_timeout(Some(Duration::from_secs(10)))
         .add_routes(routes)
         .serve_with_incoming_shutdown(
-            limited(listener.incoming().through(door), limit),
+            limited(listener.incoming().through(acceptor), limit),
             stop.cancelled_owned(),
         )
         .await;

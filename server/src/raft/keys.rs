@@ -37,7 +37,7 @@ pub(super) fn answer(
     }
     Ok(pb::KeysResponse {
         key: given.map(|it| it.key.pem()).unwrap_or_default(),
-        held: signers
+        authorities: signers
             .iter()
             .map(|it| it.fingerprint().0.to_vec().into())
             .collect(),

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::Raft;
 use super::refusal::Refusal;
 use super::rollback::RollbackGuard;
-use super::wire::{store_id, store_to_wire};
+use super::wire::{folder_id_to_wire, parse_folder_id};
 use crate::access::Access;
 use crate::lock;
 
@@ -32,7 +32,7 @@ pub(crate) struct Hello {
     /// Whether the server has a log or a vote.
     pub(crate) formed: bool,
     /// The data folder that the server's state has on record for this server.
-    pub(crate) known_store: Option<u128>,
+    pub(crate) known_folder_id: Option<u128>,
     /// Whether the server's state says that this server was removed.
     pub(crate) retired: bool,
     /// The highest feature level that the server supports.
@@ -43,7 +43,7 @@ pub(crate) struct Hello {
 pub(crate) struct Peers {
     cluster: String,
     id: u64,
-    store: u128,
+    folder_id: u128,
     reader: StateReader,
     raft: OnceLock<Raft>,
     /// The addresses of the other servers, from the configuration.
@@ -79,7 +79,7 @@ impl Peers {
     pub(crate) fn new(
         cluster: String,
         id: u64,
-        store: u128,
+        folder_id: u128,
         reader: StateReader,
         quiet: Duration,
         rollback: Arc<RollbackGuard>,
@@ -91,7 +91,7 @@ impl Peers {
             rollback,
             cluster,
             id,
-            store,
+            folder_id,
             reader,
             raft: OnceLock::new(),
             seen: Mutex::default(),
@@ -178,7 +178,7 @@ impl Peers {
             cluster: self.cluster.clone(),
             from: self.id,
             to: target,
-            store: store_to_wire(self.store),
+            folder_id: folder_id_to_wire(self.folder_id),
             reached: Some(self.rollback.reached()),
             seen: self.rollback.seen(target),
             vouched: self.rollback.vouched(target),
@@ -188,13 +188,13 @@ impl Peers {
     /// Answers another server's hello.
     pub(crate) fn describe(&self, asker: u64, formed: bool) -> pb::HelloResponse {
         let known = self.record(asker);
-        let known_store = known.as_ref().and_then(|record| record.store);
+        let known_folder_id = known.as_ref().and_then(|record| record.folder_id);
         pb::HelloResponse {
             cluster: self.cluster.clone(),
             server: self.id,
-            store: store_to_wire(self.store),
+            folder_id: folder_id_to_wire(self.folder_id),
             formed,
-            known_store: known_store.map(store_to_wire).unwrap_or_default(),
+            known_folder_id: known_folder_id.map(folder_id_to_wire).unwrap_or_default(),
             retired: known.is_some_and(|record| record.status == ServerStatus::Retired),
             feature_level: Settings::FEATURE_LEVEL_SUPPORTED,
             reached: Some(self.rollback.reached()),
@@ -207,11 +207,11 @@ impl Peers {
         let identity = identity.ok_or(Refusal::Nameless)?;
         let from = identity.from;
         self.check_addressed(identity)?;
-        let store = store_id(&identity.store).ok_or(Refusal::Nameless)?;
-        self.check_known(from, Some(store))?;
+        let folder_id = parse_folder_id(&identity.folder_id).ok_or(Refusal::Nameless)?;
+        self.check_known(from, Some(folder_id))?;
         let (reached, vouched) = (identity.reached.as_ref(), identity.vouched.as_ref());
-        self.rollback.admits(from, store, reached, vouched)?;
-        lock(&self.seen).insert(from, store);
+        self.rollback.admits(from, folder_id, reached, vouched)?;
+        lock(&self.seen).insert(from, folder_id);
         Ok(from)
     }
 
@@ -271,8 +271,8 @@ impl Peers {
         answer: &pb::HelloResponse,
     ) -> Result<Hello, Refusal> {
         self.check_found(target, &answer.cluster, answer.server)?;
-        let store = store_id(&answer.store).ok_or(Refusal::Nameless)?;
-        self.check_known(target, Some(store))?;
+        let folder_id = parse_folder_id(&answer.folder_id).ok_or(Refusal::Nameless)?;
+        self.check_known(target, Some(folder_id))?;
         let ours = self.reader.read(|state| state.settings().feature_level);
         if answer.feature_level < ours {
             return Err(Refusal::TooOld {
@@ -282,11 +282,12 @@ impl Peers {
             });
         }
         self.rollback.is_seen(target, answer.seen.as_ref(), true)?;
-        self.rollback.sees(target, store, answer.reached.as_ref());
-        lock(&self.seen).insert(target, store);
+        self.rollback
+            .sees(target, folder_id, answer.reached.as_ref());
+        lock(&self.seen).insert(target, folder_id);
         Ok(Hello {
             formed: answer.formed,
-            known_store: store_id(&answer.known_store),
+            known_folder_id: parse_folder_id(&answer.known_folder_id),
             retired: answer.retired,
             feature_level: answer.feature_level,
         })
@@ -296,15 +297,15 @@ impl Peers {
     ///
     /// A retired server is accepted until it has left the membership. Its vote may be needed to commit the
     /// change that removes it.
-    pub(crate) fn check_known(&self, id: u64, store: Option<u128>) -> Result<(), Refusal> {
+    pub(crate) fn check_known(&self, id: u64, folder_id: Option<u128>) -> Result<(), Refusal> {
         let Some(record) = self.record(id) else {
             return Ok(());
         };
         if record.status == ServerStatus::Retired && self.address(id).is_none() {
             return Err(Refusal::Retired(id));
         }
-        match (record.store, store) {
-            (Some(bound), Some(store)) if bound != store => Err(Refusal::OtherStore(id)),
+        match (record.folder_id, folder_id) {
+            (Some(bound), Some(folder_id)) if bound != folder_id => Err(Refusal::OtherFolder(id)),
             (Some(_), Some(_)) | (Some(_), None) | (None, _) => Ok(()),
         }
     }
@@ -315,9 +316,9 @@ impl Peers {
     }
 
     /// The data folder that a server reported last.
-    pub(crate) fn seen_store(&self, id: u64) -> Option<u128> {
+    pub(crate) fn seen_folder_id(&self, id: u64) -> Option<u128> {
         if id == self.id {
-            return Some(self.store);
+            return Some(self.folder_id);
         }
         lock(&self.seen).get(&id).copied()
     }

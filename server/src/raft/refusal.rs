@@ -36,7 +36,7 @@ pub(crate) enum Refusal {
         "server {0} came with another data folder than before, so it has forgotten its votes: put the right \
          folder back, or remove server {0} and add it again with a new id"
     )]
-    OtherStore(u64),
+    OtherFolder(u64),
     /// The server does not understand commands that the cluster uses.
     #[error(
         "server {id} supports feature level {theirs}, but the cluster uses level {ours}: run a newer version \

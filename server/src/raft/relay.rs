@@ -66,9 +66,13 @@ pub(super) fn answer(
 async fn hear(peers: &Peers, hub: &HeartbeatHub, from: ServerId, mut ups: Streaming<pb::RelayUp>) {
     while let Ok(Ok(Some(up))) = timeout(SILENCE_MAX, ups.message()).await {
         let mut complete = true;
-        for beat in up.beats.into_iter().filter(|beat| !is_copy(hub, beat)) {
-            match heard(beat) {
-                Ok((member, beat)) => hub.relayed(from, member, beat),
+        for heartbeat in up
+            .heartbeats
+            .into_iter()
+            .filter(|heartbeat| !is_copy(hub, heartbeat))
+        {
+            match heard(heartbeat) {
+                Ok((member, heartbeat)) => hub.relayed(from, member, heartbeat),
                 Err(why) => {
                     complete = false;
                     peers.log_trouble(from.0, &format!("it relayed an invalid heartbeat: {why}"));
@@ -91,24 +95,25 @@ struct Numbers {
 }
 
 /// Whether the member's own session has delivered this heartbeat. Saves parsing each heartbeat three times.
-fn is_copy(hub: &HeartbeatHub, beat: &pb::RelayedHeartbeat) -> bool {
+fn is_copy(hub: &HeartbeatHub, heartbeat: &pb::RelayedHeartbeat) -> bool {
     let member = Member {
-        node: NodeId(beat.node),
-        incarnation: Incarnation(beat.incarnation),
+        node: NodeId(heartbeat.node),
+        incarnation: Incarnation(heartbeat.incarnation),
     };
-    let numbers = Numbers::decode(&beat.beat[..]);
+    let numbers = Numbers::decode(&heartbeat.heartbeat[..]);
     numbers.is_ok_and(|it| hub.sessions.has_passed_on(member, it.session, it.sequence))
 }
 
-fn heard(beat: pb::RelayedHeartbeat) -> Result<(Member, Heartbeat), String> {
+fn heard(heartbeat: pb::RelayedHeartbeat) -> Result<(Member, Heartbeat), String> {
     let member = v1::Member {
-        node: beat.node,
-        incarnation: beat.incarnation,
+        node: heartbeat.node,
+        incarnation: heartbeat.incarnation,
     };
     let member = Member::try_from(member).map_err(|error| error.to_string())?;
-    let beat = v1::Heartbeat::decode(beat.beat).map_err(|error| error.to_string())?;
-    let beat = Heartbeat::try_from(beat).map_err(|error| error.to_string())?;
-    Ok((member, beat))
+    let heartbeat =
+        v1::Heartbeat::decode(heartbeat.heartbeat).map_err(|error| error.to_string())?;
+    let heartbeat = Heartbeat::try_from(heartbeat).map_err(|error| error.to_string())?;
+    Ok((member, heartbeat))
 }
 
 /// Sends grants until the relay is closed or the follower is gone.
@@ -250,7 +255,7 @@ async fn open(
     let mut client = link.connection().await?.client();
     let first = pb::RelayUp {
         identity: Some(link.identity()),
-        beats: Vec::new(),
+        heartbeats: Vec::new(),
     };
     ups.try_send(first)
         .map_err(|error| LinkError::Unreachable(error.to_string()))?;
@@ -262,15 +267,15 @@ async fn open(
 
 /// All heartbeats since the last message.
 fn up(hub: &HeartbeatHub) -> pb::RelayUp {
-    let beats = hub.outbox.take().into_iter();
-    let beats = beats.map(|(member, beat)| pb::RelayedHeartbeat {
+    let heartbeats = hub.outbox.take().into_iter();
+    let heartbeats = heartbeats.map(|(member, heartbeat)| pb::RelayedHeartbeat {
         node: member.node.0,
         incarnation: member.incarnation.0,
-        beat: v1::Heartbeat::from(&beat).encode_to_vec().into(),
+        heartbeat: v1::Heartbeat::from(&heartbeat).encode_to_vec().into(),
     });
     pb::RelayUp {
         identity: None,
-        beats: beats.collect(),
+        heartbeats: heartbeats.collect(),
     }
 }
 

@@ -13,12 +13,12 @@ use tenure_storage::{FolderHistory, LogReader, Reached, Seen, work};
 use tokio::sync::watch;
 
 use super::refusal::Refusal;
-use super::wire::{store_id, store_to_wire};
+use super::wire::{folder_id_to_wire, parse_folder_id};
 use crate::lock;
 
 /// This server's own history, and the positions of the others.
 pub(crate) struct RollbackGuard {
-    store: u128,
+    folder_id: u128,
     log: LogReader,
     past: FolderHistory,
     others: Mutex<BTreeMap<u64, Seen>>,
@@ -31,10 +31,10 @@ pub(crate) struct RollbackGuard {
 }
 
 impl RollbackGuard {
-    pub(crate) fn new(store: u128, log: LogReader, past: FolderHistory) -> RollbackGuard {
+    pub(crate) fn new(folder_id: u128, log: LogReader, past: FolderHistory) -> RollbackGuard {
         let others = past.others();
         RollbackGuard {
-            store,
+            folder_id,
             log,
             kept: Mutex::new(starts(&others)),
             others: Mutex::new(others),
@@ -53,7 +53,7 @@ impl RollbackGuard {
     pub(super) fn seen(&self, id: u64) -> Option<pb::Seen> {
         let seen = *lock(&self.others).get(&id)?;
         Some(pb::Seen {
-            store: store_to_wire(seen.store),
+            folder_id: folder_id_to_wire(seen.folder_id),
             reached: Some(reached_to_wire(seen.reached)),
         })
     }
@@ -79,7 +79,7 @@ impl RollbackGuard {
             return Err(Refusal::Outdated(why.clone()));
         }
         // A position in another folder says nothing about this one.
-        let seen = seen.filter(|seen| store_id(&seen.store) == Some(self.store));
+        let seen = seen.filter(|seen| parse_folder_id(&seen.folder_id) == Some(self.folder_id));
         let Some(seen) = seen.and_then(|seen| seen.reached.as_ref()) else {
             lock(&self.vouched).remove(&by);
             return Ok(());
@@ -112,13 +112,13 @@ impl RollbackGuard {
     pub(super) fn admits(
         &self,
         id: u64,
-        store: u128,
+        folder_id: u128,
         now: Option<&pb::Reached>,
         vouched: Option<&pb::Reached>,
     ) -> Result<(), Refusal> {
         let now = reached(now.ok_or(Refusal::Nameless)?);
         let others = lock(&self.others);
-        match others.get(&id).filter(|seen| seen.store == store) {
+        match others.get(&id).filter(|seen| seen.folder_id == folder_id) {
             Some(Seen { reached: last, .. })
                 if last.start != now.start && vouched.map(reached) != Some(*last) =>
             {
@@ -129,20 +129,20 @@ impl RollbackGuard {
     }
 
     /// Notes the position of a server that this one has asked.
-    pub(super) fn sees(&self, id: u64, store: u128, now: Option<&pb::Reached>) {
+    pub(super) fn sees(&self, id: u64, folder_id: u128, now: Option<&pb::Reached>) {
         let Some(now) = now.map(reached) else { return };
         let mut others = lock(&self.others);
         let seen = others.entry(id).or_insert(Seen {
-            store,
+            folder_id,
             reached: now,
         });
         // Answers may arrive out of order.
-        let is_older = seen.store == store
+        let is_older = seen.folder_id == folder_id
             && seen.reached.start == now.start
             && seen.reached.batch > now.batch;
         if !is_older {
             *seen = Seen {
-                store,
+                folder_id,
                 reached: now,
             };
         }

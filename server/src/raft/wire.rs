@@ -23,12 +23,12 @@ pub(crate) struct Malformed(&'static str);
 type Parsed<T> = Result<T, Malformed>;
 
 /// The id of a data folder. None when the bytes are not one.
-pub(crate) fn store_id(bytes: &[u8]) -> Option<u128> {
+pub(crate) fn parse_folder_id(bytes: &[u8]) -> Option<u128> {
     bytes.try_into().ok().map(u128::from_be_bytes)
 }
 
-pub(crate) fn store_to_wire(store: u128) -> Bytes {
-    store.to_be_bytes().to_vec().into()
+pub(crate) fn folder_id_to_wire(folder_id: u128) -> Bytes {
+    folder_id.to_be_bytes().to_vec().into()
 }
 
 pub(crate) fn vote_to_wire(vote: &Vote) -> pb::Vote {

@@ -73,10 +73,10 @@ impl Holder {
     }
 
     fn obey(&self, node: u64, way: Way, order: v1::CopyOrder) -> v1::OrderReport {
-        use order_report::{Held, Missing, Progress};
+        use order_report::{Missing, Progress, StoredCopy};
         let mut disks = self.disks.lock().expect("not poisoned");
         let held = |(version, checksum): &(u64, Vec<u8>)| {
-            Progress::Held(Held {
+            Progress::Stored(StoredCopy {
                 version: *version,
                 checksum: checksum.clone().into(),
                 size: 10,
@@ -129,7 +129,7 @@ impl Holder {
             primary_state: Some(v1::PrimaryState {
                 kind: Some(primary_state::Kind::Idle(0)),
             }),
-            store: Some(v1::HolderStatus {
+            holder: Some(v1::HolderStatus {
                 folder: way.folder,
                 free_bytes: Some(1 << 30),
                 total_bytes: Some(1 << 31),

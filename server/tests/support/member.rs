@@ -83,7 +83,7 @@ impl Session {
 
     /// Sends a heartbeat; false when the session has ended.
     pub async fn beat(&self, beat: v1::Heartbeat) -> bool {
-        let beat = message(member_message::Kind::Beat(beat));
+        let beat = message(member_message::Kind::Heartbeat(beat));
         self.beats.send(beat).await.is_ok()
     }
 

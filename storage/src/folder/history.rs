@@ -46,7 +46,7 @@ pub struct Reached {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
     /// The id of the other server's data folder.
-    pub store: u128,
+    pub folder_id: u128,
     /// The other server's log position.
     pub reached: Reached,
 }
@@ -240,7 +240,7 @@ pub enum Accept {
 ///
 /// # Errors
 /// An error of the disk, or a damaged file; a retry is safe.
-pub fn accept_copy(folder: &Path, how: Accept) -> Result<(), OpenError> {
+pub fn accept_folder(folder: &Path, how: Accept) -> Result<(), OpenError> {
     let Some(mut stored) = FILE.read::<Stored>(folder)? else {
         return Ok(());
     };

@@ -22,7 +22,7 @@ pub(super) const FILE: FileKind = FileKind {
 pub(super) struct Stored {
     pub(super) cluster: String,
     pub(super) server: u64,
-    pub(super) store: u128,
+    pub(super) folder_id: u128,
 }
 
 /// Refuses the identity of another cluster or server.
@@ -53,7 +53,7 @@ mod tests {
         let body = Stored {
             cluster: "c".into(),
             server: 7,
-            store: 1,
+            folder_id: 1,
         };
         let bytes = FILE.encode(&body).expect("encode");
         let expected = b"TENUREID\x02\x00\x04\x00\x00\x00\x87\x10+\xd1\x01c\x07\x01";

@@ -19,7 +19,7 @@ const CLIENT: u8 = 9;
 const AUTOMATION: u8 = 10;
 const PAUSE: u8 = 11;
 const RECEIPT: u8 = 12;
-const STORE: u8 = 13;
+const HOLDER: u8 = 13;
 const REBALANCE: u8 = 14;
 const ITEM: u8 = 15;
 const ACCESS: u8 = 16;
@@ -57,7 +57,7 @@ pub fn encode_key(key: &Key) -> Vec<u8> {
         Key::Automation => vec![AUTOMATION],
         Key::Pause(scope) => [vec![PAUSE], encode_scope(scope)].concat(),
         Key::Receipt(service, epoch) => numbered(RECEIPT, service, epoch.0),
-        Key::Store(service, node) => numbered(STORE, service, node.0),
+        Key::Holder(service, node) => numbered(HOLDER, service, node.0),
         Key::Rebalance(service) => named(REBALANCE, service),
         Key::Access(key) => [vec![ACCESS], encode_access(key)].concat(),
         Key::Item(service, item) => {
@@ -123,10 +123,10 @@ pub fn decode_key(bytes: &[u8]) -> Result<(Key, &[u8]), FormatError> {
             let (epoch, rest) = read_number(rest)?;
             Ok((Key::Receipt(service, Epoch(epoch)), rest))
         }
-        STORE => {
+        HOLDER => {
             let (service, rest) = read_name(rest)?;
             let (node, rest) = read_number(rest)?;
-            Ok((Key::Store(service, NodeId(node)), rest))
+            Ok((Key::Holder(service, NodeId(node)), rest))
         }
         REBALANCE => read_name(rest).map(|(name, rest)| (Key::Rebalance(name), rest)),
         ACCESS => read_access(rest).map(|(key, rest)| (Key::Access(key), rest)),

@@ -103,10 +103,10 @@ fn considered() -> impl Strategy<Value = Considered> {
 }
 
 fn evidence() -> impl Strategy<Value = Evidence> {
-    (millis(), note()).prop_map(|(stalled, remark)| Evidence::Stalled {
+    (millis(), note()).prop_map(|(stalled, said)| Evidence::Stalled {
         node: NodeName::new("db-1").expect("a name"),
         stalled,
-        remark,
+        note: said,
     })
 }
 

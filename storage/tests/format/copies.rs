@@ -6,8 +6,8 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use tenure_core::copies::{
-    Checked, Checksum, CopiesCommand, CopyState, Item, ItemName, ItemRecord, OneCopy, Placing,
-    Rebalance, RebalanceStep, Removing, Reported, Stage, StoreRecord,
+    Checked, Checksum, CopiesCommand, CopyState, HolderRecord, Item, ItemName, ItemRecord, OneCopy,
+    Placing, Rebalance, RebalanceStep, Removing, Reported, Stage,
 };
 use tenure_core::{
     Command, CopiesPolicy, Incarnation, Key, Lifecycle, Member, Millis, NodeId, NodeRef, Note,
@@ -153,7 +153,7 @@ pub fn records() -> Vec<Record> {
         }))
     };
     vec![
-        Record::Store(Arc::new(StoreRecord {
+        Record::Holder(Arc::new(HolderRecord {
             service: service(),
             node: NodeId(300),
             lost: true,
@@ -238,7 +238,7 @@ pub fn command() -> impl Strategy<Value = Command> {
 /// Any key of a record about copies.
 pub fn key() -> impl Strategy<Value = Key> {
     prop_oneof![
-        any::<u64>().prop_map(|node| Key::Store(service(), NodeId(node))),
+        any::<u64>().prop_map(|node| Key::Holder(service(), NodeId(node))),
         Just(Key::Rebalance(service())),
         any_name().prop_map(|item| Key::Item(service(), item)),
     ]

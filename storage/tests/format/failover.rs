@@ -103,7 +103,7 @@ pub fn commands() -> Vec<(&'static str, Command)> {
         "Promote node lost",
         "Promote agent lost",
         "Promote stuck",
-        "Promote deaf",
+        "Promote one_way_partition",
         "Promote switchover",
         "Promote drain",
         "Promote operator",

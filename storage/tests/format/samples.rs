@@ -124,7 +124,7 @@ fn cluster_commands() -> Vec<(&'static str, Command)> {
             "BindServer",
             Command::BindServer {
                 id: ServerId(4),
-                store: 0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10,
+                folder_id: 0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10,
             },
         ),
         ("RetireServer", Command::RetireServer { id: ServerId(4) }),
@@ -309,7 +309,7 @@ pub fn records() -> Vec<Record> {
             id: ServerId(4),
             raft: endpoint("[::1]:7101"),
             api: endpoint("s4.example:7100"),
-            store: Some(1 << 100),
+            folder_id: Some(1 << 100),
             status: ServerStatus::Retired,
             modified,
         })),

@@ -138,7 +138,7 @@ async fn items_and_their_counts_survive_a_restart() {
     let ledger = state.ledger(&service()).expect("a ledger");
     assert_eq!(ledger.count(), ITEMS - 10);
     assert!(ledger.summary().under_replicated > 0);
-    assert!(ledger.stores().any(|store| store.is_lost()));
+    assert!(ledger.holders().any(|holder| holder.is_lost()));
     fixture.checkpoint().await;
     fixture.reopen();
     assert_eq!(fixture.state(), state);

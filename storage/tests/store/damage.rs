@@ -5,7 +5,7 @@ use std::path::Path;
 
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use tenure_storage::types::log_id;
-use tenure_storage::{Probe, StoreError};
+use tenure_storage::{Probe, StorageError};
 
 use super::fixture::{Fixture, a_world, add_node, copy_folder, data, entry, envelope, open};
 
@@ -210,7 +210,7 @@ async fn the_image_of_another_folder_is_refused() {
     fs::remove_dir_all(&image).expect("remove");
     copy_folder(&data(other.temp.path()).join("image"), &image);
     let refused = open(mine.temp.path(), Probe::None).expect_err("refused");
-    assert!(matches!(refused, StoreError::Image(_)), "{refused}");
+    assert!(matches!(refused, StorageError::Image(_)), "{refused}");
     let said = refused.to_string();
     assert!(said.contains("belongs to another data folder"), "{said}");
 }

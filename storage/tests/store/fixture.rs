@@ -11,11 +11,13 @@ use tenure_core::{
 };
 use tenure_storage::format::encode_command;
 use tenure_storage::types::{Entry, EntryPayload, Payload, SnapshotMeta, log_id};
-use tenure_storage::{DataFolder, Identity, Probe, SnapshotData, Store, StoreError, StoreOptions};
+use tenure_storage::{
+    DataFolder, Identity, Probe, SnapshotData, Storage, StorageError, StorageOptions,
+};
 
 pub struct Fixture {
     pub temp: tempfile::TempDir,
-    pub store: Option<Store>,
+    pub store: Option<Storage>,
     pub next: u64,
 }
 
@@ -23,18 +25,18 @@ pub fn data(temp: &Path) -> PathBuf {
     temp.join("data")
 }
 
-pub fn open(path: &Path, probe: Probe) -> Result<Store, StoreError> {
+pub fn open(path: &Path, probe: Probe) -> Result<Storage, StorageError> {
     let identity = Identity {
         cluster: "test".into(),
         server: 1,
     };
     let folder = DataFolder::open(data(path), identity)?;
-    let options = StoreOptions {
+    let options = StorageOptions {
         probe,
         events_max: 1_000,
-        ..StoreOptions::default()
+        ..StorageOptions::default()
     };
-    Store::open(&folder, options)
+    Storage::open(&folder, options)
 }
 
 impl Fixture {
@@ -48,7 +50,7 @@ impl Fixture {
         }
     }
 
-    pub fn store(&mut self) -> &mut Store {
+    pub fn store(&mut self) -> &mut Storage {
         self.store.as_mut().expect("open")
     }
 

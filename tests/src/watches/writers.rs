@@ -91,7 +91,7 @@ pub fn value_of(record: Option<&Record>) -> Option<u64> {
         | Record::Pause(_)
         | Record::Receipt(_)
         | Record::Delivery(_)
-        | Record::Store(_)
+        | Record::Holder(_)
         | Record::Access(_)
         | Record::Rebalance(_)
         | Record::Item(_) => None,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tenure_core::agent::{Observation, Observed};
 use tenure_core::copies::Checksum;
-use tenure_core::{Attributes, Health, Held, Millis, Note, Position, Presence, Rejoin};
+use tenure_core::{Attributes, Health, Millis, Note, Position, Presence, Rejoin, StoredCopy};
 
 use super::super::{Capacity, DriverError};
 
@@ -153,7 +153,7 @@ impl Answer {
     }
 
     /// The copy of an item. Version and size are those of the order if the answer does not name them.
-    pub(super) fn held(&self, version: u64, size: u64) -> Result<Option<Held>, DriverError> {
+    pub(super) fn held(&self, version: u64, size: u64) -> Result<Option<StoredCopy>, DriverError> {
         let missing = self.word("missing", [("yes", true), ("no", false)])?;
         if missing == Some(true) {
             return Ok(None);
@@ -162,7 +162,7 @@ impl Answer {
             None | Some("") => None,
             Some(text) => Some(self.checksum(text)?),
         };
-        Ok(Some(Held {
+        Ok(Some(StoredCopy {
             version: self.number("version")?.unwrap_or(version),
             checksum,
             size: self.number("size")?.unwrap_or(size),

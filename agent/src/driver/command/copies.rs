@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use tenure_core::{CopyOrder, Held, OrderKind};
+use tenure_core::{CopyOrder, OrderKind, StoredCopy};
 
-use super::super::{Capacity, CopyStore, DriverError, DriverFuture};
+use super::super::{Capacity, CopyDriver, DriverError, DriverFuture};
 use super::Program;
 use super::answer::Answer;
 
@@ -35,7 +35,7 @@ fn facts(order: &CopyOrder) -> Vec<(&'static str, String)> {
 }
 
 impl Copies {
-    async fn done(&self, order: CopyOrder) -> Result<Option<Held>, DriverError> {
+    async fn done(&self, order: CopyOrder) -> Result<Option<StoredCopy>, DriverError> {
         let answer = self.0.ask(verb(order.kind), facts(&order)).await?;
         answer.held(order.version, order.size)
     }
@@ -63,8 +63,11 @@ fn capacity(answer: &Answer) -> Result<Capacity, DriverError> {
     })
 }
 
-impl CopyStore for Copies {
-    fn carry_out(&self, order: CopyOrder) -> DriverFuture<'_, Result<Option<Held>, DriverError>> {
+impl CopyDriver for Copies {
+    fn carry_out(
+        &self,
+        order: CopyOrder,
+    ) -> DriverFuture<'_, Result<Option<StoredCopy>, DriverError>> {
         Box::pin(self.done(order))
     }
 

@@ -83,7 +83,9 @@ use tokio::time::Instant;
 use super::pid::LocalProcess;
 use super::presence::PresenceSender;
 use super::run::{CommandSpec, run};
-use super::{ConfigError, CopyStore, Driver, DriverError, DriverFuture, InstanceAt, PresenceWatch};
+use super::{
+    ConfigError, CopyDriver, Driver, DriverError, DriverFuture, InstanceAt, PresenceWatch,
+};
 use answer::Answer;
 use settings::Settings;
 
@@ -275,10 +277,10 @@ impl Driver for Command {
         Box::pin(self.carry_out(action))
     }
 
-    fn copy_store(&mut self) -> Option<Arc<dyn CopyStore>> {
+    fn copy_driver(&mut self) -> Option<Arc<dyn CopyDriver>> {
         let program = self.program.clone();
         let copies = program.settings.copies;
-        copies.then(|| -> Arc<dyn CopyStore> { Arc::new(copies::Copies(program)) })
+        copies.then(|| -> Arc<dyn CopyDriver> { Arc::new(copies::Copies(program)) })
     }
 
     fn presence(&mut self) -> PresenceWatch {

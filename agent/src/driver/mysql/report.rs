@@ -85,7 +85,7 @@ impl Mysql {
     fn gap_told(&mut self) -> Option<String> {
         self.gap.take_if(|(_, at)| at.elapsed() > GAP_TOLD_FOR);
         let (gap, _) = self.gap.as_ref()?;
-        Some(format!("writes were held: {gap}"))
+        Some(format!("writes were blocked: {gap}"))
     }
 
     fn attributes(

@@ -47,7 +47,7 @@ fn directive(epoch: Epoch, wanted: Wanted) -> Directive {
     Directive {
         service: service(),
         epoch,
-        holder: None,
+        leaseholder: None,
         wanted,
         quiesce: None,
         survey: None,

@@ -141,7 +141,7 @@ fn dry_run(out: Out, balanced: &Balanced, status: &CopiesStatus) -> String {
         return heading;
     }
     let names: BTreeMap<NodeId, &str> = status
-        .stores
+        .holders
         .iter()
         .map(|store| (store.node, store.name.as_str()))
         .collect();

@@ -8,7 +8,7 @@ use crate::{
 use clap::Args;
 use std::time::Duration;
 use tenure_client::copies::{
-    CopiesStatus, RebalanceStatus, RepairStatus, StoreStatus, VerifyStatus,
+    CopiesStatus, HolderSummary, RebalanceStatus, RepairStatus, VerifyStatus,
 };
 use tenure_core::ServiceName;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -76,7 +76,7 @@ fn exit(status: &CopiesStatus) -> Exit {
     if unreadable > 0 {
         return Exit::Critical;
     }
-    let lost = status.stores.iter().any(|store| store.lost);
+    let lost = status.holders.iter().any(|store| store.lost);
     let differ = status.verify.as_ref().is_some_and(|it| it.differ > 0);
     if status.summary.under_replicated > 0 || lost || differ {
         Exit::Warning
@@ -101,7 +101,7 @@ fn service(out: Out, name: &ServiceName, status: &CopiesStatus) -> String {
     lines.extend(status.repair.iter().flat_map(repair));
     lines.extend(status.rebalance.map(rebalance));
     lines.extend(status.verify.as_ref().map(verify));
-    format!("{}\n\n{}", lines.join("\n"), stores(out, &status.stores))
+    format!("{}\n\n{}", lines.join("\n"), stores(out, &status.holders))
 }
 
 fn heading(name: &ServiceName, status: &CopiesStatus) -> String {
@@ -179,7 +179,7 @@ fn verify(it: &VerifyStatus) -> String {
     )
 }
 
-fn stores(out: Out, stores: &[StoreStatus]) -> String {
+fn stores(out: Out, stores: &[HolderSummary]) -> String {
     let mut grid = out.grid(&[
         "node", "zone", "state", "weight", "items", "fresh", "bytes", "free", "load",
     ]);
@@ -202,7 +202,7 @@ fn stores(out: Out, stores: &[StoreStatus]) -> String {
     grid.to_string()
 }
 
-fn standing(store: &StoreStatus) -> &'static str {
+fn standing(store: &HolderSummary) -> &'static str {
     match (store.lost, store.draining) {
         (true, _) => "lost",
         (false, true) => "draining",
@@ -229,7 +229,7 @@ mod tests {
                 by_usable: [(3, 3_000)].into(),
                 ..Summary::default()
             },
-            stores: vec![StoreStatus {
+            holders: vec![HolderSummary {
                 node: NodeId(7),
                 name: "storage-1".to_owned(),
                 zone: "a".to_owned(),

@@ -68,7 +68,7 @@ async fn status(cluster: &Cluster, service: &ServiceName) -> Result<CopiesStatus
 }
 
 fn remaining(service: &ServiceName, status: &CopiesStatus, node: NodeId) -> Option<Remaining> {
-    let store = status.stores.iter().find(|store| store.node == node)?;
+    let store = status.holders.iter().find(|store| store.node == node)?;
     (store.items > 0).then(|| Remaining {
         service: service.to_string(),
         items: store.items,

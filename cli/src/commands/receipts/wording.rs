@@ -244,7 +244,7 @@ redis-server, epoch 5: db-2, in place of db-1; node lost (2000-02-28T23:59:59Z)
         receipt.account.evidence = vec![Evidence::Stalled {
             node: "db-1".parse().unwrap(),
             stalled: Millis(9),
-            remark: note("\u{202e}evil"),
+            note: note("\u{202e}evil"),
         }];
         assert!(block(&nodes(), &receipt).contains("for 9 ms (\\u{202e}evil)"));
     }

@@ -55,7 +55,7 @@ pub(super) fn key(state: &State, key: &Key) -> String {
         | Key::Automation
         | Key::Receipt(..)
         | Key::Delivery(_)
-        | Key::Store(..)
+        | Key::Holder(..)
         | Key::Access(_)
         | Key::Rebalance(_)
         | Key::Item(..) => key.to_string(),
@@ -78,7 +78,7 @@ pub(super) fn shape(state: &State, record: &Record) -> Option<RecordShape> {
         | Record::Client(_)
         | Record::Receipt(_)
         | Record::Delivery(_)
-        | Record::Store(_)
+        | Record::Holder(_)
         | Record::Access(_)
         | Record::Rebalance(_)
         | Record::Item(_) => return None,
@@ -118,7 +118,7 @@ pub(super) fn sentence(state: &State, record: &Record, before: Option<&Record>) 
         | Record::Client(_)
         | Record::Receipt(_)
         | Record::Delivery(_)
-        | Record::Store(_)
+        | Record::Holder(_)
         | Record::Access(_)
         | Record::Rebalance(_)
         | Record::Item(_) => name,

@@ -31,7 +31,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
-use tenure_server::{Config, Visitor, Web};
+use tenure_server::{Config, HttpCaller, Web};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use worker::Job;
 
@@ -68,14 +68,14 @@ impl Front {
     }
 
     /// `visitor` is None for `tenure ui`, which has the login of its own user.
-    async fn serve(self, visitor: Option<Visitor>, request: Request) -> Response {
+    async fn serve(self, visitor: Option<HttpCaller>, request: Request) -> Response {
         let answered = self.pass(visitor, request).await;
         guard::harden(answered.unwrap_or_else(|why| answer::failure(&why)))
     }
 
     /// Takes a slot for one request. Without a limit per identity, one caller could take all slots and lock operators
     /// out.
-    fn place(&self, visitor: Option<&Visitor>) -> Option<[OwnedSemaphorePermit; 2]> {
+    fn place(&self, visitor: Option<&HttpCaller>) -> Option<[OwnedSemaphorePermit; 2]> {
         let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
         shares.retain(|_, share| Arc::strong_count(share) > 1);
         let share = shares.entry(visitor.and_then(|it| it.name.clone()));
@@ -84,7 +84,11 @@ impl Front {
         Some([take(share)?, take(&self.waiting)?])
     }
 
-    async fn pass(&self, visitor: Option<Visitor>, request: Request) -> Result<Response, Failure> {
+    async fn pass(
+        &self,
+        visitor: Option<HttpCaller>,
+        request: Request,
+    ) -> Result<Response, Failure> {
         let (head, body) = request.into_parts();
         let is_read = [Method::GET, Method::HEAD].contains(&head.method);
         let file = files::find(head.uri.path()).filter(|_| is_read);
@@ -127,7 +131,7 @@ impl Web for Front {
         guard::harden(answer::failure(&Failure::new(kind, why)))
     }
 
-    fn answer(&self, visitor: Visitor, request: Request) -> BoxFuture<'static, Response> {
+    fn answer(&self, visitor: HttpCaller, request: Request) -> BoxFuture<'static, Response> {
         Box::pin(self.clone().serve(Some(visitor), request))
     }
 }
@@ -145,7 +149,7 @@ mod tests {
             jobs: mpsc::unbounded_channel().0,
         };
         let place = |name: &str| {
-            front.place(Some(&Visitor {
+            front.place(Some(&HttpCaller {
                 api: ([127, 0, 0, 1], 1).into(),
                 user_agent: None,
                 key: None,

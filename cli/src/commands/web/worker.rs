@@ -20,7 +20,7 @@ use std::{
 };
 use tenure_core::access::{Fingerprint, Principal};
 use tenure_core::{Endpoint, Note, ServiceName};
-use tenure_server::Visitor;
+use tenure_server::HttpCaller;
 use tokio::{
     sync::{OnceCell, OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
     task::{LocalSet, spawn_local},
@@ -39,7 +39,7 @@ const FEEDS_MAX: usize = 64;
 
 /// A request that has passed the guard.
 pub(super) struct Job {
-    pub(super) visitor: Option<Visitor>,
+    pub(super) visitor: Option<HttpCaller>,
     pub(super) head: Parts,
     pub(super) body: Bytes,
     pub(super) reply: oneshot::Sender<Response>,
@@ -99,7 +99,7 @@ struct Worker {
 /// The data that the requests of one identity share. No identity gets an answer that was read for another one.
 struct Caller {
     global: Global,
-    visitor: Option<Visitor>,
+    visitor: Option<HttpCaller>,
     cluster: OnceCell<Cluster>,
 }
 
@@ -186,7 +186,7 @@ impl Worker {
         Ok(feeds.entry(key).or_insert_with(start).clone())
     }
 
-    fn caller(&self, visitor: Option<&Visitor>) -> Result<Rc<Caller>, Failure> {
+    fn caller(&self, visitor: Option<&HttpCaller>) -> Result<Rc<Caller>, Failure> {
         let name = visitor
             .and_then(|it| it.user_agent.clone())
             .unwrap_or_default();

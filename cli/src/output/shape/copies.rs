@@ -3,8 +3,8 @@
 use serde::Serialize;
 use std::collections::BTreeMap;
 use tenure_client::copies::{
-    self, Balanced, CopiesStatus, HolderAt, ItemCopies, RebalanceStatus, RepairStatus, StoreStatus,
-    VerifyStatus,
+    self, Balanced, CopiesStatus, HolderAt, HolderSummary, ItemCopies, RebalanceStatus,
+    RepairStatus, VerifyStatus,
 };
 use tenure_core::{NodeId, ServiceName};
 
@@ -70,7 +70,7 @@ pub struct CopiesOf {
     spare: u64,
     /// How many written items have how many fresh copies on nodes that are not lost.
     by_fresh_copies: BTreeMap<u8, u64>,
-    stores: Vec<StoreStatus>,
+    holders: Vec<HolderSummary>,
     repair: Option<Repair>,
     rebalance: Option<RebalanceStatus>,
     verify: Option<VerifyStatus>,
@@ -113,7 +113,7 @@ impl CopiesOf {
             missing_bytes: summary.missing_bytes,
             spare: summary.spare,
             by_fresh_copies: summary.by_usable.clone(),
-            stores: status.stores.clone(),
+            holders: status.holders.clone(),
             repair: status.repair.as_ref().map(Into::into),
             rebalance: status.rebalance,
             verify: status.verify.clone(),

@@ -18,7 +18,7 @@ pub struct Receipt {
     from_id: Option<u64>,
     to: String,
     to_id: u64,
-    /// first, exited, node_lost, agent_lost, stuck, deaf, switchover, drain or operator.
+    /// first, exited, node_lost, agent_lost, stuck, one_way_partition, switchover, drain or operator.
     cause: &'static str,
     fence: Fence,
     completeness: Completeness,

@@ -2,7 +2,7 @@ use super::*;
 use crate::Order;
 use futures::FutureExt;
 use std::sync::Arc;
-use tenure_core::Held;
+use tenure_core::StoredCopy;
 
 fn order(item: &str, version: u64) -> CopyOrder {
     CopyOrder {
@@ -25,7 +25,7 @@ fn told(book: &OrderBook) -> Vec<(String, OrderProgress)> {
     status.orders.into_iter().map(row).collect()
 }
 
-const HELD: Held = Held {
+const HELD: StoredCopy = StoredCopy {
     version: 1,
     checksum: None,
     size: 3,
@@ -41,10 +41,10 @@ fn an_order_is_handed_out_once_and_reported_until_withdrawn() {
     let second = next(&book).unwrap();
     assert_eq!(second.what(), &order("b", 1));
     assert!(next(&book).is_none());
-    first.held(HELD);
+    first.stored(HELD);
     second.moved(5);
     let expected = [
-        ("a".to_owned(), OrderProgress::Held(HELD)),
+        ("a".to_owned(), OrderProgress::Stored(HELD)),
         ("b".to_owned(), OrderProgress::Moved(5)),
     ];
     assert_eq!(told(&book), expected);
@@ -76,8 +76,8 @@ fn a_failed_order_is_retried_when_it_changes_or_is_issued_again() {
     book.take(vec![]);
     book.take(vec![other]);
     let again = next(&book).unwrap();
-    again.held(HELD);
-    assert_eq!(told(&book), [("a".to_owned(), OrderProgress::Held(HELD))]);
+    again.stored(HELD);
+    assert_eq!(told(&book), [("a".to_owned(), OrderProgress::Stored(HELD))]);
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn the_result_of_an_earlier_attempt_does_not_count_for_a_later_one() {
     let early = next(&book).unwrap();
     book.take(vec![]);
     book.take(vec![order("a", 1)]);
-    early.held(HELD);
+    early.stored(HELD);
     assert_eq!(told(&book), [("a".to_owned(), OrderProgress::Waiting)]);
     next(&book).unwrap().missing();
     assert_eq!(told(&book), [("a".to_owned(), OrderProgress::Missing)]);

@@ -44,7 +44,7 @@ impl Instance {
             Action::Detach | Action::Measure => self.directive.as_ref().and_then(|it| it.survey),
             Action::Promote { epoch, .. } => {
                 self.primary_state = PrimaryState::Primary(epoch);
-                self.held = Some(epoch);
+                self.wrote_in = Some(epoch);
                 // Until the driver confirms, either the old or the new terms may apply.
                 self.terms = None;
                 // From now on, the new primary's data are the reference. So the instance lacks nothing.

@@ -7,7 +7,7 @@ use crate::controller::{
     cluster::Cluster,
     effects::{CopiesProposal, Effects, Proposal},
 };
-use crate::copies::{CopiesCommand, Ledger, Store, repair::NodeView};
+use crate::copies::{CopiesCommand, Holder, Ledger, repair::NodeView};
 use crate::{Command, Health, Lifecycle, NodeId, Presence, ServiceName};
 use std::collections::BTreeMap;
 
@@ -22,12 +22,12 @@ impl CopiesState {
         effects: &mut Effects,
     ) {
         let (mut nodes, mut batch) = (Vec::new(), Vec::new());
-        for store in ledger.stores() {
-            let node = store.node();
-            if !store.is_lost() {
+        for holder in ledger.holders() {
+            let node = holder.node();
+            if !holder.is_lost() {
                 self.lost_at.remove(&node);
             }
-            let change = change_of(ctx, cluster, service, store);
+            let change = change_of(ctx, cluster, service, holder);
             if let Some(what) = change
                 && self.turning.insert(node)
             {
@@ -55,11 +55,11 @@ impl CopiesState {
         ledger: &Ledger,
     ) -> BTreeMap<NodeId, NodeView> {
         let mut views = BTreeMap::new();
-        for store in ledger.stores() {
-            let node = store.node();
+        for holder in ledger.holders() {
+            let node = holder.node();
             let known = cluster.members.get(node);
-            let told = known.and_then(|known| known.status(service)?.store.as_ref());
-            let lost_at = store.is_lost().then(|| {
+            let told = known.and_then(|known| known.status(service)?.holder.as_ref());
+            let lost_at = holder.is_lost().then(|| {
                 let since = *self.lost_at.entry(node).or_insert(ctx.now);
                 let record = ctx.state.nodes().get(&node);
                 // A node in maintenance will come back, so its copies need no replacement. Its repair grace never
@@ -91,21 +91,21 @@ fn change_of(
     ctx: Context<'_>,
     cluster: &Cluster,
     service: &ServiceName,
-    store: &Store,
+    holder: &Holder,
 ) -> Option<CopiesCommand> {
-    let node = ctx.state.nodes().get(&store.node())?;
+    let node = ctx.state.nodes().get(&holder.node())?;
     let known = cluster.members.get(node.id);
     let status = known.and_then(|known| known.status(service));
-    let told = status.and_then(|status| status.store.as_ref());
+    let told = status.and_then(|status| status.holder.as_ref());
     let folder = told.map_or(0, |told| told.folder);
     let member = node.member();
     let silent = is_silent(ctx, cluster, service, node.id);
-    if folder != 0 && folder != store.folder() && !silent {
+    if folder != 0 && folder != holder.folder() && !silent {
         return Some(CopiesCommand::Renew { member, folder });
     }
     let gone = status.is_some_and(|status| status.presence == Presence::Exited);
     let runs = status.is_some_and(|status| status.presence == Presence::Running);
-    match (store.is_lost(), silent || gone) {
+    match (holder.is_lost(), silent || gone) {
         (false, true) => Some(CopiesCommand::Lose { member }),
         (true, false) if runs => Some(CopiesCommand::Regain { member }),
         (true | false, _) => None,

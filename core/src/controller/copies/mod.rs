@@ -112,11 +112,11 @@ impl Copies {
     /// Handles a member's reports on its orders.
     pub fn on_heartbeat(&mut self, ctx: Context<'_>, known: &MemberState, effects: &mut Effects) {
         for status in &known.beat.statuses {
-            if let Some(store) = &status.store
+            if let Some(holder) = &status.holder
                 && let Some(ledger) = ctx.state.ledger(&status.service)
                 && let Some(state) = self.get_mut(&status.service)
             {
-                state.hear(ctx, ledger, known.member.node, store, effects);
+                state.hear(ctx, ledger, known.member.node, holder, effects);
             }
         }
     }
@@ -341,7 +341,7 @@ fn propose(
 
 fn limits(ledger: &Ledger, state: &CopiesState) -> Limits {
     let policy: &CopiesPolicy = ledger.policy();
-    let holders = u32::try_from(ledger.stores().count()).unwrap_or(u32::MAX);
+    let holders = u32::try_from(ledger.holders().count()).unwrap_or(u32::MAX);
     let cluster = policy.transfers_per_node.saturating_mul(holders);
     let most = state.attempts.under_way().saturating_add(PER_PLAN);
     let urgent = u8::try_from(policy.write_min).unwrap_or(u8::MAX);

@@ -11,7 +11,7 @@ use crate::copies::{
     Accepted, Checked, CopiesCommand, CopyState, Ledger, OneCopy, Refusal, Reported,
 };
 use crate::decision::Notice;
-use crate::{Held, HolderStatus, Millis, NodeId, OrderKind, OrderProgress, OrderReport};
+use crate::{HolderStatus, Millis, NodeId, OrderKind, OrderProgress, OrderReport, StoredCopy};
 
 /// Shortest interval between two log lines about reports without an order, or about failed orders.
 const NOTE_EVERY: Millis = Millis(10_000);
@@ -82,7 +82,7 @@ impl CopiesState {
                         (open.moved, open.moved_at) = (*moved, ctx.now);
                     }
                 }
-                OrderProgress::Held(held) => self.held(ctx, ledger, node, key, &ordered, held),
+                OrderProgress::Stored(held) => self.held(ctx, ledger, node, key, &ordered, held),
                 OrderProgress::Missing => self.missing(ctx, node, key, &ordered),
                 OrderProgress::Failed(why) => self.failed(ctx, node, key, &ordered, why, effects),
             }
@@ -92,7 +92,7 @@ impl CopiesState {
     /// Logs a node's report on an order that the node does not have. The report is late, or the node has
     /// made it up.
     fn claim(&mut self, ctx: Context<'_>, node: NodeId, of: &OrderReport, effects: &mut Effects) {
-        let says_done = matches!(of.progress, OrderProgress::Held(_));
+        let says_done = matches!(of.progress, OrderProgress::Stored(_));
         let noted = self.tally.claimed_at;
         if says_done && noted.is_none_or(|at| ctx.now.since(at) >= NOTE_EVERY) {
             self.tally.claimed_at = Some(ctx.now);
@@ -112,7 +112,7 @@ impl CopiesState {
         node: NodeId,
         key: OrderKey,
         ordered: &Ordered,
-        held: &Held,
+        held: &StoredCopy,
     ) {
         let order = &ordered.order;
         match key.kind {
@@ -294,7 +294,7 @@ impl CopiesState {
             let state = ledger.copy_state(ordered.id, &key.item, node);
             let present = ledger.version(ordered.id) == ordered.order.version;
             let source = ordered.order.from.as_ref().map(|from| from.node);
-            let lost = |node| ledger.store(node).is_none_or(|store| store.is_lost());
+            let lost = |node| ledger.holder(node).is_none_or(|holder| holder.is_lost());
             let wanted = match key.kind {
                 OrderKind::Fetch => {
                     let open = matches!(state, Some(CopyState::Syncing | CopyState::Stale));
@@ -330,7 +330,7 @@ impl CopiesState {
             .filter_map(|it| it.wake(ctx.now).then_some(()));
         if woken.count() > 0 {
             self.news
-                .extend(ledger.stores().map(crate::copies::Store::node));
+                .extend(ledger.holders().map(crate::copies::Holder::node));
         }
     }
 

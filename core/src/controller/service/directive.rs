@@ -14,7 +14,7 @@ const QUIESCE_SPARE: Millis = Millis(500);
 impl ServiceState {
     pub(super) fn directive(&self, view: &View<'_>, member: Member) -> Directive {
         let standby = Directive {
-            holder: view.assignment.primary,
+            leaseholder: view.assignment.primary,
             ..Directive::plain(view.name, view.assignment.epoch, Wanted::Standby)
         };
         if view.assignment.primary == Some(member) {
@@ -142,7 +142,7 @@ impl Directive {
         Self {
             service: service.clone(),
             epoch,
-            holder: None,
+            leaseholder: None,
             wanted,
             quiesce: None,
             survey: None,

@@ -3,11 +3,11 @@
 use super::{
     RETRY_AFTER, ServiceState, Stage, View, candidates,
     failover::Failover,
-    gate,
     observed::Observed,
+    restraint,
     verdict::{self, Verdict},
 };
-use crate::controller::{Explanation, Forecast, Outlook, cluster::TAKEOVER};
+use crate::controller::{Explanation, Forecast, ServiceForecast, cluster::TAKEOVER};
 use crate::decision::{Activity, Fact, Hold, Pledge};
 use crate::{Millis, NodeId, planner::failover::choose};
 
@@ -44,7 +44,7 @@ impl ServiceState {
         let held = self.held.as_ref().map(|(hold, _)| hold.clone());
         match verdict::judge(view, &self.observed) {
             Verdict::Failed(verdict::Failed { cause, .. }) => {
-                gate::check(view)?;
+                restraint::check(view)?;
                 held.map_or(Ok(Activity::FailoverDue { cause }), Err)
             }
             Verdict::Watching(hold) | Verdict::AgentGrace(hold) => Err(hold),
@@ -56,7 +56,7 @@ impl ServiceState {
     /// the primary dies.
     fn readiness(&self, view: &View<'_>) -> Hold {
         let status = view.primary_status();
-        if status.is_none_or(|status| status.primary_state.holds().is_none()) {
+        if status.is_none_or(|status| status.primary_state.writes_in().is_none()) {
             return Hold::RoleNotTaken;
         }
         match self.successor(view).map_err(Box::new) {
@@ -79,7 +79,7 @@ impl ServiceState {
         }
     }
 
-    pub fn outlook(&self, view: &View<'_>) -> Outlook {
+    pub fn service_forecast(&self, view: &View<'_>) -> ServiceForecast {
         // The leader retries a held change twice a second. Monitoring must keep showing the hold during a retry.
         let held = if self.is_changing() {
             self.held.as_ref().map(|(hold, _)| hold.clone())
@@ -92,7 +92,7 @@ impl ServiceState {
             let behind = primary.offset.saturating_sub(own.offset);
             (primary.history == own.history).then(|| (view.ctx.name_of(node), behind))
         };
-        Outlook {
+        ServiceForecast {
             successor: self.successor(view),
             held: held.filter(|hold| !matches!(hold, Hold::Serving | Hold::Unguarded { .. })),
             behind: view.others().filter_map(behind).collect(),
@@ -101,7 +101,7 @@ impl ServiceState {
 
     /// Decides as if the primary's node were lost now. The latest heartbeats take the place of a survey.
     fn successor(&self, view: &View<'_>) -> Result<NodeId, Hold> {
-        gate::check(view)?;
+        restraint::check(view)?;
         let mut input = candidates::input(view, &self.observed, None, true);
         // Between heartbeats, positions differ by the writes in flight. A real survey comes after the
         // fence, when linked replicas have received them. So each linked replica counts as the most
@@ -231,6 +231,6 @@ fn instance_fact(view: &View<'_>, id: NodeId) -> Fact {
         offset: status.report.position.as_ref().map(|at| at.offset),
         stalled: status.stalled,
         sees_primary: status.sees_primary,
-        remark: status.report.note.clone(),
+        note: status.report.note.clone(),
     }
 }

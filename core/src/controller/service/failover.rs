@@ -93,7 +93,8 @@ impl Failover {
         let known = view.primary().filter(|known| known.is_heard(view.ctx));
         let known = known.filter(|known| known.heard_at >= self.since);
         let status = known.and_then(|known| known.status(view.name));
-        if let Some(status) = status.filter(|status| over && status.primary_state.holds().is_none())
+        if let Some(status) =
+            status.filter(|status| over && status.primary_state.writes_in().is_none())
         {
             return Some(match status.presence {
                 Presence::Exited => FenceProof::Exited,

@@ -76,14 +76,14 @@ mod tests {
 
     #[test]
     fn a_lease_is_over_at_its_end() {
-        let [holder, next] = [1, 2].map(|node| Member {
+        let [leaseholder, next] = [1, 2].map(|node| Member {
             node: NodeId(node),
             incarnation: Incarnation(1),
         });
-        let mut leases = OutstandingLeases::inherit(Some(holder), true, Moment(10));
+        let mut leases = OutstandingLeases::inherit(Some(leaseholder), true, Moment(10));
         assert!(leases.others(next, Moment(9)));
         assert!(!leases.others(next, Moment(10)));
         leases.forget_past(Moment(10));
-        assert_eq!(leases.until(holder), Moment(0));
+        assert_eq!(leases.until(leaseholder), Moment(0));
     }
 }

@@ -66,7 +66,7 @@ impl Observed {
     pub fn note_position(&mut self, view: &View<'_>) {
         let epoch = view.assignment.epoch;
         if let Some(status) = view.primary_status()
-            && status.primary_state.holds() == Some(epoch)
+            && status.primary_state.writes_in() == Some(epoch)
             && status.report.role == Some((Role::Primary, epoch))
             && let Some(position) = &status.report.position
         {
@@ -78,7 +78,7 @@ impl Observed {
     /// lease.
     pub fn note_idle(&mut self, view: &View<'_>) {
         let status = view.primary_status();
-        let idle = status.is_some_and(|status| status.primary_state.holds().is_none());
+        let idle = status.is_some_and(|status| status.primary_state.writes_in().is_none());
         self.idle_since = (idle && view.may_grant()).then(|| self.idle_since.unwrap_or(view.now));
     }
 

@@ -4,8 +4,8 @@ use super::{
     Stage, View, candidates,
     change::{Change, OpenRequest, Promotion},
     failover::{Failover, choose_automatically},
-    gate,
     observed::Observed,
+    restraint,
     switchover::Switchover,
     verdict::Failed,
 };
@@ -32,7 +32,7 @@ pub(super) fn on_failure(
         return Ok(Stage::Steady);
     };
     let cause = failed.cause;
-    gate::check(view)?;
+    restraint::check(view)?;
     // A failover that cannot succeed would detach every replica on each retry. It would also fence a
     // stuck primary that still holds its role, and cut its clients off. So the leader first does a dry
     // run on the latest reports.

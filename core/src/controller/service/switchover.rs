@@ -83,7 +83,8 @@ impl Switchover {
             return Err(Hold::NoQuorum);
         }
         let status = view.primary_status();
-        let Some(status) = status.filter(|status| status.primary_state.holds().is_some()) else {
+        let Some(status) = status.filter(|status| status.primary_state.writes_in().is_some())
+        else {
             let node = view.ctx.name_of(primary.node);
             return Err(Hold::NotServing { service, node });
         };

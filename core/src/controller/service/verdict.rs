@@ -56,7 +56,7 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Verdict {
 fn rebooted(view: &View<'_>, primary: Member) -> Option<Verdict> {
     let current = view.ctx.member(primary.node).filter(|it| *it != primary)?;
     let known = view.heard(primary.node)?;
-    let idle = known.status(view.name)?.primary_state.holds().is_none();
+    let idle = known.status(view.name)?.primary_state.writes_in().is_none();
     Some(Verdict::Failed(Failed {
         cause: Cause::Exited,
         base: known.heard_at,
@@ -76,7 +76,7 @@ fn exited(
     known: &MemberState,
     status: &InstanceStatus,
 ) -> Option<Verdict> {
-    if status.primary_state.holds().is_some() {
+    if status.primary_state.writes_in().is_some() {
         return None;
     }
     let (service, node) = (view.name.clone(), view.ctx.name_of(known.member.node));
@@ -124,7 +124,7 @@ fn stuck(view: &View<'_>, primary: Member, status: &InstanceStatus) -> Option<Ve
         evidence: vec![Evidence::Stalled {
             node: view.ctx.name_of(primary.node),
             stalled: status.stalled,
-            remark: status.report.note.clone(),
+            note: status.report.note.clone(),
         }],
     }))
 }
@@ -135,7 +135,7 @@ fn idle(view: &View<'_>, since: Moment, known: &MemberState, status: &InstanceSt
     let node = view.ctx.name_of(known.member.node);
     let (idle, lease) = (view.now.since(since), view.ctx.primary_lease());
     let (cause, patience) = if view.now.since(known.hears_at) >= lease {
-        (Cause::Deaf, lease)
+        (Cause::OneWayPartition, lease)
     } else if status.presence == Presence::Running && status.report.health == Health::Starting {
         return Verdict::Watching(Hold::Starting { node });
     } else {
@@ -219,7 +219,7 @@ fn lost_acked_data(view: &View<'_>, observed: &Observed, status: &InstanceStatus
 pub(super) fn must_not_resume(view: &View<'_>, observed: &Observed) -> bool {
     let status = view.primary_status();
     let restarted =
-        status.filter(|status| !status.data_intact && status.primary_state.holds().is_none());
+        status.filter(|status| !status.data_intact && status.primary_state.writes_in().is_none());
     restarted.is_some_and(|status| match view.policy.loss {
         LossPolicy::Never => was_complete(view),
         LossPolicy::Bounded(_) | LossPolicy::Available => others_have_more(view, observed, status),

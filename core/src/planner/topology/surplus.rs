@@ -61,8 +61,8 @@ fn is_primary(state: &State, service: &ServiceName, node: NodeId) -> bool {
 
 /// Copies of a service that a node has, in any state.
 fn copies_on(state: &State, service: &ServiceName, node: NodeId) -> u64 {
-    let store = state.ledger(service).and_then(|ledger| ledger.store(node));
-    store.map_or(0, crate::copies::Store::items)
+    let holder = state.ledger(service).and_then(|ledger| ledger.holder(node));
+    holder.map_or(0, crate::copies::Holder::items)
 }
 
 /// Why an instance is not removed although the topology does not name it.

@@ -156,7 +156,9 @@ pub const FAULTS: &[FaultKind] = &[
         let step = world.dice.pick(steps).expect("not empty");
         world.rebalance(step);
     }),
-    (2, "store emptied", |world, node, _| world.empty_store(node)),
+    (2, "store emptied", |world, node, _| {
+        world.empty_holder(node)
+    }),
     (5, "second agent", |world, node, server| {
         world.join_again(node);
         world.impersonate(node, server);

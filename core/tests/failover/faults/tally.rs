@@ -9,7 +9,7 @@ pub const SOMETIMES: &[&str] = &[
     "cause: instance exited",
     "cause: node lost",
     "cause: agent lost",
-    "cause: node hears nothing",
+    "cause: one-way partition",
     "cause: stuck",
     "cause: switchover",
     "cause: drain",

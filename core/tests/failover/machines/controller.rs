@@ -191,7 +191,7 @@ pub fn idle() -> InstanceStatus {
         sees_primary: None,
         surveyed: None,
         returned: None,
-        store: None,
+        holder: None,
     }
 }
 

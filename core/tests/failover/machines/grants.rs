@@ -180,7 +180,10 @@ fn the_primary_role_is_saved_before_the_promotion() {
     let acted = place(|it| matches!(it, Output::Act { .. }));
     assert!(kept < acted && kept.is_some(), "{out:?}");
     let kept = bench.kept().services.into_values().next().unwrap();
-    assert_eq!((kept.holds, kept.held), (Some(Epoch(4)), Some(Epoch(4))));
+    assert_eq!(
+        (kept.writes_in, kept.wrote_in),
+        (Some(Epoch(4)), Some(Epoch(4)))
+    );
     assert!(kept.leased_until > bench.now);
 }
 

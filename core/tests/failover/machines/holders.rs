@@ -6,9 +6,10 @@ use tenure_core::copies::{CopiesCommand, ItemName, Placing, Reported};
 use tenure_core::decision::{Activity, Notice};
 use tenure_core::{
     Attributes, Command, CopiesPolicy, CopyOrder, Endpoint, Envelope, Epoch, Health, Heartbeat,
-    Held, HolderStatus, Incarnation, InstanceStatus, LogIndex, LossPolicy, Member, Millis, Moment,
+    HolderStatus, Incarnation, InstanceStatus, LogIndex, LossPolicy, Member, Millis, Moment,
     NodeId, NodeName, NodeRef, OrderProgress, OrderReport, Outcome, Policy, Presence,
-    PrimaryPolicy, PrimaryState, Report, Role, Scope, ServerId, ServiceName, State, Timestamp,
+    PrimaryPolicy, PrimaryState, Report, Role, Scope, ServerId, ServiceName, State, StoredCopy,
+    Timestamp,
     controller::{Controller, Input, Output, Site},
     invariants,
 };
@@ -268,7 +269,7 @@ impl Bench {
             sees_primary: None,
             surveyed: None,
             returned: None,
-            store: Some(HolderStatus {
+            holder: Some(HolderStatus {
                 folder: self.folder,
                 orders,
                 ..HolderStatus::default()
@@ -318,13 +319,13 @@ impl Bench {
     }
 
     pub fn lost(&self) -> Vec<u64> {
-        let stores = self
+        let holders = self
             .state
             .ledger(&service())
             .expect("the ledger exists")
-            .stores();
-        let lost = stores.filter(|store| store.is_lost());
-        lost.map(|store| store.node().0).collect()
+            .holders();
+        let lost = holders.filter(|holder| holder.is_lost());
+        lost.map(|holder| holder.node().0).collect()
     }
 
     pub fn lacking(&self) -> u64 {
@@ -356,7 +357,7 @@ fn as_instance(service: ServiceName, primary: bool) -> InstanceStatus {
         sees_primary: None,
         surveyed: None,
         returned: None,
-        store: None,
+        holder: None,
     }
 }
 
@@ -377,7 +378,7 @@ pub fn report(order: &CopyOrder, progress: OrderProgress) -> OrderReport {
 }
 
 pub fn held(version: u64, checksum: u64) -> OrderProgress {
-    OrderProgress::Held(Held {
+    OrderProgress::Stored(StoredCopy {
         version,
         checksum: sum(checksum),
         size: 10,

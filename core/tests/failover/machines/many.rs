@@ -50,7 +50,7 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
         Directive {
             service: service(at),
             epoch: Epoch(2),
-            holder: None,
+            leaseholder: None,
             wanted,
             quiesce: None,
             survey: None,

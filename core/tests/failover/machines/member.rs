@@ -202,10 +202,10 @@ impl Bench {
         self.pledges_for(epoch, other(), Millis(1_000))
     }
 
-    pub fn pledges_for(&mut self, epoch: u64, holder: Member, lasting: Millis) -> bool {
+    pub fn pledges_for(&mut self, epoch: u64, leaseholder: Member, lasting: Millis) -> bool {
         let request = PledgeRequest {
             service: service(),
-            holder,
+            leaseholder,
             of: NodeId(1),
             epoch: Epoch(epoch),
             lasting,
@@ -255,7 +255,7 @@ pub fn directive(epoch: u64, wanted: Wanted) -> Directive {
     Directive {
         service: service(),
         epoch: Epoch(epoch),
-        holder: Some(other()),
+        leaseholder: Some(other()),
         wanted,
         quiesce: None,
         survey: None,
@@ -300,7 +300,7 @@ pub fn primary(epoch: u64) -> Directive {
         detached: [].into(),
     };
     Directive {
-        holder: Some(member()),
+        leaseholder: Some(member()),
         ..directive(epoch, wanted)
     }
 }

@@ -228,7 +228,7 @@ fn an_agent_pledges_only_to_the_primary_of_the_latest_directive() {
         ..other()
     };
     let lease = Millis(1_000);
-    for (epoch, holder, lasting) in [
+    for (epoch, leaseholder, lasting) in [
         (4, stranger, lease),
         (4, earlier_life, lease),
         (3, other(), lease),
@@ -236,8 +236,8 @@ fn an_agent_pledges_only_to_the_primary_of_the_latest_directive() {
         (1_004, stranger, Millis(60_000)),
         (4, other(), Millis(1_001)),
     ] {
-        let pledged = bench.pledges_for(epoch, holder, lasting);
-        assert!(!pledged, "epoch {epoch}, {holder}, {lasting}");
+        let pledged = bench.pledges_for(epoch, leaseholder, lasting);
+        assert!(!pledged, "epoch {epoch}, {leaseholder}, {lasting}");
     }
     let answers = bench.beats();
     let out = bench.granted(answers, primary(5));

@@ -212,7 +212,7 @@ fn a_node_that_hears_nothing_is_replaced_though_it_is_heard() {
         world.net.cut(Place::Node(other), Place::Node(1));
     }
     world.run_until(Millis(5_000), |world| world.moved_to(2));
-    assert_eq!(world.cause(), Cause::Deaf);
+    assert_eq!(world.cause(), Cause::OneWayPartition);
     world.mend();
     world.run_until(Millis(5_000), World::is_whole);
     done(world);

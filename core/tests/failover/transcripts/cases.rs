@@ -142,7 +142,7 @@ pub const ALL: &[Case] = &[
         },
     },
     Case {
-        name: "deaf",
+        name: "one-way-partition",
         title: "The primary sends heartbeats but gets no grants: it fences itself, reports that, and is replaced.",
         setup: strict,
         happens: |world| {

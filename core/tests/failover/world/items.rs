@@ -8,7 +8,8 @@ use super::{Place, World};
 use crate::failover::store::Process;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
-    CopyOrder, Held, HolderStatus, Moment, NodeId, OrderKind, OrderProgress, OrderReport, Outcome,
+    CopyOrder, HolderStatus, Moment, NodeId, OrderKind, OrderProgress, OrderReport, Outcome,
+    StoredCopy,
     agent::Input,
     copies::{Checksum, CopiesCommand, Item, ItemName, Ledger, RebalanceStep, Reported, Stage},
 };
@@ -105,11 +106,11 @@ impl Shelf {
     }
 
     /// The given version of an item, or else its latest version.
-    fn held(&self, item: &ItemName, version: u64) -> Option<Held> {
+    fn held(&self, item: &ItemName, version: u64) -> Option<StoredCopy> {
         let versions = self.files.get(item)?;
         let found = versions.get_key_value(&version);
         let (version, sum) = found.or_else(|| versions.last_key_value())?;
-        Some(Held {
+        Some(StoredCopy {
             version: *version,
             checksum: Some(*sum),
             size: 1,
@@ -164,7 +165,7 @@ impl World {
     }
 
     /// An operator removes all copies from a node. The cluster rejects this if a copy is still needed.
-    pub fn empty_store(&mut self, node: u64) {
+    pub fn empty_holder(&mut self, node: u64) {
         let node = NodeId(node);
         let accept_loss = false;
         let outcome = self.ask(CopiesCommand::Empty { node, accept_loss });
@@ -194,7 +195,13 @@ impl World {
             orders: shelf.orders.iter().map(report).collect(),
             ..HolderStatus::default()
         };
-        self.tell_agent(node, Input::Stored { service, store });
+        self.tell_agent(
+            node,
+            Input::Stored {
+                service,
+                holder: store,
+            },
+        );
     }
 
     /// Replaces a holder's orders. The holder abandons orders that are no longer listed.
@@ -277,11 +284,11 @@ impl World {
                 let shelf = self.items.shelf(node);
                 shelf.let_go(&order.item, |version| version <= order.version);
                 let later = shelf.held(&order.item, order.version);
-                later.map_or(OrderProgress::Missing, OrderProgress::Held)
+                later.map_or(OrderProgress::Missing, OrderProgress::Stored)
             }
             OrderKind::Verify => {
                 let held = self.items.shelf(node).held(&order.item, order.version);
-                held.map_or(OrderProgress::Missing, OrderProgress::Held)
+                held.map_or(OrderProgress::Missing, OrderProgress::Stored)
             }
         };
         self.items.shelf(node).reports.insert(key(&order), progress);
@@ -306,7 +313,7 @@ impl World {
         let shelf = self.items.shelf(node);
         shelf.keep(&order.item, order.version, sum, true);
         shelf.let_go(&order.item, |version| version < order.version);
-        OrderProgress::Held(Held {
+        OrderProgress::Stored(StoredCopy {
             version: order.version,
             checksum: Some(sum),
             size: 1,

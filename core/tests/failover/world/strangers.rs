@@ -218,7 +218,7 @@ impl World {
             sees_primary: None,
             surveyed: None,
             returned: None,
-            store: None,
+            holder: None,
         });
         Heartbeat {
             session,
@@ -233,7 +233,7 @@ impl World {
     /// A stranger asks every agent for a pledge, in an invented name or in that of a node.
     pub fn ask_for_pledges(&mut self, node: u64) {
         let invented = self.dice.percent(60);
-        let holder = if invented {
+        let leaseholder = if invented {
             Member {
                 node: NodeId(999),
                 incarnation: Incarnation(1),
@@ -247,7 +247,7 @@ impl World {
             let request = PledgeRequest {
                 service: self.services[0].clone(),
                 of: NodeId(to),
-                holder,
+                leaseholder,
                 epoch: Epoch(self.epoch() + ahead),
                 lasting: Millis(lasting),
             };

@@ -192,10 +192,10 @@ fn bad_pledge_requests_are_refused_with_the_field() {
         &pledge(),
         vec![
             (|asked| asked.service.clear(), "service"),
-            (|asked| asked.holder = None, "holder"),
+            (|asked| asked.leaseholder = None, "leaseholder"),
             (
-                |asked| asked.holder = Some(v1::Member::default()),
-                "holder.node",
+                |asked| asked.leaseholder = Some(v1::Member::default()),
+                "leaseholder.node",
             ),
         ],
     );

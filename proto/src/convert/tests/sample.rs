@@ -146,11 +146,11 @@ pub(super) fn assignments() -> Vec<Assignment> {
 }
 
 pub(super) fn servers() -> Vec<ServerRecord> {
-    let with = |store, status| ServerRecord {
+    let with = |folder_id, status| ServerRecord {
         id: ServerId(2),
         raft: endpoint(),
         api: endpoint(),
-        store,
+        folder_id,
         status,
         modified: Revision(2),
     };

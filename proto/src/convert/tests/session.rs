@@ -6,10 +6,10 @@ use super::{
 };
 use crate::v1;
 use tenure_core::{
-    ControlLoss, CopyOrder, Directive, Endpoint, Epoch, Grant, Heartbeat, Held, HolderStatus,
+    ControlLoss, CopyOrder, Directive, Endpoint, Epoch, Grant, Heartbeat, HolderStatus,
     Incarnation, InstanceStatus, Millis, NodeId, OrderKind, OrderProgress, OrderReport,
     PledgeRequest, Pledger, Position, Presence, PrimaryState, Rejoin, Report, Returned, ServerId,
-    ServiceName, Source, Surveyed, Wanted,
+    ServiceName, Source, StoredCopy, Surveyed, Wanted,
     copies::{Checksum, ItemName},
 };
 
@@ -37,7 +37,7 @@ pub(super) fn quiet() -> InstanceStatus {
         sees_primary: None,
         surveyed: None,
         returned: None,
-        store: None,
+        holder: None,
     }
 }
 
@@ -45,21 +45,21 @@ fn item(name: &str) -> ItemName {
     ItemName::new(name).unwrap()
 }
 
-pub(super) fn store() -> HolderStatus {
-    let held = Held {
+pub(super) fn holder() -> HolderStatus {
+    let held = StoredCopy {
         version: 7,
         checksum: Checksum::new(&[1, 2, 3]).ok(),
         size: 9,
     };
-    let bare = Held {
+    let bare = StoredCopy {
         checksum: None,
         ..held
     };
     let come_to = [
         OrderProgress::Waiting,
         OrderProgress::Moved(5),
-        OrderProgress::Held(held),
-        OrderProgress::Held(bare),
+        OrderProgress::Stored(held),
+        OrderProgress::Stored(bare),
         OrderProgress::Missing,
         OrderProgress::Failed("the disk is full".to_owned()),
     ];
@@ -123,7 +123,7 @@ pub(super) fn telling() -> InstanceStatus {
             rejoin: Rejoin::Diverged,
             tail: note("tail.resp"),
         }),
-        store: Some(store()),
+        holder: Some(holder()),
     }
 }
 
@@ -226,7 +226,7 @@ pub(super) fn grant(control_loss: ControlLoss) -> Grant {
     let directive = |(at, wanted)| Directive {
         service: named(at),
         epoch: Epoch(4),
-        holder: (at == 2).then(member),
+        leaseholder: (at == 2).then(member),
         wanted,
         quiesce: (at == 0).then_some(Millis(0)),
         survey: (at == 1).then_some(0),
@@ -253,7 +253,7 @@ pub(super) fn pledge() -> PledgeRequest {
     PledgeRequest {
         service: service(),
         of: NodeId(6),
-        holder: member(),
+        leaseholder: member(),
         epoch: Epoch(4),
         lasting: Millis(1_000),
     }

@@ -9,7 +9,7 @@ use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::*;
 use crate::identity::{PrivateKey, Signer};
-use crate::net::{Connection, Visitors};
+use crate::net::{Connection, Connections};
 
 fn file() -> LoginFile {
     let [authority, key] = [(); 2].map(|()| PrivateKey::generate().unwrap());
@@ -69,13 +69,13 @@ async fn a_certificate_is_worth_nothing_without_its_key() {
 
 #[test]
 fn a_flood_pushes_out_only_its_own_connections() {
-    let (visitors, own) = (Visitors::new(4, 2), file().own().unwrap());
-    let arrive = |last| visitors.arrive(IpAddr::from([10, 0, 0, last]));
+    let (connections, own) = (Connections::new(4, 2), file().own().unwrap());
+    let arrive = |last| connections.arrive(IpAddr::from([10, 0, 0, last]));
     let known = || {
-        let visit = arrive(66);
-        visit.remote.presented.set(own.clone()).unwrap();
-        visit.remote.welcome();
-        visit
+        let entry = arrive(66);
+        entry.remote.presented.set(own.clone()).unwrap();
+        entry.remote.welcome();
+        entry
     };
     let mut all = vec![arrive(1), known(), known(), known()];
     all.extend((0..5).map(|_| arrive(66)));
@@ -87,18 +87,18 @@ fn a_flood_pushes_out_only_its_own_connections() {
         [1, 0, 1, 1, 0, 0, 1, 1, 1]
     );
     drop(all);
-    assert!(visitors.known().is_empty());
+    assert!(connections.known().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_port_reads_few_bytes_of_a_stranger_until_it_is_welcomed() {
-    let (visitors, second) = (Visitors::new(4, 2), std::time::Duration::from_secs(1));
+    let (connections, second) = (Connections::new(4, 2), std::time::Duration::from_secs(1));
     for stays in [true, false] {
         let (here, mut there) = duplex(1 << 10);
-        let visit = visitors.arrive([10, 0, 0, 1].into());
-        let remote = visit.remote.clone();
+        let entry = connections.arrive([10, 0, 0, 1].into());
+        let remote = entry.remote.clone();
         let sent = tokio::spawn(async move { there.write_all(&vec![0; 1 << 16]).await });
-        let mut connection = Connection::admitted(Box::new(here), visit);
+        let mut connection = Connection::admitted(Box::new(here), entry);
         let read = tokio::spawn(async move { connection.read_to_end(&mut Vec::new()).await });
         // The paused clock advances only when all tasks wait.
         tokio::time::sleep(second).await;

@@ -99,7 +99,7 @@ impl Service {
                 access.keyring.holds(keep).is_some()
             } else {
                 let answer = self.consensus.links().keys(&peer, None).await;
-                answer.is_ok_and(|it| it.held.iter().any(|held| held[..] == keep.0))
+                answer.is_ok_and(|it| it.authorities.iter().any(|key| key[..] == keep.0))
             };
             if !has_it {
                 return Err(refusal::membership(MembershipError::Invalid(format!(

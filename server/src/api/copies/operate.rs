@@ -118,11 +118,11 @@ impl Service {
         Ok(told)
     }
 
-    pub(super) async fn empty_copy_store(
+    pub(super) async fn empty_the_holder(
         &self,
         author: Author,
-        request: v1::EmptyStoreRequest,
-    ) -> Result<v1::EmptyStoreResponse, Status> {
+        request: v1::EmptyHolderRequest,
+    ) -> Result<v1::EmptyHolderResponse, Status> {
         let service = parse::service(&request.service)?;
         let node = parse::node("node", request.node)?;
         let find = |state: &State| {
@@ -134,7 +134,7 @@ impl Service {
         let accept_loss = request.accept_loss;
         let what = CopiesCommand::Empty { node, accept_loss };
         let _done = command::on_copies(&self.consensus, &author, service, what).await?;
-        Ok(v1::EmptyStoreResponse {
+        Ok(v1::EmptyHolderResponse {
             header: Some(self.header()),
         })
     }

@@ -21,7 +21,7 @@ const NAMED_MAX: usize = 4_096;
 
 type Answer = Result<Located, Refusal>;
 
-fn holder(state: &State, service: &ServiceName, node: NodeId) -> v1::Holder {
+fn holder_at(state: &State, service: &ServiceName, node: NodeId) -> v1::Holder {
     let record = state.nodes().get(&node);
     let instance = state.instance(service, node);
     v1::Holder {
@@ -37,9 +37,9 @@ fn holder(state: &State, service: &ServiceName, node: NodeId) -> v1::Holder {
     }
 }
 
-fn holders(state: &State, service: &ServiceName, nodes: BTreeSet<NodeId>) -> Vec<v1::Holder> {
+fn holders_at(state: &State, service: &ServiceName, nodes: BTreeSet<NodeId>) -> Vec<v1::Holder> {
     let nodes = nodes.into_iter();
-    nodes.map(|node| holder(state, service, node)).collect()
+    nodes.map(|node| holder_at(state, service, node)).collect()
 }
 
 fn locate(
@@ -120,7 +120,7 @@ impl Service {
                 items.push(wire::located_to_wire(&one));
             }
         }
-        let told = |state: &State| holders(state, service, named);
+        let told = |state: &State| holders_at(state, service, named);
         Ok((items, self.consensus.reader().read(told)))
     }
 
@@ -163,9 +163,9 @@ impl Service {
             };
             let nodes = found.iter().flat_map(|item| &item.copies);
             let nodes = nodes.map(|(node, _)| *node).collect();
-            let is_lost = |node| ledger.store(node).is_some_and(|store| store.is_lost());
+            let is_lost = |node| ledger.holder(node).is_some_and(|holder| holder.is_lost());
             let items = found.iter().map(|item| wire::item_to_wire(item, is_lost));
-            Ok::<_, Status>((items.collect(), more, holders(state, &service, nodes)))
+            Ok::<_, Status>((items.collect(), more, holders_at(state, &service, nodes)))
         };
         let (header, found) = self.reads.read(request.consistency, look).await?;
         let (items, more, holders) = found?;
@@ -187,7 +187,7 @@ impl Service {
             check_kind(state, &service)?;
             let ledger = state.ledger(&service);
             let told = ledger.map(|ledger| v1::CopiesStatusResponse {
-                stores: stores(state, &service, ledger, &reports),
+                holders: summaries(state, &service, ledger, &reports),
                 ..wire::summary_to_wire(&ledger.summary())
             });
             Ok::<_, Status>(told.unwrap_or_default())
@@ -245,7 +245,7 @@ fn obstacles(
     let removal = ledger.removal_obstacles(node, named).ok()?;
     Some(v1::obstacles_response::OfService {
         service: service.to_string(),
-        items: ledger.store(node)?.items(),
+        items: ledger.holder(node)?.items(),
         drain: drain.count,
         drain_items: names(&drain.first),
         removal: removal.count,
@@ -253,21 +253,21 @@ fn obstacles(
     })
 }
 
-fn stores(
+fn summaries(
     state: &State,
     service: &ServiceName,
     ledger: &Ledger,
     reports: &BTreeMap<NodeId, DiskReport>,
-) -> Vec<v1::StoreStatus> {
-    let one = |store: &tenure_core::copies::Store| {
-        let report = reports.get(&store.node());
-        v1::StoreStatus {
-            name: holder(state, service, store.node()).name,
+) -> Vec<v1::HolderSummary> {
+    let one = |holder: &tenure_core::copies::Holder| {
+        let report = reports.get(&holder.node());
+        v1::HolderSummary {
+            name: holder_at(state, service, holder.node()).name,
             free_bytes: report.and_then(|report| report.free),
             total_bytes: report.and_then(|report| report.total),
             load_permille: report.map_or(0, |report| report.load),
-            ..store.into()
+            ..holder.into()
         }
     };
-    ledger.stores().map(one).collect()
+    ledger.holders().map(one).collect()
 }

@@ -13,7 +13,7 @@ use tonic::Status;
 use tonic::codegen::Service;
 
 use super::table::{self, Rule};
-use super::{Gate, deputy};
+use super::{Gate, impersonation};
 use crate::caller::Caller;
 
 #[derive(Clone)]
@@ -58,7 +58,7 @@ impl Gate {
                 .presented()
                 .is_some_and(|who| self.judge(caller, who, ask).is_ok())
         };
-        deputy::named_in(request.headers()).is_none()
+        impersonation::named_in(request.headers()).is_none()
             && request.extensions().get().is_some_and(counts)
     }
 
@@ -68,7 +68,7 @@ impl Gate {
         rule(uri.path())?;
         let mut caller: Caller = request.extensions().get().cloned().unwrap_or_default();
         if let Some(named) = self.named(&caller, request.headers_mut()).await? {
-            if !deputy::may_call(uri.path()) {
+            if !impersonation::may_call(uri.path()) {
                 return Err(Status::permission_denied(
                     "a server cannot make this call for another caller",
                 ));

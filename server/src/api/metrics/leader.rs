@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use tenure_core::controller::{Hold, Outlook};
+use tenure_core::controller::{Hold, ServiceForecast};
 use tenure_core::{Kind, OrderKind, ServiceName};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -111,16 +111,16 @@ impl Asker {
         };
         for portion in of_kind(Kind::Primary).chunks(PORTION) {
             let asked = portion.to_vec();
-            let outlooks = self.control.query(move |controller, now, wall, state| {
+            let answers = self.control.query(move |controller, now, wall, state| {
                 let all = asked
                     .iter()
-                    .map(|it| controller.outlook(now, wall, state, it));
+                    .map(|it| controller.service_forecast(now, wall, state, it));
                 Some(all.collect::<Vec<_>>())
             });
-            let (_, outlooks) = outlooks.await?;
-            for (service, outlook) in portion.iter().zip(outlooks) {
-                if let Some(outlook) = outlook {
-                    write_outlook(&mut page, service, &outlook);
+            let (_, answers) = answers.await?;
+            for (service, forecast) in portion.iter().zip(answers) {
+                if let Some(forecast) = forecast {
+                    write_forecast(&mut page, service, &forecast);
                 }
             }
             sleep(PAUSE).await;
@@ -154,15 +154,19 @@ impl Asker {
     }
 }
 
-fn write_outlook(page: &mut Page, service: &ServiceName, outlook: &Outlook) {
-    page.put(names::FAILOVER_READY, &[service], outlook.successor.is_ok());
-    if let Err(hold) = &outlook.successor {
+fn write_forecast(page: &mut Page, service: &ServiceName, forecast: &ServiceForecast) {
+    page.put(
+        names::FAILOVER_READY,
+        &[service],
+        forecast.successor.is_ok(),
+    );
+    if let Err(hold) = &forecast.successor {
         page.put(names::FAILOVER_BLOCKED, &[service, &reason(hold)], 1);
     }
-    if let Some(hold) = &outlook.held {
+    if let Some(hold) = &forecast.held {
         page.put(names::HELD, &[service, &reason(hold)], 1);
     }
-    for (node, behind) in &outlook.behind {
+    for (node, behind) in &forecast.behind {
         page.put(names::BEHIND, &[service, node], *behind);
     }
 }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::raft::Links;
-use tenure_storage::{DataFolder, FolderHistory, Identity, Store, StoreOptions};
+use tenure_storage::{DataFolder, FolderHistory, Identity, Storage, StorageOptions};
 
 /// The peers of server 1 with an empty state, at feature level 1.
 fn peers(quiet: Duration) -> (tempfile::TempDir, DataFolder, Peers) {
@@ -10,13 +10,13 @@ fn peers(quiet: Duration) -> (tempfile::TempDir, DataFolder, Peers) {
         server: 1,
     };
     let folder = DataFolder::open(dir.path().join("data"), identity).unwrap();
-    let store = Store::open(&folder, StoreOptions::default()).unwrap();
+    let store = Storage::open(&folder, StorageOptions::default()).unwrap();
     let past = FolderHistory::open(&folder).unwrap();
-    let rollback = RollbackGuard::new(folder.store_id(), store.log.reader(), past);
+    let rollback = RollbackGuard::new(folder.folder_id(), store.log.reader(), past);
     let peers = Peers::new(
         "test".into(),
         1,
-        folder.store_id(),
+        folder.folder_id(),
         store.reader,
         quiet,
         rollback.into(),
@@ -30,7 +30,7 @@ fn answer(feature_level: u32) -> pb::HelloResponse {
     pb::HelloResponse {
         cluster: "test".into(),
         server: 2,
-        store: vec![2; 16].into(),
+        folder_id: vec![2; 16].into(),
         feature_level,
         ..pb::HelloResponse::default()
     }

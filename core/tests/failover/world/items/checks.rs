@@ -16,7 +16,7 @@ impl World {
             for (node, state) in &item.copies {
                 let shelf = &self.items.shelves[usize::try_from(node.0).expect("in range") - 1];
                 let same_disk = ledger
-                    .store(*node)
+                    .holder(*node)
                     .is_some_and(|it| it.folder() == shelf.folder);
                 let fresh = *state == CopyState::InSync;
                 let has = shelf.has(&item.name, item.version) == item.checksum;
@@ -50,7 +50,10 @@ impl World {
         let Some(ledger) = self.ledger() else {
             return true;
         };
-        let takers = ledger.stores().filter(|store| store.takes_copies()).count();
+        let takers = ledger
+            .holders()
+            .filter(|holder| holder.takes_copies())
+            .count();
         ledger.all_stored().all(|item| {
             let wanted = if item.follows {
                 usize::try_from(ledger.policy().copies).expect("in range")
@@ -81,8 +84,8 @@ impl World {
             return String::new();
         };
         let items: Vec<Item> = ledger.all_stored().collect();
-        let stores: Vec<_> = ledger
-            .stores()
+        let holders: Vec<_> = ledger
+            .holders()
             .map(|it| (it.node(), it.is_lost(), it.is_draining(), it.folder()))
             .collect();
         let shelves: Vec<_> = self
@@ -91,6 +94,6 @@ impl World {
             .iter()
             .map(|it| (it.folder, &it.orders, &it.reports))
             .collect();
-        format!("items {items:#?}\nstores {stores:?}\nshelves {shelves:#?}\n")
+        format!("items {items:#?}\nstores {holders:?}\nshelves {shelves:#?}\n")
     }
 }

@@ -47,7 +47,7 @@ impl Store {
     /// The errors of the store.
     pub fn open_on(disk: Arc<dyn Disk>, folder: &Path) -> Result<Self, OpenError> {
         let folder = DataFolder::open(folder, identity())?;
-        let log = LogStore::open_on(disk, &folder.log_dir(), folder.store_id(), options())?;
+        let log = LogStore::open_on(disk, &folder.log_dir(), folder.folder_id(), options())?;
         Ok(Self {
             log,
             _folder: folder,

@@ -7,7 +7,7 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use tempfile::TempDir;
 use tenure_storage::types::Entry;
 use tenure_storage::{
-    DataFolder, Probe, SnapshotData, StateMachine, Store, StoreError, StoreOptions,
+    DataFolder, Probe, SnapshotData, StateMachine, Storage, StorageError, StorageOptions,
 };
 
 use super::plan::Call;
@@ -17,11 +17,11 @@ use crate::power_loss::loads::log::{plan, run::User, store};
 ///
 /// # Errors
 /// The errors of the store.
-pub fn open(folder: &Path, probe: Probe) -> Result<Store, StoreError> {
+pub fn open(folder: &Path, probe: Probe) -> Result<Storage, StorageError> {
     let folder = DataFolder::open(folder, store::identity())?;
-    Store::open(
+    Storage::open(
         &folder,
-        StoreOptions {
+        StorageOptions {
             probe,
             events_max: 1000,
             log: store::options(),
@@ -84,7 +84,7 @@ pub async fn run(folder: &Path, marks: &Path, calls: &[Call]) -> io::Result<()> 
 }
 
 /// The entries in the log that the image does not have.
-async fn unapplied_in(store: &mut Store) -> io::Result<Vec<Entry>> {
+async fn unapplied_in(store: &mut Storage) -> io::Result<Vec<Entry>> {
     let (applied, _) = store.machine.applied_state().await?;
     let (_, entries) = store::read(&mut store.log).await?;
     Ok(entries
@@ -95,7 +95,7 @@ async fn unapplied_in(store: &mut Store) -> io::Result<Vec<Entry>> {
 
 /// Another server, which is ahead and sends snapshots. Its folder is not watched.
 struct Other {
-    store: Store,
+    store: Storage,
     /// The entries that this server has not applied yet.
     entries: Vec<Entry>,
     _folder: TempDir,
@@ -117,7 +117,7 @@ impl Other {
     }
 
     /// Applies `entries`, and sends `to` a snapshot that includes them.
-    async fn send(&mut self, entries: &[Entry], to: &mut Store) -> io::Result<()> {
+    async fn send(&mut self, entries: &[Entry], to: &mut Storage) -> io::Result<()> {
         self.entries.extend_from_slice(entries);
         apply(&mut self.store.machine, std::mem::take(&mut self.entries)).await?;
         let built = self

@@ -4,7 +4,7 @@ use std::{io, path::Path};
 
 use openraft::storage::{RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
 use tenure_core::State;
-use tenure_storage::{Probe, Store as RealStore};
+use tenure_storage::{Probe, Storage};
 
 use super::{
     plan::{self, Call, Plan},
@@ -89,7 +89,7 @@ impl Store {
     fn opened<T>(
         &self,
         folder: &Path,
-        work: impl AsyncFnOnce(&mut RealStore) -> io::Result<T>,
+        work: impl AsyncFnOnce(&mut Storage) -> io::Result<T>,
     ) -> Result<T, String> {
         runtime().block_on(async {
             let mut store =
@@ -109,7 +109,7 @@ impl Store {
     }
 }
 
-async fn read(store: &mut RealStore) -> io::Result<Found> {
+async fn read(store: &mut Storage) -> io::Result<Found> {
     let (log, entries) = store::read(&mut store.log).await?;
     let (applied, _) = store.machine.applied_state().await?;
     let loaded = store.reader.digest().digest.value();

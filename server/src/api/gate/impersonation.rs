@@ -17,12 +17,12 @@ use crate::api::refusal;
 use crate::caller::Caller;
 
 const START: &str = "tenure-for/";
-const ONLOOKER: &str = "onlooker";
+const ANONYMOUS: &str = "anonymous";
 
 /// The user agent that names a caller whom the gate has admitted.
 pub(in crate::api) fn user_agent(caller: &Caller) -> String {
     let Some(who) = caller.presented() else {
-        return format!("{START}{ONLOOKER}");
+        return format!("{START}{ANONYMOUS}");
     };
     let key = who.key.0.map(|byte| format!("{byte:02x}")).concat();
     let (principal, since, vouched) = (&who.principal, who.since, who.vouched);
@@ -47,9 +47,9 @@ pub(super) fn may_call(path: &str) -> bool {
 }
 
 fn parse(cluster: &str, text: &str) -> Option<Caller> {
-    if text == ONLOOKER {
+    if text == ANONYMOUS {
         return Some(Caller {
-            is_onlooker: true,
+            is_anonymous: true,
             ..Caller::default()
         });
     }

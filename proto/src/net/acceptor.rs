@@ -10,8 +10,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 use tokio_stream::{Stream, StreamExt};
 
-use super::visitors::{Visit, network};
-use super::{Connection, Credentials, Remote, Visitors, Wire};
+use super::connections::{Entry, network};
+use super::{Connection, Connections, Credentials, Remote, Wire};
 
 /// Time limit for the first byte and the handshake.
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(2);
@@ -36,25 +36,25 @@ pub enum Admission {
 }
 
 /// The settings of a secure port.
-pub struct Door {
+pub struct Acceptor {
     /// The identity of this end.
     pub credentials: Credentials,
     /// The port's connections, and their limits.
-    pub visitors: Arc<Visitors>,
+    pub connections: Arc<Connections>,
     /// Judges each connection, also one without TLS.
     pub admit: Box<dyn Fn(&Remote) -> Admission + Send + Sync>,
 }
 
 type Admitted = mpsc::Sender<io::Result<Connection>>;
 
-impl Door {
+impl Acceptor {
     /// Passes connections on until `admitted` is closed.
     pub(super) async fn keep(
         self,
         mut arrivals: impl Stream<Item = io::Result<Connection>> + Unpin,
         admitted: Admitted,
     ) {
-        let door = Arc::new(self);
+        let acceptor = Arc::new(self);
         let mut turns: BTreeMap<IpAddr, Arc<Semaphore>> = BTreeMap::new();
         let mut tidy_at = 0;
         loop {
@@ -77,11 +77,13 @@ impl Door {
             let turns = turns
                 .entry(network(address))
                 .or_insert_with(|| Arc::new(Semaphore::new(TURNS)));
-            let visit = door.visitors.arrive(address);
-            tokio::spawn(
-                door.clone()
-                    .receive(connection, visit, turns.clone(), admitted.clone()),
-            );
+            let entry = acceptor.connections.arrive(address);
+            tokio::spawn(acceptor.clone().receive(
+                connection,
+                entry,
+                turns.clone(),
+                admitted.clone(),
+            ));
             // In a flood this loop always has work. Heartbeats on the same thread must not wait for it.
             tokio::task::yield_now().await;
         }
@@ -90,27 +92,27 @@ impl Door {
     async fn receive(
         self: Arc<Self>,
         connection: Connection,
-        mut visit: Visit,
+        mut entry: Entry,
         turns: Arc<Semaphore>,
         admitted: Admitted,
     ) {
         let mut turn = None;
-        let greeting = self.greet(connection, &visit.remote, turns, &mut turn);
+        let greeting = self.greet(connection, &entry.remote, turns, &mut turn);
         let wire = tokio::select! {
             wire = timeout(HANDSHAKE_WITHIN, greeting) => wire.ok().flatten(),
-            _ = &mut visit.cut => None,
+            _ = &mut entry.cut => None,
         };
         let admission = wire
             .as_ref()
-            .map_or(Admission::Refused, |_| (self.admit)(&visit.remote));
+            .map_or(Admission::Refused, |_| (self.admit)(&entry.remote));
         if admission == Admission::Known {
-            visit.remote.welcome();
+            entry.remote.welcome();
             turn = None;
         }
         match wire.filter(|_| admission != Admission::Refused) {
             // The port may have been closed meanwhile.
-            Some(wire) => drop(admitted.send(Ok(Connection::admitted(wire, visit))).await),
-            None => drop(visit),
+            Some(wire) => drop(admitted.send(Ok(Connection::admitted(wire, entry))).await),
+            None => drop(entry),
         }
         if turn.is_some() {
             sleep(PENALTY).await;

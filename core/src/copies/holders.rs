@@ -1,6 +1,6 @@
 //! The holders of copies of one service. Each has a short number, so that a copy needs only two bytes.
 
-use super::row::{Cell, STORES_MAX};
+use super::row::{Cell, HOLDERS_MAX};
 use super::slots::SlotSet;
 use super::{CopyState, Counted, Refusal};
 use crate::{NodeId, Zone};
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 /// A node as a holder of copies.
 #[derive(Debug, Clone)]
-pub struct Store {
+pub struct Holder {
     pub(super) node: NodeId,
     pub(super) zone: Option<Zone>,
     pub(super) weight: u32,
@@ -20,7 +20,7 @@ pub struct Store {
     pub(super) folder: u64,
 }
 
-impl Store {
+impl Holder {
     /// The id of the holder's node.
     #[must_use]
     pub fn node(&self) -> NodeId {
@@ -92,33 +92,33 @@ impl Store {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Stores {
-    by_number: Vec<Option<Store>>,
+pub(super) struct Holders {
+    by_number: Vec<Option<Holder>>,
     by_node: BTreeMap<NodeId, u16>,
 }
 
-impl Stores {
+impl Holders {
     pub(super) fn number(&self, node: NodeId) -> Result<u16, Refusal> {
         let number = self.by_node.get(&node).copied();
         number.ok_or(Refusal::NoSuchNode(node))
     }
 
-    pub(super) fn get(&self, number: u16) -> Option<&Store> {
+    pub(super) fn get(&self, number: u16) -> Option<&Holder> {
         self.by_number.get(usize::from(number))?.as_ref()
     }
 
-    pub(super) fn get_mut(&mut self, number: u16) -> Option<&mut Store> {
+    pub(super) fn get_mut(&mut self, number: u16) -> Option<&mut Holder> {
         self.by_number.get_mut(usize::from(number))?.as_mut()
     }
 
     pub(super) fn stand(&mut self, number: u16, (lost, draining): (bool, bool)) {
-        if let Some(store) = self.get_mut(number) {
-            (store.lost, store.draining) = (lost, draining);
+        if let Some(holder) = self.get_mut(number) {
+            (holder.lost, holder.draining) = (lost, draining);
         }
     }
 
     /// All stores with their numbers, in the order of their nodes' ids.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (u16, &Store)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u16, &Holder)> {
         let numbers = self.by_node.values();
         numbers.filter_map(|number| Some((*number, self.get(*number)?)))
     }
@@ -135,17 +135,17 @@ impl Stores {
         let vacant = self.by_number.iter().position(Option::is_none);
         let at = vacant.unwrap_or(self.by_number.len());
         let number = u16::try_from(at).unwrap_or(u16::MAX);
-        if at >= STORES_MAX {
+        if at >= HOLDERS_MAX {
             return Err(Refusal::TooMany {
                 what: Counted::Holders,
                 given: at.saturating_add(1),
-                max: STORES_MAX,
+                max: HOLDERS_MAX,
             });
         }
         if at == self.by_number.len() {
             self.by_number.push(None);
         }
-        self.by_number[at] = Some(Store {
+        self.by_number[at] = Some(Holder {
             node,
             zone,
             weight,

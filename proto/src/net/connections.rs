@@ -24,7 +24,7 @@ pub struct Remote {
     known: AtomicBool,
     /// Dropping the sender closes the connection.
     open: Mutex<Option<oneshot::Sender<()>>>,
-    visitors: Weak<Visitors>,
+    connections: Weak<Connections>,
 }
 
 impl Remote {
@@ -80,16 +80,17 @@ impl Remote {
         if self.is_known() {
             return;
         }
-        let Some((visitors, presented)) = self.visitors.upgrade().zip(self.presented()) else {
+        let Some((connections, presented)) = self.connections.upgrade().zip(self.presented())
+        else {
             return;
         };
-        let mut lists = lock(&visitors.lists);
+        let mut lists = lock(&connections.lists);
         let Some(this) = lists.strangers.remove(network(self.address), self.number) else {
             return;
         };
         self.known.store(true, Ordering::Relaxed);
         self.let_stay();
-        if lists.known.insert(presented.key, this) > visitors.per_key {
+        if lists.known.insert(presented.key, this) > connections.per_key {
             lists.known.cut_oldest(presented.key);
         }
     }
@@ -105,7 +106,7 @@ pub(super) fn network(address: IpAddr) -> IpAddr {
 
 /// The open connections of one secure port.
 #[derive(Debug)]
-pub struct Visitors {
+pub struct Connections {
     strangers_max: usize,
     per_key: usize,
     lists: Mutex<Lists>,
@@ -118,7 +119,7 @@ struct Lists {
     known: Groups<Fingerprint>,
 }
 
-impl Visitors {
+impl Connections {
     /// `strangers_max` limits the connections of all strangers together. `per_key` limits those of each known key.
     #[must_use]
     pub fn new(strangers_max: usize, per_key: usize) -> Arc<Self> {
@@ -149,7 +150,7 @@ impl Visitors {
 
     /// Adds a connection as a stranger's. A flood from a few addresses could keep all others out. So on a full port,
     /// the address with the most strangers loses its oldest connection.
-    pub(super) fn arrive(self: &Arc<Self>, address: IpAddr) -> Visit {
+    pub(super) fn arrive(self: &Arc<Self>, address: IpAddr) -> Entry {
         let mut lists = lock(&self.lists);
         if lists.strangers.count >= self.strangers_max {
             let groups = lists.strangers.groups.iter();
@@ -169,25 +170,25 @@ impl Visitors {
             paused: Mutex::default(),
             known: AtomicBool::new(false),
             open: Mutex::new(Some(open)),
-            visitors: Arc::downgrade(self),
+            connections: Arc::downgrade(self),
         });
         lists.strangers.insert(network(address), remote.clone());
-        Visit { remote, cut }
+        Entry { remote, cut }
     }
 }
 
-/// A connection's entry among the visitors. Dropping it removes the entry.
-pub(super) struct Visit {
+/// A connection's entry among the open connections. Dropping it removes the entry.
+pub(super) struct Entry {
     pub(super) remote: Arc<Remote>,
     /// Ends when the connection is to be closed.
     pub(super) cut: oneshot::Receiver<()>,
 }
 
-impl Drop for Visit {
+impl Drop for Entry {
     fn drop(&mut self) {
         let remote = &self.remote;
-        if let Some(visitors) = remote.visitors.upgrade() {
-            let mut lists = lock(&visitors.lists);
+        if let Some(connections) = remote.connections.upgrade() {
+            let mut lists = lock(&connections.lists);
             lists
                 .strangers
                 .remove(network(remote.address), remote.number);
