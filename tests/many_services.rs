@@ -21,7 +21,7 @@ fn name(at: usize) -> String {
 
 async fn agent(place: &Path, api: SocketAddr, node: usize) -> Handle {
     let settings = format!(
-        "[services.settings]\ncheck = \"tcp\"\nendpoint = \"{api}\"\nevery = 20000\nwithin = 5000\nrise = 1\nfall = 2\n"
+        "[services.settings]\ncheck = \"tcp\"\nendpoint = \"{api}\"\nevery = '20s'\nwithin = '5s'\nrise = 1\nfall = 2\n"
     );
     let table = |at: usize| {
         let endpoint = format!("10.0.{node}.1:{}", at + 1);

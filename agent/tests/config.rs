@@ -191,8 +191,8 @@ fn a_mistake_in_a_proxy_is_named() {
             "an instance or another proxy has",
         ),
         (
-            "listen = '/s'\nwait_ms = 0",
-            "proxies[0].wait_ms = 0: it must be from 1",
+            "listen = '/s'\nwait = '0s'",
+            "proxies[0].wait = \"0s\": it must be from 1",
         ),
         (
             "listen = '/s'\nrole = 'master'",

@@ -26,7 +26,7 @@ endpoint = "10.0.0.11:6379"
 preference = 100
 on_stop = "hand-over"
 [services.settings]
-answer_within = 500
+answer_within = '500ms'
 on_restart = "leave"
 
 [[services]]

@@ -21,7 +21,7 @@ fn peer(endpoint: &Endpoint, settings: &str) -> Box<dyn Driver> {
         endpoint: endpoint.clone(),
         folder: "/nowhere".into(),
     };
-    let settings = format!("every = 10\nwithin = 10000\n{settings}");
+    let settings = format!("every = '10ms'\nwithin = '10s'\n{settings}");
     parse("peer", instance, settings.parse().unwrap()).unwrap()
 }
 
@@ -138,7 +138,7 @@ async fn the_check_of_a_silent_server_times_out() {
         endpoint: web.endpoint.clone(),
         folder: "/nowhere".into(),
     };
-    let hasty = format!("{READY}\nwithin = 50\nevery = 10\nfall = 1");
+    let hasty = format!("{READY}\nwithin = '50ms'\nevery = '10ms'\nfall = 1");
     let mut driver = parse("peer", instance, hasty.parse().unwrap()).unwrap();
     let seen = see_health(&mut *driver, Health::Failing).await;
     assert_eq!(seen.note.as_str(), "no answer within 50 ms");

@@ -98,6 +98,18 @@ impl Period {
     pub const fn from_millis(ms: u64) -> Self {
         Self(Millis(ms))
     }
+
+    /// The time as a duration, if it is from `least` to `most` milliseconds.
+    ///
+    /// # Errors
+    /// The rule that the time breaks, such as `it must be from 5ms to 10s`.
+    pub fn between(self, least: u64, most: u64) -> Result<std::time::Duration, String> {
+        let (least, most) = (Self::from_millis(least), Self::from_millis(most));
+        match (least..=most).contains(&self) {
+            true => Ok(self.into()),
+            false => Err(format!("it must be from {least} to {most}")),
+        }
+    }
 }
 
 impl From<Period> for std::time::Duration {

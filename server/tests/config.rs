@@ -18,7 +18,7 @@ listen = "127.0.0.1:7401"
 listen = "127.0.0.1:7400"
 
 [timing]
-heartbeat_ms = 30
+heartbeat = '30ms'
 
 [[servers]]
 id = 1
@@ -81,19 +81,19 @@ const MISTAKES: &[(&str, &str, &str)] = &[
         "raft.advertise = \"10.0.0.1:7401\": the list of [[servers]] says",
     ),
     (
-        "heartbeat_ms = 30",
-        "heartbeat_ms = 0",
-        "timing.heartbeat_ms = 0",
+        "heartbeat = '30ms'",
+        "heartbeat = '0ms'",
+        "timing.heartbeat = \"0s\"",
     ),
     (
-        "heartbeat_ms = 30",
-        "heartbeat_ms = 40",
-        "timing.election_min_ms = 100: it must be at least three times timing.heartbeat_ms = 40",
+        "heartbeat = '30ms'",
+        "heartbeat = '40ms'",
+        "timing.election_min = \"100ms\": it must be from 120ms to 59s: with less than three times timing.heartbeat = \"40ms\"",
     ),
     (
-        "heartbeat_ms = 30",
-        "election_max_ms = 90",
-        "timing.election_max_ms = 90: it must be at least 10 more",
+        "heartbeat = '30ms'",
+        "election_max = '90ms'",
+        "timing.election_max = \"90ms\": it must be from 110ms",
     ),
     (
         "id = 2",

@@ -14,7 +14,7 @@ listen = "127.0.0.1:7401"
 [api]
 listen = "127.0.0.1:7400"
 [timing]
-heartbeat_ms = 30
+heartbeat = '30ms'
 [[servers]]
 id = 1
 raft = "127.0.0.1:7401"
@@ -26,7 +26,7 @@ api = "127.0.0.1:7410"
 "#;
 
 /// Each mistake: the text in the valid file, its replacement, and the expected parts of the error.
-const WRONG: [(&str, &str, &[&str]); 22] = [
+const WRONG: [(&str, &str, &[&str]); 23] = [
     ("cluster = \"test\"", "cluster = ", &["line 1"]),
     ("server = 1\n", "", &["missing field `server`"]),
     (
@@ -51,24 +51,29 @@ const WRONG: [(&str, &str, &[&str]); 22] = [
         &["unknown field `timming`", "expected"],
     ),
     (
+        "heartbeat = '30ms'",
         "heartbeat_ms = 30",
-        "heartbeats_ms = 30",
-        &["unknown field `heartbeats_ms`", "heartbeat_ms"],
+        &["unknown field `heartbeat_ms`", "`heartbeat`"],
     ),
     (
-        "heartbeat_ms = 30",
-        "heartbeat_ms = 0",
-        &["timing.heartbeat_ms = 0", "from 5 to 10000"],
+        "heartbeat = '30ms'",
+        "heartbeat = 30",
+        &["heartbeat = 30", "a time in quotes"],
     ),
     (
-        "heartbeat_ms = 30",
-        "heartbeat_ms = 60",
-        &["timing.election_min_ms = 100", "at least 180"],
+        "heartbeat = '30ms'",
+        "heartbeat = '0ms'",
+        &["timing.heartbeat = \"0s\"", "from 5ms to 10s"],
     ),
     (
-        "heartbeat_ms = 30",
-        "election_max_ms = 95",
-        &["timing.election_max_ms = 95", "at least 10 more"],
+        "heartbeat = '30ms'",
+        "heartbeat = '60ms'",
+        &["timing.election_min = \"100ms\"", "from 180ms"],
+    ),
+    (
+        "heartbeat = '30ms'",
+        "election_max = '95ms'",
+        &["timing.election_max = \"95ms\"", "from 110ms"],
     ),
     (
         "id = 2",

@@ -67,7 +67,7 @@ async fn a_failover_reaches_a_program_and_is_one_trace() {
                   cat >new; echo $TENURE_SERVICE $TENURE_PRIMARY >route; mv -n new event";
     let more = format!(
         "[traces]\nurl = 'http://127.0.0.1:{}/v1/traces'\n[[hooks]]\nname = 'proxy'\nevents = ['failover']\n\
-         services = ['redis-server']\nprogram = ['sh', '-c', {script:?}, {:?}]\ntimeout_ms = 2000\n",
+         services = ['redis-server']\nprogram = ['sh', '-c', {script:?}, {:?}]\ntimeout = '2s'\n",
         collector.port,
         folder.path(),
     );
@@ -169,7 +169,7 @@ fn a_wrong_hook_is_refused_by_its_key() {
         (right.replace("80", "80000"), "hooks[0].url"),
         (right.replace("//", "//me:s3cret@"), "hooks[0].url"),
         (format!("{right}program = ['true']"), "hooks[0].program"),
-        (format!("{right}timeout_ms = 0"), "hooks[0].timeout_ms"),
+        (format!("{right}timeout = '0ms'"), "hooks[0].timeout"),
         ("traces.url = 'host:4318'".to_owned(), "traces.url"),
     ] {
         let said = refusal(&wrong).expect(key);

@@ -20,9 +20,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 pub const WAIT: Wait = Wait::seconds(90).every_ms(100);
 /// With this timing, a busy machine causes no election.
 pub const CALM: Option<Timing> = Some(Timing {
-    heartbeat_ms: 100,
-    election_min_ms: 500,
-    election_max_ms: 800,
+    heartbeat: tenure_core::Period::from_millis(100),
+    election_min: tenure_core::Period::from_millis(500),
+    election_max: tenure_core::Period::from_millis(800),
 });
 
 /// Starts servers whose files end with `more`.

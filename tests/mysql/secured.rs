@@ -62,7 +62,7 @@ impl Site {
             folder: self.folder.path().join("stranger"),
         };
         let settings = format!(
-            "password = {:?}\nconnect_within = 10000\n{tls}",
+            "password = {:?}\nconnect_within = '10s'\n{tls}",
             AGENT.password
         );
         let driver = driver::parse("mysql", instance, settings.parse().expect("TOML"));

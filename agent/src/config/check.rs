@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use tenure_core::limits::WEIGHT_MAX;
 use tenure_core::{Attributes, Endpoint, NodeName, Role, ServiceName, Zone};
@@ -175,18 +174,24 @@ impl Checker<'_> {
                 return self.wrong(&key("listen"), quoted(listen), why);
             }
             taken.push(listen);
-            let at_most = |name, value: u64, most| match (1..=most).contains(&value) {
-                true => Ok(value),
-                false => self.wrong(&key(name), value, format!("it must be from 1 to {most}")),
-            };
-            let wait = at_most("wait_ms", proxy.wait_ms.unwrap_or(5_000), 600_000)?;
+            let wait = proxy
+                .wait
+                .unwrap_or(tenure_core::Period::from_millis(5_000));
+            let out_of_range = |why| self.wrong(&key("wait"), format!("\"{wait}\""), why);
             let connections = proxy.connections_max.unwrap_or(10_000);
+            if !(1..=500_000).contains(&connections) {
+                return self.wrong(
+                    &key("connections_max"),
+                    connections,
+                    "it must be from 1 to 500000",
+                );
+            }
             checked.push(ProxyConfig {
                 listen: listen.clone(),
                 service: self.named(&key("service"), service, ServiceName::new(service))?,
                 role: proxy.role.unwrap_or(Role::Primary),
-                wait: Duration::from_millis(wait),
-                connections_max: at_most("connections_max", connections, 500_000)?,
+                wait: wait.between(1, 600_000).or_else(out_of_range)?,
+                connections_max: connections,
                 delay_refusals: proxy.delay_refusals.unwrap_or(true),
             });
         }

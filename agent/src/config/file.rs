@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::Deserialize;
-use tenure_core::Role;
+use tenure_core::{Period, Role};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -49,7 +49,7 @@ pub(super) struct Proxy {
     pub(super) listen: String,
     pub(super) service: String,
     pub(super) role: Option<Role>,
-    pub(super) wait_ms: Option<u64>,
+    pub(super) wait: Option<Period>,
     pub(super) connections_max: Option<u64>,
     pub(super) delay_refusals: Option<bool>,
 }

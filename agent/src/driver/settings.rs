@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use tenure_core::Millis;
+use tenure_core::Period;
 
 use super::ConfigError;
 
@@ -16,20 +16,15 @@ pub(super) fn typed<T: DeserializeOwned>(settings: toml::Table) -> Result<T, Con
     })
 }
 
-/// Turns a setting in milliseconds into a duration. It must be from `least` to `most`.
+/// Checks that a time is from `least` to `most` milliseconds.
 pub(super) fn within(
     key: &str,
-    value: Millis,
+    value: Period,
     least: u64,
     most: u64,
 ) -> Result<Duration, ConfigError> {
-    if (least..=most).contains(&value.0) {
-        return Ok(Duration::from_millis(value.0));
-    }
-    Err(ConfigError(format!(
-        "{key} = {} is out of range: {least} to {most} (milliseconds)",
-        value.0
-    )))
+    let refused = |why| ConfigError(format!("{key} = \"{value}\": {why}"));
+    value.between(least, most).map_err(refused)
 }
 
 /// Checks a program with its arguments. Neither the list nor its first member may be empty.

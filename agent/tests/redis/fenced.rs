@@ -182,7 +182,7 @@ async fn in_a_handover_a_replica_still_gets_the_last_bytes() {
 
 #[tokio::test]
 async fn an_unresponsive_instance_is_killed_only_if_allowed() {
-    let hasty = "answer_within = 100\nfence_within = 100";
+    let hasty = "answer_within = '100ms'\nfence_within = '100ms'";
     let Group {
         servers,
         mut drivers,
@@ -216,7 +216,7 @@ async fn the_stop_command_is_tried_before_a_kill() {
     } = Group::start(1, PLAIN).await;
     let pid = servers[0].client().info("process_id");
     let stop = format!(
-        "answer_within = 100\nfence_within = 100\nstop = ['sh', '-c', 'touch {}; kill -9 {pid}']",
+        "answer_within = '100ms'\nfence_within = '100ms'\nstop = ['sh', '-c', 'touch {}; kill -9 {pid}']",
         servers[0].path().join("stopped").display()
     );
     let mut driver = super::setup::driver(&servers[0], &stop);
@@ -229,7 +229,7 @@ async fn the_stop_command_is_tried_before_a_kill() {
 
 #[tokio::test]
 async fn an_abandoned_promotion_does_not_run_after_a_fence() {
-    let hasty = "answer_within = 50\nfence_within = 20000";
+    let hasty = "answer_within = '50ms'\nfence_within = '20s'";
     let Group {
         servers,
         mut drivers,

@@ -37,7 +37,7 @@ impl std::fmt::Display for Times {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn times() {
-    let settings = PLAIN.replace("probe_every = 20", "probe_every = 250");
+    let settings = PLAIN.replace("probe_every = '20ms'", "probe_every = '250ms'");
     let Group {
         servers,
         mut drivers,

@@ -9,7 +9,7 @@ use super::setup::{FENCE, Group, PLAIN, driver, position, promote, see};
 const STALL: Millis = Millis(100);
 
 /// Settings with a short timeout for answers.
-const HASTY: &str = "probe_every = 20\nanswer_within = 50";
+const HASTY: &str = "probe_every = '20ms'\nanswer_within = '50ms'";
 
 #[tokio::test]
 async fn a_frozen_process_counts_as_running_and_stalled_until_it_thaws() {

@@ -17,7 +17,7 @@ use super::setup::{FENCE, Group, PLAIN, endpoint, following, permission, positio
 pub fn quiet(more: &str) -> String {
     format!(
         "{}\n{more}",
-        PLAIN.replace("probe_every = 20", "probe_every = 60000")
+        PLAIN.replace("probe_every = '20ms'", "probe_every = '60s'")
     )
 }
 

@@ -15,7 +15,7 @@ use super::setup::{
 fn hasty(more: &str) -> String {
     format!(
         "{}\n{more}",
-        PLAIN.replace("link_within = 10000", "link_within = 50")
+        PLAIN.replace("link_within = '10s'", "link_within = '50ms'")
     )
 }
 

@@ -68,7 +68,7 @@ async fn a_replica_that_has_more_than_the_one_promoted_is_saved_too() {
 #[tokio::test]
 async fn a_replica_that_waits_for_a_full_resync_is_starting() {
     // Each attempt to follow would otherwise wait 10 s for the link.
-    let settings = PLAIN.replace("link_within = 10000", "link_within = 50");
+    let settings = PLAIN.replace("link_within = '10s'", "link_within = '50ms'");
     let Group {
         servers,
         mut drivers,

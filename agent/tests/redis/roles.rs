@@ -92,7 +92,7 @@ async fn a_restarted_instance_is_not_promoted_or_measured_before_it_is_observed(
 #[tokio::test]
 async fn detached_replicas_keep_their_position_and_one_resumes_from_the_other() {
     // The probe of the primary would write in between.
-    let quiet = PLAIN.replace("probe_every = 20", "probe_every = 60000");
+    let quiet = PLAIN.replace("probe_every = '20ms'", "probe_every = '60s'");
     let group = Group::start(3, &quiet).await;
     group.write("a", "1");
     let Group {
@@ -215,7 +215,7 @@ async fn a_probe_needs_an_answer_from_the_process_itself() {
 
 #[tokio::test]
 async fn an_action_that_hangs_is_cancelled_in_time_and_replaced_by_a_fence() {
-    let group = Group::start(1, "answer_within = 10000\nfence_within = 60000").await;
+    let group = Group::start(1, "answer_within = '10s'\nfence_within = '60s'").await;
     let Group {
         servers,
         mut drivers,

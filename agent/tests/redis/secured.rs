@@ -57,7 +57,7 @@ async fn the_rights_in_the_documentation_are_enough() {
     for server in &servers {
         assert!(server.client().ask(&command).is("OK"));
     }
-    let slow = PLAIN.replace("probe_every = 20", "probe_every = 60000");
+    let slow = PLAIN.replace("probe_every = '20ms'", "probe_every = '60s'");
     let settings = format!("{slow}\nusername = 'tenure'\npassword = 'PASSWORD'");
     let Group {
         servers,
@@ -142,7 +142,7 @@ fn driver_of(server: &Server, endpoint: &Endpoint, tls: &str) -> Box<dyn Driver>
         endpoint: endpoint.clone(),
         folder: server.path().join("agent"),
     };
-    let slow = PLAIN.replace("probe_every = 20", "probe_every = 60000");
+    let slow = PLAIN.replace("probe_every = '20ms'", "probe_every = '60s'");
     parse(
         "redis",
         instance,

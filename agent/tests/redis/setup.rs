@@ -150,5 +150,5 @@ impl Group {
 }
 
 /// Timeouts that are long enough for a busy machine.
-pub const PLAIN: &str = "probe_every = 20\nanswer_within = 10000\nconnect_within = 10000\n\
-                         fence_within = 20000\nlink_within = 10000";
+pub const PLAIN: &str = "probe_every = '20ms'\nanswer_within = '10s'\nconnect_within = '10s'\n\
+                         fence_within = '20s'\nlink_within = '10s'";

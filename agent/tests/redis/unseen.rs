@@ -115,7 +115,7 @@ async fn connections_stay_free_for_replicas_and_the_agent() {
 #[tokio::test]
 async fn a_long_command_is_named_and_does_not_count_as_a_stall() {
     let server = Server::start();
-    let mut driver = driver(&server, "probe_every = 20\nanswer_within = 50");
+    let mut driver = driver(&server, "probe_every = '20ms'\nanswer_within = '50ms'");
     promote(&mut *driver, 1).await;
     see(&mut *driver, "healthy", is_well).await;
     let mut client = server.client();

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
 
-use tenure_core::{Endpoint, NodeName, ServerId};
+use tenure_core::{Endpoint, NodeName, Period, ServerId};
 
 use super::file::{self, File};
 use super::{Address, Config, ConfigError, Keeping, Timing};
@@ -199,43 +198,27 @@ impl Checker<'_> {
     }
 
     fn timing(&self, timing: &file::Timing) -> Checked<Timing> {
-        let &file::Timing {
-            heartbeat_ms,
-            election_min_ms,
-            election_max_ms,
-        } = timing;
-        if !(5..=10_000).contains(&heartbeat_ms) {
-            return self.wrong(
-                "timing.heartbeat_ms",
-                heartbeat_ms,
-                "it must be from 5 to 10000",
-            );
-        }
-        if election_min_ms < 3 * heartbeat_ms {
-            return self.wrong(
-                "timing.election_min_ms",
-                election_min_ms,
-                format!(
-                    "it must be at least three times timing.heartbeat_ms = {heartbeat_ms}, or one \
-                     late heartbeat would start an election: at least {}",
-                    3 * heartbeat_ms
-                ),
-            );
-        }
-        if election_max_ms < election_min_ms + 10 || election_max_ms > 60_000 {
-            return self.wrong(
-                "timing.election_max_ms",
-                election_max_ms,
-                format!(
-                    "it must be at least 10 more than timing.election_min_ms = {election_min_ms}, so \
-                     that two servers rarely call an election at once, and at most 60000"
-                ),
-            );
-        }
+        let (beat, min) = (timing.heartbeat, timing.election_min);
+        let between = |key: &str, time: Period, least, most, because: &str| {
+            let why = |rule| self.wrong(key, format!("\"{time}\""), format!("{rule}{because}"));
+            time.between(least, most).or_else(why)
+        };
+        let late = format!(
+            ": with less than three times timing.heartbeat = \"{beat}\", one late heartbeat starts an election"
+        );
+        let split = format!(
+            ": with less than 10ms more than timing.election_min = \"{min}\", two servers often call an election at once"
+        );
         Ok(Timing {
-            heartbeat: Duration::from_millis(heartbeat_ms),
-            election_min: Duration::from_millis(election_min_ms),
-            election_max: Duration::from_millis(election_max_ms),
+            heartbeat: between("timing.heartbeat", beat, 5, 10_000, "")?,
+            election_min: between("timing.election_min", min, 3 * beat.0.0, 59_000, &late)?,
+            election_max: between(
+                "timing.election_max",
+                timing.election_max,
+                min.0.0 + 10,
+                60_000,
+                &split,
+            )?,
         })
     }
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use serde::Deserialize;
+use tenure_core::Period;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -48,23 +49,23 @@ pub(super) struct Server {
 
 /// The defaults suit servers at one site that share busy machines.
 ///
-/// A follower calls an election 230 to 260 ms after the leader's last message. That is `election_max_ms`
+/// A follower calls an election 230 to 260 ms after the leader's last message. That is `election_max`
 /// plus a random time between the two bounds. So a lost leader is replaced in well under 350 ms. An election
 /// without cause needs seven lost or late heartbeats in a row.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Timing {
-    pub(super) heartbeat_ms: u64,
-    pub(super) election_min_ms: u64,
-    pub(super) election_max_ms: u64,
+    pub(super) heartbeat: Period,
+    pub(super) election_min: Period,
+    pub(super) election_max: Period,
 }
 
 impl Default for Timing {
     fn default() -> Timing {
         Timing {
-            heartbeat_ms: 30,
-            election_min_ms: 100,
-            election_max_ms: 130,
+            heartbeat: Period::from_millis(30),
+            election_min: Period::from_millis(100),
+            election_max: Period::from_millis(130),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hyper::Uri;
 use serde::Deserialize;
-use tenure_core::{HookName, ServiceName};
+use tenure_core::{HookName, Period, ServiceName};
 
 /// The kinds of event: the codes of the history, and two narrower kinds of `promoted`.
 #[rustfmt::skip]
@@ -32,7 +32,7 @@ pub(super) struct HookTable {
     url: Option<String>,
     headers_file: Option<PathBuf>,
     ca_file: Option<PathBuf>,
-    timeout_ms: Option<u64>,
+    timeout: Option<Period>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -139,10 +139,10 @@ fn hook(table: HookTable) -> Result<Hook, Wrong> {
         );
         return wrong("events", &table.events, why);
     }
-    let timeout = table.timeout_ms.unwrap_or(10_000);
-    if !(100..=600_000).contains(&timeout) {
-        return wrong("timeout_ms", &timeout, "it must be from 100 to 600000");
-    }
+    let limit = table.timeout.unwrap_or(Period::from_millis(10_000));
+    let timeout = limit
+        .between(100, 600_000)
+        .or_else(|why| wrong("timeout", &limit.to_string(), why))?;
     let has_files = table.headers_file.is_some() || table.ca_file.is_some();
     let target = match (table.program.as_deref(), table.url) {
         (Some([program, arguments @ ..]), None) if !has_files => {
@@ -163,7 +163,7 @@ fn hook(table: HookTable) -> Result<Hook, Wrong> {
         events: table.events,
         services: table.services,
         target,
-        timeout: Duration::from_millis(timeout),
+        timeout,
     })
 }
 

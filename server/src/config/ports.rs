@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use serde::Deserialize;
-use tenure_core::{Endpoint, NodeName, ServiceName};
+use tenure_core::{Endpoint, NodeName, Period, ServiceName};
 
 /// Leaves room for the names of a service and a node in a DNS name of 255 bytes.
 const DOMAIN_BYTES_MAX: usize = 100;
@@ -47,7 +47,7 @@ pub(crate) struct Dns {
     pub(crate) listen: SocketAddr,
     domain: Option<String>,
     #[serde(default)]
-    pub(crate) ttl_s: u16,
+    ttl: Period,
     #[serde(default)]
     public: bool,
 }
@@ -107,6 +107,11 @@ impl Dns {
             .trim_end_matches('.')
     }
 
+    /// For how many seconds a resolver may keep an answer.
+    pub(crate) fn ttl_seconds(&self) -> u32 {
+        u32::try_from(self.ttl.0.0 / 1_000).unwrap_or(u32::MAX)
+    }
+
     /// Finds the first mistake in `[dns]`. `secure` says that the cluster checks identities.
     pub(super) fn mistake(&self, secure: bool) -> Option<Mistake> {
         let domain = self.domain();
@@ -114,6 +119,13 @@ impl Dns {
         {
             let why = "use at most 100 of a-z, 0-9, '-' and '.', like \"tenure.example.com\"";
             return Some(("dns.domain", format!("{domain:?}"), why));
+        }
+        if !self.ttl.0.0.is_multiple_of(1_000) {
+            return Some((
+                "dns.ttl",
+                format!("\"{}\"", self.ttl),
+                "use whole seconds: DNS has no smaller unit",
+            ));
         }
         let why =
             "any stranger could list the instances: listen on loopback, or set dns.public = true";

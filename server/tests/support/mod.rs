@@ -114,7 +114,8 @@ impl Cluster {
     pub async fn patient(count: u64) -> Cluster {
         let mut cluster = Cluster::new(count);
         cluster.extra =
-            "[timing]\nheartbeat_ms = 200\nelection_min_ms = 600\nelection_max_ms = 700\n".into();
+            "[timing]\nheartbeat = '200ms'\nelection_min = '600ms'\nelection_max = '700ms'\n"
+                .into();
         cluster.started().await
     }
 

@@ -3,16 +3,17 @@
 use std::path::Path;
 
 use serde::Serialize;
+use tenure_core::Period;
 
-/// The timing of consensus, in milliseconds.
+/// The timing of consensus.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Timing {
     /// The interval of the leader's heartbeats.
-    pub heartbeat_ms: u64,
+    pub heartbeat: Period,
     /// The shortest election timeout.
-    pub election_min_ms: u64,
+    pub election_min: Period,
     /// The longest election timeout.
-    pub election_max_ms: u64,
+    pub election_max: Period,
 }
 
 /// When checkpoints are written, and what is kept.

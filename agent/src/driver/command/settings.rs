@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Deserialize;
-use tenure_core::Millis;
+use tenure_core::Period;
 
 use super::super::ConfigError;
 use super::super::settings::{program, typed, within};
@@ -27,7 +27,7 @@ const DEFAULTS: [(&str, u64); 14] = [
     ("room", 1_000),
 ];
 
-/// The table as the operator writes it. Times are in milliseconds.
+/// The table as the operator writes it.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawSettings {
@@ -35,17 +35,17 @@ struct RawSettings {
     program: Vec<String>,
     /// How long each verb may take.
     #[serde(default)]
-    within: BTreeMap<String, Millis>,
+    within: BTreeMap<String, Period>,
     /// How old an observation may be before the program is run again.
     #[serde(default = "observe_every")]
-    observe_every: Millis,
+    observe_every: Period,
     /// Whether the program manages copies of items.
     #[serde(default)]
     copies: bool,
 }
 
-fn observe_every() -> Millis {
-    Millis(500)
+fn observe_every() -> Period {
+    Period::from_millis(500)
 }
 
 /// The settings, checked.
@@ -73,7 +73,12 @@ impl Settings {
         let limit = |(verb, usual): (&'static str, u64)| {
             let set = raw.within.get(verb).copied();
             let key = format!("within.{verb}");
-            let limit = within(&key, set.unwrap_or(Millis(usual)), 10, 3_600_000)?;
+            let limit = within(
+                &key,
+                set.unwrap_or(Period::from_millis(usual)),
+                10,
+                3_600_000,
+            )?;
             Ok((verb, limit))
         };
         Ok(Self {
@@ -104,12 +109,12 @@ mod tests {
             ("program = []", "program = [] names no program"),
             ("program = ['a']\nx = 1", "unknown field `x`"),
             (
-                "program = ['a']\n[within]\nfly = 1",
+                "program = ['a']\n[within]\nfly = '1s'",
                 "within.fly is not a verb: use observe, promote",
             ),
             (
-                "program = ['a']\n[within]\nfence = 1",
-                "within.fence = 1 is out of range: 10 to",
+                "program = ['a']\n[within]\nfence = '1ms'",
+                "within.fence = \"1ms\": it must be from 10ms to",
             ),
             ("program = ['a']\nobserve_every = 'x'", "in `observe_every`"),
         ];
@@ -119,7 +124,11 @@ mod tests {
                 .to_string();
             assert!(refused.contains(sentence), "{text}: {refused}");
         }
-        let settings = Settings::parse("program = ['a']\nwithin = {fence = 77}".parse().unwrap());
+        let settings = Settings::parse(
+            "program = ['a']\nwithin = {fence = '77ms'}"
+                .parse()
+                .unwrap(),
+        );
         assert_eq!(settings.unwrap().within("fence"), Duration::from_millis(77));
     }
 }

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::Deserialize;
-use tenure_core::{Endpoint, Millis};
+use tenure_core::{Endpoint, Period};
 
 use super::super::settings::{program, typed, within};
 use super::super::store::{OnDiverged, ProcessSettings, Secret, Tls, TlsSettings, read_secret};
 use super::super::{ConfigError, InstanceAt, store};
 
-/// The table as an operator writes it. Times are in milliseconds.
+/// The table as an operator writes it.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct RawSettings {
@@ -27,20 +27,20 @@ struct RawSettings {
     start: Option<Vec<String>>,
     stop: Option<Vec<String>>,
     kill_when_stuck: bool,
-    connect_within: Millis,
-    answer_within: Millis,
-    fence_within: Millis,
-    link_within: Millis,
-    apply_within: Millis,
-    start_within: Millis,
-    probe_every: Millis,
+    connect_within: Period,
+    answer_within: Period,
+    fence_within: Period,
+    link_within: Period,
+    apply_within: Period,
+    start_within: Period,
+    probe_every: Period,
     on_diverged: OnDiverged,
     /// Accounts that read the binary log and acknowledge nothing, such as those of change capture.
     readers: Vec<String>,
     save_dir: Option<PathBuf>,
     backup: Option<Vec<String>>,
     reclone: Option<Vec<String>>,
-    reclone_within: Millis,
+    reclone_within: Period,
 }
 
 impl Default for RawSettings {
@@ -56,19 +56,19 @@ impl Default for RawSettings {
             start: None,
             stop: None,
             kill_when_stuck: false,
-            connect_within: Millis(250),
-            answer_within: Millis(500),
-            fence_within: Millis(500),
-            link_within: Millis(100),
-            apply_within: Millis(2_000),
-            start_within: Millis(30_000),
-            probe_every: Millis(250),
+            connect_within: Period::from_millis(250),
+            answer_within: Period::from_millis(500),
+            fence_within: Period::from_millis(500),
+            link_within: Period::from_millis(100),
+            apply_within: Period::from_millis(2_000),
+            start_within: Period::from_millis(30_000),
+            probe_every: Period::from_millis(250),
             on_diverged: OnDiverged::SaveAndResync,
             readers: Vec::new(),
             save_dir: None,
             backup: None,
             reclone: None,
-            reclone_within: Millis(14_400_000),
+            reclone_within: Period::from_millis(14_400_000),
         }
     }
 }
@@ -190,8 +190,8 @@ mod tests {
             ("", "password_file is not set"),
             ("port = 1", "unknown field `port`, expected one of"),
             (
-                "password = 'a'\nprobe_every = 5",
-                "probe_every = 5 is out of range: 20 to 60000 (milliseconds)",
+                "password = 'a'\nprobe_every = '5ms'",
+                "probe_every = \"5ms\": it must be from 20ms to 1m",
             ),
             (
                 "password = 'a'\non_diverged = 'merge'",

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use tenure_core::{Endpoint, Millis};
+use tenure_core::{Endpoint, Period};
 
 use super::super::settings::{program, typed, within};
 use super::super::{ConfigError, InstanceAt};
 
-/// The table as the operator writes it. Times are in milliseconds.
+/// The table as the operator writes it.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawSettings {
@@ -21,21 +21,21 @@ struct RawSettings {
     load_header: Option<String>,
     program: Option<Vec<String>>,
     #[serde(default = "within_usually")]
-    within: Millis,
+    within: Period,
     #[serde(default = "every_usually")]
-    every: Millis,
+    every: Period,
     #[serde(default = "rise_usually")]
     rise: u32,
     #[serde(default = "fall_usually")]
     fall: u32,
 }
 
-fn within_usually() -> Millis {
-    Millis(1_000)
+fn within_usually() -> Period {
+    Period::from_millis(1_000)
 }
 
-fn every_usually() -> Millis {
-    Millis(1_000)
+fn every_usually() -> Period {
+    Period::from_millis(1_000)
 }
 
 fn rise_usually() -> u32 {
@@ -183,8 +183,8 @@ mod tests {
                 "rise = 0 is out of range: 1 to 100",
             ),
             (
-                "check = 'tcp'\nevery = 1",
-                "every = 1 is out of range: 10 to 600000",
+                "check = 'tcp'\nevery = '1ms'",
+                "every = \"1ms\": it must be from 10ms to 10m",
             ),
         ];
         for (text, sentence) in table {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::Deserialize;
-use tenure_core::{Endpoint, Millis};
+use tenure_core::{Endpoint, Period};
 
 use super::super::settings::{program, typed, within};
 use super::super::store::{OnDiverged, ProcessSettings, Secret, Tls, TlsSettings, read_secret};
@@ -20,7 +20,7 @@ pub(super) enum OnRestart {
     Leave,
 }
 
-/// The table as the operator writes it. Times are in milliseconds, unless a field says otherwise.
+/// The table as the operator writes it.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct RawSettings {
@@ -38,13 +38,13 @@ struct RawSettings {
     start: Option<Vec<String>>,
     stop: Option<Vec<String>>,
     kill_when_stuck: bool,
-    connect_within: Millis,
-    answer_within: Millis,
-    fence_within: Millis,
-    link_within: Millis,
-    start_within: Millis,
-    probe_every: Millis,
-    min_replicas_max_lag: u32,
+    connect_within: Period,
+    answer_within: Period,
+    fence_within: Period,
+    link_within: Period,
+    start_within: Period,
+    probe_every: Period,
+    min_replicas_max_lag: Period,
     on_restart: OnRestart,
     on_diverged: OnDiverged,
     save_dir: Option<PathBuf>,
@@ -64,13 +64,13 @@ impl Default for RawSettings {
             start: None,
             stop: None,
             kill_when_stuck: false,
-            connect_within: Millis(250),
-            answer_within: Millis(250),
-            fence_within: Millis(500),
-            link_within: Millis(100),
-            start_within: Millis(10_000),
-            probe_every: Millis(250),
-            min_replicas_max_lag: 3,
+            connect_within: Period::from_millis(250),
+            answer_within: Period::from_millis(250),
+            fence_within: Period::from_millis(500),
+            link_within: Period::from_millis(100),
+            start_within: Period::from_millis(10_000),
+            probe_every: Period::from_millis(250),
+            min_replicas_max_lag: Period::from_millis(3_000),
             on_restart: OnRestart::Fence,
             on_diverged: OnDiverged::SaveAndResync,
             save_dir: None,
@@ -101,7 +101,7 @@ pub(super) struct Settings {
     /// How long the agent waits for the link after it has attached the instance.
     pub(super) link_within: Duration,
     /// Redis's `min-replicas-max-lag`. It is in seconds, because Redis has no smaller unit.
-    pub(super) min_replicas_max_lag: u32,
+    pub(super) min_replicas_max_lag: u64,
     pub(super) on_restart: OnRestart,
     pub(super) on_diverged: OnDiverged,
     pub(super) save_dir: PathBuf,
@@ -121,11 +121,17 @@ impl Settings {
         let replicator = raw.replication_username;
         let secret = replication_password.as_ref();
         named("replication_username", replicator.as_ref(), secret)?;
-        let lag = raw.min_replicas_max_lag;
-        if !(1..=3_600).contains(&lag) {
-            // With 0, Redis does not check replicas at all. Then no fence would work.
+        // With 0, Redis does not check replicas at all. Then no fence would work.
+        let lag = within(
+            "min_replicas_max_lag",
+            raw.min_replicas_max_lag,
+            1_000,
+            3_600_000,
+        )?;
+        if lag.subsec_millis() != 0 {
             return Err(ConfigError(format!(
-                "min_replicas_max_lag = {lag} is out of range: 1 to 3600 (seconds)"
+                "min_replicas_max_lag = \"{}\": use whole seconds, because Redis has no smaller unit",
+                raw.min_replicas_max_lag
             )));
         }
         let argv = |key, argv: Option<Vec<String>>| argv.map(|argv| program(key, argv)).transpose();
@@ -151,7 +157,7 @@ impl Settings {
             answer_within: within("answer_within", raw.answer_within, 10, 10_000)?,
             fence_within: within("fence_within", raw.fence_within, 10, 60_000)?,
             link_within: within("link_within", raw.link_within, 1, 10_000)?,
-            min_replicas_max_lag: lag,
+            min_replicas_max_lag: lag.as_secs(),
             on_restart: raw.on_restart,
             on_diverged: raw.on_diverged,
             save_dir: raw.save_dir.unwrap_or(instance.folder.join("tails")),
@@ -203,16 +209,16 @@ mod tests {
             ),
             ("port = 1", "unknown field `port`, expected one of"),
             (
-                "probe_every = 5",
-                "probe_every = 5 is out of range: 20 to 60000 (milliseconds)",
+                "probe_every = '5ms'",
+                "probe_every = \"5ms\": it must be from 20ms to 1m",
             ),
             (
-                "probe_every = '1s'",
-                "invalid type: string \"1s\", expected u64 in `probe_every`",
+                "probe_every = 250",
+                "expected a time in quotes: a whole number with ms, s, m, h or d, such as \"350ms\", up to a year in `probe_every`",
             ),
             (
-                "min_replicas_max_lag = 0",
-                "min_replicas_max_lag = 0 is out of range: 1 to 3600 (seconds)",
+                "min_replicas_max_lag = '0s'",
+                "min_replicas_max_lag = \"0s\": it must be from 1s to 1h",
             ),
             (
                 "on_diverged = 'merge'",

@@ -129,7 +129,7 @@ impl<'a> Zone<'a> {
     }
 
     fn record<'q>(&self, name: Name<'q>, data: RData<'q>) -> ResourceRecord<'q> {
-        ResourceRecord::new(name, CLASS::IN, self.config.ttl_s.into(), data)
+        ResourceRecord::new(name, CLASS::IN, self.config.ttl_seconds(), data)
     }
 
     fn soa<'q>(&self) -> ResourceRecord<'q> {
