@@ -19,7 +19,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("storage", &["core", GARBLE]),
     ("server", &["core", "proto", "storage", GARBLE, PORTS]),
     ("client", &["core", "proto"]),
-    ("agent", &["core", "client", GARBLE, PORTS]),
+    ("agent", &["core", "proto", "client", GARBLE, PORTS]),
     // The demo uses what users have.
     ("demo", &["client", "agent"]),
     (

@@ -41,7 +41,7 @@ impl Alarm {
     /// # Errors
     /// The system's error if it provides no timer.
     pub(crate) fn new() -> io::Result<Self> {
-        if tenure_client::is_simulated() {
+        if tenure_proto::net::is_simulated() {
             return Ok(Self(Kind::Simulated(AtomicU64::new(NEVER))));
         }
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;

@@ -75,7 +75,7 @@ impl Launch {
             member: tell_member,
             ready: tell_ready,
         };
-        if tenure_client::is_simulated() {
+        if tenure_proto::net::is_simulated() {
             agent::live_here(startup, tell_end);
         } else {
             let thread = std::thread::Builder::new().name("tenure-agent".to_owned());

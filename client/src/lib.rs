@@ -77,18 +77,11 @@ pub use discovery::{Consistency, Discovery, Header, Listed, Resolved};
 pub use error::{Error, Held, Refusal, ServerAddress};
 pub use follow::{Primacy, Primary, PrimaryWatcher};
 pub use holder::{Holder, HolderError, HolderOptions, Order, OrderBook};
-pub use login::{Login, read_secret};
+pub use login::Login;
 pub use options::Options;
 pub use session::{SessionState, SessionStates, Sessions};
 pub use tenure_core as core;
 pub use watch::{Mirror, Watch, WatchEvent};
-
-/// Whether this process is a simulation of the whole system. If so, all code must stay on the runtime where
-/// it was started, and must only wait for that runtime's time.
-#[must_use]
-pub fn is_simulated() -> bool {
-    tenure_proto::net::is_simulated()
-}
 
 /// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

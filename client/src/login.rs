@@ -17,14 +17,6 @@ use crate::{Error, lock};
 /// How often a client reads its file again. Another process may have replaced the key.
 pub(crate) const RELOAD_EVERY: Duration = Duration::from_millis(500);
 
-/// Reads a file that holds a secret. Its mode must be 0600 or stricter, or 0640 if root owns it.
-///
-/// # Errors
-/// The system's error, or `PermissionDenied` with the `chmod` that helps. Both errors name the file.
-pub fn read_secret(path: &Path) -> io::Result<Vec<u8>> {
-    tenure_proto::secret::read(path)
-}
-
 /// The file that `tenure join` has written: a key, its certificate, the authorities and the servers. Clones share
 /// the key. A client notices when the file changes.
 #[derive(Debug, Clone)]
@@ -145,7 +137,7 @@ impl Login {
         let this = self.0.clone();
         on_disk(move || {
             let mut loaded = lock(&this.loaded);
-            let bytes = read_secret(&this.path)?;
+            let bytes = tenure_proto::secret::read(&this.path)?;
             let now = Some(tenure_proto::identity::fingerprint(&bytes));
             if *loaded != now {
                 this.credentials.replace(LoginFile::parse(&bytes)?)?;

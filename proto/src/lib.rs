@@ -11,6 +11,7 @@ pub mod calls;
 mod codec;
 mod convert;
 pub mod copies;
+pub mod durable;
 mod error;
 mod filter;
 pub mod identity;

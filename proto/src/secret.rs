@@ -1,8 +1,8 @@
 //! Files that hold a secret.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Only this many bytes of a file are read.
@@ -32,41 +32,12 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     read().map_err(|error| named(path, &error))
 }
 
-/// Replaces a file by one that only its owner can read. A file of root with the mode 0640 stays readable for its group.
-/// After a crash, the old or the new file is there.
+/// Replaces a file with [`crate::durable::write`].
 ///
 /// # Errors
 /// The system's error, with the file's name. A retry is safe.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let write = || {
-        let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
-        let folder = folder.unwrap_or(Path::new("."));
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(folder)?;
-        let new = beside(path, "new");
-        // A planted file or link at this path must not receive the secret.
-        let _missing = fs::remove_file(&new);
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&new)?;
-        // Root may renew the file of another user, who must still be able to read it.
-        if let Ok(old) = fs::metadata(path) {
-            let is_for_group = old.uid() == 0 && old.mode() & 0o777 == 0o640;
-            fchown(&file, Some(old.uid()), is_for_group.then_some(old.gid()))?;
-            if is_for_group {
-                file.set_permissions(old.permissions())?;
-            }
-        }
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&new, path)?;
-        File::open(folder)?.sync_all()
-    };
-    write().map_err(|error| named(path, &error))
+    crate::durable::write(path, bytes).map_err(|error| named(path, &error))
 }
 
 /// The path with one more extension.
@@ -82,6 +53,7 @@ pub(crate) fn named(path: &Path, error: &io::Error) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
     #[test]

@@ -156,7 +156,7 @@ impl Config {
         let config = Config::parse(path, &text)?;
         let mut keys = config.services.iter().flat_map(|it| it.settings.keys());
         if keys.any(|key| key.ends_with("password")) {
-            tenure_client::read_secret(path)
+            tenure_proto::secret::read(path)
                 .map_err(|why| ConfigError::Exposed(why.to_string()))?;
         }
         Ok(config)

@@ -47,6 +47,6 @@ pub(super) fn read(key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
 
 /// Like [`read`], for a secret. Refuses a file to which other users have access.
 pub(super) fn read_private(key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
-    tenure_client::read_secret(path)
+    tenure_proto::secret::read(path)
         .map_err(|why| ConfigError(format!("{key} cannot be used: {why}")))
 }

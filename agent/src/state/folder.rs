@@ -1,7 +1,7 @@
 //! The agent's folder. Only one agent can use it at a time, and each write replaces a whole file.
 
 use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -63,20 +63,9 @@ impl Folder {
     /// Replaces a file. After a crash at any time, either the old or the new file is there. The new file is
     /// durable when this returns.
     pub(super) fn replace(&self, name: &str, bytes: &[u8]) -> Result<(), StateError> {
-        let (path, new) = (self.file(name), self.file(&format!("{name}.new")));
-        let written = || {
-            let mut file = OpenOptions::new()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o600)
-                .open(&new)?;
-            file.write_all(bytes)?;
-            file.sync_all()?;
-            fs::rename(&new, &path)?;
-            File::open(&self.path)?.sync_all()
-        };
-        written().map_err(|why| StateError::disk("write", &path, why))
+        let path = self.file(name);
+        tenure_proto::durable::write(&path, bytes)
+            .map_err(|why| StateError::disk("write", &path, why))
     }
 }
 

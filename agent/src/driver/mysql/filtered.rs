@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use tenure_core::Endpoint;
 
 use super::dialect::Dialect;
-use super::rejoin::written_down;
 use super::status::{Replica, Status};
 use super::{DriverError, Mysql, Settings};
 
@@ -43,7 +42,7 @@ impl Mysql {
             return;
         }
         let path = mark(&self.settings, &self.service);
-        if let Err(error) = written_down(&path, &format!("{filter}\n")) {
+        if let Err(error) = tenure_proto::durable::write(&path, format!("{filter}\n").as_bytes()) {
             tracing::warn!(path = %path.display(), %error, "cannot note that data is missing");
         }
         self.lacks = Some(filter);
@@ -98,7 +97,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("m.lacks");
         assert_eq!(read(&path), None);
-        written_down(&path, "replicate_do_db = app\n").unwrap();
+        tenure_proto::durable::write(&path, b"replicate_do_db = app\n").unwrap();
         assert_eq!(read(&path).as_deref(), Some("replicate_do_db = app"));
         assert!(read(folder.path()).is_some());
     }

@@ -165,7 +165,7 @@ impl Mysql {
         // If this is interrupted after the log is deleted, the position is lost. The next attempt reads it
         // from this file.
         let mark = self.rewinding();
-        written_down(&mark, &format!("- - {fork}\n"))
+        tenure_proto::durable::write(&mark, format!("- - {fork}\n").as_bytes())
             .map_err(|error| DriverError::file("cannot write", &mark, error))?;
         let what = "removing the agent's own transactions";
         let within = self.settings.apply_within.max(self.settings.answer_within);
@@ -256,17 +256,6 @@ fn stands_in(dialect: Dialect, path: &Path) -> Option<Gtids> {
     let text = std::fs::read_to_string(path).ok()?;
     let gtids = Gtids::read(dialect, text.split_whitespace().nth(2)?)?;
     (!gtids.is_empty()).then_some(gtids)
-}
-
-/// Writes a file durably, because the machine may fail right after.
-pub(super) fn written_down(path: &Path, text: &str) -> std::io::Result<()> {
-    let folder = path.parent().unwrap_or(Path::new("."));
-    crate::create_private_folder(folder)?;
-    let mut file = std::fs::File::create(path)?;
-    std::io::Write::write_all(&mut file, text.as_bytes())?;
-    file.sync_all()?;
-    // Without this sync, a power cut could lose the new file's directory entry.
-    std::fs::File::open(folder)?.sync_all()
 }
 
 /// What the agent did with the transactions that only this instance had.

@@ -220,17 +220,9 @@ impl<'a> Sink<'a> {
             let _ = std::fs::remove_file(&self.part);
             return Ok(self.tail);
         }
-        let part = &self.part;
-        let durable = || -> io::Result<()> {
-            let file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
-            file.sync_all()?;
-            std::fs::rename(part, to)?;
-            match to.parent() {
-                Some(folder) => File::open(folder)?.sync_all(),
-                None => Ok(()),
-            }
-        };
-        durable().map_err(|error| DriverError::file("cannot save", to, error))?;
+        let file = file.into_inner().map_err(io::IntoInnerError::into_error);
+        file.and_then(|file| tenure_proto::durable::rename(&file, &self.part, to))
+            .map_err(|error| DriverError::file("cannot save", to, error))?;
         self.tail.path = Some(to.clone());
         Ok(self.tail)
     }

@@ -361,12 +361,9 @@ impl Sink {
         let path = ending(&stem, end);
         let durable = async {
             file.flush().await?;
-            file.sync_all().await?;
-            tokio::fs::rename(&part, &path).await?;
-            match path.parent() {
-                Some(folder) => File::open(folder).await?.sync_all().await,
-                None => Ok(()),
-            }
+            let (file, to) = (file.into_std().await, path.clone());
+            tokio::task::spawn_blocking(move || tenure_proto::durable::rename(&file, &part, &to))
+                .await?
         };
         durable
             .await

@@ -1,7 +1,5 @@
 //! Keeps in a file what a driver must still know after an agent restart.
 
-use std::fs::File;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -29,14 +27,7 @@ fn read<M: Persisted>(path: &Path) -> Option<M> {
 
 /// Replaces the file durably. Otherwise a crash of the machine could bring back an older role.
 fn write<M: Persisted>(memory: &M, path: &Path) -> std::io::Result<()> {
-    let fresh = path.with_extension(format!("{}.new", M::ENDING));
-    let folder = path.parent().unwrap_or(Path::new("."));
-    crate::create_private_folder(folder)?;
-    let mut file = File::create(&fresh)?;
-    file.write_all(memory.text().as_bytes())?;
-    file.sync_all()?;
-    std::fs::rename(&fresh, path)?;
-    File::open(folder)?.sync_all()
+    tenure_proto::durable::write(path, memory.text().as_bytes())
 }
 
 /// Writes the state to its file in the background, so that a promotion never waits for the disk.

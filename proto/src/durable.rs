@@ -1,0 +1,51 @@
+//! Writes files so that a crash leaves either the old or the new content.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
+use std::path::Path;
+
+/// Replaces a file by one that only its owner can read, and makes missing folders. A file of root with the mode 0640
+/// stays readable for its group. The new file is durable when this returns.
+///
+/// # Errors
+/// The system's error. A retry is safe.
+pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut folders = DirBuilder::new();
+    folders.recursive(true).mode(0o700).create(folder(path))?;
+    let new = path.with_added_extension("new");
+    // A planted file or link at this path must not receive a secret.
+    let _missing = fs::remove_file(&new);
+    let mut options = OpenOptions::new();
+    let mut file = options
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&new)?;
+    // Root may renew the file of another user, who must still be able to read it.
+    if let Ok(old) = fs::metadata(path) {
+        let is_for_group = old.uid() == 0 && old.mode() & 0o777 == 0o640;
+        fchown(&file, Some(old.uid()), is_for_group.then_some(old.gid()))?;
+        if is_for_group {
+            file.set_permissions(old.permissions())?;
+        }
+    }
+    file.write_all(bytes)?;
+    rename(&file, &new, path)
+}
+
+/// Makes `file`, which was written at `from`, durable under the name `to` in the same folder.
+///
+/// # Errors
+/// The system's error. The file may have either name then.
+pub fn rename(file: &File, from: &Path, to: &Path) -> io::Result<()> {
+    file.sync_all()?;
+    fs::rename(from, to)?;
+    // Without this sync, a power cut could undo the rename.
+    File::open(folder(to))?.sync_all()
+}
+
+fn folder(path: &Path) -> &Path {
+    let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
+    folder.unwrap_or(Path::new("."))
+}
