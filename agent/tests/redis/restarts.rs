@@ -43,7 +43,7 @@ async fn restarted(replica: &Server, settings: &str) -> Box<dyn Driver> {
     let read = |name| std::fs::read_to_string(replica.path().join("agent").join(name));
     let until = Instant::now() + BOUND;
     while read("redis-server.redis").is_err()
-        || !read("redis-server.received").is_ok_and(|text| !text.contains("none"))
+        || !read("redis-server.received").is_ok_and(|text| !text.contains("null"))
     {
         assert!(Instant::now() < until, "the driver has saved nothing");
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -177,7 +177,7 @@ impl Mysql {
     /// Reads the settings. The driver connects at its first call.
     pub(super) fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
         let settings = Settings::parse(&instance, table)?;
-        let memory = StateFile::<SavedRole>::new(&instance.folder, &instance.service);
+        let memory = StateFile::<SavedRole>::new(&instance.folder, &instance.service, "mysql");
         let known = memory.latest().cloned();
         let connector = Connector::new(&settings);
         let mut supervisor = Supervisor::new(

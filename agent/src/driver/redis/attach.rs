@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use redis::Pipeline;
+use serde::{Deserialize, Serialize};
 use tenure_core::{Endpoint, Epoch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -31,7 +32,7 @@ const KICK_AFTER: Duration = Duration::from_millis(4);
 const ASK_AGAIN: Duration = Duration::from_millis(2);
 
 /// The primary that an instance was last attached to.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Followed {
     pub(super) epoch: Epoch,
     pub(super) primary: Endpoint,

@@ -144,10 +144,11 @@ impl Redis {
     /// Checks the settings and makes the driver. The driver connects at the first call that needs it.
     pub(super) fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
         let settings = Settings::parse(&instance, table)?;
-        let memory = StateFile::<SavedRole>::new(&instance.folder, &instance.service);
+        let memory = StateFile::<SavedRole>::new(&instance.folder, &instance.service, "redis");
         let run = memory.latest().map(|memory| memory.run.clone());
         let acks = memory.latest().and_then(|memory| memory.acks);
-        let received_file = StateFile::<SavedReceived>::new(&instance.folder, &instance.service);
+        let received_file =
+            StateFile::<SavedReceived>::new(&instance.folder, &instance.service, "received");
         let SavedReceived { followed, received } =
             received_file.latest().cloned().unwrap_or_default();
         let connector = Connector::new(&settings);

@@ -4,17 +4,14 @@
 //! that loses them. An interrupted full resync empties a replica. `REPLICAOF` by hand moves it to another history. So
 //! the agent compares each reading with what the replica has received from its present primary.
 
-use tenure_core::{Endpoint, Epoch};
+use serde::{Deserialize, Serialize};
 
-use super::super::store::Persisted;
 use super::Redis;
 use super::attach::Followed;
 use super::info::Replication;
 
-const HEAD: &str = "tenure received 1";
-
 /// What a replica has received from its present primary.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Received {
     /// The history and the offset at the previous reading. None until the link to this primary was up.
     at: Option<(String, u64)>,
@@ -52,44 +49,10 @@ impl Received {
 }
 
 /// What a restarted agent must know of a replica. The offset is left out, because it changes with every write.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct SavedReceived {
     pub(super) followed: Option<Followed>,
     pub(super) received: Received,
-}
-
-impl Persisted for SavedReceived {
-    const ENDING: &'static str = "received";
-
-    fn parse(text: &str) -> Option<Self> {
-        let [HEAD, losses, history, followed] = text.lines().collect::<Vec<_>>()[..] else {
-            return None;
-        };
-        let followed = match followed.splitn(3, ' ').collect::<Vec<_>>()[..] {
-            ["none"] => None,
-            [epoch, run, primary] => Some(Followed {
-                epoch: Epoch(epoch.parse().ok()?),
-                primary: Endpoint::new(primary).ok()?,
-                run: run.to_owned(),
-            }),
-            _ => return None,
-        };
-        let received = Received {
-            at: (history != "none").then(|| (history.to_owned(), 0)),
-            losses: losses.parse().ok()?,
-        };
-        Some(Self { followed, received })
-    }
-
-    fn text(&self) -> String {
-        let Received { at, losses } = &self.received;
-        let history = at.as_ref().map_or("none", |(history, _)| history);
-        let followed = match &self.followed {
-            Some(it) => format!("{} {} {}", it.epoch.0, it.run, it.primary),
-            None => "none".to_owned(),
-        };
-        format!("{HEAD}\n{losses}\n{history}\n{followed}\n")
-    }
 }
 
 impl Redis {
@@ -151,30 +114,5 @@ mod tests {
         received.note(&replica("down", "old", 1, ""));
         received.note(&replica("up", "a", 50, ""));
         assert_eq!(received.losses, 0);
-    }
-
-    #[test]
-    fn the_file_is_read_back_and_garbage_is_ignored() {
-        let full = SavedReceived {
-            followed: Some(Followed {
-                epoch: Epoch(3),
-                primary: Endpoint::new("db:6379").unwrap(),
-                run: "abc".to_owned(),
-            }),
-            received: Received {
-                at: Some(("a".to_owned(), 0)),
-                losses: 2,
-            },
-        };
-        for saved in [SavedReceived::default(), full] {
-            assert_eq!(SavedReceived::parse(&saved.text()), Some(saved));
-        }
-        for rubbish in [
-            "",
-            "tenure received 1\nx\na\nnone\n",
-            "tenure received 1\n0\na\n3\n",
-        ] {
-            assert_eq!(SavedReceived::parse(rubbish), None, "{rubbish:?}");
-        }
     }
 }

@@ -7,37 +7,24 @@
 use std::path::Path;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use tenure_core::agent::{Action, Observation, Observed};
 use tenure_core::{Health, Note, Presence, ServiceName};
 use tokio::time::Instant;
 
 use super::super::pid::{self, Work};
-use super::{Persisted, StateFile, StoreError};
+use super::{StateFile, StoreError};
 
 /// The agent reports a long command only if it took at least this long.
 const WORTH_A_WORD: Duration = Duration::from_secs(1);
 
 /// The process that was seen last. The agent still needs it after its own restart.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct KnownProcess {
     /// The unique name of the process, from [`pid::name`].
     process: String,
     /// The core's number for this process ([`Observation::run`]).
     run: u64,
-}
-
-impl Persisted for KnownProcess {
-    const ENDING: &'static str = "process";
-
-    fn parse(text: &str) -> Option<Self> {
-        let (run, process) = text.trim_end().split_once(' ')?;
-        let (run, process) = (run.parse().ok()?, process.to_owned());
-        Some(Self { process, run })
-    }
-
-    fn text(&self) -> String {
-        format!("{} {}\n", self.run, self.process)
-    }
 }
 
 /// The latest observation of an instance, and the state of its process.
@@ -63,7 +50,7 @@ impl LastSeen {
         Self {
             last: None,
             exits: 0,
-            known: StateFile::new(folder, service),
+            known: StateFile::new(folder, service, "process"),
             process: None,
             work: None,
             busy_since: None,

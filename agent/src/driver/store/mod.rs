@@ -30,7 +30,7 @@ pub(super) use probe::{Outcome, Wait, Writer};
 pub(super) use recovery::Recovery;
 pub(super) use secret::{Login, Secret, read_secret};
 pub(super) use settings::{OnDiverged, ProcessSettings};
-pub(super) use state_file::{Persisted, StateFile};
+pub(super) use state_file::StateFile;
 pub(super) use supervisor::{FenceFailure, Supervisor};
 pub(super) use tail_saver::TailSaver;
 pub(super) use tls::{Tls, TlsCheck, TlsSettings, days_left};

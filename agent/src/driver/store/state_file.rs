@@ -3,31 +3,31 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tenure_core::ServiceName;
 
 use crate::lock;
 
-/// What the agent remembers of one kind of store.
-pub(in super::super) trait Persisted:
-    Clone + PartialEq + Send + Sized + 'static
-{
-    /// The extension of the file's name.
-    const ENDING: &'static str;
+/// The format version. A change of the fields of any kept state needs a new one.
+const VERSION: u32 = 1;
 
-    /// Reads the file's text. None if it is not valid.
-    fn parse(text: &str) -> Option<Self>;
-
-    /// The text of the file.
-    fn text(&self) -> String;
+/// The JSON of a file.
+#[derive(Serialize, Deserialize)]
+struct Versioned<M> {
+    version: u32,
+    state: M,
 }
 
-fn read<M: Persisted>(path: &Path) -> Option<M> {
-    M::parse(&std::fs::read_to_string(path).ok()?)
+/// None if the file is missing, is not valid, or has another version.
+fn read<M: DeserializeOwned>(path: &Path) -> Option<M> {
+    let found: Versioned<M> = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
+    (found.version == VERSION).then_some(found.state)
 }
 
 /// Replaces the file durably. Otherwise a crash of the machine could bring back an older role.
-fn write<M: Persisted>(memory: &M, path: &Path) -> std::io::Result<()> {
-    tenure_proto::durable::write(path, memory.text().as_bytes())
+fn write(state: &impl Serialize, path: &Path) -> std::io::Result<()> {
+    let version = VERSION;
+    tenure_proto::durable::write(path, &serde_json::to_vec(&Versioned { version, state })?)
 }
 
 /// Writes the state to its file in the background, so that a promotion never waits for the disk.
@@ -40,9 +40,10 @@ pub(in super::super) struct StateFile<M> {
     writing: Arc<Mutex<()>>,
 }
 
-impl<M: Persisted> StateFile<M> {
-    pub(in super::super) fn new(folder: &Path, service: &ServiceName) -> Self {
-        let path = folder.join(format!("{service}.{}", M::ENDING));
+impl<M: Serialize + DeserializeOwned + Clone + PartialEq + Send + 'static> StateFile<M> {
+    /// Reads the file `SERVICE.ENDING`.
+    pub(in super::super) fn new(folder: &Path, service: &ServiceName, ending: &str) -> Self {
+        let path = folder.join(format!("{service}.{ending}"));
         Self {
             latest: read(&path),
             path,
@@ -83,26 +84,11 @@ impl<M: Persisted> StateFile<M> {
 mod tests {
     use super::*;
 
-    #[derive(Debug, Clone, PartialEq)]
-    struct Word(String);
-
-    impl Persisted for Word {
-        const ENDING: &'static str = "word";
-
-        fn parse(text: &str) -> Option<Self> {
-            Some(Self(text.strip_prefix("word ")?.to_owned()))
-        }
-
-        fn text(&self) -> String {
-            format!("word {}", self.0)
-        }
-    }
-
     #[test]
     fn only_the_agents_user_may_enter_new_folders() {
         use std::os::unix::fs::MetadataExt as _;
         let folder = tempfile::tempdir().unwrap();
-        write(&Word("a".to_owned()), &folder.path().join("a/b/s.word")).unwrap();
+        write(&"a".to_owned(), &folder.path().join("a/b/s.word")).unwrap();
         for made in ["a", "a/b"] {
             let mode = folder.path().join(made).metadata().unwrap().mode();
             assert_eq!(mode & 0o777, 0o700, "{made}");
@@ -113,12 +99,17 @@ mod tests {
     fn saved_state_is_read_back_and_garbage_is_ignored() {
         let folder = tempfile::tempdir().unwrap();
         let service = ServiceName::new("s").unwrap();
-        let latest = || StateFile::<Word>::new(folder.path(), &service).latest;
+        let latest = || StateFile::<String>::new(folder.path(), &service, "word").latest;
         assert_eq!(latest(), None);
         let path = folder.path().join("s.word");
-        write(&Word("a".to_owned()), &path).unwrap();
-        assert_eq!(latest(), Some(Word("a".to_owned())));
-        std::fs::write(&path, [0xff, 0xfe]).unwrap();
-        assert_eq!(latest(), None);
+        write(&"a".to_owned(), &path).unwrap();
+        assert_eq!(latest(), Some("a".to_owned()));
+        let whole = std::fs::read(&path).unwrap();
+        assert_eq!(whole, br#"{"version":1,"state":"a"}"#);
+        let truncated = (0..whole.len()).map(|end| &whole[..end]);
+        for garbage in truncated.chain([&[0xff, 0xfe][..], br#"{"version":2,"state":"a"}"#]) {
+            std::fs::write(&path, garbage).unwrap();
+            assert_eq!(latest(), None, "{garbage:?}");
+        }
     }
 }
