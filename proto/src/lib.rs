@@ -16,6 +16,7 @@ mod error;
 mod filter;
 pub mod identity;
 pub mod net;
+pub mod program;
 pub mod refusal;
 pub mod secret;
 

@@ -18,7 +18,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_stream::Stream;
 use tokio_stream::wrappers::TcpListenerStream;
-use tonic::codegen::{Service, http::Uri};
+use tonic::codegen::Service;
+use tonic::codegen::http::{Request, Uri, response};
 use tonic::transport::{Channel, Endpoint, Error};
 
 mod acceptor;
@@ -141,6 +142,22 @@ async fn open_tcp(to: String) -> io::Result<Box<dyn Wire>> {
         }
     }
     Err(last)
+}
+
+/// Sends one HTTP/1 request over an open connection, and returns the head of the answer. It has no time limit.
+///
+/// # Errors
+/// The connection broke, or the answer is not HTTP. The request may have had its effect.
+pub async fn request(over: impl Wire, request: Request<String>) -> hyper::Result<response::Parts> {
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(over)).await?;
+    let mut answer = std::pin::pin!(sender.send_request(request));
+    let answer = tokio::select! {
+        answer = &mut answer => answer,
+        // The answer may have arrived together with the end of the connection.
+        _ = connection => answer.await,
+    };
+    Ok(answer?.into_parts().0)
 }
 
 /// The connector for tonic.

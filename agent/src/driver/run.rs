@@ -4,16 +4,11 @@
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::io::{AsyncRead, AsyncReadExt as _};
-use tokio::process::{Child, Command};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::process::Command;
+use tokio::time::timeout;
 
 use super::DriverError;
 
-/// How long output is still read after the program has exited. A child process that it leaves behind may keep
-/// the output open forever.
-const DRAIN: Duration = Duration::from_millis(50);
 /// How many bytes of a program's standard error an error message repeats.
 const COMPLAINT_BYTES_MAX: usize = 300;
 
@@ -41,115 +36,41 @@ pub(super) struct CommandOutput {
     pub(super) complaint: String,
 }
 
-/// Kills the process group when dropped, unless the program has exited.
-struct Group(Option<Pid>);
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        if let Some(group) = self.0 {
-            // An error means that the group has exited already.
-            let _ = kill_process_group(group, Signal::KILL);
-        }
-    }
-}
-
 /// Runs a program until it exits.
 ///
 /// # Errors
 /// [`DriverError`] if the program cannot be started, takes too long or writes too much.
 pub(super) async fn run(errand: CommandSpec<'_>) -> Result<CommandOutput, DriverError> {
-    let name = name(&errand);
-    let ends = Instant::now() + errand.within;
-    let mut child = start(&errand).map_err(|error| DriverError::Local {
+    let program = errand.argv.first().map_or("", String::as_str);
+    let name = errand
+        .verb
+        .map_or(program.to_owned(), |verb| format!("{program} {verb}"));
+    let mut command = Command::new(program);
+    command.args(errand.argv.iter().skip(1)).args(errand.verb);
+    command.envs(errand.environment.iter().cloned());
+    command
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let bytes_max = errand.output_max.saturating_add(1).max(COMPLAINT_BYTES_MAX);
+    let running = tenure_proto::program::run(&mut command, &[], bytes_max);
+    let ended = timeout(errand.within, running).await;
+    let ended = ended.map_err(|_| DriverError::timed_out(name.clone(), errand.within))?;
+    let mut ended = ended.map_err(|error| DriverError::Local {
         what: format!("cannot start {name}"),
         why: error.to_string(),
     })?;
-    let id = child.id().and_then(|id| i32::try_from(id).ok());
-    let mut group = Group(id.and_then(Pid::from_raw));
-    let (out, err) = (child.stdout.take(), child.stderr.take());
-    let mut output = Vec::new();
-    let mut complaint = Vec::new();
-    let status = {
-        let read = async {
-            tokio::join!(
-                keep(out, &mut output, errand.output_max.saturating_add(1)),
-                keep(err, &mut complaint, COMPLAINT_BYTES_MAX),
-            );
-        };
-        tokio::pin!(read);
-        let ended = async {
-            tokio::select! {
-                () = &mut read => child.wait().await,
-                status = child.wait() => {
-                    let _ = timeout(DRAIN, &mut read).await;
-                    status
-                }
-            }
-        };
-        timeout_at(ends, ended).await
-    };
-    let status = status.map_err(|_| DriverError::timed_out(name.clone(), errand.within))?;
-    let status = status.map_err(|error| DriverError::Local {
-        what: format!("cannot wait for {name}"),
-        why: error.to_string(),
-    })?;
-    group.0 = None;
-    if output.len() > errand.output_max {
+    if ended.stdout.len() > errand.output_max {
         return Err(DriverError::Unreadable {
             what: name,
             why: format!("it printed more than {} bytes", errand.output_max),
         });
     }
+    ended.stderr.truncate(COMPLAINT_BYTES_MAX);
+    let complaint = String::from_utf8_lossy(&ended.stderr);
     Ok(CommandOutput {
-        status,
-        output: String::from_utf8_lossy(&output).into_owned(),
-        complaint: one_line(&complaint),
+        status: ended.status,
+        output: String::from_utf8_lossy(&ended.stdout).into_owned(),
+        complaint: Vec::from_iter(complaint.split_whitespace()).join(" "),
     })
-}
-
-/// The program with its verb, for messages.
-fn name(errand: &CommandSpec<'_>) -> String {
-    let program = errand.argv.first().map_or("", String::as_str);
-    match errand.verb {
-        Some(verb) => format!("{program} {verb}"),
-        None => program.to_owned(),
-    }
-}
-
-fn start(errand: &CommandSpec<'_>) -> std::io::Result<Child> {
-    let (program, arguments) = errand.argv.split_first().ok_or_else(|| {
-        std::io::Error::new(std::io::ErrorKind::InvalidInput, "no program is named")
-    })?;
-    let environment = errand.environment.iter();
-    Command::new(program)
-        .args(arguments)
-        .args(errand.verb)
-        .envs(environment.map(|(key, value)| (*key, value.as_str())))
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .process_group(0)
-        .kill_on_drop(true)
-        .spawn()
-}
-
-/// Keeps the first bytes of a stream. Reads the rest too, because a full pipe would block the program.
-async fn keep<R: AsyncRead + Unpin>(from: Option<R>, kept: &mut Vec<u8>, most: usize) {
-    let Some(mut from) = from else {
-        return;
-    };
-    let mut chunk = [0; 4096];
-    while let Ok(count) = from.read(&mut chunk).await {
-        if count == 0 {
-            return;
-        }
-        let room = most.saturating_sub(kept.len());
-        kept.extend_from_slice(&chunk[..count.min(room)]);
-    }
-}
-
-fn one_line(bytes: &[u8]) -> String {
-    let text = String::from_utf8_lossy(bytes);
-    let words: Vec<&str> = text.split_whitespace().collect();
-    words.join(" ")
 }

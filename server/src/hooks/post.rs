@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use hyper::Request;
 use hyper::header::{self, HeaderName, HeaderValue};
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tenure_proto::net::{self, Wire};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
@@ -23,9 +22,6 @@ const SYSTEM_AUTHORITIES: [&str; 3] = [
 ];
 
 type Failure = Box<dyn Error + Send + Sync>;
-
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// Succeeds if the answer has a status from 200 to 299. An error shows neither the path nor a header.
 pub(super) async fn send(target: &Post, body: String) -> Result<(), String> {
@@ -47,22 +43,14 @@ async fn exchange(target: Post, host: &str, body: String) -> Result<(), Failure>
     let (request, tls) = prepared.await??;
     let plain = TcpStream::connect((host, port)).await?;
     plain.set_nodelay(true)?;
-    let stream: Box<dyn Stream> = match tls {
+    let stream: Box<dyn Wire> = match tls {
         Some(tls) => Box::new(
             tls.connect(ServerName::try_from(host.to_owned())?, plain)
                 .await?,
         ),
         None => Box::new(plain),
     };
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let mut answer = std::pin::pin!(sender.send_request(request));
-    let answer = tokio::select! {
-        answer = &mut answer => answer,
-        // The answer may have arrived together with the end of the connection.
-        _ = connection => answer.await,
-    };
-    match answer?.status() {
+    match net::request(stream, request).await?.status {
         status if status.is_success() => Ok(()),
         status => Err(format!("the answer is {status}").into()),
     }

@@ -2,9 +2,7 @@
 
 use std::process::Stdio;
 
-use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
-use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 /// Parts of the message that the program also gets in its environment. So a shell script needs no JSON parser.
@@ -17,17 +15,6 @@ const VARIABLES: [(&str, &str); 7] = [
     ("TENURE_PRIMARY_NODE", "/primary/node"),
     ("TENURE_EPOCH", "/primary/epoch"),
 ];
-
-/// Kills a process group when it is dropped. Otherwise a script's children would outlive its time limit.
-struct Group(Option<Pid>);
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        if let Some(group) = self.0 {
-            let _gone = kill_process_group(group, Signal::KILL);
-        }
-    }
-}
 
 /// Succeeds if the program exits with 0. Its standard error goes to that of the server.
 pub(super) async fn run(
@@ -43,16 +30,11 @@ pub(super) async fn run(
     });
     let failed = |error: std::io::Error| format!("cannot run {program}: {error}");
     let mut command = Command::new(program);
-    command.args(arguments).envs(variables).process_group(0);
+    command.args(arguments).envs(variables);
     command.stdin(Stdio::piped()).stdout(Stdio::null());
-    let mut child = command.spawn().map_err(failed)?;
-    let mut group = Group(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
-    if let Some(mut input) = child.stdin.take() {
-        // The program need not read its input.
-        let _unread = input.write_all(format!("{message}\n").as_bytes()).await;
-    }
-    let status = child.wait().await.map_err(failed)?;
-    group.0.take();
+    let input = format!("{message}\n");
+    let ended = tenure_proto::program::run(&mut command, input.as_bytes(), 0).await;
+    let status = ended.map_err(failed)?.status;
     match status.success() {
         true => Ok(()),
         false => Err(format!("{program} failed with {status}")),

@@ -1,12 +1,8 @@
 //! One check of a peer.
 
-use http_body_util::Empty;
-use hyper::client::conn::http1;
 use hyper::{HeaderMap, Request};
-use hyper_util::rt::TokioIo;
 use tenure_core::{Endpoint, Presence};
 use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::super::DriverError;
@@ -70,15 +66,6 @@ async fn connect(endpoint: &Endpoint) -> Result<TcpStream, Failed> {
         })
 }
 
-/// The task that runs one HTTP connection. It ends with the check.
-struct ConnectionTask(JoinHandle<()>);
-
-impl Drop for ConnectionTask {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
 async fn get(
     endpoint: &Endpoint,
     path: &str,
@@ -87,20 +74,17 @@ async fn get(
 ) -> Result<Checked, Failed> {
     let failed =
         |error: hyper::Error| Failed::new(Presence::Running, format!("{endpoint}: {error}"));
-    let stream = TokioIo::new(connect(endpoint).await?);
-    let (mut sender, connection) = http1::handshake(stream).await.map_err(failed)?;
-    let _moving = ConnectionTask(tokio::spawn(async move {
-        // The request below fails with the same error.
-        let _ = connection.await;
-    }));
+    let stream = connect(endpoint).await?;
     let request = Request::get(path)
         .header("host", host)
         .header("connection", "close")
         .header("user-agent", "tenure")
-        .body(Empty::<&[u8]>::new())
+        .body(String::new())
         .map_err(|error| Failed::new(Presence::Running, error))?;
-    let answer = sender.send_request(request).await.map_err(failed)?;
-    let status = answer.status();
+    let answer = tenure_proto::net::request(stream, request)
+        .await
+        .map_err(failed)?;
+    let status = answer.status;
     if !status.is_success() && !status.is_redirection() {
         return Err(Failed::new(
             Presence::Running,
@@ -108,7 +92,7 @@ async fn get(
         ));
     }
     Ok(Checked {
-        load: load_header.and_then(|name| load_in(answer.headers(), name)),
+        load: load_header.and_then(|name| load_in(&answer.headers, name)),
     })
 }
 
