@@ -9,12 +9,12 @@ use tenure_proto::identity::Presented;
 use tenure_proto::net::Remote;
 use tonic::Request;
 
-use crate::pass::Pass;
+use crate::permit::Permit;
 
 /// The other end of a request's connection. Each request has it among its extensions. The default is a stranger.
 #[derive(Clone, Default)]
 pub(crate) struct Caller {
-    pub(crate) pass: Option<Pass>,
+    pub(crate) permit: Option<Permit>,
     /// The caller's secure connection. None in an open cluster.
     pub(crate) remote: Option<Arc<Remote>>,
     /// The caller's display name. The gate sets it after accepting the caller's key.
@@ -75,9 +75,9 @@ impl Caller {
     }
 }
 
-impl Pass {
-    /// The pass of the connection that brought a request.
-    pub(crate) fn of<T>(request: &Request<T>) -> Option<Pass> {
-        Caller::of(request).pass
+impl Permit {
+    /// The permit of the connection that brought a request.
+    pub(crate) fn of<T>(request: &Request<T>) -> Option<Permit> {
+        Caller::of(request).permit
     }
 }

@@ -17,7 +17,7 @@ mod formation;
 mod hooks;
 mod hub;
 mod meters;
-mod pass;
+mod permit;
 mod ports;
 mod process;
 mod raft;

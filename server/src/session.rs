@@ -17,7 +17,7 @@ use crate::caller::Caller;
 use crate::consensus::Consensus;
 use crate::hub::{HeartbeatHub, Next, NotOpened, SessionHandle};
 use crate::meters::Meters;
-use crate::pass::Pass;
+use crate::permit::Permit;
 
 /// Time limit for a member's hello.
 const HELLO_WITHIN: Duration = Duration::from_secs(2);
@@ -70,14 +70,14 @@ impl Service {
 
     /// Gives the connection of a member a reserved slot. On a full port a crowd of clients could otherwise
     /// keep agents out, and their primaries would stop.
-    fn keep(&self, member: Member, pass: Option<Pass>) {
+    fn keep(&self, member: Member, permit: Option<Permit>) {
         let is_known = self.consensus.reader().read(|state| {
             let node = state.nodes().get(&member.node);
             node.is_some_and(|node| node.is_present() && node.member() == member)
         });
-        if let Some(pass) = pass.filter(|_| is_known) {
+        if let Some(permit) = permit.filter(|_| is_known) {
             // Without a free slot for agents, the connection keeps its current limits.
-            pass.keep();
+            permit.keep();
         }
     }
 
@@ -103,7 +103,7 @@ impl v1::session_server::Session for Service {
         if self.consensus.is_shutting_down() {
             return Err(leaving());
         }
-        let (caller, pass) = (Caller::of(&request), Pass::of(&request));
+        let (caller, permit) = (Caller::of(&request), Permit::of(&request));
         let mut messages = request.into_inner();
         let first = timeout(HELLO_WITHIN, messages.message()).await;
         let first = first.map_err(|_| {
@@ -115,7 +115,7 @@ impl v1::session_server::Session for Service {
             return Err(refusal::invalid("the first message must be a hello"));
         };
         let handle = self.admit(&caller, hello)?;
-        self.keep(handle.member, pass);
+        self.keep(handle.member, permit);
         let welcome = stream::iter([Ok(self.welcome())]);
         let granted = granted(EndOnDrop(handle.clone()));
         tokio::spawn(listen(

@@ -20,7 +20,7 @@ use tracing::Instrument;
 use super::{admin, discovery, gate::Gate, metrics, refusal};
 use crate::caller::Caller;
 use crate::consensus::Consensus;
-use crate::pass::Pass;
+use crate::permit::Permit;
 use crate::spans;
 
 /// A queued answer, with its call's slot. The slot is freed when the connection takes the answer.
@@ -43,12 +43,12 @@ impl v1::calls_server::Calls for Service {
         &self,
         request: Request<Streaming<v1::Call>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        let pass =
-            Pass::of(&request).ok_or_else(|| refusal::invalid("a stream needs a connection"))?;
+        let permit =
+            Permit::of(&request).ok_or_else(|| refusal::invalid("a stream needs a connection"))?;
         let (caller, calls) = (Caller::of(&request), request.into_inner());
         let (answers, queued) = mpsc::unbounded_channel();
         // A caller that reads no answers would hold proposal slots for ever. So a separate task runs the calls.
-        tokio::spawn(self.clone().serve(caller, calls, pass.calls(), answers));
+        tokio::spawn(self.clone().serve(caller, calls, permit.calls(), answers));
         let answers = UnboundedReceiverStream::new(queued).map(|(answer, _place)| answer);
         Ok(Response::new(answers.boxed()))
     }

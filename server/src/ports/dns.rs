@@ -28,7 +28,7 @@ pub(crate) async fn start(config: Dns, directory: Directory, files: usize) -> io
     let tcp = accept::listen(udp.local_addr()?)?;
     let port = Arc::new(Port { config, directory });
     tokio::spawn(port.clone().serve_udp(udp));
-    tokio::spawn(accept::accept(tcp, files, move |stream, _| {
+    tokio::spawn(accept::accept(tcp, (files, 0), move |stream, _| {
         Box::pin(port.clone().serve_tcp(stream))
     }));
     Ok(())

@@ -40,8 +40,6 @@ type Event = (&'static str, String);
 struct Port {
     config: Sentinel,
     directory: Directory,
-    /// The free slots for authenticated clients.
-    places: Arc<Semaphore>,
     /// The events of each change of a service.
     events: broadcast::Sender<Arc<[Event]>>,
     turns: Semaphore,
@@ -51,24 +49,24 @@ struct Port {
 pub(crate) fn start(config: Sentinel, directory: Directory, files: usize) -> io::Result<()> {
     let mut credentials = CredentialFiles::read(config.clone()).map_err(io::Error::other)?;
     let listener = accept::listen(config.listen)?;
-    let guests = files.div_ceil(8);
+    let temporary = files.div_ceil(8);
     let port = Arc::new(Port {
         config,
         directory,
-        places: Arc::new(Semaphore::new(files - guests)),
         events: broadcast::Sender::new(CHANGES_MAX),
         turns: Semaphore::new(TURNS),
     });
     tokio::spawn(events::publish(port.clone()));
     let mut id = 0;
-    tokio::spawn(accept::accept(listener, guests, move |stream, place| {
+    let slots = (temporary, files - temporary);
+    tokio::spawn(accept::accept(listener, slots, move |stream, permit| {
         id += 1;
         Box::pin(connection::serve(
             port.clone(),
             credentials.current(),
             id,
             stream,
-            place,
+            permit,
         ))
     }));
     Ok(())

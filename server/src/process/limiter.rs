@@ -4,13 +4,11 @@
 //! cannot go on, and no operator can connect.
 //!
 //! - A connection that sends nothing for [`SILENT_MAX`] is closed.
-//! - Beyond the limit a new connection is a guest. It is closed after [`GUEST_MAX`], or earlier when newer
-//!   guests need its slot. That is long enough for an operator's command.
+//! - Beyond the limit a new connection gets a temporary slot.
 //! - Agents and other servers have reserved slots. Otherwise a crowd of clients could keep them out. A
-//!   connection gets such a slot through its [`Pass`], once its caller is known.
-//! - At the port for servers every connection begins as a guest. Otherwise strangers could take all slots.
+//!   connection gets such a slot through its [`Permit`], once its caller is known.
+//! - At the port for servers every connection begins in a temporary slot. Otherwise strangers could take all slots.
 
-use std::collections::VecDeque;
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -27,12 +25,10 @@ use tokio::time::{Instant, Sleep, sleep};
 use tonic::transport::server::Connected;
 
 use crate::caller::Caller;
-use crate::pass::Pass;
+use crate::permit::{Permit, TEMPORARY_LASTS, TemporarySlots};
 
 /// How long a new connection may send nothing.
 const SILENT_MAX: Duration = Duration::from_secs(10);
-/// How long a guest's connection lasts.
-const GUEST_MAX: Duration = Duration::from_secs(10);
 /// The server logs a warning at most once in this time.
 const LOGGED_EVERY: Duration = Duration::from_secs(60);
 /// Pause when the system has no more files for connections.
@@ -47,8 +43,8 @@ pub(super) struct Limit {
     most: usize,
     /// Maximum number of extra permanent connections from known callers: agents, or other servers.
     known: usize,
-    /// Maximum number of guests, on top of `most` and `known`.
-    guests: usize,
+    /// The number of temporary slots, on top of `most` and `known`.
+    temporary: usize,
 }
 
 impl Limit {
@@ -64,7 +60,7 @@ impl Limit {
             port: "api",
             most: free - known,
             known,
-            guests: 32,
+            temporary: 32,
         }
     }
 
@@ -89,13 +85,13 @@ impl Limit {
             port: "raft",
             most: 0,
             known: servers,
-            // With few guest slots, strangers could evict a server's connection before that server is identified.
-            guests: servers,
+            // With few temporary slots, strangers could evict a server's connection before that server is identified.
+            temporary: servers,
         }
     }
 }
 
-/// Files kept free for the log, the image, the other servers, guests, and strangers at the servers' port.
+/// Files kept free for the log, the image, the other servers, temporary slots, and strangers at the servers' port.
 fn reserve(files: usize) -> usize {
     (files / 4).clamp(128, 1_024).min(files / 2)
 }
@@ -131,8 +127,7 @@ struct ConnectionLimiter {
     open: Arc<Semaphore>,
     /// The free slots for known callers.
     known: Arc<Semaphore>,
-    /// The guests, oldest first. Dropping one closes its connection, unless its caller is known by now.
-    guests: VecDeque<oneshot::Sender<()>>,
+    temporary: TemporarySlots,
     logged: Option<Instant>,
 }
 
@@ -143,41 +138,38 @@ impl ConnectionLimiter {
             limit,
             open: places(limit.most),
             known: places(limit.known),
-            guests: VecDeque::new(),
+            temporary: TemporarySlots::new(limit.temporary),
             logged: None,
         }
     }
 
     fn admit<C>(&mut self, connection: C) -> LimitedConnection<C> {
-        let pass = Pass::new(self.known.clone());
+        let permit = Permit::new(self.known.clone());
         if let Ok(place) = self.open.clone().try_acquire_owned() {
-            return LimitedConnection::new(connection, pass, SILENT_MAX, Some(place), None);
+            return LimitedConnection::new(connection, permit, SILENT_MAX, Some(place), None);
         }
-        self.guests.retain(|guest| !guest.is_closed());
-        let is_crowded = self.guests.len() >= self.limit.guests;
-        if is_crowded {
-            self.guests.pop_front();
-        }
+        let (replaced, is_crowded) = self.temporary.take(&permit);
         self.warn(is_crowded);
-        let (guest, replaced) = oneshot::channel();
-        self.guests.push_back(guest);
-        LimitedConnection::new(connection, pass, GUEST_MAX, None, Some(replaced))
+        LimitedConnection::new(connection, permit, TEMPORARY_LASTS, None, Some(replaced))
     }
 
-    /// Logs why connections are closed. `is_crowded` says that a guest was closed for a newer one.
+    /// Logs why connections are closed. `is_crowded` says that a connection was closed for a newer one.
     fn warn(&mut self, is_crowded: bool) {
         let Limit {
-            port, most, guests, ..
+            port,
+            most,
+            temporary,
+            ..
         } = self.limit;
         if most > 0 {
             self.log(&format!(
                 "{most} connections are open at {port}.listen, which is the limit: new ones are closed after {} s. \
                  Close idle clients, or let the server open more files (`LimitNOFILE` of its unit)",
-                GUEST_MAX.as_secs()
+                TEMPORARY_LASTS.as_secs()
             ));
         } else if is_crowded {
             self.log(&format!(
-                "{guests} connections at {port}.listen did not say which server they come from: the oldest was \
+                "{temporary} connections at {port}.listen did not say which server they come from: the oldest was \
                  closed. Let only servers reach this port"
             ));
         }
@@ -191,29 +183,29 @@ impl ConnectionLimiter {
     }
 }
 
-/// A connection that is closed when it stays silent, or when its time as a guest is over.
+/// A connection that is closed when it stays silent, or when its temporary slot ends.
 pub(super) struct LimitedConnection<C> {
     connection: C,
-    pass: Pass,
+    permit: Permit,
     /// When the connection is closed. None once it may stay.
     until: Option<Pin<Box<Sleep>>>,
-    /// The slot of a connection that is not a guest.
+    /// The permanent slot that any caller may get.
     place: Option<OwnedSemaphorePermit>,
-    /// Signals that a newer guest takes the slot. None for a connection that is not a guest.
+    /// Signals that a newer connection takes the temporary slot. None without such a slot.
     replaced: Option<oneshot::Receiver<()>>,
 }
 
 impl<C> LimitedConnection<C> {
     fn new(
         connection: C,
-        pass: Pass,
+        permit: Permit,
         lasts: Duration,
         place: Option<OwnedSemaphorePermit>,
         replaced: Option<oneshot::Receiver<()>>,
     ) -> Self {
         Self {
             connection,
-            pass,
+            permit,
             until: Some(Box::pin(sleep(lasts))),
             place,
             replaced,
@@ -221,8 +213,8 @@ impl<C> LimitedConnection<C> {
     }
 
     fn is_over(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.pass.is_kept() {
-            // The pass holds a reserved slot now. So free the general slot for another connection.
+        if self.permit.is_kept() {
+            // The permit holds a reserved slot now. So free the general slot for another connection.
             drop(self.place.take());
             (self.until, self.replaced) = (None, None);
             return false;
@@ -287,7 +279,7 @@ impl Connected for LimitedConnection<Connection> {
 
     fn connect_info(&self) -> Caller {
         Caller {
-            pass: Some(self.pass.clone()),
+            permit: Some(self.permit.clone()),
             remote: self.connection.remote(),
             ..Caller::default()
         }
@@ -304,7 +296,7 @@ mod tests {
             port: "api",
             most,
             known: 1,
-            guests: 8,
+            temporary: 8,
         })
     }
 
@@ -331,21 +323,21 @@ mod tests {
     async fn beyond_the_limit_newcomers_get_in_for_a_while() {
         let mut limiter = limiter(1);
         let (_first, first) = connect(&mut limiter);
-        let mut guests: Vec<_> = (0..=8).map(|_| connect(&mut limiter)).collect();
-        for (client, _) in &mut guests {
+        let mut temporary: Vec<_> = (0..=8).map(|_| connect(&mut limiter)).collect();
+        for (client, _) in &mut temporary {
             client.write_all(b"x").await.expect("written");
         }
-        let mut oldest = guests.remove(0);
+        let mut oldest = temporary.remove(0);
         oldest
             .1
             .read_u8()
             .await
-            .expect_err("a newer guest has its place");
-        for (_, server) in &mut guests {
+            .expect_err("a newer connection has its place");
+        for (_, server) in &mut temporary {
             assert_eq!(server.read_u8().await.expect("served"), b'x');
         }
-        guests[5].1.read_u8().await.expect_err("over");
-        drop((first, guests, oldest));
+        temporary[5].1.read_u8().await.expect_err("over");
+        drop((first, temporary, oldest));
         assert_eq!(limiter.open.available_permits(), 1);
     }
 
@@ -353,7 +345,7 @@ mod tests {
     async fn a_known_caller_stays_and_strangers_that_spoke_do_not() {
         let mut limiter = limiter(0);
         let (mut server, mut known) = connect(&mut limiter);
-        assert!(known.pass.keep());
+        assert!(known.permit.keep());
         let mut strangers: Vec<_> = (0..=8).map(|_| connect(&mut limiter)).collect();
         for (client, _) in &mut strangers {
             client.write_all(b"x").await.expect("written");
@@ -372,14 +364,14 @@ mod tests {
         let mut limiter = limiter(1);
         let (mut client, mut agent) = connect(&mut limiter);
         assert_eq!(limiter.open.available_permits(), 0);
-        assert!(agent.pass.keep());
+        assert!(agent.permit.keep());
         client.write_all(b"x").await.expect("written");
         agent.read_u8().await.expect("read");
         assert_eq!(limiter.open.available_permits(), 1);
         let (_client, second) = connect(&mut limiter);
-        assert!(!second.pass.keep(), "one place for known callers");
+        assert!(!second.permit.keep(), "one place for known callers");
         drop(agent);
-        assert!(second.pass.keep());
+        assert!(second.permit.keep());
     }
 
     #[test]

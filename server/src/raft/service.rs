@@ -73,7 +73,7 @@ impl Service {
             .check_caller(identity)
             .map_err(|refusal| self.refuse(from, &refusal))?;
         caller.remote.iter().for_each(|it| it.welcome());
-        if !caller.pass.is_some_and(|pass| pass.keep()) {
+        if !caller.permit.is_some_and(|permit| permit.keep()) {
             self.peers.log_trouble(
                 from,
                 "its connection will be closed, because all slots for servers are in use: let this server open \

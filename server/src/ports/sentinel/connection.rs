@@ -13,7 +13,7 @@ use super::Port;
 use super::credentials::Credentials;
 use super::resp::{self, Reply, Unparsed};
 use super::session::Session;
-use crate::ports::accept::Place;
+use crate::permit::Permit;
 
 /// The time that a client has to finish a request, or to take a reply.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -23,7 +23,7 @@ pub(super) async fn serve(
     credentials: Arc<Credentials>,
     id: usize,
     stream: TcpStream,
-    place: Place,
+    permit: Permit,
 ) -> io::Result<()> {
     let from = stream.peer_addr()?.ip();
     let mut wire: Box<dyn Wire> = match &credentials.tls {
@@ -31,7 +31,7 @@ pub(super) async fn serve(
         Some(tls) => Box::new(Box::pin(tls.accept(stream)).await?),
         None => Box::new(stream),
     };
-    let mut session = Session::new(port.clone(), credentials, id, place, from);
+    let mut session = Session::new(port.clone(), credentials, id, permit, from);
     let (mut input, mut chunk) = (Vec::new(), [0; 512]);
     let mut began = Instant::now();
     while !session.is_over {

@@ -11,7 +11,7 @@ use super::resp::{Reply, Word, text};
 use super::subscriptions::Subscriptions;
 use super::verb::{self, Verb};
 use super::{Port, VERSION, queries};
-use crate::ports::accept::Place;
+use crate::permit::Permit;
 
 /// The pause after a wrong password. It slows guessing on one connection.
 const WRONG_PASSWORD_PAUSE: Duration = Duration::from_millis(50);
@@ -27,7 +27,7 @@ const WHILE_SUBSCRIBED: &str =
 pub(super) struct Session {
     port: Arc<Port>,
     credentials: Arc<Credentials>,
-    place: Place,
+    permit: Permit,
     from: IpAddr,
     id: usize,
     name: Option<Word>,
@@ -43,14 +43,14 @@ impl Session {
         port: Arc<Port>,
         credentials: Arc<Credentials>,
         id: usize,
-        place: Place,
+        permit: Permit,
         from: IpAddr,
     ) -> Self {
         Self {
             is_authenticated: !credentials.has_password(),
             port,
             credentials,
-            place,
+            permit,
             from,
             id,
             name: None,
@@ -72,13 +72,9 @@ impl Session {
         let code = if result.is_ok() { "ok" } else { "error" };
         let meters = self.port.directory.consensus.meters();
         meters.request("sentinel", name, code, began.elapsed());
-        // A client that finds no free slot stays a guest. So it can still ask for the primary.
-        if self.is_authenticated
-            && result.is_ok()
-            && self.place.get().is_none()
-            && let Ok(permit) = self.port.places.clone().try_acquire_owned()
-        {
-            self.place.get_or_init(|| permit);
+        if self.is_authenticated && result.is_ok() {
+            // A client that finds no free slot stays in its temporary one. So it can still ask for the primary.
+            self.permit.keep();
         }
         result.unwrap_or_else(Reply::Error)
     }
