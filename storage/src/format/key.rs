@@ -1,6 +1,8 @@
 //! Keys of rows: a byte for the kind, then what identifies the record within its kind. No key is a prefix of
 //! another one. Keys sort like the core's keys.
 
+use std::fmt::Display;
+
 use tenure_core::access::{AccessKey, Principal};
 use tenure_core::copies::ItemName;
 use tenure_core::{ClientId, Epoch, Key, NodeId, Revision, Scope, ServerId, ServiceName};
@@ -95,93 +97,86 @@ fn encode_scope(scope: &Scope) -> Vec<u8> {
 /// [`FormatError`] when `bytes` do not begin with a key.
 pub fn decode_key(bytes: &[u8]) -> Result<(Key, &[u8]), FormatError> {
     let (kind, rest) = bytes.split_first().ok_or(FormatError::Empty)?;
-    match *kind {
-        SETTINGS => Ok((Key::Settings, rest)),
-        SERVER => read_number(rest).map(|(id, rest)| (Key::Server(ServerId(id)), rest)),
-        NODE => read_number(rest).map(|(id, rest)| (Key::Node(NodeId(id)), rest)),
-        SERVICE => read_name(rest).map(|(name, rest)| (Key::Service(name), rest)),
-        ASSIGNMENT => read_name(rest).map(|(name, rest)| (Key::Assignment(name), rest)),
-        INSTANCE => {
-            let (service, rest) = read_name(rest)?;
-            let (node, rest) = read_number(rest)?;
-            Ok((Key::Instance(service, NodeId(node)), rest))
-        }
-        PIN => read_number(rest).map(|(id, rest)| (Key::Pin(NodeId(id)), rest)),
-        HISTORY => read_number(rest).map(|(at, rest)| (Key::History(Revision(at)), rest)),
-        DELIVERY => {
-            let (hook, rest) = read_text(rest)?;
-            let hook = hook
-                .parse()
-                .map_err(|e| FormatError::invalid("name in a key", e))?;
-            Ok((Key::Delivery(hook), rest))
-        }
-        CLIENT => read_number(rest).map(|(id, rest)| (Key::Client(ClientId(id)), rest)),
-        AUTOMATION => Ok((Key::Automation, rest)),
-        PAUSE => read_scope(rest).map(|(scope, rest)| (Key::Pause(scope), rest)),
-        RECEIPT => {
-            let (service, rest) = read_name(rest)?;
-            let (epoch, rest) = read_number(rest)?;
-            Ok((Key::Receipt(service, Epoch(epoch)), rest))
-        }
-        HOLDER => {
-            let (service, rest) = read_name(rest)?;
-            let (node, rest) = read_number(rest)?;
-            Ok((Key::Holder(service, NodeId(node)), rest))
-        }
-        REBALANCE => read_name(rest).map(|(name, rest)| (Key::Rebalance(name), rest)),
-        ACCESS => read_access(rest).map(|(key, rest)| (Key::Access(key), rest)),
-        ITEM => {
-            let (service, rest) = read_name(rest)?;
-            let (item, rest) = read_text(rest)?;
-            let item = ItemName::new(item).map_err(|e| FormatError::invalid("name in a key", e))?;
-            Ok((Key::Item(service, item), rest))
-        }
-        other => Err(FormatError::UnknownRecord(other)),
-    }
-}
-
-fn read_access(bytes: &[u8]) -> Result<(AccessKey, &[u8]), FormatError> {
-    let missing = || FormatError::Missing("rest of a key about access");
-    let (kind, rest) = bytes.split_first().ok_or_else(missing)?;
-    let (principal, rest) = match *kind {
-        AUTHORITIES => return Ok((AccessKey::Authorities, rest)),
-        INVITE => {
-            let (id, rest) = rest.split_first_chunk().ok_or_else(missing)?;
-            return Ok((AccessKey::Invite(*id), rest));
-        }
-        SERVER_IDENTITY => {
-            read_number(rest).map(|(id, rest)| (Principal::Server(ServerId(id)), rest))?
-        }
-        NODE_IDENTITY => read_number(rest).map(|(id, rest)| (Principal::Node(NodeId(id)), rest))?,
-        LOGIN => {
-            let (name, rest) = read_text(rest)?;
-            let name = name
-                .parse()
-                .map_err(|e| FormatError::invalid("name in a key", e))?;
-            (Principal::Login(name), rest)
-        }
-        other => {
-            return Err(FormatError::UnknownValue {
-                what: "record about access",
-                number: other.into(),
-            });
-        }
+    let mut rest = Unread(rest);
+    let key = match *kind {
+        SETTINGS => Key::Settings,
+        SERVER => Key::Server(ServerId(rest.number()?)),
+        NODE => Key::Node(NodeId(rest.number()?)),
+        SERVICE => Key::Service(rest.name(ServiceName::new)?),
+        ASSIGNMENT => Key::Assignment(rest.name(ServiceName::new)?),
+        INSTANCE => Key::Instance(rest.name(ServiceName::new)?, NodeId(rest.number()?)),
+        PIN => Key::Pin(NodeId(rest.number()?)),
+        HISTORY => Key::History(Revision(rest.number()?)),
+        DELIVERY => Key::Delivery(rest.name(str::parse)?),
+        CLIENT => Key::Client(ClientId(rest.number()?)),
+        AUTOMATION => Key::Automation,
+        PAUSE => Key::Pause(rest.scope()?),
+        RECEIPT => Key::Receipt(rest.name(ServiceName::new)?, Epoch(rest.number()?)),
+        HOLDER => Key::Holder(rest.name(ServiceName::new)?, NodeId(rest.number()?)),
+        REBALANCE => Key::Rebalance(rest.name(ServiceName::new)?),
+        ACCESS => Key::Access(rest.access()?),
+        ITEM => Key::Item(rest.name(ServiceName::new)?, rest.name(ItemName::new)?),
+        other => return Err(FormatError::UnknownRecord(other)),
     };
-    Ok((AccessKey::Identity(principal), rest))
+    Ok((key, rest.0))
 }
 
-fn read_scope(bytes: &[u8]) -> Result<(Scope, &[u8]), FormatError> {
-    let missing = FormatError::Missing("scope in a key");
-    let (kind, rest) = bytes.split_first().ok_or(missing)?;
-    match *kind {
-        CLUSTER => Ok((Scope::Cluster, rest)),
-        OF_SERVICE => read_name(rest).map(|(name, rest)| (Scope::Service(name), rest)),
-        OF_NODE => read_number(rest).map(|(id, rest)| (Scope::Node(NodeId(id)), rest)),
-        other => Err(FormatError::UnknownValue {
-            what: "scope in a key",
-            number: other.into(),
-        }),
+/// The rest of a key. Each method takes one part from its beginning.
+struct Unread<'a>(&'a [u8]);
+
+impl<'a> Unread<'a> {
+    fn bytes<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], FormatError> {
+        let (first, rest) = self
+            .0
+            .split_first_chunk()
+            .ok_or(FormatError::Missing(what))?;
+        self.0 = rest;
+        Ok(*first)
     }
+
+    fn number(&mut self) -> Result<u64, FormatError> {
+        self.bytes("number in a key").map(u64::from_be_bytes)
+    }
+
+    fn name<T, E: Display>(
+        &mut self,
+        parse: fn(&'a str) -> Result<T, E>,
+    ) -> Result<T, FormatError> {
+        let at = self.0.iter().position(|byte| *byte == END);
+        let (text, rest) = self
+            .0
+            .split_at(at.ok_or(FormatError::Missing("end of a name in a key"))?);
+        self.0 = &rest[1..];
+        let text =
+            std::str::from_utf8(text).map_err(|e| FormatError::invalid("name in a key", e))?;
+        parse(text).map_err(|e| FormatError::invalid("name in a key", e))
+    }
+
+    fn access(&mut self) -> Result<AccessKey, FormatError> {
+        let what = "rest of a key about access";
+        Ok(AccessKey::Identity(match self.bytes(what)? {
+            [AUTHORITIES] => return Ok(AccessKey::Authorities),
+            [INVITE] => return self.bytes(what).map(AccessKey::Invite),
+            [SERVER_IDENTITY] => Principal::Server(ServerId(self.number()?)),
+            [NODE_IDENTITY] => Principal::Node(NodeId(self.number()?)),
+            [LOGIN] => Principal::Login(self.name(str::parse)?),
+            [other] => return Err(unknown("record about access", other)),
+        }))
+    }
+
+    fn scope(&mut self) -> Result<Scope, FormatError> {
+        match self.bytes("scope in a key")? {
+            [CLUSTER] => Ok(Scope::Cluster),
+            [OF_SERVICE] => Ok(Scope::Service(self.name(ServiceName::new)?)),
+            [OF_NODE] => Ok(Scope::Node(NodeId(self.number()?))),
+            [other] => Err(unknown("scope in a key", other)),
+        }
+    }
+}
+
+fn unknown(what: &'static str, kind: u8) -> FormatError {
+    let number = kind.into();
+    FormatError::UnknownValue { what, number }
 }
 
 fn number(kind: u8, number: u64) -> Vec<u8> {
@@ -203,27 +198,4 @@ fn numbered(kind: u8, name: &ServiceName, number: u64) -> Vec<u8> {
     let mut bytes = named(kind, name);
     bytes.extend_from_slice(&number.to_be_bytes());
     bytes
-}
-
-fn read_number(bytes: &[u8]) -> Result<(u64, &[u8]), FormatError> {
-    let (number, rest) = bytes
-        .split_first_chunk::<8>()
-        .ok_or(FormatError::Missing("number in a key"))?;
-    Ok((u64::from_be_bytes(*number), rest))
-}
-
-fn read_name(bytes: &[u8]) -> Result<(ServiceName, &[u8]), FormatError> {
-    let (text, rest) = read_text(bytes)?;
-    let name = ServiceName::new(text).map_err(|e| FormatError::invalid("name in a key", e))?;
-    Ok((name, rest))
-}
-
-fn read_text(bytes: &[u8]) -> Result<(&str, &[u8]), FormatError> {
-    let at = bytes
-        .iter()
-        .position(|byte| *byte == END)
-        .ok_or(FormatError::Missing("end of a name in a key"))?;
-    let text = std::str::from_utf8(&bytes[..at]);
-    let text = text.map_err(|e| FormatError::invalid("name in a key", e))?;
-    Ok((text, &bytes[at + 1..]))
 }
