@@ -42,6 +42,9 @@ pub fn probe_image(folder: &std::path::Path) -> Result<(), String> {
     tenure_storage::probe_image(folder).map_err(|error| error.to_string())
 }
 
+/// The result of a gRPC call.
+type Reply<T> = Result<tonic::Response<T>, tonic::Status>;
+
 /// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

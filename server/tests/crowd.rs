@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Endpoint;
 
-/// With so few files, the API has 128 places and 32 guests, and the port for servers has 16 of each.
+/// With so few files, the API has 128 places and 32 temporary slots, and the port for servers has 16 of each.
 const FILES: u64 = 256;
 
 /// The limit of files belongs to the process. So only one test at a time may change it.
@@ -59,7 +59,7 @@ async fn an_agent_gets_in_and_stays_although_the_port_is_full() {
     let _crowd = strangers(&api, 160).await;
     let (mut session, _) = Session::welcomed(&api, hello(member.node, member.session)).await;
     let mut newer = strangers(&api, 64).await;
-    // This guest connected after the agent. Newer guests have evicted it, but the agent stays.
+    // This client connected after the agent. Newer clients have evicted it, but the agent stays.
     closed(&mut newer[0]).await;
     assert!(session.beat(beat(member.session + 1, 1)).await);
     let refused = session.refusal().await;

@@ -14,14 +14,13 @@ use tenure_proto::v1;
 use tonic::{Request, Response, Status};
 
 use super::{command, parse, read::Reads, refusal};
+use crate::Reply;
 use crate::access::Access;
 use crate::caller::{Author, Caller};
 use crate::consensus::Consensus;
 
 /// Largest request, in bytes. Strangers may call this service.
 pub(super) const REQUEST_BYTES_MAX: usize = 64 << 10;
-
-type Answer<T> = Result<Response<T>, Status>;
 
 pub(super) struct Service {
     pub(super) consensus: Consensus,
@@ -71,7 +70,7 @@ impl Service {
         Ok(done.revision)
     }
 
-    async fn change(&self, author: &Author, what: AccessCommand) -> Answer<v1::AccessChanged> {
+    async fn change(&self, author: &Author, what: AccessCommand) -> Reply<v1::AccessChanged> {
         let revision = self.commit(author, what).await?.0;
         Ok(Response::new(v1::AccessChanged { revision }))
     }
@@ -83,28 +82,25 @@ fn failed(why: impl ToString) -> Status {
 
 #[tonic::async_trait]
 impl v1::access_server::Access for Service {
-    async fn enrol(&self, request: Request<v1::EnrolRequest>) -> Answer<v1::Issued> {
+    async fn enrol(&self, request: Request<v1::EnrolRequest>) -> Reply<v1::Issued> {
         self.redeem(Caller::of(&request), request.into_inner())
             .await
             .map(Response::new)
     }
 
-    async fn standing(
-        &self,
-        request: Request<v1::StandingRequest>,
-    ) -> Answer<v1::StandingResponse> {
+    async fn standing(&self, request: Request<v1::StandingRequest>) -> Reply<v1::StandingResponse> {
         self.standing_of(Caller::of(&request))
             .await
             .map(Response::new)
     }
 
-    async fn renew(&self, request: Request<v1::RenewRequest>) -> Answer<v1::Issued> {
+    async fn renew(&self, request: Request<v1::RenewRequest>) -> Reply<v1::Issued> {
         self.add_key(Caller::of(&request), request.into_inner())
             .await
             .map(Response::new)
     }
 
-    async fn confirm(&self, request: Request<v1::ConfirmRequest>) -> Answer<v1::AccessChanged> {
+    async fn confirm(&self, request: Request<v1::ConfirmRequest>) -> Reply<v1::AccessChanged> {
         let who = self.owner(&Caller::of(&request))?;
         let what = AccessCommand::Confirm {
             of: who.principal,
@@ -113,13 +109,13 @@ impl v1::access_server::Access for Service {
         self.change(&parse::author(&request, "")?, what).await
     }
 
-    async fn invite(&self, request: Request<v1::InviteRequest>) -> Answer<v1::InviteResponse> {
+    async fn invite(&self, request: Request<v1::InviteRequest>) -> Reply<v1::InviteResponse> {
         let author = parse::author(&request, &request.get_ref().actor)?;
         let line = self.new_invite(&author, request.into_inner()).await?;
         Ok(Response::new(v1::InviteResponse { line }))
     }
 
-    async fn revoke(&self, request: Request<v1::RevokeRequest>) -> Answer<v1::AccessChanged> {
+    async fn revoke(&self, request: Request<v1::RevokeRequest>) -> Reply<v1::AccessChanged> {
         let author = parse::author(&request, &request.get_ref().actor)?;
         self.lead().await?;
         let what = self
@@ -129,10 +125,7 @@ impl v1::access_server::Access for Service {
         self.change(&author, what).await
     }
 
-    async fn set_rights(
-        &self,
-        request: Request<v1::SetRightsRequest>,
-    ) -> Answer<v1::AccessChanged> {
+    async fn set_rights(&self, request: Request<v1::SetRightsRequest>) -> Reply<v1::AccessChanged> {
         let author = parse::author(&request, &request.get_ref().actor)?;
         self.lead().await?;
         let what = self
@@ -142,7 +135,7 @@ impl v1::access_server::Access for Service {
         self.change(&author, what).await
     }
 
-    async fn who(&self, _: Request<v1::WhoRequest>) -> Answer<v1::WhoResponse> {
+    async fn who(&self, _: Request<v1::WhoRequest>) -> Reply<v1::WhoResponse> {
         let places = self.access()?.places();
         let (_, entries) = self
             .reads
@@ -154,7 +147,7 @@ impl v1::access_server::Access for Service {
     async fn rotate_authority(
         &self,
         request: Request<v1::RotateAuthorityRequest>,
-    ) -> Answer<v1::AccessChanged> {
+    ) -> Reply<v1::AccessChanged> {
         let author = parse::author(&request, &request.get_ref().actor)?;
         let what = if request.get_ref().finish {
             self.retirement(request.get_ref().force).await?

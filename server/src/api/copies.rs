@@ -2,6 +2,7 @@
 //! and answered separately.
 
 use super::{command, parse, read::Reads, refusal};
+use crate::Reply;
 use crate::caller::{Author, Caller};
 use crate::consensus::Consensus;
 use crate::control::Control;
@@ -122,7 +123,7 @@ impl v1::copies_server::Copies for Service {
     async fn place(
         &self,
         request: Request<v1::PlaceItemsRequest>,
-    ) -> Result<Response<v1::PlaceItemsResponse>, Status> {
+    ) -> Reply<v1::PlaceItemsResponse> {
         let author = parse::author(&request, &request.get_ref().actor)?;
         let (caller, request) = (Caller::of(&request), request.into_inner());
         bounded(request.items.len())?;
@@ -152,7 +153,7 @@ impl v1::copies_server::Copies for Service {
     async fn report(
         &self,
         request: Request<v1::ReportCopiesRequest>,
-    ) -> Result<Response<v1::ReportCopiesResponse>, Status> {
+    ) -> Reply<v1::ReportCopiesResponse> {
         let author = parse::author(&request, &request.get_ref().actor)?;
         let (caller, request) = (Caller::of(&request), request.into_inner());
         bounded(request.items.len())?;
@@ -171,7 +172,7 @@ impl v1::copies_server::Copies for Service {
     async fn remove(
         &self,
         request: Request<v1::RemoveItemsRequest>,
-    ) -> Result<Response<v1::RemoveItemsResponse>, Status> {
+    ) -> Reply<v1::RemoveItemsResponse> {
         let author = parse::author(&request, &request.get_ref().actor)?;
         let (caller, request) = (Caller::of(&request), request.into_inner());
         bounded(request.items.len())?;
@@ -193,19 +194,13 @@ impl v1::copies_server::Copies for Service {
         }))
     }
 
-    async fn locate(
-        &self,
-        request: Request<v1::LocateRequest>,
-    ) -> Result<Response<v1::LocateResponse>, Status> {
+    async fn locate(&self, request: Request<v1::LocateRequest>) -> Reply<v1::LocateResponse> {
         self.locate_items(request.into_inner())
             .await
             .map(Response::new)
     }
 
-    async fn list(
-        &self,
-        request: Request<v1::ListItemsRequest>,
-    ) -> Result<Response<v1::ListItemsResponse>, Status> {
+    async fn list(&self, request: Request<v1::ListItemsRequest>) -> Reply<v1::ListItemsResponse> {
         self.list_items(request.into_inner())
             .await
             .map(Response::new)
@@ -214,7 +209,7 @@ impl v1::copies_server::Copies for Service {
     async fn status(
         &self,
         request: Request<v1::CopiesStatusRequest>,
-    ) -> Result<Response<v1::CopiesStatusResponse>, Status> {
+    ) -> Reply<v1::CopiesStatusResponse> {
         self.copies_status(request.into_inner())
             .await
             .map(Response::new)
@@ -223,16 +218,13 @@ impl v1::copies_server::Copies for Service {
     async fn obstacles(
         &self,
         request: Request<v1::ObstaclesRequest>,
-    ) -> Result<Response<v1::ObstaclesResponse>, Status> {
+    ) -> Reply<v1::ObstaclesResponse> {
         self.drain_obstacles(request.into_inner())
             .await
             .map(Response::new)
     }
 
-    async fn verify(
-        &self,
-        request: Request<v1::VerifyRequest>,
-    ) -> Result<Response<v1::VerifyResponse>, Status> {
+    async fn verify(&self, request: Request<v1::VerifyRequest>) -> Reply<v1::VerifyResponse> {
         self.verify_copies(request.into_inner())
             .await
             .map(Response::new)
@@ -241,7 +233,7 @@ impl v1::copies_server::Copies for Service {
     async fn rebalance(
         &self,
         request: Request<v1::RebalanceRequest>,
-    ) -> Result<Response<v1::RebalanceResponse>, Status> {
+    ) -> Reply<v1::RebalanceResponse> {
         let author = parse::author(&request, &request.get_ref().actor)?;
         self.rebalance_copies(author, request.into_inner())
             .await
@@ -251,7 +243,7 @@ impl v1::copies_server::Copies for Service {
     async fn empty_holder(
         &self,
         request: Request<v1::EmptyHolderRequest>,
-    ) -> Result<Response<v1::EmptyHolderResponse>, Status> {
+    ) -> Reply<v1::EmptyHolderResponse> {
         let author = parse::author(&request, &request.get_ref().actor)?;
         self.empty_the_holder(author, request.into_inner())
             .await

@@ -23,6 +23,7 @@ use super::peers::Peers;
 use super::read_index::{Unconfirmed, confirm};
 use super::refusal::Refusal;
 use super::{APPEND_WINDOW, MESSAGE_MAX, Raft, keys, relay, snapshot, wire};
+use crate::Reply;
 use crate::caller::Caller;
 use crate::hub::HeartbeatHub;
 
@@ -92,10 +93,7 @@ impl Service {
 
 #[tonic::async_trait]
 impl Rpc for Service {
-    async fn hello(
-        &self,
-        request: Request<pb::HelloRequest>,
-    ) -> Result<Response<pb::HelloResponse>, Status> {
+    async fn hello(&self, request: Request<pb::HelloRequest>) -> Reply<pb::HelloResponse> {
         let caller = Caller::of(&request);
         let identity = request.into_inner().identity;
         let identity = identity.ok_or_else(|| self.refuse(0, &Refusal::Nameless))?;
@@ -116,10 +114,7 @@ impl Rpc for Service {
         Ok(Response::new(self.peers.describe(identity.from, formed)))
     }
 
-    async fn keys(
-        &self,
-        request: Request<pb::KeysRequest>,
-    ) -> Result<Response<pb::KeysResponse>, Status> {
+    async fn keys(&self, request: Request<pb::KeysRequest>) -> Reply<pb::KeysResponse> {
         keys::answer(
             &self.peers,
             &Caller::of(&request),
@@ -130,10 +125,7 @@ impl Rpc for Service {
 
     type LinkStream = ReceiverStream<Result<pb::LinkResponse, Status>>;
 
-    async fn link(
-        &self,
-        request: Request<Streaming<pb::LinkRequest>>,
-    ) -> Result<Response<Self::LinkStream>, Status> {
+    async fn link(&self, request: Request<Streaming<pb::LinkRequest>>) -> Reply<Self::LinkStream> {
         let caller = Caller::of(&request);
         let mut requests = request.into_inner();
         let first = timeout(IDENTIFY_TIMEOUT, requests.message())
@@ -170,7 +162,7 @@ impl Rpc for Service {
     async fn install_snapshot(
         &self,
         request: Request<Streaming<pb::SnapshotChunk>>,
-    ) -> Result<Response<pb::SnapshotResponse>, Status> {
+    ) -> Reply<pb::SnapshotResponse> {
         let caller = Caller::of(&request);
         let mut chunks = request.into_inner();
         let start = snapshot::start(&mut chunks).await?;
