@@ -2,12 +2,9 @@
 //!
 //! Everything is denied unless a rule allows it. A new command does not compile without a rule.
 
-use crate::access::{
-    AccessCommand, DAY, Denied, Fingerprint, INVITE_LASTS_MAX, Identity, Invite, Principal,
-    Registry, Role,
-};
+use crate::access::{AccessCommand, Denied, Identity, Principal, Role};
 use crate::copies::CopiesCommand;
-use crate::{ClientId, Command, NodeId, NodeRef, ServerStatus, ServiceName, State, Timestamp};
+use crate::{ClientId, Command, NodeId, NodeRef, ServiceName, State};
 
 /// What a caller wants to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,98 +27,24 @@ pub enum Ask<'a> {
     Command(&'a Command),
 }
 
-impl State {
-    /// Authorities, identities and invites.
-    #[must_use]
-    pub fn access(&self) -> &Registry {
-        &self.access
-    }
-
-    /// The identity of this name, if it is valid at the time `now`.
-    ///
-    /// # Errors
-    /// The identity is unknown, removed, revoked or expired.
-    pub fn identity(&self, who: &Principal, now: Timestamp) -> Result<&Identity, Denied> {
-        let identity = self
-            .access
-            .identities
-            .get(who)
-            .ok_or(Denied::UnknownIdentity)?;
-        let is_present = match who {
-            Principal::Server(id) => self
-                .servers
-                .get(id)
-                .is_some_and(|it| it.status == ServerStatus::Admitted),
-            Principal::Node(id) => self.nodes.get(id).is_some_and(|it| it.is_present()),
-            Principal::Login(_) => true,
-        };
-        require(is_present, Denied::Removed)?;
-        require(!identity.revoked, Denied::Revoked)?;
-        identity.until.map_or(Ok(()), |until| {
-            require(now < until, Denied::Ended { until, now })
-        })?;
-        Ok(identity)
-    }
-
-    /// The identity of a caller that has proven to own `key`.
-    ///
-    /// # Errors
-    /// The identity or the key is not valid. Only the key's owner learns of a removal, revocation or expiry.
-    pub fn identify(
-        &self,
-        who: &Principal,
-        key: &Fingerprint,
-        now: Timestamp,
-    ) -> Result<&Identity, Denied> {
-        let known = self.access.identities.get(who);
-        require(known.is_none_or(|it| it.has_key(key)), Denied::UnknownKey)?;
-        self.identity(who, now)
-    }
-
-    /// The invite of this id, if it has not expired and its author may still invite. It may be used up.
-    ///
-    /// # Errors
-    /// The invite is unknown or expired, or its author may no longer invite.
-    pub fn invite(&self, id: &Fingerprint, now: Timestamp) -> Result<&Invite, Denied> {
-        let invite = self.access.invites.get(id).ok_or(Denied::UnknownInvite)?;
-        let until = invite.until;
-        // A leader whose clock was far ahead could leave an invite that is valid for years. So refuse such an invite.
-        require(
-            until.0.saturating_sub(now.0) <= INVITE_LASTS_MAX.plus(DAY).0,
-            Denied::UnknownInvite,
-        )?;
-        require(now < until, Denied::Ended { until, now })?;
-        require(
-            self.may(&invite.by, Ask::Administer, now).is_ok(),
-            Denied::UnknownInvite,
-        )?;
-        Ok(invite)
-    }
-
-    /// Decides whether `who` may do something at the time `now`.
-    ///
-    /// # Errors
-    /// The identity is not valid, or lacks the right.
-    pub fn may(&self, who: &Principal, ask: Ask<'_>, now: Timestamp) -> Result<(), Denied> {
-        let caller = self.identity(who, now)?;
-        let rules = Rules {
-            state: self,
-            caller,
-        };
-        match ask {
-            Ask::Read => Ok(()),
-            Ask::Inspect => rules.at_least(Role::Reader),
-            Ask::Operate => rules.at_least(Role::Operator),
-            Ask::Administer => rules.at_least(Role::Admin),
-            Ask::Attend(node) => rules.is(&Principal::Node(node)),
-            Ask::Items(service) => rules.own_service(service),
-            Ask::Client(id) => rules.own_client(id),
-            Ask::Command(command) => rules.command(command),
+impl Ask<'_> {
+    /// Decides for a caller whose identity is valid.
+    pub(crate) fn decide(self, state: &State, caller: &Identity) -> Result<(), Denied> {
+        let rules = Rules { state, caller };
+        match self {
+            Self::Read => Ok(()),
+            Self::Inspect => rules.at_least(Role::Reader),
+            Self::Operate => rules.at_least(Role::Operator),
+            Self::Administer => rules.at_least(Role::Admin),
+            Self::Attend(node) => rules.is(&Principal::Node(node)),
+            Self::Items(service) => rules.own_service(service),
+            Self::Client(id) => rules.own_client(id),
+            Self::Command(command) => rules.command(command),
         }
     }
 }
 
-fn require(holds: bool, otherwise: Denied) -> Result<(), Denied> {
+pub(super) fn require(holds: bool, otherwise: Denied) -> Result<(), Denied> {
     if holds { Ok(()) } else { Err(otherwise) }
 }
 

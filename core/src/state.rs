@@ -1,19 +1,19 @@
 //! The replicated state: all records, and what is derived from them.
 
-mod copies;
-mod derived;
-
-use crate::access::Registry;
-use crate::copies::{Ledger, Rebalance};
+use crate::access::{
+    DAY, Denied, Fingerprint, INVITE_LASTS_MAX, Identity, Invite, Principal, Registry,
+};
+use crate::copies::{HolderRecord, ItemName, ItemRecord, Ledger, Rebalance, TooFew};
+use crate::rules::{Ask, require};
+use crate::subject::Subject;
 use crate::{
-    Assignment, Automation, Client, ClientId, Epoch, HistoryEntry, Instance, Key, LogIndex, Node,
-    NodeId, NodeName, NodeRef, Pause, Pin, Receipt, Record, Revision, Scope, ServerId,
-    ServerRecord, Service, ServiceName, Settings,
+    Assignment, Automation, Client, ClientId, Delivery, Epoch, HistoryEntry, HookName, Instance,
+    Key, Lifecycle, LogIndex, Node, NodeId, NodeName, NodeRef, Pause, Pin, Policy, Receipt, Record,
+    Revision, Scope, ServerId, ServerRecord, ServerStatus, Service, ServiceName, Settings,
+    Timestamp,
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Everything that the cluster has agreed on.
 ///
@@ -334,5 +334,336 @@ impl State {
         self.nodes
             .last_key_value()
             .map_or(NodeId(1), |(id, _)| id.next())
+    }
+
+    fn put_node(&mut self, node: Arc<Node>) {
+        self.delete_node(node.id);
+        if node.is_present() {
+            self.derived.node_names.insert(node.name.clone(), node.id);
+        }
+        let id = node.id;
+        self.nodes.insert(id, node);
+        self.sync_holders(id);
+    }
+
+    fn delete_node(&mut self, id: NodeId) {
+        let Some(old) = self.nodes.remove(&id) else {
+            return;
+        };
+        // Another node may have the name now. A roll-back restores records in key order. So the old owner
+        // of the name can return while the new one is still here.
+        if self.derived.node_names.get(&old.name) == Some(&id) {
+            self.derived.node_names.remove(&old.name);
+        }
+    }
+
+    fn put_instance(&mut self, instance: Arc<Instance>) {
+        let (service, node) = (instance.service.clone(), instance.node);
+        let of_service = self.instances.entry(service.clone()).or_default();
+        if of_service.insert(node, instance).is_none() {
+            self.derived.instance_count = self.derived.instance_count.saturating_add(1);
+            let services = self.derived.services_on.entry(node).or_default();
+            services.insert(service.clone());
+            self.add_holder(&service, node);
+        }
+    }
+
+    fn delete_instance(&mut self, service: &ServiceName, node: NodeId) {
+        let Some(of_service) = self.instances.get_mut(service) else {
+            return;
+        };
+        if of_service.remove(&node).is_none() {
+            return;
+        }
+        if of_service.is_empty() {
+            self.instances.remove(service);
+        }
+        self.remove_holder(service, node);
+        self.derived.instance_count = self.derived.instance_count.saturating_sub(1);
+        if let Some(services) = self.derived.services_on.get_mut(&node) {
+            services.remove(service);
+            if services.is_empty() {
+                self.derived.services_on.remove(&node);
+            }
+        }
+    }
+
+    fn put_client(&mut self, client: Arc<Client>) {
+        self.delete_client(client.id);
+        self.derived
+            .clients_by_activity
+            .insert((client.last_active, client.id));
+        self.clients.insert(client.id, client);
+    }
+
+    fn delete_client(&mut self, id: ClientId) {
+        if let Some(old) = self.clients.remove(&id) {
+            self.derived
+                .clients_by_activity
+                .remove(&(old.last_active, id));
+        }
+    }
+
+    /// The items and copies of a service that stores copies.
+    #[must_use]
+    pub fn ledger(&self, service: &ServiceName) -> Option<&Ledger> {
+        self.ledgers.get(service).map(Arc::as_ref)
+    }
+
+    /// All ledgers by service.
+    pub fn ledgers(&self) -> impl Iterator<Item = (&ServiceName, &Ledger)> {
+        let ledgers = self.ledgers.iter();
+        ledgers.map(|(service, ledger)| (service, ledger.as_ref()))
+    }
+
+    /// The running or paused rebalance of a service.
+    #[must_use]
+    pub fn rebalance(&self, service: &ServiceName) -> Option<&Arc<Rebalance>> {
+        self.rebalances.get(service)
+    }
+
+    /// The ledger of a service, for changes. A server holds no other reference to the ledger, so `Arc::make_mut` does
+    /// not clone it.
+    pub(crate) fn ledger_mut(&mut self, service: &ServiceName) -> Option<&mut Ledger> {
+        self.ledgers.get_mut(service).map(Arc::make_mut)
+    }
+
+    fn item(&self, service: &ServiceName, name: &ItemName) -> Option<Record> {
+        let item = self.ledger(service)?.stored(name)?;
+        let service = service.clone();
+        Some(Record::Item(Arc::new(ItemRecord { service, item })))
+    }
+
+    fn holder(&self, service: &ServiceName, node: NodeId) -> Option<Record> {
+        let holder = self.ledger(service)?.holder(node)?;
+        let (lost, folder) = (holder.is_lost(), holder.folder());
+        let record = HolderRecord {
+            service: service.clone(),
+            node,
+            lost,
+            folder,
+        };
+        (lost || folder != 0).then(|| Record::Holder(Arc::new(record)))
+    }
+
+    /// Records of stores, rebalances and items, in key order.
+    fn copies_records(&self) -> impl Iterator<Item = Record> {
+        let holders = self.ledgers.iter().flat_map(|(service, ledger)| {
+            let nodes = ledger.holders().map(crate::copies::Holder::node);
+            nodes.filter_map(|node| self.holder(service, node))
+        });
+        let rebalances = self.rebalances.values().cloned().map(Record::Rebalance);
+        let items = self.ledgers.iter().flat_map(|(service, ledger)| {
+            let record = |item| {
+                let service = service.clone();
+                Record::Item(Arc::new(ItemRecord { service, item }))
+            };
+            ledger.all_stored().map(record)
+        });
+        holders.chain(rebalances).chain(items)
+    }
+
+    fn put_service(&mut self, service: Arc<Service>) {
+        if let Policy::Copies(policy) = service.policy {
+            match self.ledger_mut(&service.name) {
+                Some(ledger) if *ledger.policy() == policy => {}
+                Some(ledger) => ledger.set_policy(policy),
+                None => {
+                    let ledger = Arc::new(Ledger::new(policy));
+                    self.ledgers.insert(service.name.clone(), ledger);
+                }
+            }
+        }
+        self.services.insert(service.name.clone(), service);
+    }
+
+    fn delete_service(&mut self, service: &ServiceName) {
+        self.services.remove(service);
+        self.ledgers.remove(service);
+    }
+
+    fn put_holder(&mut self, record: &HolderRecord) {
+        let Some(ledger) = self.ledger_mut(&record.service) else {
+            return;
+        };
+        // These calls cannot fail: `apply` and the stored image ensure that the record's node is a store.
+        drop(ledger.set_folder(record.node, record.folder));
+        drop(if record.lost {
+            ledger.lose(record.node)
+        } else {
+            ledger.regain(record.node)
+        });
+    }
+
+    fn delete_holder(&mut self, service: &ServiceName, node: NodeId) {
+        if let Some(ledger) = self.ledger_mut(service) {
+            drop(ledger.set_folder(node, 0));
+            drop(ledger.regain(node));
+        }
+    }
+
+    fn put_item(&mut self, record: &ItemRecord) {
+        if let Some(ledger) = self.ledger_mut(&record.service) {
+            ledger.forget(&record.item.name);
+            drop(ledger.restore(&record.item));
+        }
+    }
+
+    fn delete_item(&mut self, service: &ServiceName, name: &ItemName) {
+        if let Some(ledger) = self.ledger_mut(service) {
+            ledger.forget(name);
+        }
+    }
+
+    /// Adds a node as a store, because it has an instance of the service.
+    fn add_holder(&mut self, service: &ServiceName, node: NodeId) {
+        if let Some(ledger) = self.ledger_mut(service)
+            && ledger.holder(node).is_none()
+        {
+            drop(ledger.add_node(node, None, 0));
+            self.sync_holder(service, node);
+        }
+    }
+
+    fn remove_holder(&mut self, service: &ServiceName, node: NodeId) {
+        if let Some(ledger) = self.ledger_mut(service) {
+            drop(ledger.remove_node(node, TooFew::AcceptLoss));
+        }
+    }
+
+    /// Copies the zone, the weight and the lifecycle of a node to its stores.
+    fn sync_holders(&mut self, node: NodeId) {
+        let services: Vec<ServiceName> = self.services_on(node).cloned().collect();
+        for service in services {
+            self.sync_holder(&service, node);
+        }
+    }
+
+    fn sync_holder(&mut self, service: &ServiceName, node: NodeId) {
+        let Some(record) = self.nodes.get(&node).cloned() else {
+            return;
+        };
+        let Some(holder) = self.ledger(service).and_then(|ledger| ledger.holder(node)) else {
+            return;
+        };
+        let weight = match record.lifecycle {
+            Lifecycle::Active | Lifecycle::Draining => record.weight,
+            Lifecycle::Joining | Lifecycle::Maintenance | Lifecycle::Removed => 0,
+        };
+        let drains = record.lifecycle == Lifecycle::Draining;
+        let stands = (holder.zone(), holder.weight()) == (record.zone.as_ref(), weight);
+        let turns = holder.is_draining() != drains;
+        let Some(ledger) = self.ledger_mut(service).filter(|_| !stands || turns) else {
+            return;
+        };
+        if !stands {
+            drop(ledger.set_node(node, record.zone.clone(), weight));
+        }
+        if turns {
+            drop(if drains {
+                ledger.drain(node, TooFew::AcceptLoss)
+            } else {
+                ledger.stop_drain(node)
+            });
+        }
+    }
+
+    /// A hook's cursor in the history. None before a leader has run the hook.
+    #[must_use]
+    pub fn delivery(&self, hook: &HookName) -> Option<&Arc<Delivery>> {
+        self.deliveries.get(hook)
+    }
+
+    /// The owner of a certificate, with the name of a node.
+    #[must_use]
+    pub fn subject(&self, of: &Principal) -> Subject {
+        match of {
+            Principal::Server(id) => Subject::Server(*id),
+            Principal::Node(id) => Subject::Node(self.named(*id)),
+            Principal::Login(name) => Subject::Login(name.clone()),
+        }
+    }
+
+    /// The node by its name, because people do not know the ids. By its id if the node is unknown.
+    #[must_use]
+    pub fn named(&self, node: NodeId) -> NodeRef {
+        let known = self.nodes().get(&node);
+        known.map_or(NodeRef::Id(node), |it| NodeRef::Name(it.name.clone()))
+    }
+
+    /// Authorities, identities and invites.
+    #[must_use]
+    pub fn access(&self) -> &Registry {
+        &self.access
+    }
+
+    /// The identity of this name, if it is valid at the time `now`.
+    ///
+    /// # Errors
+    /// The identity is unknown, removed, revoked or expired.
+    pub fn identity(&self, who: &Principal, now: Timestamp) -> Result<&Identity, Denied> {
+        let identity = self
+            .access
+            .identities
+            .get(who)
+            .ok_or(Denied::UnknownIdentity)?;
+        let is_present = match who {
+            Principal::Server(id) => self
+                .servers
+                .get(id)
+                .is_some_and(|it| it.status == ServerStatus::Admitted),
+            Principal::Node(id) => self.nodes.get(id).is_some_and(|it| it.is_present()),
+            Principal::Login(_) => true,
+        };
+        require(is_present, Denied::Removed)?;
+        require(!identity.revoked, Denied::Revoked)?;
+        identity.until.map_or(Ok(()), |until| {
+            require(now < until, Denied::Ended { until, now })
+        })?;
+        Ok(identity)
+    }
+
+    /// The identity of a caller that has proven to own `key`.
+    ///
+    /// # Errors
+    /// The identity or the key is not valid. Only the key's owner learns of a removal, revocation or expiry.
+    pub fn identify(
+        &self,
+        who: &Principal,
+        key: &Fingerprint,
+        now: Timestamp,
+    ) -> Result<&Identity, Denied> {
+        let known = self.access.identities.get(who);
+        require(known.is_none_or(|it| it.has_key(key)), Denied::UnknownKey)?;
+        self.identity(who, now)
+    }
+
+    /// The invite of this id, if it has not expired and its author may still invite. It may be used up.
+    ///
+    /// # Errors
+    /// The invite is unknown or expired, or its author may no longer invite.
+    pub fn invite(&self, id: &Fingerprint, now: Timestamp) -> Result<&Invite, Denied> {
+        let invite = self.access.invites.get(id).ok_or(Denied::UnknownInvite)?;
+        let until = invite.until;
+        // A leader whose clock was far ahead could leave an invite that is valid for years. So refuse such an invite.
+        require(
+            until.0.saturating_sub(now.0) <= INVITE_LASTS_MAX.plus(DAY).0,
+            Denied::UnknownInvite,
+        )?;
+        require(now < until, Denied::Ended { until, now })?;
+        require(
+            self.may(&invite.by, Ask::Administer, now).is_ok(),
+            Denied::UnknownInvite,
+        )?;
+        Ok(invite)
+    }
+
+    /// Decides whether `who` may do something at the time `now`.
+    ///
+    /// # Errors
+    /// The identity is not valid, or lacks the right.
+    pub fn may(&self, who: &Principal, ask: Ask<'_>, now: Timestamp) -> Result<(), Denied> {
+        let caller = self.identity(who, now)?;
+        ask.decide(self, caller)
     }
 }

@@ -1,8 +1,8 @@
 //! Subjects: what a finding, a reject or an entry of the history is about.
 
+use crate::wording::Unknown;
 use crate::{
     ClientId, Epoch, LoginName, NodeId, NodeName, NodeRef, Scope, ServerId, ServiceName, State,
-    access::Principal, wording::Unknown,
 };
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -96,25 +96,6 @@ impl Subject {
             Scope::Service(name) => name.into(),
             Scope::Node(node) => Self::Node(state.named(*node)),
         }
-    }
-}
-
-impl State {
-    /// The owner of a certificate, with the name of a node.
-    #[must_use]
-    pub fn subject(&self, of: &Principal) -> Subject {
-        match of {
-            Principal::Server(id) => Subject::Server(*id),
-            Principal::Node(id) => Subject::Node(self.named(*id)),
-            Principal::Login(name) => Subject::Login(name.clone()),
-        }
-    }
-
-    /// The node by its name, because people do not know the ids. By its id if the node is unknown.
-    #[must_use]
-    pub fn named(&self, node: NodeId) -> NodeRef {
-        let known = self.nodes().get(&node);
-        known.map_or(NodeRef::Id(node), |it| NodeRef::Name(it.name.clone()))
     }
 }
 

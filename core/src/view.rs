@@ -93,25 +93,23 @@ impl Filter {
     fn wants_service(&self, name: &ServiceName) -> bool {
         self.services.is_empty() || self.services.contains(name)
     }
-}
 
-impl State {
     /// Up to `max` selected records whose keys come after `after`, in key order.
     ///
     /// The cost depends on the page and not on the state. Only a filter on services also iterates over the services
     /// that it skips.
     #[must_use]
-    pub fn page(&self, filter: &Filter, after: Option<&Key>, max: usize) -> Vec<Record> {
+    pub fn page(&self, state: &State, after: Option<&Key>, max: usize) -> Vec<Record> {
         let mut page = Vec::new();
         for kind in RecordKind::ALL
             .into_iter()
-            .filter(|kind| filter.wants_kind(*kind))
+            .filter(|kind| self.wants_kind(*kind))
         {
             let left = max.saturating_sub(page.len());
             match after.and_then(RecordKind::of) {
                 Some(seen) if seen > kind => {}
-                Some(seen) if seen == kind => page.extend(self.of_kind(kind, filter, after, left)),
-                Some(_) | None => page.extend(self.of_kind(kind, filter, None, left)),
+                Some(seen) if seen == kind => page.extend(self.of_kind(state, kind, after, left)),
+                Some(_) | None => page.extend(self.of_kind(state, kind, None, left)),
             }
         }
         page
@@ -119,80 +117,87 @@ impl State {
 
     fn of_kind(
         &self,
+        state: &State,
         kind: RecordKind,
-        filter: &Filter,
+
         after: Option<&Key>,
         max: usize,
     ) -> Vec<Record> {
-        let wants = |name: &ServiceName| filter.wants_service(name);
+        let wants = |name: &ServiceName| self.wants_service(name);
         match kind {
             RecordKind::Settings if after.is_none() && max > 0 => {
-                vec![Record::Settings(self.settings.clone())]
+                vec![Record::Settings(state.settings.clone())]
             }
             RecordKind::Settings => vec![],
             RecordKind::Server => rows(
-                &self.servers,
+                &state.servers,
                 after.and_then(server),
                 max,
                 |_| true,
                 Record::Server,
             ),
             RecordKind::Node => rows(
-                &self.nodes,
+                &state.nodes,
                 after.and_then(node),
                 max,
                 |_| true,
                 Record::Node,
             ),
-            RecordKind::Pin => rows(&self.pins, after.and_then(node), max, |_| true, Record::Pin),
+            RecordKind::Pin => rows(
+                &state.pins,
+                after.and_then(node),
+                max,
+                |_| true,
+                Record::Pin,
+            ),
             RecordKind::Service => rows(
-                &self.services,
+                &state.services,
                 after.and_then(Key::service),
                 max,
                 wants,
                 Record::Service,
             ),
             RecordKind::Assignment => rows(
-                &self.assignments,
+                &state.assignments,
                 after.and_then(Key::service),
                 max,
                 wants,
                 Record::Assignment,
             ),
-            RecordKind::Instance => self.instance_page(filter, after, max),
+            RecordKind::Instance => self.instance_page(state, after, max),
             RecordKind::Automation if after.is_none() && max > 0 => {
-                let set = self.set_automation();
+                let set = state.set_automation();
                 set.into_iter().map(Record::Automation).collect()
             }
             RecordKind::Automation => vec![],
             RecordKind::Pause => {
                 let wanted = |scope: &Scope| match scope {
-                    Scope::Service(name) => filter.wants_service(name),
+                    Scope::Service(name) => self.wants_service(name),
                     Scope::Cluster | Scope::Node(_) => true,
                 };
                 let after = after.and_then(scope);
-                rows(&self.pauses, after, max, wanted, Record::Pause)
+                rows(&state.pauses, after, max, wanted, Record::Pause)
             }
         }
     }
 
-    fn instance_page(&self, filter: &Filter, after: Option<&Key>, max: usize) -> Vec<Record> {
+    fn instance_page(&self, state: &State, after: Option<&Key>, max: usize) -> Vec<Record> {
         let (from, within) = match after {
             Some(Key::Instance(service, node)) => (Some(service), Some(*node)),
             Some(_) | None => (None, None),
         };
         let rest = from
-            .and_then(|service| self.instances.get(service))
+            .and_then(|service| state.instances.get(service))
             .zip(within);
         let first = rest
             .into_iter()
             .flat_map(|(of, node)| of.range((Excluded(node), Unbounded)));
         let first = first.map(|(_, instance)| instance);
         let later = from.map_or(Unbounded, Excluded);
-        let others = self
+        let others = state
             .instances
             .range::<ServiceName, _>((later, Unbounded))
-            .filter(|(name, _)| filter.wants_service(name))
+            .filter(|(name, _)| self.wants_service(name))
             .flat_map(|(_, of)| BTreeMap::<NodeId, Arc<Instance>>::values(of));
         first
             .chain(others)
@@ -296,7 +301,7 @@ mod tests {
     fn walk(state: &State, filter: &Filter, max: usize) -> Vec<Key> {
         let mut keys: Vec<Key> = Vec::new();
         loop {
-            let page = state.page(filter, keys.last(), max);
+            let page = filter.page(state, keys.last(), max);
             if page.is_empty() {
                 return keys;
             }

@@ -111,13 +111,13 @@ fn a_list_is_the_same_in_pages_of_any_size() {
         kinds: BTreeSet::new(),
         services: BTreeSet::new(),
     };
-    let whole = state.page(&filter, None, usize::MAX);
+    let whole = filter.page(&state, None, usize::MAX);
     let kinds: BTreeSet<_> = whole.iter().map(Record::key).collect();
     assert_eq!(kinds.len(), whole.len());
     for size in 1..=4 {
         let (mut paged, mut after): (Vec<Record>, Option<Key>) = (Vec::new(), None);
         loop {
-            let page = state.page(&filter, after.as_ref(), size);
+            let page = filter.page(&state, after.as_ref(), size);
             let Some(last) = page.last() else {
                 break;
             };

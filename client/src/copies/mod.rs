@@ -2,11 +2,9 @@
 //! of operators.
 
 mod operate;
-mod read;
 mod status;
 mod types;
 mod wire;
-mod write;
 
 pub use operate::{Balanced, BalancedNode, Obstacles, RebalanceAction};
 pub use status::{
@@ -15,12 +13,14 @@ pub use status::{
 pub use tenure_core::copies::Refusal as ItemRefusal;
 pub use types::{CopyOf, HolderAt, ItemCopies, Items, Located, Locations, PlaceItem};
 
-use crate::{
-    call::{Plan, Repeat, Route},
-    shared::Shared,
-};
+use crate::call::{Plan, Repeat, Route};
+use crate::discovery::read_plan;
+use crate::shared::Shared;
+use crate::{Consistency, Error, Header, call};
 use std::sync::Arc;
-use tenure_core::ServiceName;
+use tenure_core::copies::{Accepted, ItemName, Reported};
+use tenure_core::{ServiceName, Zone};
+use tenure_proto::v1;
 
 /// The items of one service of the kind `copies`. [`Client::copies`](crate::Client::copies) returns it.
 ///
@@ -79,4 +79,218 @@ impl Copies {
             attempt: self.shared.options.attempt,
         }
     }
+
+    /// Returns the nodes to read each item from, and those to write it to. Copies in `zone` come first, then
+    /// those on the least busy nodes.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with `NotFound` when the service does not exist, or with `TooStale` when no server
+    /// is up to date enough. [`Error::Invalid`] when there are too many items. A retry is always safe.
+    pub async fn locate(
+        &self,
+        items: &[ItemName],
+        zone: Option<&Zone>,
+        consistency: Consistency,
+    ) -> Result<Locations, Error> {
+        let request = v1::LocateRequest {
+            service: self.name(),
+            items: items.iter().map(|it| it.as_str().to_owned()).collect(),
+            zone: zone.map_or_else(String::new, |zone| zone.as_str().to_owned()),
+            consistency: consistency.to_wire(),
+        };
+        let plan = read_plan(&self.shared, consistency);
+        let answer = call::ask(&self.shared, &plan, request).await?;
+        let found: Result<Vec<_>, Error> = answer.items.into_iter().map(wire::located).collect();
+        Ok(Locations {
+            header: Header::from_wire(answer.header)?,
+            items: same_number(found?, items.len())?,
+            holders: wire::holders(answer.holders),
+        })
+    }
+
+    /// Returns these items with all of their copies, in the given order. Items that do not exist are left
+    /// out.
+    ///
+    /// # Errors
+    /// As for [`Copies::locate`].
+    pub async fn items(
+        &self,
+        names: &[ItemName],
+        consistency: Consistency,
+    ) -> Result<Items, Error> {
+        let names = names.iter().map(|it| it.as_str().to_owned()).collect();
+        let request = v1::ListItemsRequest {
+            names,
+            ..self.to_list(consistency)
+        };
+        self.list_items(request, consistency).await
+    }
+
+    /// Returns items with all of their copies, in the order of their names. Starts after the item `after`.
+    /// `limit` is the maximum number of items; 0 means 100.
+    ///
+    /// # Errors
+    /// As for [`Copies::locate`].
+    pub async fn list(
+        &self,
+        after: Option<&ItemName>,
+        limit: u32,
+        consistency: Consistency,
+    ) -> Result<Items, Error> {
+        let request = v1::ListItemsRequest {
+            after: after.map_or_else(String::new, |it| it.as_str().to_owned()),
+            limit,
+            ..self.to_list(consistency)
+        };
+        self.list_items(request, consistency).await
+    }
+
+    /// Returns the items with too few fresh copies, those with the fewest first. `limit` is their maximum
+    /// number; 0 means 100.
+    ///
+    /// # Errors
+    /// As for [`Copies::locate`].
+    pub async fn under_replicated(
+        &self,
+        limit: u32,
+        consistency: Consistency,
+    ) -> Result<Items, Error> {
+        let request = v1::ListItemsRequest {
+            under_replicated: true,
+            limit,
+            ..self.to_list(consistency)
+        };
+        self.list_items(request, consistency).await
+    }
+
+    fn to_list(&self, consistency: Consistency) -> v1::ListItemsRequest {
+        v1::ListItemsRequest {
+            service: self.name(),
+            consistency: consistency.to_wire(),
+            ..v1::ListItemsRequest::default()
+        }
+    }
+
+    async fn list_items(
+        &self,
+        request: v1::ListItemsRequest,
+        consistency: Consistency,
+    ) -> Result<Items, Error> {
+        let plan = read_plan(&self.shared, consistency);
+        let answer = call::ask(&self.shared, &plan, request).await?;
+        let items: Result<Vec<_>, Error> = answer.items.into_iter().map(wire::item).collect();
+        Ok(Items {
+            header: Header::from_wire(answer.header)?,
+            items: items?,
+            more: answer.more,
+            holders: wire::holders(answer.holders),
+        })
+    }
+
+    /// Creates items, and returns the nodes for their copies. For an existing item, this returns its current
+    /// location.
+    ///
+    /// # Errors
+    /// [`Error::OutcomeUnknown`] when there was no answer; a retry is safe. [`Error::Invalid`] when there are
+    /// too many items. After all other errors the call had no effect, and [`Error::is_retryable`] says
+    /// whether a retry may help.
+    pub async fn place(&self, items: &[PlaceItem]) -> Result<Locations, Error> {
+        let item = |item: &PlaceItem| v1::place_items_request::Item {
+            name: item.name.as_str().to_owned(),
+            copies: item.copies.map_or(0, u32::from),
+        };
+        let request = v1::PlaceItemsRequest {
+            service: self.name(),
+            items: items.iter().map(item).collect(),
+            actor: self.actor(),
+        };
+        let answer = call::ask(&self.shared, &self.change(), request).await?;
+        let placed: Result<Vec<_>, Error> = answer.items.into_iter().map(wire::located).collect();
+        Ok(Locations {
+            header: Header::from_wire(answer.header)?,
+            items: same_number(placed?, items.len())?,
+            holders: wire::holders(answer.holders),
+        })
+    }
+
+    /// Reports which nodes have stored a write, or have caught up with it. The answers are in the order of
+    /// the reports.
+    ///
+    /// # Errors
+    /// As for [`Copies::place`]. A retry with the same report is safe.
+    pub async fn report(
+        &self,
+        items: &[Reported],
+    ) -> Result<Vec<Result<Accepted, ItemRefusal>>, Error> {
+        let request = v1::ReportCopiesRequest {
+            service: self.name(),
+            items: items.iter().map(reported).collect(),
+            actor: self.actor(),
+        };
+        let answer = call::ask(&self.shared, &self.change(), request).await?;
+        let results = answer.items.into_iter().map(accepted).collect();
+        same_number(results, items.len())
+    }
+
+    /// Removes items that still have these versions, and orders their nodes to delete the copies. The answers
+    /// are in the order of the items.
+    ///
+    /// # Errors
+    /// As for [`Copies::place`]. A retry is safe, but refuses an item that the first call has removed with
+    /// `NoSuchItem`.
+    pub async fn remove(
+        &self,
+        items: &[(ItemName, u64)],
+    ) -> Result<Vec<Result<(), ItemRefusal>>, Error> {
+        let item = |(name, version): &(ItemName, u64)| v1::remove_items_request::Item {
+            name: name.as_str().to_owned(),
+            version: *version,
+        };
+        let request = v1::RemoveItemsRequest {
+            service: self.name(),
+            items: items.iter().map(item).collect(),
+            actor: self.actor(),
+        };
+        let answer = call::ask(&self.shared, &self.change(), request).await?;
+        let result = |wire: v1::remove_items_response::Result| match wire.refusal {
+            Some(refusal) => Err(refusal.into()),
+            None => Ok(()),
+        };
+        same_number(answer.items.into_iter().map(result).collect(), items.len())
+    }
+}
+
+fn reported(report: &Reported) -> v1::ReportedItem {
+    let checksum = report.checksum.as_ref();
+    v1::ReportedItem {
+        name: report.item.as_str().to_owned(),
+        replaces: report.replaces,
+        version: report.version,
+        checksum: checksum
+            .map_or_else(Vec::new, |it| it.as_bytes().to_vec())
+            .into(),
+        size: report.size,
+        holders: report.holders.iter().map(|node| node.0).collect(),
+    }
+}
+
+fn accepted(wire: v1::report_copies_response::Result) -> Result<Accepted, ItemRefusal> {
+    match wire.refusal {
+        Some(refusal) => Err(refusal.into()),
+        None => Ok(Accepted {
+            usable: u8::try_from(wire.usable).unwrap_or(u8::MAX),
+            missing: u8::try_from(wire.missing).unwrap_or(u8::MAX),
+        }),
+    }
+}
+
+/// Checks that the answer has one entry for each item.
+fn same_number<T>(answers: Vec<T>, asked: usize) -> Result<Vec<T>, Error> {
+    let answered = answers.len();
+    if answered == asked {
+        return Ok(answers);
+    }
+    Err(Error::unreadable(format!(
+        "the request had {asked} items, the answer has {answered}"
+    )))
 }

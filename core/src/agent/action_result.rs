@@ -1,47 +1,11 @@
 //! Handles the result of a driver's action.
 
-use super::{Action, ActionResult, Agent, Observed, instance::Instance};
-use crate::{Moment, NodeId, Position, PrimaryState, Returned, ServiceName, Surveyed, Wanted};
-
-impl Agent {
-    pub(super) fn acted(
-        &mut self,
-        now: Moment,
-        service: &ServiceName,
-        action: u64,
-        result: Result<ActionResult, String>,
-    ) {
-        let next = self.sequence;
-        let Some(instance) = self.instances.get_mut(service) else {
-            return;
-        };
-        // A later action has replaced this one. The result says nothing about the instance now.
-        let Some(running) = instance.running.take_if(|running| running.id == action) else {
-            return;
-        };
-        if matches!(running.what, Action::Follow { .. }) {
-            instance.unseen = true;
-        }
-        match result {
-            Ok(action_result) => instance.did(next, running.what, running.survey_id, action_result),
-            Err(why) => {
-                instance.seen.note = crate::Note::truncated(&why);
-                if matches!(running.what, Action::Probe { .. }) {
-                    instance.sees_primary = None;
-                }
-                // The driver stops enforcing the terms and the permits when a fence begins. If the lease is renewed
-                // before a fence succeeds, only another promotion restores them.
-                if matches!(running.what, Action::Fence { .. }) {
-                    instance.terms = None;
-                }
-                instance.wait(now);
-            }
-        }
-    }
-}
+use super::instance::Instance;
+use super::{Action, ActionResult, Observed};
+use crate::{NodeId, Position, PrimaryState, Returned, Surveyed, Wanted};
 
 impl Instance {
-    fn did(
+    pub(super) fn did(
         &mut self,
         next: u64,
         what: Action,

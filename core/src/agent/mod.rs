@@ -298,4 +298,55 @@ impl Agent {
             done.push(Output::Left);
         }
     }
+
+    fn acted(
+        &mut self,
+        now: Moment,
+        service: &ServiceName,
+        action: u64,
+        result: Result<ActionResult, String>,
+    ) {
+        let next = self.sequence;
+        let Some(instance) = self.instances.get_mut(service) else {
+            return;
+        };
+        // A later action has replaced this one. The result says nothing about the instance now.
+        let Some(running) = instance.running.take_if(|running| running.id == action) else {
+            return;
+        };
+        if matches!(running.what, Action::Follow { .. }) {
+            instance.unseen = true;
+        }
+        match result {
+            Ok(action_result) => instance.did(next, running.what, running.survey_id, action_result),
+            Err(why) => {
+                instance.seen.note = crate::Note::truncated(&why);
+                if matches!(running.what, Action::Probe { .. }) {
+                    instance.sees_primary = None;
+                }
+                // The driver stops enforcing the terms and the permits when a fence begins. If the lease is renewed
+                // before a fence succeeds, only another promotion restores them.
+                if matches!(running.what, Action::Fence { .. }) {
+                    instance.terms = None;
+                }
+                instance.wait(now);
+            }
+        }
+    }
+
+    /// The standing of a service's instance now.
+    #[must_use]
+    pub fn standing(&self, service: &ServiceName, now: Moment) -> Standing {
+        let instance = self.instances.get(service);
+        let Some(instance) = instance.filter(|it| it.primary_state.writes_in().is_some()) else {
+            return Standing::Idle;
+        };
+        let left = instance.may_write_until().since(now);
+        match instance.primary_by(now) {
+            Some(_) if now < instance.leased_until => Standing::Leased(left),
+            Some(_) => Standing::Pledged(left),
+            None if instance.is_wanted_primary() => Standing::Expired,
+            None => Standing::Deposed,
+        }
+    }
 }

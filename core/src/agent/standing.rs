@@ -1,7 +1,6 @@
 //! Why an instance may take writes, or may not. Only metrics read this.
 
-use super::Agent;
-use crate::{Millis, Moment, ServiceName};
+use crate::Millis;
 
 /// An instance's right to take writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,22 +15,4 @@ pub enum Standing {
     Deposed,
     /// The instance is not primary.
     Idle,
-}
-
-impl Agent {
-    /// The standing of a service's instance now.
-    #[must_use]
-    pub fn standing(&self, service: &ServiceName, now: Moment) -> Standing {
-        let instance = self.instances.get(service);
-        let Some(instance) = instance.filter(|it| it.primary_state.writes_in().is_some()) else {
-            return Standing::Idle;
-        };
-        let left = instance.may_write_until().since(now);
-        match instance.primary_by(now) {
-            Some(_) if now < instance.leased_until => Standing::Leased(left),
-            Some(_) => Standing::Pledged(left),
-            None if instance.is_wanted_primary() => Standing::Expired,
-            None => Standing::Deposed,
-        }
-    }
 }

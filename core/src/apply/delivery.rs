@@ -1,8 +1,9 @@
 //! The history as the queue of the hooks.
 
 use super::Verdict;
+use crate::change::Change;
 use crate::limits::{DELIVERIES_MAX, HOOK_QUEUE_MAX};
-use crate::{Delivery, HookName, Key, Record, Revision, State, change::Change};
+use crate::{Delivery, HookName, Key, Record, Revision, State};
 use std::sync::Arc;
 
 /// Advances a hook's cursor. A late command of an earlier leader does not move the cursor back.
@@ -41,13 +42,5 @@ pub(super) fn trim_history(state: &mut State, hidden: &mut Vec<Key>) {
         }
         state.history.remove(&oldest);
         hidden.push(Key::History(oldest));
-    }
-}
-
-impl State {
-    /// A hook's cursor in the history. None before a leader has run the hook.
-    #[must_use]
-    pub fn delivery(&self, hook: &HookName) -> Option<&Arc<Delivery>> {
-        self.deliveries.get(hook)
     }
 }

@@ -16,11 +16,13 @@ mod server;
 mod service;
 mod settings;
 
+use crate::change::Change;
+use crate::limits::{BATCH_COMMANDS_MAX, CLIENT_TEXT_BYTES_MAX, CLIENT_WINDOW_MAX};
 use crate::{
     Applied, Ask, Command, Created, Detail, Done, Envelope, Key, LogIndex, Node, NodeRef, Outcome,
-    Record, Reject, RejectCode, Revision, Service, ServiceName, State, Subject, change::Change,
-    limits::BATCH_COMMANDS_MAX,
+    Record, Reject, RejectCode, RequestId, Revision, Service, ServiceName, State, Subject,
 };
+use client::ANSWER_TEXT_BYTES_MAX;
 use std::sync::Arc;
 
 /// The result of a command: what it created, or why it was rejected. A reject rolls the change back. So a
@@ -140,6 +142,70 @@ impl State {
             self.put(Record::History(Arc::new(entry)));
         }
         delivery::trim_history(self, hidden);
+    }
+
+    /// The answer to a request that must not be executed: a retry that was answered before, or a request
+    /// that breaks a rule.
+    ///
+    /// Only an existing registration proves that a request was not applied before. So a request without
+    /// one is rejected.
+    fn answer_known(&self, request: &RequestId) -> Option<Outcome> {
+        let subject = || Subject::Client(request.client);
+        let rejected = |code| Some(Outcome::Rejected(Reject::new(code, subject())));
+        let Some(client) = self.clients.get(&request.client) else {
+            return rejected(RejectCode::UnknownClient);
+        };
+        if let Some(known) = client.answers.get(&request.sequence) {
+            return Some(known.clone());
+        }
+        if request.sequence < client.first_incomplete {
+            let reject = Reject::new(RejectCode::RequestSettled, subject())
+                .values(client.first_incomplete, request.sequence);
+            return Some(Outcome::Rejected(reject));
+        }
+        if request.sequence < request.first_incomplete {
+            let reject = Reject::new(RejectCode::Invalid, subject())
+                .values(request.first_incomplete, request.sequence)
+                .detail(Detail::RequestTooOld);
+            return Some(Outcome::Rejected(reject));
+        }
+        // If later requests filled the window, the oldest request would be refused, and the window could never advance.
+        // So the last place in the window is reserved for the oldest request.
+        let oldest = request.sequence == request.first_incomplete;
+        let places = if oldest { 1 } else { 2 };
+        let under_way = client.answers.range(request.first_incomplete..).count();
+        let text = client.text_bytes(request.first_incomplete);
+        let texts = ANSWER_TEXT_BYTES_MAX.saturating_mul(places);
+        if under_way.saturating_add(places) > CLIENT_WINDOW_MAX
+            || text.saturating_add(texts) > CLIENT_TEXT_BYTES_MAX
+        {
+            return rejected(RejectCode::RequestWindowFull);
+        }
+        None
+    }
+
+    /// Keeps the answer for a retry, drops the answers that the client has received, and marks the client
+    /// as active.
+    fn keep_answer(&mut self, index: LogIndex, request: &RequestId, answer: &Outcome) {
+        let Some(shared) = self.clients.get_mut(&request.client) else {
+            return;
+        };
+        let client = Arc::make_mut(shared);
+        let was_active = client.last_active;
+        client.last_active = index;
+        client.first_incomplete = client.first_incomplete.max(request.first_incomplete);
+        client.answers.insert(request.sequence, answer.clone());
+        while let Some(settled) = client.answers.first_entry()
+            && *settled.key() < client.first_incomplete
+        {
+            drop(settled.remove());
+        }
+        self.derived
+            .clients_by_activity
+            .remove(&(was_active, request.client));
+        self.derived
+            .clients_by_activity
+            .insert((index, request.client));
     }
 }
 

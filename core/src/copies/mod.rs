@@ -30,9 +30,7 @@ mod command;
 mod counts;
 mod holders;
 mod item;
-mod leaving;
 mod ledger;
-mod locate;
 mod names;
 pub mod placement;
 mod planned;
@@ -56,11 +54,9 @@ pub use item::{
     CHECKSUM_BYTES_MAX, COPIES_MAX, Checksum, CopyState, ITEM_NAME_BYTES_MAX,
     ITEMS_PER_REQUEST_MAX, ItemId, ItemName, Stage, WANTED_MAX,
 };
-pub use leaving::TooFew;
-pub use ledger::{Ledger, Summary};
-pub use locate::{Located, Reader};
+pub use ledger::{Ledger, Summary, TooFew};
 pub use records::{HolderRecord, ItemRecord, Rebalance};
 pub use refusal::{Counted, NameFault, Obstacles, Refusal};
 pub(crate) use row::HOLDERS_MAX;
-pub use told::Item;
+pub use told::{Item, Located, Reader};
 pub use writes::{Accepted, Checked, Reported};

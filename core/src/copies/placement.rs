@@ -15,9 +15,8 @@
 //! distinct zones while there are enough of them. Then a node that joins or leaves changes at most one
 //! copy of an item: the choice is the greedy basis of a partition matroid.
 
-use super::{ItemName, Ledger};
 use crate::{NodeId, Zone};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The number of intervals in the logarithm table, which covers the range from 1 to 2.
 const STEPS: usize = 256;
@@ -187,49 +186,6 @@ impl Chooser {
             in_zone[candidate.zone] = in_zone[candidate.zone].saturating_add(1);
         }
         chosen
-    }
-}
-
-impl Ledger {
-    /// A chooser with the nodes that may get copies now. Nodes of weight 0 keep their copies and get no
-    /// new ones.
-    #[must_use]
-    pub fn chooser(&self) -> Chooser {
-        let holders = self.holders().filter(|holder| holder.counts());
-        Chooser::new(
-            holders.map(|holder| (holder.node(), holder.zone(), holder.weight())),
-            self.policy.spread_zones,
-        )
-    }
-
-    /// [`Ledger::propose`] for many items. If the wanted number is 0, the policy decides.
-    #[must_use]
-    pub fn propose_many(
-        &self,
-        items: &[(ItemName, u8)],
-        full: &BTreeSet<NodeId>,
-    ) -> Vec<Vec<NodeId>> {
-        let mut chooser = self.chooser();
-        let may = |node| !full.contains(&node);
-        let usual = usize::try_from(self.policy().copies).unwrap_or(usize::MAX);
-        let places = |(item, wanted): &(ItemName, u8)| {
-            let count = if *wanted == 0 {
-                usual
-            } else {
-                (*wanted).into()
-            };
-            chooser.choose(key_of(item.as_str().as_bytes()), count, &[], may)
-        };
-        items.iter().map(places).collect()
-    }
-
-    /// Proposes nodes for the copies of a new item, without those that are `full`. Pass the result to
-    /// [`Ledger::place`].
-    #[must_use]
-    pub fn propose(&self, item: &ItemName, wanted: u8, full: &BTreeSet<NodeId>) -> Vec<NodeId> {
-        let key = key_of(item.as_str().as_bytes());
-        let may = |node| !full.contains(&node);
-        self.chooser().choose(key, wanted.into(), &[], may)
     }
 }
 

@@ -2,10 +2,12 @@
 
 use super::item::ITEMS_PER_REQUEST_MAX;
 use super::ledger::check_copies;
+use super::placement::{Chooser, key_of};
 use super::row::Row;
 use super::{Checksum, CopyState, Counted, ItemId, ItemName, Ledger, Refusal, Stage};
 use crate::NodeId;
 use minicbor::{Decode, Encode};
+use std::collections::BTreeSet;
 
 /// A report on a write: which nodes it reached, or which nodes caught up with it.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -369,6 +371,47 @@ impl Ledger {
         }
         let item = item.clone();
         Err(Refusal::NotACopy { item, node })
+    }
+
+    /// A chooser with the nodes that may get copies now. Nodes of weight 0 keep their copies and get no
+    /// new ones.
+    #[must_use]
+    pub fn chooser(&self) -> Chooser {
+        let holders = self.holders().filter(|holder| holder.counts());
+        Chooser::new(
+            holders.map(|holder| (holder.node(), holder.zone(), holder.weight())),
+            self.policy.spread_zones,
+        )
+    }
+
+    /// [`Ledger::propose`] for many items. If the wanted number is 0, the policy decides.
+    #[must_use]
+    pub fn propose_many(
+        &self,
+        items: &[(ItemName, u8)],
+        full: &BTreeSet<NodeId>,
+    ) -> Vec<Vec<NodeId>> {
+        let mut chooser = self.chooser();
+        let may = |node| !full.contains(&node);
+        let usual = usize::try_from(self.policy().copies).unwrap_or(usize::MAX);
+        let places = |(item, wanted): &(ItemName, u8)| {
+            let count = if *wanted == 0 {
+                usual
+            } else {
+                (*wanted).into()
+            };
+            chooser.choose(key_of(item.as_str().as_bytes()), count, &[], may)
+        };
+        items.iter().map(places).collect()
+    }
+
+    /// Proposes nodes for the copies of a new item, without those that are `full`. Pass the result to
+    /// [`Ledger::place`].
+    #[must_use]
+    pub fn propose(&self, item: &ItemName, wanted: u8, full: &BTreeSet<NodeId>) -> Vec<NodeId> {
+        let key = key_of(item.as_str().as_bytes());
+        let may = |node| !full.contains(&node);
+        self.chooser().choose(key, wanted.into(), &[], may)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Discovery: reads of services, instances and their roles.
 
 use super::{parse, portion::fill, read::Reads, refusal, watch};
+use crate::Reply;
 use crate::consensus::Consensus;
 use futures::{Stream, stream};
 use std::{pin::Pin, sync::Arc};
@@ -49,10 +50,7 @@ fn resolve(state: &State, name: &ServiceName) -> Option<v1::ResolveResponse> {
 
 #[tonic::async_trait]
 impl v1::discovery_server::Discovery for Service {
-    async fn resolve(
-        &self,
-        request: Request<v1::ResolveRequest>,
-    ) -> Result<Response<v1::ResolveResponse>, Status> {
+    async fn resolve(&self, request: Request<v1::ResolveRequest>) -> Reply<v1::ResolveResponse> {
         let request = request.into_inner();
         let name = parse::service(&request.service)?;
         let (header, found) = self
@@ -69,7 +67,7 @@ impl v1::discovery_server::Discovery for Service {
     async fn get_instance(
         &self,
         request: Request<v1::GetInstanceRequest>,
-    ) -> Result<Response<v1::GetInstanceResponse>, Status> {
+    ) -> Reply<v1::GetInstanceResponse> {
         let request = request.into_inner();
         let name = parse::service(&request.service)?;
         let node = parse::node("node", request.node)?;
@@ -91,15 +89,12 @@ impl v1::discovery_server::Discovery for Service {
 
     type ListStream = Answers<v1::ListResponse>;
 
-    async fn list(
-        &self,
-        request: Request<v1::ListRequest>,
-    ) -> Result<Response<Self::ListStream>, Status> {
+    async fn list(&self, request: Request<v1::ListRequest>) -> Reply<Self::ListStream> {
         let request = request.into_inner();
         let filter = parse_filter(&request.kinds, &request.services).map_err(refusal::invalid)?;
         let permit = self.lists.clone().try_acquire_owned();
         let permit = permit.map_err(|_| refusal::overloaded("too many lists at a time"))?;
-        let all = |state: &State| state.page(&filter, None, usize::MAX);
+        let all = |state: &State| filter.page(state, None, usize::MAX);
         let (header, records) = self.reads.read(request.consistency, all).await?;
         let answers = parts(records).map(move |records| {
             let _until_sent = &permit;
@@ -113,10 +108,7 @@ impl v1::discovery_server::Discovery for Service {
 
     type WatchStream = Answers<v1::WatchResponse>;
 
-    async fn watch(
-        &self,
-        request: Request<v1::WatchRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(&self, request: Request<v1::WatchRequest>) -> Reply<Self::WatchStream> {
         let request = request.into_inner();
         let filter = parse_filter(&request.kinds, &request.services).map_err(refusal::invalid)?;
         let watcher = watch::Watcher::new(

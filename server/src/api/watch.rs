@@ -132,7 +132,7 @@ impl Watcher {
         let first = sent.is_none();
         let page = self
             .reader
-            .read(|state| state.page(&self.filter, sent.as_ref(), PAGE_RECORDS));
+            .read(|state| self.filter.page(state, sent.as_ref(), PAGE_RECORDS));
         self.stage = match page.last().map(Record::key) {
             Some(last) if page.len() == PAGE_RECORDS => Stage::Pages {
                 began,

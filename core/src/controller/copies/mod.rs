@@ -9,7 +9,6 @@
 //! results in one log entry.
 
 mod deferred;
-mod holders;
 mod orders;
 mod progress;
 mod results;
@@ -17,19 +16,18 @@ mod verify;
 
 pub use progress::{CopiesProgress, RebalanceProgress, RepairProgress, VerifyProgress};
 
-use super::{
-    Context,
-    cluster::{Cluster, MemberState},
-    effects::{CopiesProposal, Effects, Proposal},
-};
-use crate::copies::repair::{self, Cursor, Limits, Plan};
+use super::Context;
+use super::cluster::{Cluster, MemberState};
+use super::effects::{CopiesProposal, Effects, Proposal};
+use crate::copies::rebalance::rebalance;
+use crate::copies::repair::{Cursor, Limits, NodeView, Plan};
 use crate::copies::{
-    Attempts, CopiesCommand, ITEMS_PER_REQUEST_MAX, ItemId, Ledger, OneCopy, RebalanceStep,
-    rebalance::rebalance,
+    Attempts, CopiesCommand, Holder, ITEMS_PER_REQUEST_MAX, ItemId, Ledger, OneCopy, Rebalance,
+    RebalanceStep, repair,
 };
 use crate::{
-    Command, CopiesPolicy, CopyOrder, Millis, Moment, NodeId, OrderKind, Outcome, Scope,
-    ServiceName,
+    Command, CopiesPolicy, CopyOrder, Health, Lifecycle, Millis, Moment, NodeId, OrderKind,
+    Outcome, Presence, Scope, ServiceName,
 };
 use deferred::Deferred;
 use orders::Orders;
@@ -326,6 +324,127 @@ impl CopiesState {
         let parts = all.chunks(PER_ENTRY).map(<[OneCopy]>::to_vec);
         parts.map(CopiesCommand::Assign).collect()
     }
+
+    /// Proposes the changes of all holders. All losses and returns go into one log entry.
+    fn update_holder_health(
+        &mut self,
+        ctx: Context<'_>,
+        cluster: &Cluster,
+        service: &ServiceName,
+        ledger: &Ledger,
+        effects: &mut Effects,
+    ) {
+        let (mut nodes, mut batch) = (Vec::new(), Vec::new());
+        for holder in ledger.holders() {
+            let node = holder.node();
+            if !holder.is_lost() {
+                self.lost_at.remove(&node);
+            }
+            let change = change_of(ctx, cluster, service, holder);
+            if let Some(what) = change
+                && self.turning.insert(node)
+            {
+                if matches!(what, CopiesCommand::Renew { .. }) {
+                    propose(service, CopiesProposal::Holders(vec![node]), what, effects);
+                } else {
+                    let service = service.clone();
+                    batch.push(Command::Copies { service, what });
+                    nodes.push(node);
+                }
+            }
+        }
+        if !batch.is_empty() {
+            let purpose = Proposal::Copies(service.clone(), CopiesProposal::Holders(nodes));
+            effects.propose(purpose, Command::Batch(batch));
+        }
+    }
+
+    /// What a plan must know about the nodes besides the ledger.
+    fn views(
+        &mut self,
+        ctx: Context<'_>,
+        cluster: &Cluster,
+        service: &ServiceName,
+        ledger: &Ledger,
+    ) -> BTreeMap<NodeId, NodeView> {
+        let mut views = BTreeMap::new();
+        for holder in ledger.holders() {
+            let node = holder.node();
+            let known = cluster.members.get(node);
+            let told = known.and_then(|known| known.status(service)?.holder.as_ref());
+            let lost_at = holder.is_lost().then(|| {
+                let since = *self.lost_at.entry(node).or_insert(ctx.now);
+                let record = ctx.state.nodes().get(&node);
+                // A node in maintenance will come back, so its copies need no replacement. Its repair grace never
+                // expires.
+                match record.map(|record| record.lifecycle) {
+                    Some(Lifecycle::Maintenance) => ctx.now,
+                    Some(
+                        Lifecycle::Joining
+                        | Lifecycle::Active
+                        | Lifecycle::Draining
+                        | Lifecycle::Removed,
+                    )
+                    | None => since,
+                }
+            });
+            let view = NodeView {
+                free: told.and_then(|told| told.free),
+                load: told.map_or(0, |told| told.load),
+                lost_at,
+            };
+            views.insert(node, view);
+        }
+        views
+    }
+
+    pub(in crate::controller) fn orders_of(&self, kind: OrderKind) -> usize {
+        let orders = self.orders.iter();
+        orders.filter(|(_, key, _)| key.kind == kind).count()
+    }
+
+    pub(in crate::controller) fn progress(
+        &self,
+        now: Moment,
+        ledger: &Ledger,
+        rebalance: Option<&Rebalance>,
+    ) -> CopiesProgress {
+        let summary = ledger.summary();
+        let rate = self.tally.rate_at(now);
+        let running = u64::try_from(self.attempts.running()).unwrap_or(u64::MAX);
+        let repair = RepairProgress {
+            items: summary.under_replicated,
+            bytes: summary.missing_bytes,
+            running,
+            done: self.tally.done,
+            done_bytes: self.tally.done_bytes,
+            bytes_per_second: rate,
+            seconds: summary.missing_bytes.checked_div(rate),
+            failed: self.tally.failed,
+            waiting: self.plan.waiting,
+            paused: self.tally.paused,
+        };
+        let of_rebalance = |rebalance: &Rebalance| RebalanceProgress {
+            paused: rebalance.paused,
+            looked: self.moves.looked.min(summary.items),
+            total: summary.items,
+            moves: self.moves.found,
+            bytes: self.moves.bytes,
+        };
+        let verify = self.verification.as_ref().map(|it| VerifyProgress {
+            running: it.running,
+            copies: it.copies,
+            compared: it.compared,
+            differ: it.differ,
+            unread: it.unread,
+            differing: it.differing.clone(),
+        });
+        CopiesProgress {
+            repair,
+            rebalance: rebalance.map(of_rebalance),
+            verify,
+        }
+    }
 }
 
 fn propose(
@@ -357,3 +476,41 @@ fn limits(ledger: &Ledger, state: &CopiesState) -> Limits {
 }
 
 const _: () = assert!(PER_ENTRY <= ITEMS_PER_REQUEST_MAX);
+
+/// The command for a holder that is lost, is back, or has other data. None if nothing changed.
+fn change_of(
+    ctx: Context<'_>,
+    cluster: &Cluster,
+    service: &ServiceName,
+    holder: &Holder,
+) -> Option<CopiesCommand> {
+    let node = ctx.state.nodes().get(&holder.node())?;
+    let known = cluster.members.get(node.id);
+    let status = known.and_then(|known| known.status(service));
+    let told = status.and_then(|status| status.holder.as_ref());
+    let folder = told.map_or(0, |told| told.folder);
+    let member = node.member();
+    let silent = is_silent(ctx, cluster, service, node.id);
+    if folder != 0 && folder != holder.folder() && !silent {
+        return Some(CopiesCommand::Renew { member, folder });
+    }
+    let gone = status.is_some_and(|status| status.presence == Presence::Exited);
+    let runs = status.is_some_and(|status| status.presence == Presence::Running);
+    match (holder.is_lost(), silent || gone) {
+        (false, true) => Some(CopiesCommand::Lose { member }),
+        (true, false) if runs => Some(CopiesCommand::Regain { member }),
+        (true | false, _) => None,
+    }
+}
+
+/// Whether a holder has been silent for its lease. Silence counts only while this leader has a quorum
+/// and hears a majority of the servers. A node without an agent is left alone.
+fn is_silent(ctx: Context<'_>, cluster: &Cluster, service: &ServiceName, node: NodeId) -> bool {
+    let known = cluster.members.get(node);
+    let instance = ctx.state.instance(service, node);
+    // An agent reports a role for a healthy holder. An operator reports none.
+    let by_agent =
+        instance.filter(|it| it.report.role.is_some() || it.report.health != Health::Healthy);
+    let has_agent = known.is_some() || by_agent.is_some_and(|it| it.reported_in.0 > 0);
+    has_agent && cluster.lease.may_judge(ctx) && cluster.lease.is_overdue(ctx, node, known)
+}

@@ -1,9 +1,8 @@
 //! Progress of repair, rebalance and verification, as operators see it. Each new leader counts from zero.
 
-use super::CopiesState;
+use crate::copies::ItemName;
 use crate::copies::repair::Waiting;
-use crate::copies::{ItemName, Ledger, Rebalance};
-use crate::{Millis, Moment, NodeId, OrderKind};
+use crate::{Millis, Moment, NodeId};
 
 /// The period over which the copy rate is measured.
 const WINDOW: Millis = Millis(5_000);
@@ -81,8 +80,8 @@ pub struct VerifyProgress {
 /// What a leader counts since its election.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tally {
-    done: u64,
-    done_bytes: u64,
+    pub(super) done: u64,
+    pub(super) done_bytes: u64,
     pub(super) failed: u64,
     pub(super) paused: bool,
     pub(super) claimed_at: Option<Moment>,
@@ -115,7 +114,7 @@ impl Tally {
         self.rate
     }
 
-    fn rate_at(&self, now: Moment) -> u64 {
+    pub(super) fn rate_at(&self, now: Moment) -> u64 {
         if now.since(self.rated_at) < RATE_LASTS {
             self.rate
         } else {
@@ -130,55 +129,5 @@ impl Tally {
             self.noted_at = Some(now);
         }
         may
-    }
-}
-
-impl CopiesState {
-    pub(in crate::controller) fn orders_of(&self, kind: OrderKind) -> usize {
-        let orders = self.orders.iter();
-        orders.filter(|(_, key, _)| key.kind == kind).count()
-    }
-
-    pub(in crate::controller) fn progress(
-        &self,
-        now: Moment,
-        ledger: &Ledger,
-        rebalance: Option<&Rebalance>,
-    ) -> CopiesProgress {
-        let summary = ledger.summary();
-        let rate = self.tally.rate_at(now);
-        let running = u64::try_from(self.attempts.running()).unwrap_or(u64::MAX);
-        let repair = RepairProgress {
-            items: summary.under_replicated,
-            bytes: summary.missing_bytes,
-            running,
-            done: self.tally.done,
-            done_bytes: self.tally.done_bytes,
-            bytes_per_second: rate,
-            seconds: summary.missing_bytes.checked_div(rate),
-            failed: self.tally.failed,
-            waiting: self.plan.waiting,
-            paused: self.tally.paused,
-        };
-        let of_rebalance = |rebalance: &Rebalance| RebalanceProgress {
-            paused: rebalance.paused,
-            looked: self.moves.looked.min(summary.items),
-            total: summary.items,
-            moves: self.moves.found,
-            bytes: self.moves.bytes,
-        };
-        let verify = self.verification.as_ref().map(|it| VerifyProgress {
-            running: it.running,
-            copies: it.copies,
-            compared: it.compared,
-            differ: it.differ,
-            unread: it.unread,
-            differing: it.differing.clone(),
-        });
-        CopiesProgress {
-            repair,
-            rebalance: rebalance.map(of_rebalance),
-            verify,
-        }
     }
 }
