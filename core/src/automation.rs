@@ -3,12 +3,13 @@
 
 use crate::{Millis, PolicyError, Revision, policy::within};
 use minicbor::{Decode, Encode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// What a primary does when no leader can be reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[derive(Serialize, Deserialize, Encode, Decode)]
+#[derive(Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
 #[cbor(index_only)]
 #[rustfmt::skip]
@@ -32,7 +33,7 @@ impl fmt::Display for ControlLoss {
 ///
 /// The defaults suit nodes of one site: round trips well below a millisecond, stalls well below half a
 /// second.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Automation {
     /// The heartbeat interval of members that are primary or can become primary; 10 to 10,000.

@@ -1,6 +1,7 @@
 //! Numbers that identify or order things. Each has its own type, so the compiler catches a mix-up.
 
 use minicbor::{Decode, Encode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -8,11 +9,12 @@ macro_rules! number {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(
-            Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+            Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, JsonSchema, Deserialize,
         )]
         #[derive(Encode, Decode)]
         #[cbor(transparent)]
         #[serde(transparent)]
+        #[schemars(inline)]
         pub struct $name(#[n(0)] pub u64);
 
         impl $name {

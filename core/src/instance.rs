@@ -2,6 +2,7 @@
 
 use crate::{Attributes, Endpoint, Epoch, Incarnation, NodeId, Note, Revision, ServiceName};
 use minicbor::{Decode, Encode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -71,7 +72,7 @@ impl fmt::Display for Health {
 }
 
 /// The position of an instance in its history of writes. Offsets compare only within one history.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Position {
     /// The history that the offset belongs to, such as a replication id.

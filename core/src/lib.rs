@@ -99,7 +99,7 @@ pub use session::{
 };
 pub use settings::Settings;
 pub use state::State;
-pub use status::{Finding, Problem, Severity};
+pub use status::{Finding, LogState, Problem, Severity};
 pub use subject::Subject;
 pub use text::{Attributes, Endpoint, Note, TextError};
 pub use time::{Millis, Moment, Period, PeriodError, Timestamp};

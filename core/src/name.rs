@@ -2,6 +2,7 @@
 
 use crate::limits::NAME_BYTES_MAX;
 use crate::stored::validated;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::{fmt, sync::Arc};
 
@@ -62,8 +63,9 @@ fn check(text: &str) -> Result<(), NameError> {
 macro_rules! name {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
-        #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, JsonSchema, Deserialize)]
         #[serde(try_from = "String", into = "String")]
+        #[schemars(inline)]
         pub struct $name(Arc<str>);
 
         validated!($name);

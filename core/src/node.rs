@@ -2,12 +2,13 @@
 
 use crate::{Attributes, Incarnation, Member, NodeId, NodeName, Note, Revision, Zone};
 use minicbor::{Decode, Encode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The stage of a node between its first join and its removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[derive(Serialize, Deserialize, Encode, Decode)]
+#[derive(Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
 #[cbor(index_only)]
 #[rustfmt::skip]
@@ -65,7 +66,7 @@ impl fmt::Display for Lifecycle {
 }
 
 /// A managed machine.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Node {
     /// The node's id, never reused.
@@ -127,6 +128,20 @@ impl From<NodeId> for NodeRef {
 impl From<&NodeName> for NodeRef {
     fn from(name: &NodeName) -> Self {
         Self::Name(name.clone())
+    }
+}
+
+impl std::str::FromStr for NodeRef {
+    type Err = String;
+
+    /// Reads a node's name, or its number as `id:7`.
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.strip_prefix("id:") {
+            Some(number) => (number.parse().map(|id| Self::Id(NodeId(id))))
+                .map_err(|_| "after id: a number is needed, as in id:7".to_owned()),
+            None => (NodeName::new(text).map(Self::Name))
+                .map_err(|why| format!("{why}; or give its number as id:7")),
+        }
     }
 }
 

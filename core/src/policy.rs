@@ -4,11 +4,12 @@
 
 use crate::Millis;
 use minicbor::{Decode, Encode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The three kinds of service.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
 #[cbor(index_only)]
 #[rustfmt::skip]
@@ -32,7 +33,7 @@ impl fmt::Display for Kind {
 }
 
 /// Whether a change of primary may lose acknowledged writes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
 #[rustfmt::skip]
 pub enum LossPolicy {
@@ -56,7 +57,7 @@ impl fmt::Display for LossPolicy {
 }
 
 /// Policy of a service with one primary.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[serde(default, deny_unknown_fields)]
 #[rustfmt::skip]
 pub struct PrimaryPolicy {
@@ -86,7 +87,7 @@ impl Default for PrimaryPolicy {
 }
 
 /// Policy of a service of equals.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[serde(default, deny_unknown_fields)]
 #[rustfmt::skip]
 pub struct PeersPolicy {
@@ -101,7 +102,7 @@ impl Default for PeersPolicy {
 }
 
 /// Policy of a service that stores copies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[serde(default, deny_unknown_fields)]
 #[rustfmt::skip]
 pub struct CopiesPolicy {

@@ -9,6 +9,7 @@ use crate::{
     Note, Position, Report, Role, ServerId, ServiceName,
 };
 use minicbor::{Decode, Encode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -119,7 +120,7 @@ pub struct Surveyed {
 }
 
 /// How a former primary rejoined as a replica.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Returned {
     /// The epoch of the primary that the former primary follows now.
@@ -131,7 +132,7 @@ pub struct Returned {
 }
 
 /// How the history of a former primary compares with that of its successor.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
 #[cbor(index_only)]
 #[rustfmt::skip]

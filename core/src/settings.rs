@@ -2,10 +2,11 @@
 
 use crate::{PolicyError, Revision, policy::within};
 use minicbor::{Decode, Encode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Settings of the whole cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Settings {
     /// How many entries of history are kept; 1 to 100,000.

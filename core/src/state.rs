@@ -105,7 +105,8 @@ impl State {
 
     /// Whether agents manage a service. Either an instance reports a role, or a receipt shows an earlier
     /// change with agents. Such agents may be silent now while their primary lives on pledges.
-    pub(crate) fn is_kept_by_agents(&self, service: &ServiceName) -> bool {
+    #[must_use]
+    pub fn is_kept_by_agents(&self, service: &ServiceName) -> bool {
         let mut instances = self.instances(service);
         let speaks = instances.any(|it| it.report.role.is_some());
         speaks || self.receipts(service).next().is_some()

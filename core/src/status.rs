@@ -1,17 +1,32 @@
-//! Status: what is wrong with a state, as findings with a severity that monitoring understands.
+//! The verdict: what is wrong with a cluster, as findings with a severity that monitoring understands.
+//!
+//! | evidence | judged by |
+//! |---|---|
+//! | the replicated state | [`State::findings`] |
+//! | what the leader hears and intends | [`Controller::finding`](crate::controller::Controller::finding), [`Hearing::findings`](crate::controller::Hearing::findings) |
+//! | the logs of the servers | [`LogState::finding`] |
+//!
+//! The leader puts these together for `Admin.Status`. Every other surface shows that answer.
 
 mod access;
 
 use crate::{
-    Health, Incarnation, Instance, Lifecycle, Member, NodeId, NodeName, Note, Policy,
-    PrimaryPolicy, Role, Service, ServiceName, State, Subject, access::Concern, wording::Unknown,
+    Cause, Completeness, Epoch, Health, Incarnation, Instance, Lifecycle, LogIndex, Member, NodeId,
+    NodeName, NodeRef, Note, Policy, PrimaryPolicy, Role, ServerId, Service, ServiceName, State,
+    Subject, Timestamp,
+    access::Concern,
+    decision::{Activity, Hold, NodeTrouble},
+    wording::Unknown,
 };
 use Severity::{Critical, Warning};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// How bad a finding is, in the order of monitoring plug-ins: 0, 1, 2.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema, Deserialize,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Nothing is wrong.
@@ -43,7 +58,7 @@ pub struct Finding {
     pub what: Problem,
 }
 
-/// What is wrong with a service or a node.
+/// What is wrong with a service, a node or a server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "code", content = "values", rename_all = "snake_case")]
 #[allow(missing_docs, reason = "the comment of a variant explains its values")]
@@ -64,6 +79,10 @@ pub enum Problem {
     TooFewHoldersToWrite { have: u32, need: u32 },
     /// Fewer holders serve than an item should have copies.
     TooFewHolders { have: u32, need: u32 },
+    /// This many items have no fresh copy on a node that is not lost.
+    ItemsUnreadable(u64),
+    /// This many items have fewer fresh copies than the policy wants.
+    ItemsLackCopies(u64),
     /// This many instances are failing.
     InstancesFailing(u32),
     /// An instance reports this text in its attribute `warning`.
@@ -72,6 +91,116 @@ pub enum Problem {
     NotActive { lifecycle: Lifecycle, reason: Note },
     /// An identity, an invite or the authority needs an admin.
     Access(Concern),
+    /// No quorum has confirmed the state of the server that answers.
+    NoQuorum,
+    /// A server does not answer at this address.
+    NoAnswer(String),
+    /// A server has an entry that lies beyond the leader's log.
+    LogDiffers {
+        server: ServerId,
+        entry: LogIndex,
+        leader: ServerId,
+        leader_entry: LogIndex,
+    },
+    /// A server has not applied what was committed a while ago.
+    Behind {
+        applied: LogIndex,
+        committed: LogIndex,
+    },
+    /// A server is in another term than the leader.
+    OtherTerm {
+        term: u64,
+        leader: ServerId,
+        leader_term: u64,
+    },
+    /// No primary serves, and the leader moves it.
+    Moving(Activity),
+    /// No primary serves, and the leader does not move it.
+    Held(Hold),
+    /// The primary serves, but no other instance could take over.
+    Unguarded(Hold),
+    /// A node is silent, or two agents report for it.
+    Unheard(NodeTrouble),
+    /// No operator has acknowledged the latest failover.
+    FailedOver {
+        service: ServiceName,
+        to: NodeRef,
+        epoch: Epoch,
+        at: Timestamp,
+        cause: Cause,
+        completeness: Completeness,
+    },
+    /// An operator has paused automation.
+    Paused {
+        until: Option<Timestamp>,
+        reason: Note,
+    },
+}
+
+impl Problem {
+    /// The finding that `subject` has this problem.
+    #[must_use]
+    pub fn of(self, subject: Subject, severity: Severity) -> Finding {
+        let what = self;
+        Finding {
+            severity,
+            subject,
+            what,
+        }
+    }
+}
+
+/// How far one server's log has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogState {
+    /// The server that has this log.
+    pub server: ServerId,
+    /// The server's Raft term.
+    pub term: u64,
+    /// The last entry in the log.
+    pub last: LogIndex,
+    /// The last entry that the server has applied.
+    pub applied: LogIndex,
+}
+
+impl LogState {
+    /// Compares this log with the leader's. Read `committed` before this log, and `leader` after it. In another order,
+    /// a write between the readings makes a healthy log look too short or too long.
+    #[must_use]
+    pub fn finding(&self, committed: LogIndex, leader: &Self) -> Option<Finding> {
+        let Self {
+            server,
+            term,
+            last: entry,
+            applied,
+        } = *self;
+        let (leader_entry, leader_term, leader) = (leader.last, leader.term, leader.server);
+        let (what, severity) = if entry > leader_entry {
+            (
+                Problem::LogDiffers {
+                    server,
+                    entry,
+                    leader,
+                    leader_entry,
+                },
+                Critical,
+            )
+        } else if applied < committed {
+            (Problem::Behind { applied, committed }, Warning)
+        } else if term != leader_term {
+            (
+                Problem::OtherTerm {
+                    term,
+                    leader,
+                    leader_term,
+                },
+                Warning,
+            )
+        } else {
+            return None;
+        };
+        Some(what.of(Subject::Server(server), severity))
+    }
 }
 
 impl From<Unknown> for Problem {
@@ -118,6 +247,12 @@ impl State {
             };
             self.assess(service, &mut note);
             self.warnings(service, &mut note);
+            self.unacknowledged(&service.name, &mut note);
+        }
+        for pause in self.pauses().values() {
+            let (until, reason) = (pause.until, pause.reason.clone());
+            let subject = Subject::of_scope(self, &pause.scope);
+            found.push(Problem::Paused { until, reason }.of(subject, Warning));
         }
         for node in self.nodes().values() {
             if matches!(node.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance) {
@@ -138,6 +273,15 @@ impl State {
         let failing = count(healths().filter(|health| *health == Health::Failing));
         if failing > 0 {
             note(Warning, Problem::InstancesFailing(failing));
+        }
+        if let Some(items) = self.ledger(&service.name).map(|it| it.summary()) {
+            match (items.by_usable.get(&0), items.under_replicated) {
+                (Some(unreadable @ 1..), _) => {
+                    note(Critical, Problem::ItemsUnreadable(*unreadable))
+                }
+                (_, lacking @ 1..) => note(Warning, Problem::ItemsLackCopies(lacking)),
+                (_, 0) => {}
+            }
         }
         let have = count(healths().filter(|health| health.serves()));
         match &service.policy {
@@ -169,6 +313,24 @@ impl State {
                 let (node, warning) = (node.name.clone(), warning.to_owned());
                 note(Warning, Problem::InstanceWarns { node, warning });
             }
+        }
+    }
+
+    /// Adds the latest failover of a service, unless an operator has acknowledged it.
+    fn unacknowledged(&self, service: &ServiceName, note: &mut impl FnMut(Severity, Problem)) {
+        let latest = self
+            .receipts(service)
+            .rfind(|it| it.account.cause.is_failover());
+        if let Some(receipt) = latest.filter(|it| !it.acknowledged) {
+            let what = Problem::FailedOver {
+                service: service.clone(),
+                to: self.named(receipt.to.node),
+                epoch: receipt.epoch,
+                at: receipt.stamp,
+                cause: receipt.account.cause,
+                completeness: receipt.account.completeness.clone(),
+            };
+            note(Warning, what);
         }
     }
 

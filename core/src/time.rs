@@ -1,12 +1,14 @@
 //! Time as data. The core never reads a clock: the caller passes the time.
 
 use minicbor::{Decode, Encode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// A length of time in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-#[derive(Serialize, Deserialize, Encode, Decode)]
+#[derive(Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[serde(transparent)]
 #[cbor(transparent)]
 #[rustfmt::skip]
@@ -21,11 +23,38 @@ impl fmt::Display for Millis {
 /// Wall-clock milliseconds since 1970-01-01 UTC, as the leader that proposed an entry saw them.
 /// For people to read. `apply` compares them only for the expiry of invites and logins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-#[derive(Serialize, Deserialize, Encode, Decode)]
+#[derive(Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[serde(transparent)]
 #[cbor(transparent)]
 #[rustfmt::skip]
 pub struct Timestamp(#[n(0)] pub u64);
+
+impl Timestamp {
+    /// The last second that a date with four digits can name.
+    const PRINTED_MAX: u64 = 253_402_300_799_000;
+}
+
+impl fmt::Display for Timestamp {
+    /// Prints whole seconds in UTC, as in `2025-03-04T05:06:07Z`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let since = Duration::from_millis(self.0.min(Self::PRINTED_MAX));
+        let at = UNIX_EPOCH.checked_add(since).unwrap_or(UNIX_EPOCH);
+        humantime::format_rfc3339_seconds(at).fmt(f)
+    }
+}
+
+impl std::str::FromStr for Timestamp {
+    type Err = &'static str;
+
+    /// Reads the form that [`Timestamp`] prints.
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let at = humantime::parse_rfc3339(text).ok();
+        at.and_then(|at| at.duration_since(UNIX_EPOCH).ok())
+            .and_then(|since| since.as_millis().try_into().ok())
+            .map(Self)
+            .ok_or("a time in UTC is needed, as in 2025-03-04T05:06:07Z")
+    }
+}
 
 impl Millis {
     /// The sum, at most the longest possible time.
@@ -112,7 +141,7 @@ impl Period {
     }
 }
 
-impl From<Period> for std::time::Duration {
+impl From<Period> for Duration {
     fn from(period: Period) -> Self {
         Self::from_millis(period.0.0)
     }
@@ -175,6 +204,14 @@ impl<'de> Deserialize<'de> for Period {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_timestamp_reads_back_as_it_prints_and_none_is_too_late_to_print() {
+        let (text, at) = ("2000-02-29T00:00:01Z", Timestamp(951_782_401_000));
+        assert_eq!((text.parse(), at.to_string().as_str()), (Ok(at), text));
+        assert!("2001-02-29T00:00:00Z".parse::<Timestamp>().is_err());
+        assert_eq!(Timestamp(u64::MAX).to_string(), "9999-12-31T23:59:59Z");
+    }
 
     #[test]
     fn a_period_has_a_unit_and_reads_back_as_it_prints() {

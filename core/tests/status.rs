@@ -50,6 +50,27 @@ fn primary() -> World {
 }
 
 #[test]
+fn a_log_that_differs_or_lags_is_named() {
+    use tenure_core::{LogIndex, LogState, ServerId};
+    let log = |server, term, last, applied| LogState {
+        server: ServerId(server),
+        term,
+        last: LogIndex(last),
+        applied: LogIndex(applied),
+    };
+    let found = |other: LogState| {
+        let finding = other.finding(LogIndex(21), &log(1, 4, 23, 23));
+        finding
+            .map(|it| format!("{} {}: {}", it.severity, it.subject, it.what))
+            .unwrap_or_default()
+    };
+    assert_eq!(found(log(2, 4, 23, 21)), "");
+    assert!(found(log(2, 4, 526, 526)).starts_with("CRITICAL server 2: its log differs"));
+    assert!(found(log(2, 4, 23, 9)).starts_with("WARNING server 2: has not caught up"));
+    assert!(found(log(2, 7, 23, 23)).ends_with("it is in term 7, the leader in 4"));
+}
+
+#[test]
 fn an_empty_cluster_has_nothing_wrong() {
     assert_eq!(shown(&World::empty().state), []);
 }

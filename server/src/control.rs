@@ -25,6 +25,11 @@ const REQUESTS_MAX: usize = 64;
 /// Time limit for a question that the controller answers at once.
 const QUERY_WITHIN: Duration = Duration::from_secs(2);
 
+/// The controller grants no lease while it answers a question. So one question covers at most this many services, and
+/// a pause follows it.
+const PORTION: usize = 32;
+const PORTION_PAUSE: Duration = Duration::from_millis(1);
+
 /// Why the controller did not answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ControlError {
@@ -163,6 +168,26 @@ impl Control {
             }))
         };
         self.request(asked, QUERY_WITHIN).await
+    }
+
+    /// Asks the controller one question about each of many services, a few at a time.
+    pub(crate) async fn query_each<T: Send + 'static>(
+        &self,
+        services: &[ServiceName],
+        question: fn(&Controller, Moment, Timestamp, &State, &ServiceName) -> T,
+    ) -> Result<Vec<T>, ControlError> {
+        let mut answers = Vec::new();
+        for portion in services.chunks(PORTION).map(<[_]>::to_vec) {
+            let asked = self.query(move |controller, now, wall, state| {
+                let each = portion
+                    .iter()
+                    .map(|it| question(controller, now, wall, state, it));
+                Some(each.collect::<Vec<_>>())
+            });
+            answers.extend(asked.await?.1);
+            tokio::time::sleep(PORTION_PAUSE).await;
+        }
+        Ok(answers)
     }
 
     async fn request<T>(

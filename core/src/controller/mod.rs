@@ -183,6 +183,19 @@ impl Controller {
         }))
     }
 
+    /// What the leader finds wrong with a service's primary. Also None when this server does not lead.
+    #[must_use]
+    pub fn finding(
+        &self,
+        now: Moment,
+        wall: Timestamp,
+        state: &State,
+        service: &ServiceName,
+    ) -> Option<crate::Finding> {
+        let ctx = self.context(now, wall, state);
+        read(self.leader.as_ref()?, ctx, service, ServiceState::finding)?
+    }
+
     /// Forecasts the decision for each service whose primary would be lost with a node. The function that
     /// decides on real failovers also makes the forecast. None when this server does not lead.
     #[must_use]

@@ -26,6 +26,13 @@ pub struct ItemName(Box<str>);
 
 validated!(ItemName);
 
+impl std::str::FromStr for ItemName {
+    type Err = <Self as TryFrom<String>>::Error;
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::new(text)
+    }
+}
+
 impl TryFrom<String> for ItemName {
     type Error = Refusal;
 

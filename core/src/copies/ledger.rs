@@ -21,7 +21,7 @@ pub struct Ledger {
 }
 
 /// The totals of a service.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize, schemars::JsonSchema)]
 pub struct Summary {
     /// The number of items.
     pub items: u64,
@@ -30,6 +30,7 @@ pub struct Summary {
     /// Bytes of all written items, each counted once.
     pub bytes: u64,
     /// The number of written items for each count of fresh copies. Copies on lost nodes do not count.
+    #[serde(rename = "by_fresh_copies")]
     pub by_usable: BTreeMap<u8, u64>,
     /// The number of items that have fewer fresh copies than wanted. Copies on lost or draining nodes do not count.
     pub under_replicated: u64,

@@ -5,6 +5,7 @@ use crate::{
     Epoch, LossPolicy, Millis, NodeId, NodeName, NodeRef, Note, Reject, Scope, ServiceName,
     wording::Unknown,
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A decision not to act, with its reason. `node` is the primary, unless a variant says otherwise.
@@ -90,6 +91,12 @@ pub enum Hold {
 }
 
 impl Hold {
+    /// Whether the leader does nothing because the primary serves.
+    #[must_use]
+    pub fn is_serving(&self) -> bool {
+        matches!(self.kind(), HoldCode::Nothing | HoldCode::Unguarded)
+    }
+
     /// The kind of reason. Most programs need no more than this.
     #[must_use]
     pub fn kind(&self) -> HoldCode {
@@ -171,7 +178,9 @@ pub struct Missing {
 }
 
 /// The kinds of reason for not acting. The numbers are part of the protocol.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema, Deserialize,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum HoldCode {
     /// Nothing is wrong.

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 /// A wanted node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct TopologyNode {
     /// The node's failure domain.
     pub zone: Option<Zone>,
@@ -22,6 +23,16 @@ pub struct TopologyNode {
     pub labels: Attributes,
     /// The node's relative share of load and copies.
     pub weight: u32,
+}
+
+impl Default for TopologyNode {
+    fn default() -> Self {
+        Self {
+            zone: None,
+            labels: Attributes::default(),
+            weight: 100,
+        }
+    }
 }
 
 /// A wanted instance.

@@ -21,9 +21,7 @@ impl fmt::Display for Denied {
             Self::Removed => write!(f, "it was removed from the cluster"),
             Self::Ended { until, now } => write!(
                 f,
-                "it expired at Unix time {}, and the server's clock says {}; {JOIN}",
-                until.0 / 1_000,
-                now.0 / 1_000
+                "it expired at {until}, and the server's clock says {now}; {JOIN}"
             ),
             Self::NeedsRole { has, needs } => {
                 write!(f, "this needs the role {needs}, but it has the role {has}")
@@ -76,7 +74,7 @@ impl fmt::Display for Concern {
             ),
             Self::RotationUnfinished => write!(
                 f,
-                "the old authority is still trusted; run `tenure authority rotate --finish`"
+                "the old authority is still trusted; run `tenure access authority rotate --finish`"
             ),
             Self::Refusals { count, from } => {
                 write!(f, "has refused {count} calls lately, most from {from}")

@@ -32,16 +32,19 @@ impl Display for Why<'_> {
                 write!(f, "{service} does not exist, or its kind has no primary")
             }
             Hold::NoPrimary { service } => {
-                write!(f, "choose one with `tenure failover {service} --to NODE`")
+                write!(
+                    f,
+                    "choose one with `tenure service start {service} --on NODE`"
+                )
             }
             Hold::NoPrimaryToMove { service } => write!(
                 f,
-                "{service} has no primary yet; choose the first one with `tenure failover \
-                 {service} --to NODE`"
+                "{service} has no primary yet; choose the first one with `tenure service start \
+                 {service} --on NODE`"
             ),
             Hold::FirstNotNamed { service } => write!(
                 f,
-                "name the first primary: `tenure failover {service} --to NODE`"
+                "name the first primary: `tenure service start {service} --on NODE`"
             ),
             Hold::RoleNotTaken => {
                 write!(f, "the primary is heard, but has not started to serve yet")
@@ -122,7 +125,7 @@ impl Display for Why<'_> {
                 left,
             } => write!(
                 f,
-                "the failover to epoch {epoch} has not been acknowledged; `tenure ack \
+                "the failover to epoch {epoch} has not been acknowledged; `tenure service ack \
                  {service}` allows another one now, otherwise in {left}"
             ),
             Hold::Paused { scope, reason } => {
@@ -167,7 +170,7 @@ fn advice(service: &ServiceName, gap: &Gap, loss: LossPolicy) -> String {
     if matches!(gap, Gap::HistoriesDiffer { .. }) {
         "compare them, and choose with a policy that allows loss".to_owned()
     } else if loss == LossPolicy::Never {
-        format!("{first} allow loss with `tenure service update {service} --loss available`")
+        format!("{first} allow loss with `tenure service set {service} loss=available`")
     } else {
         format!("{first} use `tenure failover {service} --accept-loss`")
     }

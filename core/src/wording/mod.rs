@@ -26,6 +26,7 @@ mod status;
 mod subject;
 
 use minicbor::{Decode, Encode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 
@@ -46,11 +47,28 @@ impl fmt::Display for Unknown {
 }
 
 /// A reason as programs get it in JSON: `{"code": …, "values": …, "sentence": …}`.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Worded<T> {
+    /// The code and the values.
     #[serde(flatten)]
-    reason: T,
-    sentence: String,
+    pub reason: T,
+    /// The reason for people.
+    pub sentence: String,
+}
+
+impl<T> JsonSchema for Worded<T> {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "Reason".into()
+    }
+
+    /// Newer servers know more reasons, so the schema lists no codes.
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        schemars::json_schema!({
+            "type": "object",
+            "properties": { "code": { "type": "string" }, "values": {}, "sentence": { "type": "string" } },
+            "required": ["code", "sentence"],
+        })
+    }
 }
 
 impl<T: fmt::Display> Worded<T> {
@@ -58,6 +76,12 @@ impl<T: fmt::Display> Worded<T> {
     pub fn new(reason: T) -> Self {
         let sentence = reason.to_string();
         Self { reason, sentence }
+    }
+}
+
+impl<T> fmt::Display for Worded<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.sentence)
     }
 }
 
@@ -70,6 +94,25 @@ pub fn worded<T: Serialize + fmt::Display, S: Serializer>(
     to: S,
 ) -> Result<S::Ok, S::Error> {
     Worded::new(reason).serialize(to)
+}
+
+/// The end of a pause or a pin, as the last words of a sentence.
+#[must_use]
+pub fn until(end: Option<crate::Timestamp>) -> String {
+    end.map_or_else(
+        || "until an operator removes it".to_owned(),
+        |end| format!("until {end}"),
+    )
+}
+
+/// A hold as the second half of a sentence about its service. A primary that serves does not count as held.
+#[must_use]
+pub fn held(hold: &crate::decision::Hold) -> String {
+    if hold.is_serving() {
+        hold.to_string()
+    } else {
+        format!("held: {hold}")
+    }
 }
 
 /// The sentences of all items, with a separator between them.

@@ -2533,6 +2533,30 @@ pub struct StatusResponse {
     pub services: u64,
     #[prost(uint64, tag = "10")]
     pub instances: u64,
+    /// What each server says of itself. A server that does not answer is missing here, and has a finding.
+    #[prost(message, repeated, tag = "11")]
+    pub logs: ::prost::alloc::vec::Vec<RaftStatusResponse>,
+    /// One for each service of the kind primary.
+    #[prost(message, repeated, tag = "12")]
+    pub primaries: ::prost::alloc::vec::Vec<PrimaryStatus>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrimaryStatus {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    /// The name of the primary's node, and its endpoint. Empty when the service has no primary.
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub endpoint: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub epoch: u64,
+    /// Whether the primary is healthy, and has confirmed its role in this epoch.
+    #[prost(bool, tag = "5")]
+    pub serves: bool,
+    /// The number of replicas that hold every acknowledged write.
+    #[prost(uint32, tag = "6")]
+    pub replicas_in_sync: u32,
 }
 /// One server, from the view of the server that answers.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2676,6 +2700,8 @@ pub struct RaftStatusResponse {
     /// 99 % of the latest 256 writes of the log were durable within this many microseconds.
     #[prost(uint64, optional, tag = "14")]
     pub sync_p99_us: ::core::option::Option<u64>,
+    #[prost(string, tag = "15")]
+    pub cluster: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddServerRequest {
@@ -2909,7 +2935,8 @@ pub mod admin_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Admin", "Execute"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns the leader, the servers and all problems.
+        /// Returns the verdict: the leader, the servers, each primary and all problems. Only the leader answers. With a local
+        /// consistency, so does a server that no quorum has confirmed for a second; it adds the finding `no_quorum`.
         pub async fn status(
             &mut self,
             request: impl tonic::IntoRequest<super::StatusRequest>,
@@ -3258,7 +3285,8 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::ExecuteRequest>,
         ) -> std::result::Result<tonic::Response<super::ExecuteResponse>, tonic::Status>;
-        /// Returns the leader, the servers and all problems.
+        /// Returns the verdict: the leader, the servers, each primary and all problems. Only the leader answers. With a local
+        /// consistency, so does a server that no quorum has confirmed for a second; it adds the finding `no_quorum`.
         async fn status(
             &self,
             request: tonic::Request<super::StatusRequest>,

@@ -1,13 +1,14 @@
 //! The Admin service: change the state, look at the servers, change the group of servers.
 
 use super::{parse, read::Reads, refusal};
-use crate::consensus::{Consensus, GroupStatus, Peer, PeerStatus};
+use crate::consensus::{Consensus, Peer};
 use crate::control::Control;
-use tenure_core::{Endpoint, ServerId, State, Subject, Topology, access::Concern, topology};
+use tenure_core::{Endpoint, ServerId, State, Topology, topology};
 use tenure_proto::{NotOnWire, v1};
 use tonic::{Request, Response, Status};
 
 mod operate;
+mod status;
 
 /// Entries of history in an answer: the default and the maximum.
 const HISTORY_DEFAULT: usize = 100;
@@ -17,11 +18,13 @@ pub(super) struct Service {
     consensus: Consensus,
     control: Control,
     reads: Reads,
+    verdicts: status::Verdicts,
 }
 
 impl Service {
     pub(super) fn new(consensus: Consensus, control: Control, reads: Reads) -> Self {
         Self {
+            verdicts: status::Verdicts::new(consensus.clone(), control.clone(), reads.clone()),
             consensus,
             control,
             reads,
@@ -49,54 +52,6 @@ fn server_id(id: u64) -> Result<ServerId, Status> {
     Ok(ServerId(id))
 }
 
-fn server_state(status: PeerStatus) -> v1::ServerState {
-    let PeerStatus {
-        peer,
-        voter,
-        leader,
-        lag,
-    } = status;
-    v1::ServerState {
-        id: peer.id.0,
-        raft: peer.raft,
-        api: peer.api,
-        voter,
-        leader,
-        lag,
-    }
-}
-
-fn status(state: &State, group: GroupStatus, consensus: &Consensus) -> v1::StatusResponse {
-    let mut findings = state.findings();
-    match consensus.access() {
-        Some(access) => findings.extend(access.findings(state)),
-        None if consensus.links().peers.is_exposed => {
-            findings.push(Concern::Open.about(Subject::Cluster))
-        }
-        None => {}
-    }
-    findings.sort_by_key(|it| std::cmp::Reverse(it.severity));
-    let count = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);
-    v1::StatusResponse {
-        header: None,
-        cluster: consensus.cluster().to_owned(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        leader: group.leader.map_or(0, |id| id.0),
-        term: group.term,
-        servers: group.servers.into_iter().map(server_state).collect(),
-        findings: findings.iter().map(Into::into).collect(),
-        nodes: count(
-            state
-                .nodes()
-                .values()
-                .filter(|node| node.is_present())
-                .count(),
-        ),
-        services: count(state.services().len()),
-        instances: count(state.instance_count()),
-    }
-}
-
 #[tonic::async_trait]
 impl v1::admin_server::Admin for Service {
     async fn execute(
@@ -112,17 +67,8 @@ impl v1::admin_server::Admin for Service {
         &self,
         request: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusResponse>, Status> {
-        let group = self.consensus.group();
-
-        let look = |state: &State| status(state, group, &self.consensus);
-        let (header, status) = self
-            .reads
-            .read(request.into_inner().consistency, look)
-            .await?;
-        Ok(Response::new(v1::StatusResponse {
-            header: Some(header),
-            ..status
-        }))
+        let verdict = self.verdicts.answer(request.into_inner().consistency);
+        verdict.await.map(Response::new)
     }
 
     async fn plan(
@@ -168,28 +114,7 @@ impl v1::admin_server::Admin for Service {
         &self,
         _request: Request<v1::RaftStatusRequest>,
     ) -> Result<Response<v1::RaftStatusResponse>, Status> {
-        let group = self.consensus.group();
-        let written = self.consensus.reader().checkpointed_at();
-        // A simulation would not be reproducible: the kernel dates the file by the real clock, not the simulated one.
-        let written = written.filter(|_| !tenure_proto::net::is_simulated());
-        let written = written.and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
-        let sync = self.consensus.meters().sync_p99();
-        Ok(Response::new(v1::RaftStatusResponse {
-            server: self.consensus.id().0,
-            role: group.role.to_string(),
-            term: group.term,
-            leader: group.leader.map_or(0, |id| id.0),
-            last_log: group.last_log,
-            committed: group.committed,
-            applied: group.applied,
-            checkpoint: group.snapshot,
-            purged: group.purged,
-            servers: group.servers.into_iter().map(server_state).collect(),
-            pid: std::process::id(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            checkpoint_ms: written.and_then(|it| it.as_millis().try_into().ok()),
-            sync_p99_us: sync.and_then(|it| it.as_micros().try_into().ok()),
-        }))
+        Ok(Response::new(status::own_log(&self.consensus)))
     }
 
     async fn add_server(

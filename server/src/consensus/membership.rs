@@ -60,7 +60,7 @@ pub(super) async fn add(
     }
     wait_caught_up(consensus, peer.id).await?;
     // Catching up has tested only the raft address. Clients need the API address, so check it before the server votes.
-    let found = consensus.links().check_api(id, &peer.api).await;
+    let found = consensus.links().check_api(id, &peer.api).await.map(drop);
     found.map_err(|why| {
         MembershipError::Invalid(format!(
             "server {id} was not found at {}, its API address: {why}. It stays a learner. Run `tenure raft move \

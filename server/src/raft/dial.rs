@@ -99,26 +99,23 @@ pub(super) async fn keys(
         .into_inner())
 }
 
-/// Connects to an API, and checks which server it belongs to.
-pub(super) async fn api(peers: &Peers, target: u64, address: &str) -> Result<(), LinkError> {
+/// Connects to an API, checks which server it belongs to, and returns what that server says of itself.
+pub(super) async fn api(
+    peers: &Peers,
+    target: u64,
+    address: &str,
+) -> Result<v1::RaftStatusResponse, LinkError> {
     let client = AdminClient::new(connect(peers, target, address).await?);
     let mut client = client.max_decoding_message_size(MESSAGE_MAX);
-    // The server's own view needs no leader.
-    let own_view = v1::Consistency {
-        local_max_age_ms: Some(u64::MAX),
-    };
-    let request = v1::StatusRequest {
-        consistency: Some(own_view),
-    };
-    let answer = timeout(HELLO_TIMEOUT, client.status(request))
+    let answer = timeout(HELLO_TIMEOUT, client.raft_status(v1::RaftStatusRequest {}))
         .await
         .map_err(|_| LinkError::Unreachable(format!("{address} does not report its status")))?
         .map_err(|status| LinkError::Refused(format!("{address} reports no status: {status}")))?
         .into_inner();
-    let server = answer.header.map_or(0, |header| header.server);
     peers
-        .check_found(target, &answer.cluster, server)
-        .map_err(|refusal| LinkError::Refused(format!("at {address}: {refusal}")))
+        .check_found(target, &answer.cluster, answer.server)
+        .map_err(|refusal| LinkError::Refused(format!("at {address}: {refusal}")))?;
+    Ok(answer)
 }
 
 /// Distinguishes a refusal from a temporary failure.

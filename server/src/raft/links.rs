@@ -82,8 +82,12 @@ impl Links {
         dial::keys(&self.peers, of.id.0, &of.raft, KeysRequest { wanted }).await
     }
 
-    /// Checks that the API at an address belongs to a server.
-    pub(crate) async fn check_api(&self, target: u64, address: &str) -> Result<(), LinkError> {
+    /// Checks that the API at an address belongs to a server, and returns what that server says of itself.
+    pub(crate) async fn check_api(
+        &self,
+        target: u64,
+        address: &str,
+    ) -> Result<tenure_proto::v1::RaftStatusResponse, LinkError> {
         dial::api(&self.peers, target, address).await
     }
 

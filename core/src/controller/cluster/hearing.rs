@@ -3,8 +3,8 @@
 use super::Cluster;
 use crate::controller::Context;
 use crate::{
-    Command, Detail, Health, Incarnation, Lifecycle, Millis, Node, NodeId, Reject, RejectCode,
-    decision::NodeTrouble,
+    Command, Detail, Finding, Health, Incarnation, Lifecycle, Millis, Node, NodeId, Problem,
+    Reject, RejectCode, Severity, State, Subject, decision::NodeTrouble,
 };
 
 /// How recently the leader heard one node.
@@ -37,6 +37,13 @@ impl Hearing {
         };
         let doubled = self.doubled.map(|ago| NodeTrouble::SecondAgent { ago });
         lost.into_iter().chain(doubled).collect()
+    }
+
+    /// The node's troubles as findings. A silent node counts even if enough other nodes are left.
+    pub fn findings(&self, state: &State) -> impl Iterator<Item = Finding> {
+        let subject = || Subject::Node(state.named(self.node));
+        let troubles = self.troubles().into_iter();
+        troubles.map(move |it| Problem::Unheard(it).of(subject(), Severity::Warning))
     }
 }
 

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::controller::{Explanation, Forecast, ServiceForecast, cluster::TAKEOVER};
 use crate::decision::{Activity, Fact, Hold, Pledge};
+use crate::{Finding, Problem, Severity};
 use crate::{Millis, NodeId, planner::failover::choose};
 
 /// Time for a commit and a promotion, at best and at worst. A forecast adds it to the outage.
@@ -20,6 +21,31 @@ impl ServiceState {
             decision: self.activity(view).map_or_else(|| self.intent(view), Ok),
             facts: facts(view, &self.observed),
         }
+    }
+
+    /// Says why no primary serves, or why none could take over from the one that does.
+    pub fn finding(&self, view: &View<'_>) -> Option<Finding> {
+        let (state, subject) = (view.ctx.state, view.name.into());
+        if !state.has_serving_primary(view.name) {
+            return Some(
+                match self.activity(view).map_or_else(|| self.intent(view), Ok) {
+                    Ok(doing) => Problem::Moving(doing).of(subject, Severity::Warning),
+                    // The log lags behind the leader, which has already heard that the primary serves.
+                    Err(hold) if hold.is_serving() => {
+                        Problem::Held(hold).of(subject, Severity::Warning)
+                    }
+                    Err(hold) => Problem::Held(hold).of(subject, Severity::Critical),
+                },
+            );
+        }
+        // Only an operator moves a primary without agents.
+        if view.policy.replicas == 0 || !state.is_kept_by_agents(view.name) {
+            return None;
+        }
+        // A pause and an unacknowledged failover have their own findings.
+        let is_told = |hold: &Hold| matches!(hold, Hold::AntiFlap { .. } | Hold::Paused { .. });
+        let hold = self.successor(view).err().filter(|hold| !is_told(hold))?;
+        Some(Problem::Unguarded(hold).of(subject, Severity::Warning))
     }
 
     /// The change of primary that is under way.

@@ -31,6 +31,37 @@ fn the_forecast_matches_the_real_failover() {
 }
 
 #[test]
+fn the_verdict_follows_a_service_from_well_to_down() {
+    let mut world = world(123);
+    let says = |world: &World, line: &str| world.verdict().iter().any(|it| it == line);
+    assert_eq!(world.verdict(), [""; 0]);
+    world.power_off(1);
+    world.run_until(Millis(5_000), |world| world.moved_to(2));
+    world.run(Millis(100));
+    assert!(says(&world, "WARNING failed_over") && says(&world, "WARNING unheard"));
+    assert!(
+        !says(&world, "WARNING unguarded"),
+        "the failover has its own finding"
+    );
+    let service = world.services[0].clone();
+    world.must(Command::Acknowledge {
+        service,
+        epoch: Epoch(2),
+    });
+    world.must(pin(5 - world.primary(), PinKind::Down));
+    assert!(!says(&world, "WARNING failed_over") && says(&world, "WARNING unguarded"));
+    world.must(Command::SetPause {
+        scope: Scope::Cluster,
+        expected: None,
+        until: None,
+        reason: note("racks"),
+    });
+    assert!(says(&world, "WARNING paused") && !says(&world, "CRITICAL held"));
+    world.power_off(world.primary());
+    world.run_until(Millis(15_000), |world| says(world, "CRITICAL held"));
+}
+
+#[test]
 fn the_loss_of_a_replica_has_no_forecast() {
     let world = world(121);
     assert_eq!(world.what_if_lost(2), []);

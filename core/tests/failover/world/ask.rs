@@ -91,6 +91,26 @@ impl World {
         controller.explain(now, self.wall(), &self.state, service)
     }
 
+    /// The severity and the code of each finding, as the leader puts them together.
+    pub fn verdict(&self) -> Vec<String> {
+        let leader = self.leader().expect("a leader");
+        let (now, controller) = (self.server_clock(leader), &self.server(leader).controller);
+        let own = controller.finding(now, self.wall(), &self.state, &self.services[0]);
+        let heard = controller
+            .hearing(now, self.wall(), &self.state)
+            .expect("it leads");
+        let unheard = heard.iter().flat_map(|it| it.findings(&self.state));
+        let all = own.into_iter().chain(unheard).chain(self.state.findings());
+        all.map(|it| {
+            format!(
+                "{} {}",
+                it.severity,
+                serde_json::json!(it.what)["code"].as_str().expect("a code")
+            )
+        })
+        .collect()
+    }
+
     /// The current hold of the first service.
     pub fn held(&self) -> Option<Hold> {
         self.explain_of(&self.services[0])?.decision.err()

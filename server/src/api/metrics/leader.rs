@@ -1,23 +1,16 @@
 //! The metrics that only the leader's controller knows.
-//!
-//! The controller grants no lease while it answers a question. So each question is about a few services, and
-//! the questions have pauses between them.
 
 use std::time::Duration;
 
-use tenure_core::controller::{Hold, ServiceForecast};
+use tenure_core::controller::{Controller, Hold, ServiceForecast};
 use tenure_core::{Kind, OrderKind, ServiceName};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use crate::consensus::Consensus;
 use crate::control::{Control, ControlError};
 use crate::meters::{Page, names};
 
-/// Maximum number of services in one question to the controller.
-const PORTION: usize = 32;
-/// The pause after each question.
-const PAUSE: Duration = Duration::from_millis(1);
 /// Scrapes reuse the answers for this multiple of the time that they took. So frequent scrapes add little work.
 const REUSE_FACTOR: u32 = 20;
 /// After this long, a scrape asks again in any case.
@@ -109,21 +102,15 @@ impl Asker {
             let services = services.values().filter(|it| it.kind() == kind);
             services.map(|it| it.name.clone()).collect()
         };
-        for portion in of_kind(Kind::Primary).chunks(PORTION) {
-            let asked = portion.to_vec();
-            let answers = self.control.query(move |controller, now, wall, state| {
-                let all = asked
-                    .iter()
-                    .map(|it| controller.service_forecast(now, wall, state, it));
-                Some(all.collect::<Vec<_>>())
-            });
-            let (_, answers) = answers.await?;
-            for (service, forecast) in portion.iter().zip(answers) {
-                if let Some(forecast) = forecast {
-                    write_forecast(&mut page, service, &forecast);
-                }
+        let primaries = of_kind(Kind::Primary);
+        let forecasts = self
+            .control
+            .query_each(&primaries, Controller::service_forecast)
+            .await?;
+        for (service, forecast) in primaries.iter().zip(forecasts) {
+            if let Some(forecast) = forecast {
+                write_forecast(&mut page, service, &forecast);
             }
-            sleep(PAUSE).await;
         }
         for service in of_kind(Kind::Copies) {
             let asked = service.clone();
