@@ -79,6 +79,12 @@ impl Client {
         Admin::new(self.shared.clone())
     }
 
+    /// Answers an operator's questions, with names in place of ids.
+    #[must_use]
+    pub fn ops(&self) -> crate::ops::Ops {
+        crate::ops::Ops::new(self.clone())
+    }
+
     /// The identity of this client. None in an open cluster.
     #[must_use]
     pub fn login(&self) -> Option<&crate::Login> {

@@ -30,6 +30,7 @@
 //!   [`Client::balance`] spreads requests over the peers of a service without a primary.
 //! * [`Client::admin`] makes changes. Each change takes effect once, even if the client has to resend it. If
 //!   the outcome is unknown, [`Error::may_have_happened`] returns true.
+//! * [`Client::ops`] answers an operator's questions, as `tenure` and the HTTP API show them ([`ops`]).
 //! * [`Client::copies`] finds the copies of a service's items, reports writes, and shows the progress of the
 //!   repair ([`copies`]).
 //!
@@ -57,6 +58,7 @@ mod follow;
 mod holder;
 mod login;
 pub mod member;
+pub mod ops;
 mod options;
 pub mod pledge;
 mod requests;
@@ -67,8 +69,8 @@ mod shared;
 mod watch;
 
 pub use admin::{
-    Admin, ClusterStatus, FailoverOptions, MovedPrimary, RaftRole, RaftStatus, ServerDigest,
-    ServerState, Target,
+    Admin, ClusterStatus, FailoverOptions, MovedPrimary, PrimaryStatus, RaftRole, RaftStatus,
+    ServerDigest, ServerState, Target,
 };
 pub use balance::{Balance, BalanceOptions, Picked};
 pub use client::Client;

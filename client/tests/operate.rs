@@ -10,7 +10,7 @@ use std::time::Duration;
 use tenure_client::{Client, Consistency, Error, FailoverOptions, Options, Refusal};
 use tenure_core::{
     Account, Automation, Cause, Completeness, Epoch, FenceProof, Incarnation, Member, Millis,
-    NodeId, NodeName, NodeRef, Note, Receipt, RejectCode, Revision, Scope, ServiceName, Timeline,
+    NodeId, NodeName, NodeRef, Note, Receipt, RejectCode, Revision, ServiceName, Timeline,
     Timestamp,
     controller::{Hold, HoldCode},
     decision::{Evidence, Fact},
@@ -237,16 +237,4 @@ async fn automation_is_configured_and_paused() {
         matches!(&late, Err(Error::Rejected(reject)) if reject.code == RejectCode::Changed),
         "{late:?}"
     );
-    let reason = note("moving racks");
-    let scope = Scope::Cluster;
-    let until = Some(Timestamp(u64::MAX / 2));
-    let set = admin.pause(scope.clone(), None, until, reason.clone());
-    set.await.unwrap();
-    let pauses = admin.pauses(linearizable).await.unwrap();
-    assert_eq!(pauses.len(), 1);
-    assert_eq!((&pauses[0].scope, &pauses[0].reason), (&scope, &reason));
-    admin.resume(scope, pauses[0].modified).await.unwrap();
-    assert_eq!(admin.pauses(linearizable).await.unwrap().len(), 0);
-    let nothing = admin.acknowledge(redis(), Epoch(1)).await;
-    assert!(matches!(nothing, Err(Error::Rejected(_))), "{nothing:?}");
 }

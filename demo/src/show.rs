@@ -150,10 +150,8 @@ impl Show<'_> {
         let next = async { next_primary(follow, old.epoch).await.ok() };
         let new = within("a new primary", next).await?;
         // `status` warns until a person has seen a failover.
-        let admin = self.client.admin();
-        admin
-            .acknowledge(self.site.service.clone(), new.epoch)
-            .await?;
+        let ops = self.client.ops();
+        ops.acknowledge(&self.site.service, Some(new.epoch)).await?;
         self.show_receipt(new.epoch).await;
         say(&format!(
             "The receipt's times are the leader's. They count from the last heartbeat of {node}, before the kill.\n"

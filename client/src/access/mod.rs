@@ -8,6 +8,7 @@ pub use join::{Enrolled, Invitation, Place};
 use std::sync::Arc;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tenure_core::access::Role;
 use tenure_core::{Done, Revision, ServiceName, Timestamp};
@@ -60,7 +61,7 @@ impl Terms {
 }
 
 /// An identity or an open invite.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Entry {
     /// `server`, `node`, `login` or `invite`.
     pub kind: String,

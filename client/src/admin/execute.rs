@@ -9,11 +9,18 @@ use crate::{
     shared::Shared,
 };
 use std::{sync::Arc, time::Duration};
-use tenure_core::{Command, Created, Done, RejectCode, RequestId};
+use tenure_core::{
+    Attributes, Command, Created, Done, Endpoint, Epoch, Lifecycle, Member, NodeId, NodeName,
+    NodeRef, Note, Policy, RejectCode, Report, RequestId, Revision, ServiceName, Zone,
+};
 use tenure_proto::v1;
 use tokio::time::Instant;
 
 impl Admin {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self { shared }
+    }
+
     /// Makes a change. The change takes effect once, even if the client has to resend it.
     ///
     /// If you drop the future, the outcome is unknown.
@@ -61,6 +68,125 @@ impl Admin {
         );
         let sent = send(shared, &plan, || request(shared, None, wire.clone())).await;
         sent.map(drop).map_err(|failure| failure.error)
+    }
+
+    /// Adds a node with weight 100. Returns its id.
+    ///
+    /// # Errors
+    /// As for [`Admin::execute`]; rejected with `AlreadyExists` when another node has the name.
+    pub async fn add_node(&self, name: NodeName, zone: Option<Zone>) -> Result<NodeId, Error> {
+        let labels = Attributes::default();
+        let done = self
+            .execute(Command::AddNode {
+                name,
+                zone,
+                labels,
+                weight: 100,
+            })
+            .await?;
+        match done.created {
+            Some(Created::Node(id)) => Ok(id),
+            Some(Created::Client(_) | Created::Epoch(_)) | None => {
+                Err(Error::unreadable("it names no node"))
+            }
+        }
+    }
+
+    /// Changes the lifecycle of a node. `expected` is the node's `modified`.
+    ///
+    /// # Errors
+    /// As for [`Admin::execute`]; rejected with `TransitionNotAllowed` or `Changed`.
+    pub async fn set_lifecycle(
+        &self,
+        node: NodeRef,
+        expected: Revision,
+        to: Lifecycle,
+        reason: Note,
+    ) -> Result<Done, Error> {
+        self.execute(Command::SetLifecycle {
+            node,
+            expected,
+            to,
+            reason,
+            accept_loss: false,
+        })
+        .await
+    }
+
+    /// Adds a service.
+    ///
+    /// # Errors
+    /// As for [`Admin::execute`]; rejected with `AlreadyExists` when the name is in use.
+    pub async fn add_service(&self, name: ServiceName, policy: Policy) -> Result<Done, Error> {
+        self.execute(Command::AddService { name, policy }).await
+    }
+
+    /// Adds an instance of a service on a node, with preference 100.
+    ///
+    /// # Errors
+    /// As for [`Admin::execute`].
+    pub async fn add_instance(
+        &self,
+        service: ServiceName,
+        node: NodeRef,
+        endpoint: Endpoint,
+    ) -> Result<Done, Error> {
+        self.execute(Command::AddInstance {
+            service,
+            node,
+            endpoint,
+            preference: 100,
+        })
+        .await
+    }
+
+    /// Reports the state of an instance. The report replaces the previous one.
+    ///
+    /// # Errors
+    /// As for [`Admin::execute`]; rejected with `WrongIncarnation` when the node has joined again since.
+    pub async fn report(
+        &self,
+        service: ServiceName,
+        member: Member,
+        report: Report,
+    ) -> Result<Done, Error> {
+        self.execute(Command::ReportInstance {
+            service,
+            member,
+            expected: None,
+            report,
+        })
+        .await
+    }
+
+    /// Sets the primary of a service by hand, without fencing the old one. `succeeds` is the current epoch.
+    /// Returns the new epoch.
+    ///
+    /// # Errors
+    /// As for [`Admin::execute`]. Rejected with `WrongEpoch` when another change came first. Rejected with
+    /// `NotInSync` when acknowledged writes could be lost and `accept_loss` is false. Rejected with
+    /// `KeptByAgents` when the service has agents and a primary.
+    pub async fn set_primary(
+        &self,
+        service: ServiceName,
+        to: NodeRef,
+        succeeds: Epoch,
+        accept_loss: bool,
+        reason: Note,
+    ) -> Result<Epoch, Error> {
+        let command = Command::SetPrimary {
+            service,
+            to,
+            succeeds,
+            accept_loss,
+            reason,
+        };
+        match self.execute(command).await?.created {
+            Some(Created::Epoch(epoch)) => Ok(epoch),
+            Some(Created::Client(_) | Created::Node(_)) | None => {
+                Err(Error::unreadable("it names no epoch"))
+            }
+        }
     }
 }
 

@@ -1,14 +1,14 @@
 //! Changes, and operators' queries.
 
-mod commands;
 mod execute;
-mod membership;
 mod operate;
 mod queries;
 mod types;
 
 pub use operate::{FailoverOptions, MovedPrimary};
-pub use types::{ClusterStatus, RaftRole, RaftStatus, ServerDigest, ServerState, Target};
+pub use types::{
+    ClusterStatus, PrimaryStatus, RaftRole, RaftStatus, ServerDigest, ServerState, Target,
+};
 
 use crate::shared::Shared;
 use std::sync::Arc;
@@ -17,14 +17,4 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub struct Admin {
     shared: Arc<Shared>,
-}
-
-impl Admin {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared }
-    }
-
-    pub(crate) fn shared(&self) -> &Arc<Shared> {
-        &self.shared
-    }
 }

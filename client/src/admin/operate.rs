@@ -1,15 +1,14 @@
-//! Moves primaries, explains the leader's decisions, and changes the settings of automatic failover.
+//! Requests to the leader: move a primary, explain a decision, change the servers or the settings of failover.
 
-use super::Admin;
+use super::{Admin, types::some_server};
 use crate::{
     Consistency, Error, Header,
     call::{self, Plan, Repeat, Route},
     discovery::{all_parsed, parsed, read_plan},
 };
-use std::sync::Arc;
 use tenure_core::{
-    Automation, Command, Done, Epoch, Filter, NodeId, NodeRef, Note, Pause, Receipt, Record,
-    RecordKind, Revision, Scope, ServiceName, Timestamp,
+    Automation, Command, Done, Endpoint, Epoch, Filter, NodeId, NodeRef, Note, Receipt, RecordKind,
+    Revision, ServerId, ServiceName, State,
     controller::{Explanation, Forecast, Hearing},
 };
 use tenure_proto::v1;
@@ -144,27 +143,16 @@ impl Admin {
     /// # Errors
     /// As for [`Discovery::list`](crate::Discovery::list).
     pub async fn automation(&self, consistency: Consistency) -> Result<Automation, Error> {
-        let records = self.records_of(RecordKind::Automation, consistency).await?;
-        let set = records.into_iter().find_map(|record| match record {
-            Record::Automation(set) => Some(*set),
-            Record::Settings(_)
-            | Record::Server(_)
-            | Record::Node(_)
-            | Record::Service(_)
-            | Record::Assignment(_)
-            | Record::Instance(_)
-            | Record::Pin(_)
-            | Record::History(_)
-            | Record::Client(_)
-            | Record::Pause(_)
-            | Record::Receipt(_)
-            | Record::Delivery(_)
-            | Record::Holder(_)
-            | Record::Access(_)
-            | Record::Rebalance(_)
-            | Record::Item(_) => None,
-        });
-        Ok(set.unwrap_or_default())
+        let filter = Filter {
+            kinds: [RecordKind::Automation].into(),
+            ..Filter::default()
+        };
+        let listed = crate::Discovery::new(self.shared.clone())
+            .list(&filter, consistency)
+            .await?;
+        let mut state = State::default();
+        listed.records.into_iter().for_each(|it| state.put(it));
+        Ok(**state.automation())
     }
 
     /// Changes the settings of automatic failover. `expected` is the `modified` of the old settings.
@@ -184,85 +172,6 @@ impl Admin {
         .await
     }
 
-    /// Returns all pauses, in the order of their scopes.
-    ///
-    /// # Errors
-    /// As for [`Discovery::list`](crate::Discovery::list).
-    pub async fn pauses(&self, consistency: Consistency) -> Result<Vec<Arc<Pause>>, Error> {
-        let records = self.records_of(RecordKind::Pause, consistency).await?;
-        let pause = |record: Record| match record {
-            Record::Pause(pause) => Some(pause),
-            Record::Settings(_)
-            | Record::Server(_)
-            | Record::Node(_)
-            | Record::Service(_)
-            | Record::Assignment(_)
-            | Record::Instance(_)
-            | Record::Pin(_)
-            | Record::History(_)
-            | Record::Client(_)
-            | Record::Automation(_)
-            | Record::Receipt(_)
-            | Record::Delivery(_)
-            | Record::Holder(_)
-            | Record::Access(_)
-            | Record::Rebalance(_)
-            | Record::Item(_) => None,
-        };
-        Ok(records.into_iter().filter_map(pause).collect())
-    }
-
-    /// Pauses automatic failover and repair for a service, a node, or the whole cluster. `expected` is the
-    /// `modified` of the pause to replace, or None if there is none.
-    ///
-    /// # Errors
-    /// As for [`Admin::execute`].
-    pub async fn pause(
-        &self,
-        scope: Scope,
-        expected: Option<Revision>,
-        until: Option<Timestamp>,
-        reason: Note,
-    ) -> Result<Done, Error> {
-        self.execute(Command::SetPause {
-            scope,
-            expected,
-            until,
-            reason,
-        })
-        .await
-    }
-
-    /// Ends a pause. `expected` is the `modified` of the pause.
-    ///
-    /// # Errors
-    /// As for [`Admin::execute`].
-    pub async fn resume(&self, scope: Scope, expected: Revision) -> Result<Done, Error> {
-        self.execute(Command::RemovePause { scope, expected }).await
-    }
-
-    /// Acknowledges the failover that began an epoch. The leader may then fail the service over automatically
-    /// again. A retry is safe.
-    ///
-    /// # Errors
-    /// As for [`Admin::execute`]; rejected when the receipt does not exist or was dropped.
-    pub async fn acknowledge(&self, service: ServiceName, epoch: Epoch) -> Result<Done, Error> {
-        self.execute(Command::Acknowledge { service, epoch }).await
-    }
-
-    async fn records_of(
-        &self,
-        kind: RecordKind,
-        consistency: Consistency,
-    ) -> Result<Vec<Record>, Error> {
-        let filter = Filter {
-            kinds: [kind].into(),
-            ..Filter::default()
-        };
-        let discovery = crate::Discovery::new(self.shared.clone());
-        Ok(discovery.list(&filter, consistency).await?.records)
-    }
-
     /// The route and the timeouts of a query that only the leader can answer.
     fn question(&self) -> Plan {
         Plan {
@@ -270,6 +179,94 @@ impl Admin {
             repeat: Repeat::Harmless,
             deadline: self.shared.until(self.shared.options.deadline),
             attempt: self.shared.options.attempt,
+        }
+    }
+
+    /// Adds a server. The server first is a learner, and becomes a voter once it has caught up. With
+    /// `learner` it stays a learner. Returns whether it votes. The call lasts until the server has caught up.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] when the id belonged to a removed server. [`Error::Refused`] with `Membership`
+    /// when this change is not possible now. [`Error::OutcomeUnknown`] when there was no answer: check the
+    /// status. A retry with the same addresses is safe.
+    pub async fn add_server(
+        &self,
+        id: ServerId,
+        raft: Endpoint,
+        api: Endpoint,
+        learner: bool,
+    ) -> Result<bool, Error> {
+        self.set_server(v1::AddServerRequest {
+            id: id.0,
+            raft: raft.as_str().to_owned(),
+            api: api.as_str().to_owned(),
+            learner,
+            moved: false,
+        })
+        .await
+    }
+
+    /// Changes the addresses of a server. The server must already run at the new ones.
+    ///
+    /// # Errors
+    /// As for [`Admin::add_server`].
+    pub async fn move_server(
+        &self,
+        id: ServerId,
+        raft: Endpoint,
+        api: Endpoint,
+    ) -> Result<(), Error> {
+        let moved = self.set_server(v1::AddServerRequest {
+            id: id.0,
+            raft: raft.as_str().to_owned(),
+            api: api.as_str().to_owned(),
+            learner: false,
+            moved: true,
+        });
+        moved.await.map(drop)
+    }
+
+    async fn set_server(&self, request: v1::AddServerRequest) -> Result<bool, Error> {
+        let answer = call::ask(&self.shared, &self.change(), request).await;
+        self.shared.servers_may_have_changed();
+        Ok(answer?.voter)
+    }
+
+    /// Removes a server for good. Its id can never be used again.
+    ///
+    /// # Errors
+    /// As for [`Admin::add_server`].
+    pub async fn remove_server(&self, id: ServerId) -> Result<(), Error> {
+        let request = v1::RemoveServerRequest { id: id.0 };
+        let answer = call::ask(&self.shared, &self.change(), request).await;
+        self.shared.servers_may_have_changed();
+        answer.map(drop)
+    }
+
+    /// Hands leadership to a voter. With None, the leader chooses the voter with the most complete log.
+    /// Returns the new leader.
+    ///
+    /// # Errors
+    /// As for [`Admin::add_server`]; a retry is safe.
+    pub async fn transfer_leader(&self, to: Option<ServerId>) -> Result<ServerId, Error> {
+        let to = to.map_or(0, |id| id.0);
+        let request = v1::TransferLeaderRequest { to };
+        let wire = call::ask(&self.shared, &self.change(), request).await?;
+        let leader =
+            some_server(wire.leader).ok_or_else(|| Error::unreadable("it names no leader"))?;
+        match self.shared.servers.by_id(leader) {
+            Some(server) => self.shared.leads(&server),
+            None => self.shared.servers_may_have_changed(),
+        }
+        Ok(leader)
+    }
+
+    fn change(&self) -> Plan {
+        Plan {
+            route: Route::Leader,
+            repeat: Repeat::Never,
+            deadline: self.shared.until(self.shared.options.change_deadline),
+            attempt: self.shared.options.change_deadline,
         }
     }
 }

@@ -7,21 +7,31 @@ use super::{
 use crate::{
     Consistency, Error, Refusal,
     call::{self, Plan, Repeat, Route},
+    copies::Obstacles,
     discovery::{all_parsed, read_plan},
     servers::Server,
 };
 use std::{sync::Arc, time::Duration};
-use tenure_core::{HistoryEntry, LogIndex, Revision, ServerId, Topology};
+use tenure_core::{HistoryEntry, LogIndex, NodeRef, Revision, ServerId, Topology};
 use tenure_proto::v1;
 
+/// For a verdict, the leader waits for servers that do not answer, and for those that lag.
+const VERDICT_WITHIN: Duration = Duration::from_secs(4);
+
 impl Admin {
-    /// Returns the leader, the servers and all problems. Use [`Consistency::ANY_AGE`] if there may be no
-    /// leader.
+    /// Returns the leader's verdict: the servers, each primary and all problems. With [`Consistency::ANY_AGE`], a server
+    /// without a quorum answers too.
     ///
     /// # Errors
     /// [`Error::Deadline`], [`Error::Unreachable`], or [`Error::Refused`] with `TooStale`. A retry is safe.
     pub async fn status(&self, consistency: Consistency) -> Result<ClusterStatus, Error> {
-        let plan = read_plan(&self.shared, consistency);
+        let attempt = self.shared.options.attempt.max(VERDICT_WITHIN);
+        let plan = Plan {
+            route: Route::Leader,
+            repeat: Repeat::Harmless,
+            deadline: self.shared.until(self.shared.options.deadline.max(attempt)),
+            attempt,
+        };
         let consistency = consistency.to_wire();
         let request = v1::StatusRequest { consistency };
         cluster_status(call::ask(&self.shared, &plan, request).await?)
@@ -140,5 +150,34 @@ impl Admin {
             leader: None,
             hold: None,
         })
+    }
+
+    /// Returns the items that prevent the drain or the removal of a node, for each service with copies there.
+    /// `limit` is the maximum number of named items of each service; 0 means 20.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with `NotFound` when the node does not exist; otherwise as for any read. A retry is
+    /// safe.
+    pub async fn obstacles(&self, node: &NodeRef, limit: u32) -> Result<Vec<Obstacles>, Error> {
+        let shared = &self.shared;
+        let request = v1::ObstaclesRequest {
+            node: Some(node.into()),
+            service: String::new(),
+            limit,
+        };
+        let plan = read_plan(shared, Consistency::Linearizable);
+        let wire = call::ask(shared, &plan, request).await?;
+        Ok(wire.services.into_iter().map(obstacles).collect())
+    }
+}
+
+fn obstacles(wire: v1::obstacles_response::OfService) -> Obstacles {
+    Obstacles {
+        service: wire.service,
+        items: wire.items,
+        drain: wire.drain,
+        drain_items: wire.drain_items,
+        removal: wire.removal,
+        removal_items: wire.removal_items,
     }
 }

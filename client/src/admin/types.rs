@@ -1,6 +1,8 @@
 //! The answers to operators' queries.
 
 use crate::{Error, Header, discovery::all_parsed};
+use schemars::JsonSchema;
+use serde::Serialize;
 use tenure_core::{Finding, LogIndex, Revision, ServerId, Timestamp};
 use tenure_proto::v1;
 
@@ -37,6 +39,10 @@ pub struct ClusterStatus {
     pub term: u64,
     /// All servers of the cluster.
     pub servers: Vec<ServerState>,
+    /// What each server says of itself. A server that does not answer is missing here.
+    pub logs: Vec<RaftStatus>,
+    /// One for each service of the kind primary.
+    pub primaries: Vec<PrimaryStatus>,
     /// The problems, the worst first.
     pub findings: Vec<Finding>,
     /// Number of nodes.
@@ -45,6 +51,23 @@ pub struct ClusterStatus {
     pub services: u64,
     /// Number of instances.
     pub instances: u64,
+}
+
+/// The primary of one service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct PrimaryStatus {
+    /// The name of the service.
+    pub service: String,
+    /// The name of the primary's node. None when the service has no primary.
+    pub node: Option<String>,
+    /// The address of the primary.
+    pub endpoint: Option<String>,
+    /// The current epoch of the service.
+    pub epoch: u64,
+    /// Whether the primary is healthy, and has confirmed its role in this epoch.
+    pub serves: bool,
+    /// The number of replicas that hold every acknowledged write.
+    pub replicas_in_sync: u32,
 }
 
 /// One server, from the view of the server that answered.
@@ -156,6 +179,17 @@ fn server_state(wire: v1::ServerState) -> ServerState {
     }
 }
 
+fn primary_status(wire: v1::PrimaryStatus) -> PrimaryStatus {
+    PrimaryStatus {
+        service: wire.service,
+        node: Some(wire.node).filter(|it| !it.is_empty()),
+        endpoint: Some(wire.endpoint).filter(|it| !it.is_empty()),
+        epoch: wire.epoch,
+        serves: wire.serves,
+        replicas_in_sync: wire.replicas_in_sync,
+    }
+}
+
 pub(super) fn cluster_status(wire: v1::StatusResponse) -> Result<ClusterStatus, Error> {
     Ok(ClusterStatus {
         header: Header::from_wire(wire.header)?,
@@ -164,6 +198,8 @@ pub(super) fn cluster_status(wire: v1::StatusResponse) -> Result<ClusterStatus, 
         leader: some_server(wire.leader),
         term: wire.term,
         servers: wire.servers.into_iter().map(server_state).collect(),
+        logs: wire.logs.into_iter().map(raft_status).collect(),
+        primaries: wire.primaries.into_iter().map(primary_status).collect(),
         findings: all_parsed("findings", wire.findings)?,
         nodes: wire.nodes,
         services: wire.services,

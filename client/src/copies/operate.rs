@@ -1,7 +1,8 @@
 //! The commands of operators: verify copies, rebalance them, and empty nodes.
 
 use super::Copies;
-use crate::{Admin, Consistency, Error, Header, call, discovery::read_plan};
+use crate::{Consistency, Error, Header, call, discovery::read_plan};
+use schemars::JsonSchema;
 use serde::Serialize;
 use tenure_core::{NodeId, NodeRef, copies::ItemName};
 use tenure_proto::v1;
@@ -35,7 +36,7 @@ impl RebalanceAction {
 }
 
 /// The result of a dry run. All fields are 0 for other actions.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, JsonSchema)]
 pub struct Balanced {
     /// Number of checked items.
     pub looked: u64,
@@ -48,7 +49,7 @@ pub struct Balanced {
 }
 
 /// The changes of one node in a dry run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct BalancedNode {
     /// The node's id.
     #[serde(rename = "node_id")]
@@ -60,7 +61,7 @@ pub struct BalancedNode {
 }
 
 /// The items of one service that prevent the drain or the removal of a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Obstacles {
     /// The name of the service.
     pub service: String,
@@ -157,36 +158,5 @@ impl Copies {
         };
         let wire = call::ask(&self.shared, &self.change(), request).await?;
         Header::from_wire(wire.header)
-    }
-}
-
-impl Admin {
-    /// Returns the items that prevent the drain or the removal of a node, for each service with copies there.
-    /// `limit` is the maximum number of named items of each service; 0 means 20.
-    ///
-    /// # Errors
-    /// [`Error::Refused`] with `NotFound` when the node does not exist; otherwise as for any read. A retry is
-    /// safe.
-    pub async fn obstacles(&self, node: &NodeRef, limit: u32) -> Result<Vec<Obstacles>, Error> {
-        let shared = self.shared();
-        let request = v1::ObstaclesRequest {
-            node: Some(node.into()),
-            service: String::new(),
-            limit,
-        };
-        let plan = read_plan(shared, Consistency::Linearizable);
-        let wire = call::ask(shared, &plan, request).await?;
-        Ok(wire.services.into_iter().map(obstacles).collect())
-    }
-}
-
-fn obstacles(wire: v1::obstacles_response::OfService) -> Obstacles {
-    Obstacles {
-        service: wire.service,
-        items: wire.items,
-        drain: wire.drain,
-        drain_items: wire.drain_items,
-        removal: wire.removal,
-        removal_items: wire.removal_items,
     }
 }

@@ -4,6 +4,7 @@ use super::Copies;
 use crate::{
     Consistency, Error, Header, call, discovery::read_plan, rpc::Request, servers::Server,
 };
+use schemars::JsonSchema;
 use serde::Serialize;
 use std::{sync::Arc, time::Duration};
 use tenure_core::{NodeId, copies::Summary};
@@ -27,7 +28,7 @@ pub struct CopiesStatus {
 }
 
 /// One node that holds copies.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct HolderSummary {
     /// The node's id.
     #[serde(rename = "node_id")]
@@ -37,6 +38,7 @@ pub struct HolderSummary {
     pub name: String,
     /// The node's failure domain; empty when it has none.
     #[serde(serialize_with = "null_if_empty")]
+    #[schemars(with = "Option<String>")]
     pub zone: String,
     /// The node's relative share of the copies.
     pub weight: u32,
@@ -63,8 +65,15 @@ fn null_if_empty<S: serde::Serializer>(text: &str, serializer: S) -> Result<S::O
     (!text.is_empty()).then_some(text).serialize(serializer)
 }
 
+fn seconds<S: serde::Serializer>(
+    time: &Option<Duration>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    time.map(|it| it.as_secs()).serialize(serializer)
+}
+
 /// The progress of the repair.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, JsonSchema)]
 pub struct RepairStatus {
     /// Number of items that lack copies.
     pub items: u64,
@@ -79,6 +88,8 @@ pub struct RepairStatus {
     /// The latest transfer rate; 0 without recent transfers.
     pub bytes_per_second: u64,
     /// The estimated time until the repair is complete, at this rate.
+    #[serde(rename = "remaining_s", serialize_with = "seconds")]
+    #[schemars(with = "Option<u64>")]
     pub remaining: Option<Duration>,
     /// Number of transfers that failed under the current leader.
     pub failed: u64,
@@ -97,7 +108,7 @@ pub struct RepairStatus {
 }
 
 /// The progress of a rebalance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct RebalanceStatus {
     /// Whether the rebalance is paused.
     pub paused: bool,
@@ -112,7 +123,7 @@ pub struct RebalanceStatus {
 }
 
 /// The progress of a verification, which compares copies with their recorded checksums.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, JsonSchema)]
 pub struct VerifyStatus {
     /// Whether the verification runs.
     pub running: bool,
@@ -129,7 +140,7 @@ pub struct VerifyStatus {
 }
 
 /// A copy that differs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Differing {
     /// The name of the item.
     pub item: String,

@@ -1,0 +1,499 @@
+//! An operator's decisions. Each function reads the records that its command must name, and sends the command.
+#![allow(
+    missing_docs,
+    reason = "a field has a comment where its name does not say all"
+)]
+
+use super::{
+    FindingView, LOOK_EVERY, MovedView, Ops, ReceiptView, find_node, find_service, node_name,
+    not_found,
+    values::{self, Pair},
+};
+use crate::{Error, FailoverOptions, MovedPrimary};
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tenure_core::{
+    Command, Created, Done, Epoch, NodeId, NodeRef, Note, Period, Plan, Problem, RecordKind,
+    Revision, Scope, ServiceName, State, Subject, Timestamp, Topology,
+    decision::{Hold, PlanHold, PlanStep},
+    limits::{BATCH_COMMANDS_MAX, RECEIPTS_PER_SERVICE_MAX},
+    wording::{self, Worded},
+};
+use tokio::time::{Instant, sleep};
+
+/// A command that was carried out.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct DoneView {
+    /// What was done, in words.
+    pub what: String,
+    pub revision: Revision,
+    /// The id of the node that the command added.
+    pub node: Option<NodeId>,
+    /// The epoch that the command began.
+    pub epoch: Option<Epoch>,
+}
+
+impl DoneView {
+    /// The answer of the cluster, with `what` in words.
+    pub fn new(what: impl ToString, done: Done) -> Self {
+        let (node, epoch) = match done.created {
+            Some(Created::Node(id)) => (Some(id), None),
+            Some(Created::Epoch(epoch)) => (None, Some(epoch)),
+            Some(Created::Client(_)) | None => (None, None),
+        };
+        Self {
+            what: what.to_string(),
+            revision: done.revision,
+            node,
+            epoch,
+        }
+    }
+}
+
+/// A service that has its first primary.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct StartView {
+    pub service: ServiceName,
+    pub primary: String,
+    pub epoch: Epoch,
+    /// What the service still lacked at the deadline. Empty once the primary serves, and a failover would work.
+    pub pending: Vec<FindingView>,
+}
+
+/// Acknowledged failovers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct AckView {
+    pub what: String,
+    /// Empty when no failover was open.
+    pub epochs: Vec<Epoch>,
+    /// The revision of the change; null when nothing changed.
+    pub revision: Option<Revision>,
+}
+
+/// The steps that bring the cluster to a topology.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct PlanView {
+    /// The changes, in order.
+    pub steps: Vec<Worded<PlanStep>>,
+    /// The differences that remain, each with its reason.
+    pub holds: Vec<Worded<PlanHold>>,
+    /// Whether the steps were carried out.
+    pub applied: bool,
+    /// The revision after the steps; null when they were not carried out.
+    pub revision: Option<Revision>,
+    #[serde(skip)]
+    plan: Plan,
+}
+
+/// What a pause covers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Scoped {
+    Cluster,
+    Service(ServiceName),
+    Node(NodeRef),
+}
+
+/// When a pause or a pin ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum End {
+    /// When an operator removes it.
+    Never,
+    After(Period),
+    At(Timestamp),
+}
+
+impl Scoped {
+    /// The one scope that these parameters name.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] when they name none, or several.
+    pub fn of(
+        service: Option<ServiceName>,
+        node: Option<NodeRef>,
+        cluster: bool,
+    ) -> Result<Self, Error> {
+        match (service, node, cluster) {
+            (Some(service), None, false) => Ok(Self::Service(service)),
+            (None, Some(node), false) => Ok(Self::Node(node)),
+            (None, None, true) => Ok(Self::Cluster),
+            _ => Err(Error::Invalid(
+                "name exactly one of service, node and cluster".to_owned(),
+            )),
+        }
+    }
+}
+
+impl End {
+    /// The end that these parameters name.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] when both are given.
+    pub fn of(after: Option<Period>, at: Option<Timestamp>) -> Result<Self, Error> {
+        match (after, at) {
+            (None, None) => Ok(Self::Never),
+            (Some(period), None) => Ok(Self::After(period)),
+            (None, Some(end)) => Ok(Self::At(end)),
+            (Some(_), Some(_)) => Err(Error::Invalid("give either for or until".to_owned())),
+        }
+    }
+
+    /// The end by this machine's wall clock. None means no end.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] when the end is not in the future.
+    pub fn timestamp(self) -> Result<Option<Timestamp>, Error> {
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or(Duration::ZERO);
+        let now = Timestamp(u64::try_from(now.as_millis()).unwrap_or(u64::MAX));
+        let end = match self {
+            Self::Never => return Ok(None),
+            Self::After(period) => Timestamp(now.0.saturating_add(period.0.0)),
+            Self::At(end) => end,
+        };
+        match end > now {
+            true => Ok(Some(end)),
+            false => Err(Error::Invalid(format!(
+                "the end {end} has passed: it is {now}"
+            ))),
+        }
+    }
+}
+
+/// Where a function takes `expected`, the cluster rejects the change unless the record is still at that revision. With
+/// None, the function reads the current one. After [`Error::OutcomeUnknown`], look before you repeat a change.
+impl Ops {
+    /// Sends a command. `what` says in words what it does.
+    pub async fn execute(&self, what: impl ToString, command: Command) -> Result<DoneView, Error> {
+        let what = what.to_string();
+        Ok(DoneView::new(
+            what,
+            self.client.admin().execute(command).await?,
+        ))
+    }
+
+    /// Makes the instance on `node` the first primary of a service. Waits for that instance to run, and then until a
+    /// failover would work, for at most the client's `change_deadline`. `waiting` hears what is still missing.
+    /// Repeating the call is safe. [`Error::Invalid`] when another node is primary already.
+    pub async fn start(
+        &self,
+        service: &ServiceName,
+        node: &NodeRef,
+        mut waiting: impl FnMut(String),
+    ) -> Result<StartView, Error> {
+        let until = Instant::now() + self.client.shared().options.change_deadline;
+        loop {
+            let now = self.primary(service).await?;
+            let Some(primary) = now.primary else {
+                let options = FailoverOptions {
+                    to: Some(node.clone()),
+                    ..FailoverOptions::default()
+                };
+                match self.client.admin().failover(service, options).await {
+                    Ok(_) => {}
+                    Err(why) if may_pass(&why) && Instant::now() < until => {
+                        waiting(super::Failure::from(why).message)
+                    }
+                    Err(why) => return Err(why),
+                }
+                sleep(LOOK_EVERY).await;
+                continue;
+            };
+            if *node != NodeRef::Id(primary.node_id) && node.to_string() != primary.node {
+                return Err(Error::Invalid(format!(
+                    "{} is primary of {service} already; `tenure switchover {service} --to {node}` moves it",
+                    primary.node
+                )));
+            }
+            let mut pending = self.status().await?.findings;
+            pending.retain(|it| delays_start(it, service));
+            match pending.first() {
+                Some(first) if Instant::now() < until => waiting(first.what.to_string()),
+                Some(_) | None => {
+                    let (service, primary, epoch) = (service.clone(), primary.node, now.epoch);
+                    return Ok(StartView {
+                        service,
+                        primary,
+                        epoch,
+                        pending,
+                    });
+                }
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Moves a working primary, as [`Admin::switchover`](crate::Admin::switchover) does.
+    pub async fn switchover(
+        &self,
+        service: &ServiceName,
+        to: Option<NodeRef>,
+        reason: Note,
+    ) -> Result<MovedView, Error> {
+        let state = self.names(Some(service)).await?;
+        to.as_ref()
+            .map(|node| find_node(&state, node))
+            .transpose()?;
+        moved(
+            &state,
+            service,
+            self.client.admin().switchover(service, to, reason).await,
+        )
+    }
+
+    /// Replaces a failed primary, as [`Admin::failover`](crate::Admin::failover) does. [`Error::Invalid`] when the
+    /// service never had one: [`Ops::start`] names the first.
+    pub async fn failover(
+        &self,
+        service: &ServiceName,
+        options: FailoverOptions,
+    ) -> Result<MovedView, Error> {
+        if self.primary(service).await?.primary.is_none() {
+            return Err(Error::Invalid(format!(
+                "{service} has no primary to replace; `tenure service start {service} --on NODE` names the first"
+            )));
+        }
+        let state = self.names(Some(service)).await?;
+        options
+            .to
+            .as_ref()
+            .map(|node| find_node(&state, node))
+            .transpose()?;
+        moved(
+            &state,
+            service,
+            self.client.admin().failover(service, options).await,
+        )
+    }
+
+    /// Acknowledges the failovers of a service up to an epoch, or all. Repeating the call is safe.
+    pub async fn acknowledge(
+        &self,
+        service: &ServiceName,
+        up_to: Option<Epoch>,
+    ) -> Result<AckView, Error> {
+        let receipts = self
+            .receipts(Some(service), RECEIPTS_PER_SERVICE_MAX as u32)
+            .await?;
+        let open = receipts
+            .iter()
+            .rev()
+            .filter(|it| it.record.account.cause.is_failover() && !it.acknowledged);
+        let epochs: Vec<Epoch> = open
+            .map(|it| it.epoch)
+            .filter(|it| up_to.is_none_or(|last| *it <= last))
+            .collect();
+        if epochs.is_empty() {
+            let what = format!("{service}: there is no unacknowledged failover");
+            return Ok(AckView {
+                what,
+                epochs,
+                revision: None,
+            });
+        }
+        let what = format!(
+            "{service}: failover to epoch {} acknowledged",
+            wording::join(&epochs, ", ")
+        );
+        let one = |epoch: &Epoch| Command::Acknowledge {
+            service: service.clone(),
+            epoch: *epoch,
+        };
+        let done = self
+            .execute(what, Command::Batch(epochs.iter().map(one).collect()))
+            .await?;
+        Ok(AckView {
+            what: done.what,
+            epochs,
+            revision: Some(done.revision),
+        })
+    }
+
+    /// Pauses automatic failover and repair. The new pause replaces an old one of the same scope.
+    pub async fn pause(
+        &self,
+        of: &Scoped,
+        end: End,
+        reason: Note,
+        expected: Option<Revision>,
+    ) -> Result<DoneView, Error> {
+        let until = end.timestamp()?;
+        let (scope, name, known) = self.pause_of(of).await?;
+        let what = format!("automation is paused for {name} {}", wording::until(until));
+        let expected = expected.or(known);
+        self.execute(
+            what,
+            Command::SetPause {
+                scope,
+                expected,
+                until,
+                reason,
+            },
+        )
+        .await
+    }
+
+    /// Ends a pause.
+    pub async fn resume(&self, of: &Scoped, expected: Option<Revision>) -> Result<DoneView, Error> {
+        let (scope, name, known) = self.pause_of(of).await?;
+        let known =
+            known.ok_or_else(|| not_found(format!("automation is not paused for {name}")))?;
+        let command = Command::RemovePause {
+            scope,
+            expected: expected.unwrap_or(known),
+        };
+        self.execute(format!("automation is resumed for {name}"), command)
+            .await
+    }
+
+    /// A scope, its name, and the revision of its pause.
+    async fn pause_of(&self, of: &Scoped) -> Result<(Scope, Subject, Option<Revision>), Error> {
+        let state = self
+            .state(
+                &[RecordKind::Node, RecordKind::Service, RecordKind::Pause],
+                &[],
+            )
+            .await?;
+        let scope = match of {
+            Scoped::Cluster => Scope::Cluster,
+            Scoped::Service(name) => Scope::Service(find_service(&state, name)?.name.clone()),
+            Scoped::Node(node) => Scope::Node(find_node(&state, node)?.id),
+        };
+        let (name, known) = (
+            Subject::of_scope(&state, &scope),
+            state.pauses().get(&scope),
+        );
+        Ok((scope, name, known.map(|it| it.modified)))
+    }
+
+    /// Changes keys of a service's policy.
+    pub async fn set_policy(
+        &self,
+        name: &ServiceName,
+        given: &[Pair],
+        expected: Option<Revision>,
+    ) -> Result<DoneView, Error> {
+        let state = self.service_state(name).await?;
+        let now = find_service(&state, name)?;
+        let command = Command::UpdateService {
+            name: name.clone(),
+            expected: expected.unwrap_or(now.modified),
+            policy: values::changed_policy(now.policy, given)?,
+        };
+        self.execute(format!("service {name} changed"), command)
+            .await
+    }
+
+    /// Changes keys of [`Ops::cluster`]'s settings and automation, all of them or none.
+    pub async fn set_cluster(
+        &self,
+        given: &[Pair],
+        expected: Option<Revision>,
+    ) -> Result<DoneView, Error> {
+        let now = self.cluster().await?;
+        let of_settings = values::pairs(&now.settings);
+        let known = [values::pairs(&now.automation), of_settings.clone()].concat();
+        values::check_keys(given, &known, "the cluster")?;
+        let is_setting = |given: &Pair| of_settings.iter().any(|it| it.0 == given.0);
+        let (settings, automation): (Vec<Pair>, Vec<Pair>) =
+            given.iter().cloned().partition(is_setting);
+        let mut commands = Vec::new();
+        if !settings.is_empty() {
+            let wanted = values::assign(now.settings, &settings, "the cluster")?;
+            commands.push(Command::SetSettings {
+                expected: expected.unwrap_or(wanted.modified),
+                history_max: wanted.history_max,
+                clients_max: wanted.clients_max,
+            });
+        }
+        if !automation.is_empty() {
+            let automation = values::assign(now.automation, &automation, "the cluster")?;
+            automation
+                .validate()
+                .map_err(|why| Error::Invalid(why.to_string()))?;
+            let expected = expected.unwrap_or(automation.modified);
+            commands.push(Command::SetAutomation {
+                expected,
+                automation,
+            });
+        }
+        self.execute("settings changed", Command::Batch(commands))
+            .await
+    }
+
+    /// The steps that bring the cluster to a topology. `remove` also removes what the topology does not name. This
+    /// changes nothing.
+    pub async fn plan(&self, topology: &Topology, remove: bool) -> Result<PlanView, Error> {
+        let plan = self.client.admin().plan(topology, remove).await?;
+        Ok(PlanView {
+            steps: plan
+                .steps
+                .iter()
+                .map(|it| Worded::new(it.what.clone()))
+                .collect(),
+            holds: plan.holds.iter().cloned().map(Worded::new).collect(),
+            applied: false,
+            revision: None,
+            plan,
+        })
+    }
+
+    /// Carries out a plan. Up to 4,096 steps are one change. After an error, earlier changes stay in effect, and
+    /// `view.revision` is that of the last one. A new plan shows what is left.
+    pub async fn apply(&self, view: &mut PlanView) -> Result<(), Error> {
+        for steps in view.plan.steps.chunks(BATCH_COMMANDS_MAX) {
+            let batch = Command::Batch(steps.iter().map(|it| it.command.clone()).collect());
+            view.revision = Some(self.client.admin().execute(batch).await?.revision);
+        }
+        view.applied = view.revision.is_some();
+        Ok(())
+    }
+}
+
+/// Whether the first primary was refused only because its agent or the leader is not there yet.
+fn may_pass(why: &Error) -> bool {
+    let is_early = |hold: &Hold| {
+        matches!(
+            hold,
+            Hold::NoSuchNode { .. }
+                | Hold::NoInstance { .. }
+                | Hold::NotRunning { .. }
+                | Hold::Busy { .. }
+                | Hold::NoQuorum
+                | Hold::NotLeading
+        )
+    };
+    why.is_retryable() || why.held().and_then(|it| it.hold).is_some_and(is_early)
+}
+
+fn delays_start(finding: &FindingView, service: &ServiceName) -> bool {
+    let what = &finding.what.reason;
+    let lasts = matches!(
+        what,
+        Problem::InstanceWarns { .. } | Problem::Paused { .. } | Problem::FailedOver { .. }
+    );
+    *what == Problem::NoQuorum || (finding.subject.reason == service.into() && !lasts)
+}
+
+fn moved(
+    state: &State,
+    service: &ServiceName,
+    moved: Result<MovedPrimary, Error>,
+) -> Result<MovedView, Error> {
+    // When the deadline passes first, the leader goes on.
+    if let Err(Error::OutcomeUnknown { last }) = moved {
+        let last = format!(
+            "{last}. The leader may still move the primary: `tenure receipts {service}` shows whether it did"
+        );
+        return Err(Error::OutcomeUnknown { last });
+    }
+    let moved = moved?;
+    Ok(MovedView {
+        service: service.clone(),
+        primary: node_name(state, moved.node),
+        primary_id: moved.node,
+        epoch: moved.epoch,
+        receipt: moved.receipt.map(|it| ReceiptView::new(state, it)),
+    })
+}

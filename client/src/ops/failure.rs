@@ -1,0 +1,161 @@
+//! An error as people and programs get it from the command line and from HTTP.
+
+use crate::{Error, Refusal};
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::fmt::Display;
+use tenure_core::wording::Worded;
+
+/// The kind of a failure. Programs read these words, so they are stable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum FailureKind {
+    /// The request, or a file that it names, is invalid. The cluster received no command.
+    Invalid,
+    /// The cluster committed the command and rejected it. Nothing changed.
+    Rejected,
+    /// A server refused the command before it was committed.
+    Refused,
+    /// The caller has no valid login, or lacks the right. Nothing happened.
+    Denied,
+    /// The leader decided not to act. Nothing happened.
+    Held,
+    /// A named record does not exist.
+    NotFound,
+    /// No server answered, or no leader has a quorum.
+    Unreachable,
+    /// The deadline passed first. Nothing happened.
+    Deadline,
+    /// The command may have taken effect, or may still do so.
+    OutcomeUnknown,
+    /// Something on the caller's machine failed: a file, a process, or the terminal.
+    Local,
+}
+
+impl FailureKind {
+    fn advice(self) -> &'static str {
+        match self {
+            Self::Invalid => "Nothing happened. Correct the request.",
+            Self::Denied => "Use a login that has the right. For a browser, run `tenure ui`.",
+            Self::NotFound => "Nothing happened. Check the name.",
+            Self::Rejected => {
+                "Nothing changed. Read the state again before you repeat the request."
+            }
+            Self::Refused | Self::Held => "Nothing changed. Remove the cause, then try again.",
+            Self::Unreachable | Self::Deadline => {
+                "Nothing happened. Try again; `tenure status` shows which servers answer."
+            }
+            Self::OutcomeUnknown => {
+                "The change may have happened. Check `tenure history` before you repeat it."
+            }
+            Self::Local => "Remove the cause on that machine, then try again.",
+        }
+    }
+
+    fn of(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::NotFound => Self::NotFound,
+            Refusal::NotLeader
+            | Refusal::NoLeader
+            | Refusal::NoQuorum
+            | Refusal::NotFormed
+            | Refusal::TooStale { .. }
+            | Refusal::ShuttingDown
+            | Refusal::Unreadable => Self::Unreachable,
+            Refusal::Held { .. } => Self::Held,
+            Refusal::NotAllowed | Refusal::UnknownCaller => Self::Denied,
+            Refusal::Overloaded
+            | Refusal::Membership
+            | Refusal::RejectedForNewReason
+            | Refusal::Other => Self::Refused,
+        }
+    }
+}
+
+/// Why a request failed, and what to do.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, thiserror::Error)]
+#[error("{message}")]
+pub struct Failure {
+    /// The kind of the failure.
+    #[serde(rename = "error")]
+    pub kind: FailureKind,
+    /// One sentence for people.
+    pub message: String,
+    /// What to do about this kind of failure.
+    pub advice: &'static str,
+    /// The cluster's reason with its code and values, if it gave one.
+    #[schemars(with = "Option<Worded<()>>")]
+    pub reason: Option<serde_json::Value>,
+}
+
+impl Failure {
+    /// A failure without a reason of the cluster.
+    pub fn new(kind: FailureKind, message: impl ToString) -> Self {
+        let (message, advice) = (message.to_string(), kind.advice());
+        Self {
+            kind,
+            message,
+            advice,
+            reason: None,
+        }
+    }
+
+    fn because(self, reason: Option<impl Serialize + Display>) -> Self {
+        let reason = reason.and_then(|it| serde_json::to_value(Worded::new(it)).ok());
+        Self { reason, ..self }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        if let Some(held) = error.held() {
+            let kind = held
+                .code
+                .map(|code| format!("{code}: "))
+                .unwrap_or_default();
+            return Self::new(FailureKind::Held, format!("held: {kind}{}", held.why))
+                .because(held.hold);
+        }
+        match &error {
+            Error::Rejected(reject) => {
+                Self::new(FailureKind::Rejected, &error).because(Some(reject))
+            }
+            Error::Refused { reason, detail, .. } => match FailureKind::of(*reason) {
+                kind if kind == FailureKind::NotFound || kind == FailureKind::Denied => {
+                    Self::new(kind, detail)
+                }
+                kind => Self::new(kind, &error),
+            },
+            Error::Unreachable { .. } => Self::new(FailureKind::Unreachable, &error),
+            Error::Deadline { .. } => Self::new(FailureKind::Deadline, &error),
+            Error::OutcomeUnknown { .. } => Self::new(FailureKind::OutcomeUnknown, &error),
+            Error::Invalid(why) => Self::new(FailureKind::Invalid, why),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tenure_core::decision::Hold;
+
+    #[test]
+    fn a_held_command_has_the_code_and_values_of_its_hold() {
+        let hold = Hold::NoPrimary {
+            service: "db".parse().unwrap(),
+        };
+        let held = Failure::from(Error::Refused {
+            reason: Refusal::Held {
+                code: hold.kind().number(),
+            },
+            detail: "choose one".to_owned(),
+            leader: None,
+            hold: Some(Box::new(hold)),
+        });
+        assert_eq!(held.kind, FailureKind::Held);
+        assert_eq!(held.message, "held: no primary was ever chosen: choose one");
+        let reason = held.reason.unwrap();
+        assert_eq!(reason["code"], "no_primary");
+        assert_eq!(reason["values"]["service"], "db");
+    }
+}

@@ -1,0 +1,264 @@
+//! The views of the leader's decisions: explanations, forecasts and receipts.
+#![allow(
+    missing_docs,
+    reason = "a field has a comment where its name does not say all"
+)]
+
+use super::{node_name, node_names};
+use schemars::JsonSchema;
+use serde::Serialize;
+use tenure_core::{
+    Completeness, Epoch, FenceProof, Millis, NodeId, Phase, Position, Receipt, Returned,
+    ServiceName, Severity, State, Timestamp,
+    controller::{Explanation, Forecast},
+    decision::{Activity, Evidence, Fact, Hold, HoldCode, PassedOver},
+    wording::{self, Worded},
+};
+
+/// The reason why the leader does nothing. `kind` and `number` name the kind of reason.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct HoldView {
+    pub kind: HoldCode,
+    pub number: u32,
+    #[serde(flatten)]
+    pub hold: Worded<Hold>,
+}
+
+impl From<Hold> for HoldView {
+    fn from(hold: Hold) -> Self {
+        Self {
+            kind: hold.kind(),
+            number: hold.kind().number(),
+            hold: Worded::new(hold),
+        }
+    }
+}
+
+/// What the leader does about a service (`decision`), or why it does nothing (`hold`).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct ExplanationView {
+    pub service: ServiceName,
+    pub decision: Option<Worded<Activity>>,
+    pub hold: Option<HoldView>,
+    pub facts: Vec<Worded<Fact>>,
+}
+
+impl ExplanationView {
+    /// The explanation, with the name of its service.
+    #[must_use]
+    pub fn new(service: &ServiceName, explained: Explanation) -> Self {
+        Self {
+            service: service.clone(),
+            decision: explained.decision.clone().ok().map(Worded::new),
+            hold: explained.decision.err().map(Into::into),
+            facts: explained.facts.into_iter().map(Worded::new).collect(),
+        }
+    }
+
+    /// The decision or the hold, as the second half of a sentence about the service.
+    #[must_use]
+    pub fn sentence(&self) -> String {
+        let held = self.hold.as_ref().map(|it| wording::held(&it.hold.reason));
+        held.or(self.decision.as_ref().map(ToString::to_string))
+            .unwrap_or_default()
+    }
+
+    /// A warning when the leader holds a change, or when no other instance could replace the primary.
+    #[must_use]
+    pub fn severity(&self) -> Severity {
+        match &self.hold {
+            Some(hold) if hold.kind != HoldCode::Nothing => Severity::Warning,
+            Some(_) | None => Severity::Ok,
+        }
+    }
+}
+
+/// The predicted decision for one service: the new primary, or the reason why there is none (`hold`). The outage has a
+/// lower and an upper bound. Both are null when the service takes no writes until an operator acts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct ForecastView {
+    pub service: ServiceName,
+    pub takes_over: Option<String>,
+    pub takes_over_id: Option<NodeId>,
+    pub hold: Option<HoldView>,
+    pub outage_least_ms: Option<u64>,
+    pub outage_most_ms: Option<u64>,
+    pub facts: Vec<Worded<Fact>>,
+}
+
+impl ForecastView {
+    /// The forecast, with the name of the new primary's node from the state.
+    #[must_use]
+    pub fn new(state: &State, forecast: Forecast) -> Self {
+        let to = forecast.decision.as_ref().ok().copied();
+        Self {
+            service: forecast.service,
+            takes_over: to.map(|node| node_name(state, node)),
+            takes_over_id: to,
+            hold: forecast.decision.err().map(Into::into),
+            outage_least_ms: forecast.outage_ms.map(|(least, _)| least),
+            outage_most_ms: forecast.outage_ms.map(|(_, most)| most),
+            facts: forecast.facts.into_iter().map(Worded::new).collect(),
+        }
+    }
+}
+
+/// A primary that was moved.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct MovedView {
+    pub service: ServiceName,
+    /// The node of the new primary.
+    pub primary: String,
+    pub primary_id: NodeId,
+    pub epoch: Epoch,
+    /// Null when the new primary has not confirmed in time. The change is committed even then.
+    pub receipt: Option<ReceiptView>,
+}
+
+/// The evidence for one change of primary.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct ReceiptView {
+    pub service: ServiceName,
+    pub epoch: Epoch,
+    /// The old primary; null for the first primary of a service.
+    pub from: Option<String>,
+    pub from_id: Option<NodeId>,
+    pub to: String,
+    pub to_id: NodeId,
+    /// Why the primary changed, such as exited, node_lost or switchover.
+    pub cause: &'static str,
+    pub fence: FenceView,
+    pub completeness: CompletenessView,
+    /// The observations and their observers.
+    pub evidence: Vec<Worded<Evidence>>,
+    pub considered: Vec<CandidateView>,
+    pub timeline: TimelineView,
+    /// The leader's wall clock.
+    pub stamp_ms: Timestamp,
+    pub acknowledged: bool,
+    /// How the old primary returned; null until it has returned.
+    pub returned: Option<ReturnedView>,
+    /// The receipt as the cluster holders it.
+    #[serde(skip)]
+    pub record: Receipt,
+}
+
+/// The proof that the old primary no longer serves.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct FenceView {
+    /// nobody, confirmed, exited, lease_over or operator.
+    pub proof: &'static str,
+    /// Only with lease_over: how long the old primary had been silent.
+    pub silent_ms: Option<Millis>,
+}
+
+/// The proof of how complete the new primary's data are.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct CompletenessView {
+    /// Whether no acknowledged write can be missing.
+    pub lossless: bool,
+    /// first, equal, proven, bounded or unknown.
+    pub proof: &'static str,
+    /// Only with proven: the nodes that had reported their position.
+    pub heard: Option<Vec<String>>,
+    /// Only with bounded: the new primary's position is behind by at most this much.
+    pub lacks: Option<u64>,
+}
+
+/// One candidate, and why it was passed over.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct CandidateView {
+    pub node: String,
+    pub node_id: NodeId,
+    pub position: Option<Position>,
+    /// Null for the chosen one.
+    pub passed_over: Option<Worded<PassedOver>>,
+}
+
+/// The time of each step. A failover counts from the last sign of life of the old primary, a switchover from the pause
+/// of its writes. Null means that the step was skipped or is not done yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct TimelineView {
+    pub detected_ms: Option<Millis>,
+    pub fenced_ms: Option<Millis>,
+    pub surveyed_ms: Option<Millis>,
+    pub committed_ms: Option<Millis>,
+    pub confirmed_ms: Option<Millis>,
+}
+
+/// How a former primary rejoined as a replica.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct ReturnedView {
+    #[serde(flatten)]
+    pub returned: Returned,
+    pub sentence: String,
+}
+
+impl ReceiptView {
+    /// The receipt, with names from the state.
+    #[must_use]
+    pub fn new(state: &State, record: Receipt) -> Self {
+        let account = &record.account;
+        let considered = account.considered.iter().map(|one| CandidateView {
+            node: node_name(state, one.node),
+            node_id: one.node,
+            position: one.position.clone(),
+            passed_over: one.passed_over.clone().map(Worded::new),
+        });
+        let at = |phase| account.timeline.get(&phase).copied();
+        Self {
+            service: record.service.clone(),
+            epoch: record.epoch,
+            from: record.from.map(|from| node_name(state, from.node)),
+            from_id: record.from.map(|from| from.node),
+            to: node_name(state, record.to.node),
+            to_id: record.to.node,
+            cause: account.cause.code(),
+            fence: fence(account.fence),
+            completeness: completeness(state, &account.completeness),
+            evidence: account.evidence.iter().cloned().map(Worded::new).collect(),
+            considered: considered.collect(),
+            timeline: TimelineView {
+                detected_ms: at(Phase::Detected),
+                fenced_ms: at(Phase::Fenced),
+                surveyed_ms: at(Phase::Surveyed),
+                committed_ms: at(Phase::Committed),
+                confirmed_ms: at(Phase::Confirmed),
+            },
+            stamp_ms: record.stamp,
+            acknowledged: record.acknowledged,
+            returned: (record.returned.clone()).map(|returned| ReturnedView {
+                sentence: returned.to_string(),
+                returned,
+            }),
+            record,
+        }
+    }
+}
+
+fn fence(fence: FenceProof) -> FenceView {
+    let (proof, silent_ms) = match fence {
+        FenceProof::Nobody => ("nobody", None),
+        FenceProof::Confirmed => ("confirmed", None),
+        FenceProof::Exited => ("exited", None),
+        FenceProof::LeaseOver { silent } => ("lease_over", Some(silent)),
+        FenceProof::Operator => ("operator", None),
+    };
+    FenceView { proof, silent_ms }
+}
+
+fn completeness(state: &State, known: &Completeness) -> CompletenessView {
+    let (proof, heard, lacks) = match known {
+        Completeness::First => ("first", None, None),
+        Completeness::Equal => ("equal", None, None),
+        Completeness::Proven { heard } => ("proven", Some(node_names(state, heard)), None),
+        Completeness::Bounded { lacks } => ("bounded", None, Some(*lacks)),
+        Completeness::Unknown => ("unknown", None, None),
+    };
+    CompletenessView {
+        lossless: known.is_lossless(),
+        proof,
+        heard,
+        lacks,
+    }
+}

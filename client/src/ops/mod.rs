@@ -1,0 +1,355 @@
+//! An operator's questions and decisions, one typed function for each.
+//!
+//! The command line prints these results, and the HTTP API serialises them. So all three give the same answer.
+//! A result is a *view*: a record with names in place of ids. Its JSON is what `tenure --json` prints. Fields may be
+//! added, but never renamed or removed. A missing value is `null`.
+//!
+//! ```no_run
+//! # async fn example(client: tenure_client::Client) -> Result<(), tenure_client::Error> {
+//! let status = client.ops().status().await?;
+//! for finding in &status.findings {
+//!     println!("{}: {} {}", finding.severity, finding.subject, finding.what);
+//! }
+//! # Ok(())
+//! # }
+//! ```
+
+mod changes;
+mod copies;
+mod failure;
+mod leader;
+mod records;
+mod status;
+pub mod topology;
+pub mod values;
+
+pub use changes::{AckView, DoneView, End, PlanView, Scoped, StartView};
+pub use copies::{CopiesView, CopyView, DryRunView, ItemView, ItemsView, LocationView, Selection};
+pub use failure::{Failure, FailureKind};
+pub use leader::*;
+pub use records::*;
+pub use status::{DigestView, FindingView, ServerView, StatusView};
+
+use crate::{Client, Consistency, Error, Refusal, Target, access::Entry};
+use std::time::Duration;
+use tenure_core::{
+    Endpoint, Epoch, Filter, HistoryEntry, Node, NodeRef, Phase, Record, RecordKind, Service,
+    ServiceName, State, limits::RECEIPTS_PER_SERVICE_MAX,
+};
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long `status` waits for a leader before it takes the view of one server. Several elections fit in.
+const LEADER_WITHIN: Duration = Duration::from_secs(2);
+/// A server reads its whole state for a digest.
+const DIGEST_WITHIN: Duration = Duration::from_secs(30);
+/// The pause between two looks of a function that waits.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// The kinds of record that describe services.
+const OF_SERVICES: &[RecordKind] = &[
+    RecordKind::Node,
+    RecordKind::Service,
+    RecordKind::Assignment,
+    RecordKind::Instance,
+];
+
+/// Answers an operator's questions. [`Client::ops`] returns it.
+///
+/// Every answer is linearizable. Unless a function says otherwise, it fails with [`Error::Refused`] and `NotFound` for
+/// an unknown name, and with [`Error::Deadline`] or [`Error::Unreachable`] without a leader. Asking again is safe.
+#[derive(Debug, Clone)]
+pub struct Ops {
+    client: Client,
+}
+
+impl Ops {
+    pub(crate) fn new(client: Client) -> Self {
+        Self { client }
+    }
+
+    /// The client that asks.
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// The current records of these kinds, of these services. An empty list means all.
+    pub async fn state(
+        &self,
+        kinds: &[RecordKind],
+        services: &[ServiceName],
+    ) -> Result<State, Error> {
+        let filter = Filter {
+            kinds: kinds.iter().copied().collect(),
+            services: services.iter().cloned().collect(),
+        };
+        let listed = self
+            .client
+            .discovery()
+            .list(&filter, Consistency::Linearizable)
+            .await?;
+        let mut state = State::default();
+        listed.records.into_iter().for_each(|it| state.put(it));
+        Ok(state)
+    }
+
+    /// The current records of one service, and of its nodes only.
+    pub async fn service_state(&self, name: &ServiceName) -> Result<State, Error> {
+        let found = self
+            .client
+            .discovery()
+            .resolve(name, Consistency::Linearizable)
+            .await;
+        let found = found.map_err(|why| match why {
+            Error::Refused {
+                reason: Refusal::NotFound,
+                ..
+            } => no_service(name),
+            other @ (Error::Refused { .. }
+            | Error::Rejected(_)
+            | Error::Unreachable { .. }
+            | Error::Deadline { .. }
+            | Error::OutcomeUnknown { .. }
+            | Error::Invalid(_)) => other,
+        })?;
+        let mut state = State::default();
+        let nodes = found.nodes.into_iter().map(|it| Record::Node(it.into()));
+        let instances = found.instances.into_iter();
+        nodes
+            .chain([Record::Service(found.service.into())])
+            .chain(found.assignment.map(|it| Record::Assignment(it.into())))
+            .chain(instances.map(|it| Record::Instance(it.into())))
+            .for_each(|record| state.put(record));
+        Ok(state)
+    }
+
+    /// The leader's verdict on the cluster. Without a quorum one server answers, and the verdict says so.
+    pub async fn status(&self) -> Result<StatusView, Error> {
+        let admin = self.client.admin();
+        // A server that is cut off would report a lost quorum while the others have one. So look for a leader first.
+        let confirmed = timeout(LEADER_WITHIN, self.state(&[RecordKind::Settings], &[])).await;
+        if matches!(confirmed, Ok(Ok(_)))
+            && let Ok(status) = admin.status(Consistency::Linearizable).await
+        {
+            return Ok(status.into());
+        }
+        Ok(admin.status(Consistency::ANY_AGE).await?.into())
+    }
+
+    /// The digest of each server's state. It needs no quorum. [`DigestView::compare`] judges them.
+    pub async fn digests(&self) -> Result<Vec<DigestView>, Error> {
+        let admin = &self.client.admin();
+        let ask = async |api: String| {
+            let at = Target::At(Endpoint::new(&api).map_err(Error::unreadable)?);
+            let digest = match timeout(DIGEST_WITHIN, admin.digest(at)).await {
+                Ok(digest) => digest.map_err(|why| why.to_string()),
+                Err(_) => Err(format!("no answer within {DIGEST_WITHIN:?}")),
+            };
+            Ok(DigestView::new(api, digest))
+        };
+        let servers = self.status().await?.servers;
+        futures::future::try_join_all(servers.into_iter().map(|it| ask(it.api))).await
+    }
+
+    /// The assignment of a service. `NotFound` also for a kind of service that has no primary.
+    pub async fn primary(&self, service: &ServiceName) -> Result<AssignmentView, Error> {
+        let state = self.service_state(service).await?;
+        let kind = find_service(&state, service)?.kind();
+        let now = state.assignment(service);
+        let now = now
+            .ok_or_else(|| not_found(format!("{service} is of kind {kind}: it has no primary")))?;
+        Ok(AssignmentView::new(&state, now))
+    }
+
+    /// What the leader does about a service, or why it does nothing.
+    pub async fn explain(&self, service: &ServiceName) -> Result<ExplanationView, Error> {
+        self.service_state(service).await?;
+        let (_, explained) = self.client.admin().explain(service).await?;
+        Ok(ExplanationView::new(service, explained))
+    }
+
+    /// What the leader would decide for each primary on a node, if that node were lost now.
+    pub async fn what_if_lost(&self, node: &NodeRef) -> Result<Vec<ForecastView>, Error> {
+        let state = self.state(&[RecordKind::Node], &[]).await?;
+        let node = find_node(&state, node)?.id.into();
+        let (_, forecasts) = self.client.admin().what_if_lost(&node).await?;
+        Ok(forecasts
+            .into_iter()
+            .map(|it| ForecastView::new(&state, it))
+            .collect())
+    }
+
+    /// At most `limit` receipts of one service or of all, newest first.
+    pub async fn receipts(
+        &self,
+        service: Option<&ServiceName>,
+        limit: u32,
+    ) -> Result<Vec<ReceiptView>, Error> {
+        let state = self.names(service).await?;
+        let (_, receipts) = self.client.admin().receipts(service, limit).await?;
+        Ok(receipts
+            .into_iter()
+            .map(|it| ReceiptView::new(&state, it))
+            .collect())
+    }
+
+    /// Waits until the primary of an epoch has confirmed, and returns its receipt. After the client's deadline, it
+    /// returns the receipt without that step, or `NotFound` if there is none.
+    pub async fn receipt(&self, service: &ServiceName, epoch: Epoch) -> Result<ReceiptView, Error> {
+        let until = Instant::now() + self.client.shared().options.deadline;
+        loop {
+            let all = self
+                .receipts(Some(service), RECEIPTS_PER_SERVICE_MAX as u32)
+                .await?;
+            let found = all.into_iter().find(|it| it.record.epoch == epoch);
+            let is_confirmed =
+                |it: &ReceiptView| it.record.account.timeline.contains_key(&Phase::Confirmed);
+            if found.as_ref().is_some_and(is_confirmed) || Instant::now() >= until {
+                return found.ok_or_else(|| {
+                    not_found(format!(
+                        "{service} has no receipt of epoch {epoch}; `tenure explain {service}` says why"
+                    ))
+                });
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// At most `limit` changes, newest first.
+    pub async fn history(&self, limit: u32) -> Result<Vec<HistoryEntry>, Error> {
+        self.client
+            .admin()
+            .history(limit, Consistency::Linearizable)
+            .await
+    }
+
+    /// All services, by name.
+    pub async fn services(&self) -> Result<Vec<ListedService>, Error> {
+        let state = self.state(OF_SERVICES, &[]).await?;
+        Ok(state
+            .services()
+            .values()
+            .map(|it| ListedService::new(&state, it))
+            .collect())
+    }
+
+    /// One service with its instances.
+    pub async fn service(&self, name: &ServiceName) -> Result<ServiceDetail, Error> {
+        let state = self.service_state(name).await?;
+        Ok(ServiceDetail {
+            service: ListedService::new(&state, find_service(&state, name)?),
+            instances: state
+                .instances(name)
+                .map(|it| InstanceView::new(&state, it))
+                .collect(),
+        })
+    }
+
+    /// All nodes, by number. `removed` adds those that were removed.
+    pub async fn nodes(&self, removed: bool) -> Result<Vec<NodeView>, Error> {
+        let admin = self.client.admin();
+        let state = self.state(&[RecordKind::Node, RecordKind::Pin], &[]);
+        let (state, (_, heard)) = tokio::try_join!(state, admin.hearing())?;
+        let nodes = state
+            .nodes()
+            .values()
+            .filter(|it| removed || it.is_present());
+        Ok(nodes.map(|it| NodeView::new(&state, it, &heard)).collect())
+    }
+
+    /// One node with its instances.
+    pub async fn node(&self, node: &NodeRef) -> Result<NodeDetail, Error> {
+        let (admin, kinds) = (
+            self.client.admin(),
+            [OF_SERVICES, &[RecordKind::Pin]].concat(),
+        );
+        let (state, (_, heard)) = tokio::try_join!(self.state(&kinds, &[]), admin.hearing())?;
+        let node = find_node(&state, node)?;
+        let instances = state
+            .services_on(node.id)
+            .filter_map(|it| state.instance(it, node.id));
+        Ok(NodeDetail {
+            node: NodeView::new(&state, node, &heard),
+            instances: instances.map(|it| InstanceView::new(&state, it)).collect(),
+        })
+    }
+
+    /// The settings of the cluster, and all pauses.
+    pub async fn cluster(&self) -> Result<ClusterView, Error> {
+        use RecordKind::{Automation, Node, Pause, Settings};
+        let state = self
+            .state(&[Settings, Node, Automation, Pause], &[])
+            .await?;
+        Ok(ClusterView {
+            settings: state.settings().as_ref().clone(),
+            automation: **state.automation(),
+            pauses: state
+                .pauses()
+                .values()
+                .map(|it| PauseView::new(&state, it))
+                .collect(),
+        })
+    }
+
+    /// The servers, nodes, logins and open invites of a secure cluster.
+    pub async fn who(&self) -> Result<Vec<Entry>, Error> {
+        self.client.access().who().await
+    }
+
+    /// The nodes, for their names. Fails if a named service does not exist.
+    async fn names(&self, service: Option<&ServiceName>) -> Result<State, Error> {
+        let wanted = service.map_or(&[][..], std::slice::from_ref);
+        let state = self
+            .state(&[RecordKind::Node, RecordKind::Service], wanted)
+            .await?;
+        service.map(|name| find_service(&state, name)).transpose()?;
+        Ok(state)
+    }
+}
+
+/// Finds a node by name or number.
+///
+/// # Errors
+/// `NotFound`, with the names of some nodes that exist.
+pub fn find_node<'a>(state: &'a State, node: &NodeRef) -> Result<&'a Node, Error> {
+    const SHOWN_MAX: usize = 12;
+    state.find_node(node).map(AsRef::as_ref).ok_or_else(|| {
+        let known = state.nodes().values().filter(|it| it.is_present());
+        let names: Vec<&str> = known.map(|it| it.name.as_str()).collect();
+        let known = match names.len() {
+            0 => "are none".to_owned(),
+            1 => format!("is {}", names[0]),
+            2..=SHOWN_MAX => format!("are {}", names.join(", ")),
+            n => format!(
+                "are {} and {} more",
+                names[..SHOWN_MAX].join(", "),
+                n - SHOWN_MAX
+            ),
+        };
+        not_found(format!("there is no node {node}; there {known}"))
+    })
+}
+
+/// Finds a service by name.
+///
+/// # Errors
+/// `NotFound`.
+pub fn find_service<'a>(state: &'a State, name: &ServiceName) -> Result<&'a Service, Error> {
+    let found = state.services().get(name);
+    found.map(AsRef::as_ref).ok_or_else(|| no_service(name))
+}
+
+fn no_service(name: &ServiceName) -> Error {
+    not_found(format!(
+        "there is no service {name}; `tenure service list` shows all services"
+    ))
+}
+
+fn not_found(detail: String) -> Error {
+    Error::Refused {
+        reason: Refusal::NotFound,
+        detail,
+        leader: None,
+        hold: None,
+    }
+}

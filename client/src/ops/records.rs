@@ -1,0 +1,404 @@
+//! The views of the replicated records.
+#![allow(
+    missing_docs,
+    reason = "a field has a comment where its name does not say all"
+)]
+
+use super::values;
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::{collections::BTreeSet, fmt, sync::Arc};
+use tenure_core::{
+    Assignment, Attributes, Automation, Endpoint, Epoch, Instance, Key, Node, NodeId, Note, Pause,
+    Pin, Position, Record, Revision, Scope, ServerRecord, Service, ServiceName, Settings, State,
+    Subject, Timestamp, controller::Hearing,
+};
+
+/// The name of a node, or its number when the state does not contain the node.
+#[must_use]
+pub fn node_name(state: &State, id: NodeId) -> String {
+    state.named(id).to_string()
+}
+
+/// The names of nodes, in the order of their numbers.
+#[must_use]
+pub fn node_names(state: &State, ids: &BTreeSet<NodeId>) -> Vec<String> {
+    ids.iter().map(|id| node_name(state, *id)).collect()
+}
+
+/// A service. `assignment` is null for kinds without a primary.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct ServiceView {
+    pub name: ServiceName,
+    /// The kind, and the keys of that kind's policy. Times are in milliseconds.
+    pub policy: serde_json::Map<String, serde_json::Value>,
+    pub modified: Revision,
+    pub assignment: Option<AssignmentView>,
+    pub instances: usize,
+}
+
+impl ServiceView {
+    fn new(state: &State, service: &Service) -> Self {
+        Self {
+            name: service.name.clone(),
+            policy: values::of_policy(&service.policy),
+            modified: service.modified,
+            assignment: state
+                .assignment(&service.name)
+                .map(|now| AssignmentView::new(state, now)),
+            instances: state.instances(&service.name).count(),
+        }
+    }
+}
+
+/// A service, with the number of its healthy instances.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct ListedService {
+    #[serde(flatten)]
+    pub service: ServiceView,
+    pub healthy: usize,
+}
+
+impl ListedService {
+    pub(super) fn new(state: &State, service: &Service) -> Self {
+        let healthy = state
+            .instances(&service.name)
+            .filter(|it| state.health(it).serves());
+        Self {
+            service: ServiceView::new(state, service),
+            healthy: healthy.count(),
+        }
+    }
+}
+
+/// A service with its instances.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct ServiceDetail {
+    pub service: ListedService,
+    pub instances: Vec<InstanceView>,
+}
+
+/// The assigned primary of a service. `epoch` is the fencing token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct AssignmentView {
+    pub service: ServiceName,
+    pub primary: Option<PrimaryView>,
+    pub epoch: Epoch,
+    /// How often a change of primary was allowed to lose acknowledged writes.
+    pub loss: u64,
+    /// Names of the nodes that hold every acknowledged write.
+    pub in_sync: Vec<String>,
+    /// Names of the nodes that replicate and may acknowledge writes, but may lack older writes.
+    pub syncing: Vec<String>,
+    pub reason: Note,
+    pub modified: Revision,
+}
+
+/// The primary of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct PrimaryView {
+    pub node: String,
+    pub node_id: NodeId,
+    pub incarnation: u64,
+    /// Null when the instance was removed.
+    pub endpoint: Option<Endpoint>,
+}
+
+impl AssignmentView {
+    /// The assignment, with names from the state.
+    #[must_use]
+    pub fn new(state: &State, now: &Assignment) -> Self {
+        let primary = now.primary.map(|member| PrimaryView {
+            node: node_name(state, member.node),
+            node_id: member.node,
+            incarnation: member.incarnation.0,
+            endpoint: state
+                .instance(&now.service, member.node)
+                .map(|it| it.endpoint.clone()),
+        });
+        Self {
+            service: now.service.clone(),
+            primary,
+            epoch: now.epoch,
+            loss: now.loss.0,
+            in_sync: node_names(state, &now.in_sync),
+            syncing: node_names(state, &now.syncing),
+            reason: now.reason.clone(),
+            modified: now.modified,
+        }
+    }
+}
+
+/// The role that the assignment of a service gives an instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Assigned {
+    Primary,
+    /// The replica holds every acknowledged write.
+    InSync,
+    /// The replica may acknowledge writes, but may lack older writes.
+    Syncing,
+}
+
+impl Assigned {
+    fn of(now: &Assignment, node: NodeId) -> Option<Self> {
+        if now.primary.is_some_and(|primary| primary.node == node) {
+            Some(Self::Primary)
+        } else if now.in_sync.contains(&node) {
+            Some(Self::InSync)
+        } else {
+            now.syncing.contains(&node).then_some(Self::Syncing)
+        }
+    }
+}
+
+impl fmt::Display for Assigned {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Primary => "primary",
+            Self::InSync => "in sync",
+            Self::Syncing => "syncing",
+        })
+    }
+}
+
+/// One service on one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct InstanceView {
+    pub service: ServiceName,
+    pub node: String,
+    pub node_id: NodeId,
+    pub endpoint: Endpoint,
+    pub preference: u32,
+    pub assigned: Option<Assigned>,
+    /// unknown, starting, healthy, degraded or failing. A report from an earlier incarnation of the node is unknown.
+    pub health: String,
+    /// The role that the instance reports: primary, replica, peer or null.
+    pub role: Option<String>,
+    /// The epoch of the reported role.
+    pub role_epoch: Option<Epoch>,
+    pub position: Option<Position>,
+    pub note: Note,
+    pub attributes: Attributes,
+    pub modified: Revision,
+}
+
+impl InstanceView {
+    pub(super) fn new(state: &State, instance: &Instance) -> Self {
+        let (report, now) = (&instance.report, state.assignment(&instance.service));
+        Self {
+            service: instance.service.clone(),
+            node: node_name(state, instance.node),
+            node_id: instance.node,
+            endpoint: instance.endpoint.clone(),
+            preference: instance.preference,
+            assigned: now.and_then(|now| Assigned::of(now, instance.node)),
+            health: state.health(instance).to_string(),
+            role: report.role.map(|(role, _)| role.to_string()),
+            role_epoch: report.role.map(|(_, epoch)| epoch),
+            position: report.position.clone(),
+            note: report.note.clone(),
+            attributes: report.attributes.clone(),
+            modified: instance.modified,
+        }
+    }
+}
+
+/// A node, with its pin and what the leader hears of it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct NodeView {
+    #[serde(flatten)]
+    pub node: Node,
+    pub pin: Option<PinView>,
+    /// Time since the leader last heard the agent; null when the node has none.
+    pub silent_ms: Option<u64>,
+    /// Whether the node has been silent for longer than its lease.
+    pub lost: bool,
+    /// The same in words.
+    pub heard: Option<String>,
+}
+
+impl NodeView {
+    pub(super) fn new(state: &State, node: &Node, heard: &[Hearing]) -> Self {
+        let heard = heard.iter().find(|it| it.node == node.id);
+        Self {
+            node: node.clone(),
+            pin: state.pins().get(&node.id).map(|it| PinView::new(state, it)),
+            silent_ms: heard.map(|it| it.silent.0),
+            lost: heard.is_some_and(|it| it.lost),
+            heard: heard.map(ToString::to_string),
+        }
+    }
+}
+
+/// A node with its instances.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct NodeDetail {
+    pub node: NodeView,
+    pub instances: Vec<InstanceView>,
+}
+
+/// A node's pin.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct PinView {
+    pub node: String,
+    #[serde(flatten)]
+    pub pin: Pin,
+}
+
+impl PinView {
+    fn new(state: &State, pin: &Pin) -> Self {
+        Self {
+            node: node_name(state, pin.node),
+            pin: pin.clone(),
+        }
+    }
+}
+
+/// A pause of automation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct PauseView {
+    /// cluster, service or node.
+    pub scope: &'static str,
+    /// The paused service; null for other scopes.
+    pub service: Option<ServiceName>,
+    /// The paused node; null for other scopes.
+    pub node: Option<String>,
+    pub node_id: Option<NodeId>,
+    /// Null means no end.
+    pub until_ms: Option<Timestamp>,
+    pub reason: Note,
+    pub modified: Revision,
+}
+
+impl PauseView {
+    pub(super) fn new(state: &State, pause: &Pause) -> Self {
+        let (scope, service, node_id) = match &pause.scope {
+            Scope::Cluster => ("cluster", None, None),
+            Scope::Service(name) => ("service", Some(name.clone()), None),
+            Scope::Node(id) => ("node", None, Some(*id)),
+        };
+        Self {
+            scope,
+            service,
+            node: node_id.map(|id| node_name(state, id)),
+            node_id,
+            until_ms: pause.until,
+            reason: pause.reason.clone(),
+            modified: pause.modified,
+        }
+    }
+}
+
+/// The settings of the cluster, and all pauses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct ClusterView {
+    pub settings: Settings,
+    pub automation: Automation,
+    pub pauses: Vec<PauseView>,
+}
+
+/// One line of a watch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct WatchLine {
+    pub revision: Revision,
+    pub what: Happened,
+    #[serde(flatten)]
+    pub named: NamedRecord,
+}
+
+/// What happened to a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Happened {
+    /// The record is part of the first snapshot.
+    Present,
+    Changed,
+    Removed,
+}
+
+/// A record with its kind and its name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct NamedRecord {
+    /// settings, server, node, service, assignment, instance, pin, automation or pause.
+    pub kind: &'static str,
+    /// The name of the record, for people.
+    pub key: String,
+    /// Null when the record was removed.
+    pub record: Option<RecordView>,
+}
+
+/// Any record that a watch carries.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(untagged)]
+pub enum RecordView {
+    Settings(Arc<Settings>),
+    Server(Arc<ServerRecord>),
+    Node(Arc<Node>),
+    Service(ServiceView),
+    Assignment(AssignmentView),
+    Instance(InstanceView),
+    Pin(PinView),
+    Automation(Arc<Automation>),
+    Pause(PauseView),
+}
+
+impl NamedRecord {
+    /// The record under a key, with names from the state. None for kinds that watchers do not get.
+    #[must_use]
+    pub fn of(state: &State, key: &Key) -> Option<Self> {
+        let node = |id: &NodeId| node_name(state, *id);
+        let (kind, name) = match key {
+            Key::Settings => ("settings", key.to_string()),
+            Key::Server(_) => ("server", key.to_string()),
+            Key::Node(id) => ("node", format!("node {}", node(id))),
+            Key::Service(_) => ("service", key.to_string()),
+            Key::Assignment(_) => ("assignment", key.to_string()),
+            Key::Instance(service, id) => ("instance", format!("{service} on {}", node(id))),
+            Key::Pin(id) => ("pin", format!("pin of node {}", node(id))),
+            Key::Automation => ("automation", key.to_string()),
+            Key::Pause(scope) => (
+                "pause",
+                format!("pause of {}", Subject::of_scope(state, scope)),
+            ),
+            Key::History(_)
+            | Key::Client(_)
+            | Key::Receipt(..)
+            | Key::Delivery(_)
+            | Key::Holder(..)
+            | Key::Access(_)
+            | Key::Rebalance(_)
+            | Key::Item(..) => return None,
+        };
+        let record = state.get(key).and_then(|it| RecordView::of(state, it));
+        Some(Self {
+            kind,
+            key: name,
+            record,
+        })
+    }
+}
+
+impl RecordView {
+    fn of(state: &State, record: Record) -> Option<Self> {
+        Some(match record {
+            Record::Settings(it) => Self::Settings(it),
+            Record::Server(it) => Self::Server(it),
+            Record::Node(it) => Self::Node(it),
+            Record::Service(it) => Self::Service(ServiceView::new(state, &it)),
+            Record::Assignment(it) => Self::Assignment(AssignmentView::new(state, &it)),
+            Record::Instance(it) => Self::Instance(InstanceView::new(state, &it)),
+            Record::Pin(it) => Self::Pin(PinView::new(state, &it)),
+            Record::Automation(it) => Self::Automation(it),
+            Record::Pause(it) => Self::Pause(PauseView::new(state, &it)),
+            Record::History(_)
+            | Record::Client(_)
+            | Record::Receipt(_)
+            | Record::Delivery(_)
+            | Record::Holder(_)
+            | Record::Access(_)
+            | Record::Rebalance(_)
+            | Record::Item(_) => return None,
+        })
+    }
+}

@@ -1,0 +1,210 @@
+//! The views of the verdict, and of the servers.
+#![allow(
+    missing_docs,
+    reason = "a field has a comment where its name does not say all"
+)]
+
+use crate::{ClusterStatus, PrimaryStatus, RaftStatus, ServerDigest, ServerState};
+use schemars::JsonSchema;
+use serde::Serialize;
+use tenure_core::{Finding, Problem, Severity, Subject, wording::Worded};
+
+/// The leader's verdict on the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct StatusView {
+    /// The severity of the worst finding.
+    pub status: Severity,
+    pub cluster: String,
+    pub version: String,
+    pub revision: u64,
+    /// The id of the leader; null when no leader has a quorum.
+    pub leader: Option<u64>,
+    pub term: u64,
+    pub servers: Vec<ServerView>,
+    pub primaries: Vec<PrimaryStatus>,
+    /// The problems, the worst first.
+    pub findings: Vec<FindingView>,
+    pub nodes: u64,
+    pub services: u64,
+    pub instances: u64,
+}
+
+/// A problem.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct FindingView {
+    pub severity: Severity,
+    pub subject: Worded<Subject>,
+    pub what: Worded<Problem>,
+}
+
+/// One server. The fields after `reachable` are its own words, and null when it does not answer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct ServerView {
+    pub id: u64,
+    pub api: String,
+    pub raft: String,
+    pub voter: bool,
+    pub leader: bool,
+    /// Number of log entries that the server still lacks, according to the leader.
+    pub lag: Option<u64>,
+    pub reachable: bool,
+    pub role: Option<String>,
+    pub term: Option<u64>,
+    pub last_log: Option<u64>,
+    pub committed: Option<u64>,
+    pub applied: Option<u64>,
+    pub checkpoint: Option<u64>,
+    pub purged: Option<u64>,
+    pub pid: Option<u32>,
+    pub version: Option<String>,
+    /// When the server wrote its checkpoint, in milliseconds since 1970.
+    pub checkpoint_ms: Option<u64>,
+    /// 99 % of the latest writes of the log were durable within this many microseconds.
+    pub sync_p99_us: Option<u64>,
+}
+
+impl From<ClusterStatus> for StatusView {
+    fn from(known: ClusterStatus) -> Self {
+        let findings: Vec<FindingView> = known.findings.into_iter().map(Into::into).collect();
+        let server = |state: ServerState| {
+            let said = known.logs.iter().find(|it| it.server == state.id);
+            ServerView::new(state, said)
+        };
+        Self {
+            status: worst(&findings),
+            cluster: known.cluster,
+            version: known.version,
+            revision: known.header.revision.0,
+            leader: known.leader.map(|id| id.0),
+            term: known.term,
+            servers: known.servers.into_iter().map(server).collect(),
+            primaries: known.primaries,
+            findings,
+            nodes: known.nodes,
+            services: known.services,
+            instances: known.instances,
+        }
+    }
+}
+
+impl StatusView {
+    /// The part of the verdict that is about the servers.
+    #[must_use]
+    pub fn of_servers(mut self) -> Self {
+        self.findings
+            .retain(|it| matches!(it.subject.reason, Subject::Servers | Subject::Server(_)));
+        self.primaries.clear();
+        self.status = worst(&self.findings);
+        self
+    }
+}
+
+fn worst(findings: &[FindingView]) -> Severity {
+    findings
+        .iter()
+        .map(|it| it.severity)
+        .max()
+        .unwrap_or(Severity::Ok)
+}
+
+impl From<Finding> for FindingView {
+    fn from(finding: Finding) -> Self {
+        Self {
+            severity: finding.severity,
+            subject: Worded::new(finding.subject),
+            what: Worded::new(finding.what),
+        }
+    }
+}
+
+impl ServerView {
+    fn new(state: ServerState, said: Option<&RaftStatus>) -> Self {
+        Self {
+            id: state.id.0,
+            api: state.api,
+            raft: state.raft,
+            voter: state.voter,
+            leader: state.leader,
+            lag: state.lag,
+            reachable: said.is_some(),
+            role: said.map(|it| it.role.to_string()),
+            term: said.map(|it| it.term),
+            last_log: said.map(|it| it.last_log.0),
+            committed: said.map(|it| it.committed.0),
+            applied: said.map(|it| it.applied.0),
+            checkpoint: said.map(|it| it.checkpoint.0),
+            purged: said.map(|it| it.purged.0),
+            pid: said.map(|it| it.pid),
+            version: said.map(|it| it.version.clone()),
+            checkpoint_ms: said.and_then(|it| it.checkpoint_at).map(|at| at.0),
+            sync_p99_us: said.and_then(|it| it.sync_p99_us),
+        }
+    }
+}
+
+/// The digest of one server's state. If the server does not answer, all fields but `api` and `error` are null.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct DigestView {
+    pub api: String,
+    pub error: Option<String>,
+    pub server: Option<u64>,
+    pub applied: Option<u64>,
+    pub revision: Option<u64>,
+    pub digest: Option<String>,
+}
+
+impl DigestView {
+    pub(super) fn new(api: String, said: Result<ServerDigest, String>) -> Self {
+        let (error, said) = (said.as_ref().err().cloned(), said.as_ref().ok());
+        Self {
+            api,
+            error,
+            server: said.map(|it| it.server.0),
+            applied: said.map(|it| it.applied.0),
+            revision: said.map(|it| it.revision.0),
+            digest: said.map(|it| it.digest.clone()),
+        }
+    }
+
+    /// Critical if two states differ, a warning if a server did not answer, None if none did. Writes continue while
+    /// the servers answer, so only digests of the same log entry are compared.
+    #[must_use]
+    pub fn compare(all: &[Self]) -> Option<Severity> {
+        let answered = || all.iter().filter(|it| it.error.is_none());
+        let differs = |a: &Self| answered().any(|b| a.applied == b.applied && a.digest != b.digest);
+        match answered().count() {
+            0 => None,
+            _ if answered().any(differs) => Some(Severity::Critical),
+            n if n < all.len() => Some(Severity::Warning),
+            _ => Some(Severity::Ok),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_states_at_the_same_entry_are_compared() {
+        let silent = || DigestView::new("h:1".to_owned(), Err("x".to_owned()));
+        let at = |applied, digest: &str| DigestView {
+            error: None,
+            applied: Some(applied),
+            digest: Some(digest.to_owned()),
+            ..silent()
+        };
+        let table = [
+            (vec![at(5, "a"), at(5, "a"), at(6, "b")], Some(Severity::Ok)),
+            (
+                vec![at(5, "a"), at(6, "b"), at(5, "c")],
+                Some(Severity::Critical),
+            ),
+            (vec![at(5, "a"), silent()], Some(Severity::Warning)),
+            (vec![silent()], None),
+        ];
+        for (digests, severity) in table {
+            assert_eq!(DigestView::compare(&digests), severity, "{digests:?}");
+        }
+    }
+}
