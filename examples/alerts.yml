@@ -90,7 +90,7 @@ groups:
         labels: { severity: info }
         annotations:
           summary: Service {{ $labels.service }} has failed over.
-          description: Read `tenure receipts {{ $labels.service }}`, then run `tenure ack {{ $labels.service }}`.
+          description: Read `tenure receipts {{ $labels.service }}`, then run `tenure service ack {{ $labels.service }}`.
 
       - alert: TenureFailoverNotAcknowledged
         expr: max by (cluster, service) (tenure_receipts_unacknowledged) > 0
@@ -98,7 +98,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: No operator has acknowledged a failover of {{ $labels.service }} for a day.
-          description: Read `tenure receipts {{ $labels.service }}`, then run `tenure ack {{ $labels.service }}`.
+          description: Read `tenure receipts {{ $labels.service }}`, then run `tenure service ack {{ $labels.service }}`.
 
       - alert: TenureAutomationPaused
         expr: max by (cluster, scope, name) (tenure_paused) == 1
@@ -116,7 +116,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The leader does not hear node {{ $labels.node }}.
-          description: Start its agent, or run `tenure maintenance {{ $labels.node }}`.
+          description: Start its agent, or run `tenure node maintenance {{ $labels.node }}`.
 
       - alert: TenureCopiesInDanger
         expr: max by (cluster, service) (sum without (fresh) (tenure_items_short{fresh=~"0|1"})) > 0

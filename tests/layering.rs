@@ -18,13 +18,14 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("proto/generate", &[]),
     ("storage", &["core", GARBLE]),
     ("server", &["core", "proto", "storage", GARBLE, PORTS]),
-    ("client", &["core", "proto"]),
+    ("client", &["core", "proto", GARBLE]),
+    ("web", &["core", "client", "server"]),
     ("agent", &["core", "proto", "client", GARBLE, PORTS]),
     // The demo uses what users have.
     ("demo", &["client", "agent"]),
     (
         "cli",
-        &["core", "server", "agent", "client", "demo", GARBLE],
+        &["core", "server", "agent", "client", "web", "demo", GARBLE],
     ),
     ("tests", EVERYTHING),
     ("tests/recorder", &[]),
@@ -50,6 +51,7 @@ const EVERYTHING: &[&str] = &[
     "server",
     "client",
     "agent",
+    "web",
     "demo",
     "cli",
     "tests",
@@ -66,6 +68,17 @@ const EVERYTHING: &[&str] = &[
 const OWNED: &[(&str, &[&str])] = &[
     ("openraft", &["storage", "server", "tests"]),
     ("sled", &["storage"]),
+    (
+        "clap",
+        &[
+            "cli",
+            "demo",
+            "benches",
+            "xtask",
+            "tests/system",
+            "examples/blobstore",
+        ],
+    ),
     // The agent derives the passwords of stores, and reads the dates of their certificates.
     // The server hashes the passwords of its Sentinel port.
     ("aws-lc-rs", &["proto", "agent", "server"]),

@@ -42,7 +42,9 @@ async fn everyday_operator_commands_work() {
     let primary = text(&dev, 0, &["primary", "mysql-server"]);
     assert_eq!(primary, "10.0.2.1:3306 epoch 1 node db-1\n");
     let moved = [
-        "set-primary",
+        "service",
+        "manual",
+        "primary",
         "mysql-server",
         "--to",
         "db-2",
@@ -61,29 +63,40 @@ async fn everyday_operator_commands_work() {
     day(
         &dev,
         &[
-            ("primary web-server", 2),
+            ("primary web-server", 1),
             ("primary nothing", 1),
-            ("pin set db-3 down --for 2h --reason disk", 0),
-            ("set-primary mysql-server --to db-3 --expected-epoch 2", 1),
-            ("pin list", 0),
-            ("pin remove db-3", 0),
-            ("pin remove db-3", 1),
-            ("set-in-sync mysql-server db-1 db-2", 0),
-            ("set-in-sync mysql-server db-1", 1),
+            ("node pin db-3 down --for 2h --reason disk", 0),
+            (
+                "service manual primary mysql-server --to db-3 --expected-epoch 2",
+                1,
+            ),
+            ("node unpin db-3", 0),
+            ("node unpin db-3", 1),
+            ("service manual in-sync mysql-server db-1 db-2", 0),
+            ("service manual in-sync mysql-server db-1", 1),
             ("node drain search-3 --reason disks", 0),
             ("status", 1),
             ("node activate search-3", 0),
             ("node activate search-3 --expected 1", 1),
-            ("node update search-3 --weight 50 --label disk=nvme", 0),
-            ("node join search-3", 0),
+            ("node set search-3 weight=50 labels.disk=nvme", 0),
+            ("node set search-3 wieght=50", 3),
             ("node list", 0),
-            ("settings set --history-max 500", 0),
-            ("settings show", 0),
+            ("cluster set history_max=500 survey=300ms", 0),
+            ("cluster set history_max=600 fast_lease=1ms", 3),
+            ("cluster show", 0),
             ("raft status", 0),
             ("raft checkpoint 1", 0),
             ("raft digest", 0),
             ("raft transfer", 0),
         ],
+    );
+    let (_, shown) = json(&dev.ask(&["cluster", "show", "--json"]));
+    assert_eq!(
+        (
+            &shown["settings"]["history_max"],
+            &shown["automation"]["survey_ms"]
+        ),
+        (&500.into(), &300.into())
     );
     assert_eq!(
         text(&dev, 0, &["history", "--limit", "5"]).lines().count(),
@@ -97,30 +110,34 @@ async fn a_service_is_added_changed_and_removed() {
     day(
         &dev,
         &[
-            (
-                "service add queue --kind primary --replicas 0 --write-acks 0",
-                0,
-            ),
+            ("service add queue kind=primary replicas=0 write_acks=0", 0),
             ("primary queue", 2),
+            ("failover queue --to db-1", 3),
             ("status", 2),
-            ("instance add queue db-1 10.0.2.1:5672", 0),
-            ("instance update queue db-1 --preference 7", 0),
+            ("service instance add queue db-1 10.0.2.1:5672", 0),
+            ("service instance set queue db-1 preference=7", 0),
             (
-                "instance report queue db-1 --health degraded --position a:7",
+                "service manual report queue db-1 degraded --position a:7",
                 0,
             ),
-            ("set-primary queue --to db-1 --expected-epoch 0", 0),
+            (
+                "service manual primary queue --to db-1 --expected-epoch 0",
+                0,
+            ),
             ("primary queue", 0),
+            ("service start queue --on db-1", 0),
+            ("service start queue --on db-2", 3),
             ("status", 0),
-            ("instance remove queue db-1", 1),
-            ("instance add queue db-2 10.0.2.2:5672", 0),
+            ("service instance remove queue db-1", 1),
+            ("service instance add queue db-2 10.0.2.2:5672", 0),
             ("service remove queue", 1),
-            ("instance remove queue db-2", 0),
-            ("service update queue --loss available", 0),
+            ("service instance remove queue db-2", 0),
+            ("service set queue loss=available", 0),
             ("service list", 0),
         ],
     );
-    let (code, shown) = json(&dev.ask(&["instance", "show", "queue", "db-1", "--json"]));
+    let (code, shown) = json(&dev.ask(&["service", "show", "queue", "--json"]));
+    let shown = &shown["instances"][0];
     assert_eq!(
         (code, &shown["position"]["offset"]),
         (Some(0), &7.into()),
@@ -138,10 +155,10 @@ async fn a_joining_node_is_removed_with_its_instance_of_copies() {
     day(
         &dev,
         &[
-            ("node add storage-4 --zone b", 0),
-            ("instance add git-server storage-4 10.0.3.4:9418", 0),
+            ("node add storage-4 zone=b", 0),
+            ("service instance add git-server storage-4 10.0.3.4:9418", 0),
             ("node remove storage-4", 0),
-            ("instance show git-server storage-4", 1),
+            ("service instance set git-server storage-4 preference=1", 1),
             ("node show storage-4", 1),
         ],
     );
@@ -155,28 +172,24 @@ async fn a_topology_file_is_compared_and_applied() {
     let example = std::fs::read_to_string(dev.dir.path().join("topology.toml")).unwrap();
     std::fs::write(&file, &example).unwrap();
     let path = file.to_str().unwrap();
-    assert!(text(&dev, 0, &["diff", "-f", path]).starts_with("nothing to do"));
+    assert!(text(&dev, 0, &["cluster", "plan", path]).starts_with("nothing to do"));
 
     std::fs::write(&file, format!("{example}\n[nodes.db-4]\nzone = \"a\"\n")).unwrap();
     assert_eq!(
-        text(&dev, 1, &["diff", "-f", path]),
+        text(&dev, 1, &["cluster", "plan", path]),
         "   1. add node db-4\n"
     );
-    assert_eq!(
-        text(&dev, 0, &["plan", "-f", path]),
-        "   1. add node db-4\n"
-    );
-    assert!(text(&dev, 3, &["apply", "-f", path]).contains("repeat with --yes"));
-    assert!(text(&dev, 0, &["apply", "-f", path, "--yes"]).contains("done: 1 step(s)"));
-    text(&dev, 0, &["diff", "-f", path]);
+    assert!(text(&dev, 3, &["cluster", "apply", path]).contains("repeat with --yes"));
+    assert!(text(&dev, 0, &["cluster", "apply", path, "--yes"]).contains("done: 1 step(s)"));
+    text(&dev, 0, &["cluster", "plan", path]);
 
     std::fs::write(&file, &example).unwrap();
-    let held = text(&dev, 1, &["diff", "-f", path]);
+    let held = text(&dev, 1, &["cluster", "plan", path]);
     assert!(
         held.starts_with("held: node db-4: not in the topology"),
         "{held}"
     );
-    let (code, plan) = json(&dev.ask(&["apply", "-f", path, "--remove", "--yes", "--json"]));
+    let (code, plan) = json(&dev.ask(&["cluster", "apply", path, "--remove", "--yes", "--json"]));
     assert_eq!(
         (code, &plan["applied"]),
         (Some(0), &true.into()),

@@ -2,11 +2,12 @@
 
 use crate::daemon::DaemonArgs;
 use crate::{
-    exit::{Exit, Failure, Why},
+    exit::{Exit, Failure},
+    home::{ConfigArgs, Home},
     signals,
 };
 use clap::Args;
-use std::{path::PathBuf, time::Duration};
+use std::time::Duration;
 use tenure_agent::{Config, Error, Handle, Launch};
 
 /// How long a stopping agent may take to hand its node's primaries over.
@@ -25,18 +26,23 @@ every instance as it is.
 Exit codes: 0 stopped, 2 the agent could not start or failed, 3 the configuration is invalid.
 
 Example:
-  tenure agent --config /etc/tenure/agent.toml")]
+  tenure agent
+  tenure agent --config /etc/tenure/agent.toml --check")]
 pub struct AgentArgs {
-    /// Configuration file, in TOML
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    #[command(flatten)]
+    config: ConfigArgs,
     #[command(flatten)]
     daemon: DaemonArgs,
 }
 
 pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, Failure> {
     args.daemon.take_up(json);
-    let config = Config::load(&args.config).map_err(Failure::invalid)?;
+    let file = args.config.file(Home::find().agent())?;
+    let config = Config::load(&file).map_err(Failure::invalid)?;
+    if args.config.check {
+        crate::output::remark(&format!("{} is valid", file.display()));
+        return Ok(Exit::Ok);
+    }
     let mut stop = signals::Stop::new(false)?;
     let mut upgrade = signals::Upgrade::new()?;
     let handle = tokio::select! {
@@ -97,9 +103,9 @@ async fn serve(
 fn at_once(why: &str) -> Failure {
     tracing::warn!(why, "the agent ended at once");
     let sentence = format!("the agent ended at once: {why}; every instance stays as it is");
-    Failure::new(Why::Agent, sentence)
+    Failure::fatal(sentence)
 }
 
 fn failure(why: Error) -> Failure {
-    Failure::new(Why::Agent, why)
+    Failure::fatal(why)
 }

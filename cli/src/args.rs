@@ -1,29 +1,19 @@
-//! Command-line arguments: the options that every command shares, and the parsers of values.
+//! Command-line arguments: those that several commands share, and the parsers of values.
 
 use clap::Args;
-use std::{collections::BTreeMap, path::PathBuf, time::Duration};
-use tenure_client::Login;
-use tenure_core::{Attributes, Endpoint, NodeId, NodeName, NodeRef, Note};
-
-/// The default of `--server`: the servers that `tenure dev` starts when its ports are free.
-pub const SERVERS_DEFAULT: &str = "127.0.0.1:7410,127.0.0.1:7420,127.0.0.1:7430";
-
-/// The time limit of a command without `--deadline`.
-const DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
+use std::{path::PathBuf, time::Duration};
+use tenure_client::{
+    Error,
+    ops::{End, values::Pair},
+};
+use tenure_core::{Endpoint, NodeRef, Note, Period, Revision, Timestamp};
 
 /// The options that every command shares.
 #[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// Servers to contact first; they name the other servers. With a login, the default is the login's servers
-    #[arg(
-        long,
-        global = true,
-        value_name = "HOST:PORT,..",
-        env = "TENURE_SERVERS",
-        value_delimiter = ',',
-        default_value = SERVERS_DEFAULT,
-        value_parser = endpoint
-    )]
+    /// Servers to contact first [default: those of the login, or else those of `tenure dev`]
+    #[arg(long, global = true, value_name = "HOST:PORT,..", env = "TENURE_SERVERS", value_delimiter = ',', value_parser = Endpoint::new)]
     pub server: Vec<Endpoint>,
 
     /// File with the identity for a secure cluster [default: the one that `tenure join` made here]
@@ -34,157 +24,106 @@ pub struct Global {
     #[arg(long, global = true)]
     pub json: bool,
 
-    /// How long to try, such as 500ms, 10s or 2m; default: 10s, but 2m to move a primary or to change servers
+    /// How long to try, such as 500ms or 1h [default: 10s, but 2m to wait for work in the cluster]
     #[arg(long, global = true, value_name = "TIME", value_parser = duration)]
-    pub deadline: Option<Duration>,
+    deadline: Option<Duration>,
 
     /// Name to record in the history as the author of the change
-    #[arg(long, global = true, value_name = "NAME", env = "TENURE_ACTOR", value_parser = note, hide = true)]
+    #[arg(long, global = true, value_name = "NAME", env = "TENURE_ACTOR", value_parser = Note::new, hide = true)]
     pub actor: Option<Note>,
 }
 
 impl Global {
-    /// The identity of the command. None for an open cluster.
-    ///
-    /// # Errors
-    /// When the file is missing, damaged, or open to other users.
-    pub fn login(&self) -> Result<Option<Login>, crate::exit::Failure> {
-        Ok(self.login.as_ref().map(Login::load).transpose()?)
-    }
-
-    /// The time limit of a command, which includes its `--wait`.
+    /// The time limit of one call.
     pub fn deadline(&self) -> Duration {
-        self.deadline.unwrap_or(DEADLINE_DEFAULT)
+        self.deadline.unwrap_or(Duration::from_secs(10))
+    }
+
+    /// How long a command waits for work in the cluster, such as a move of a primary.
+    pub fn patience(&self) -> Duration {
+        self.deadline.unwrap_or(Duration::from_secs(120))
     }
 }
 
-/// Parses an address of the form `HOST:PORT`.
-pub fn endpoint(text: &str) -> Result<Endpoint, String> {
-    Endpoint::new(text).map_err(|why| why.to_string())
+/// Names a node.
+#[derive(Debug, Args)]
+pub struct OfNode {
+    /// Name of the node, or its number as id:7
+    pub node: NodeRef,
 }
 
-/// Parses a short free text, such as the value of `--reason`.
-pub fn note(text: &str) -> Result<Note, String> {
-    Note::new(text).map_err(|why| why.to_string())
+/// The revision that a record must still have.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub struct Expected {
+    /// Change only if the record is still at this revision (its `modified`) [default: the current one]
+    #[arg(long, value_name = "REVISION")]
+    expected: Option<u64>,
 }
 
-/// Parses a node's name, or its number as `id:7`.
-pub fn node(text: &str) -> Result<NodeRef, String> {
-    if let Some(number) = text.strip_prefix("id:") {
-        let id = number
-            .parse()
-            .map_err(|_| "after id: a number is needed, as in id:7".to_owned())?;
-        return Ok(NodeRef::Id(NodeId(id)));
+impl Expected {
+    /// The revision, if one was given.
+    pub fn given(self) -> Option<Revision> {
+        self.expected.map(Revision)
     }
-    NodeName::new(text)
-        .map(NodeRef::Name)
-        .map_err(|why| format!("{why}; or give its number as id:7"))
+
+    /// The revision that was given, or else the current one.
+    pub fn or(self, current: Revision) -> Revision {
+        self.given().unwrap_or(current)
+    }
 }
 
-/// A length of time such as `500ms`, `10s`, `2m` or `4h`.
+/// An optional reason.
+#[derive(Debug, Clone, Args)]
+pub struct Because {
+    /// Reason, shown to other operators
+    #[arg(long, value_parser = Note::new, default_value = "", hide_default_value = true)]
+    pub reason: Note,
+}
+
+/// The reason for a pause or a pin, and its end.
+#[derive(Debug, Args)]
+pub struct Lasting {
+    /// Reason, shown to other operators
+    #[arg(long, value_parser = Note::new)]
+    pub reason: Note,
+    /// End after this time, such as 2h [default: no end]
+    #[arg(long = "for", value_name = "TIME", conflicts_with = "until")]
+    length: Option<Period>,
+    /// End at this time in UTC, such as 2025-03-04T05:06:07Z
+    #[arg(long, value_name = "TIME")]
+    until: Option<Timestamp>,
+}
+
+impl Lasting {
+    /// The end that the options name.
+    pub fn end(&self) -> Result<End, Error> {
+        End::of(self.length, self.until)
+    }
+}
+
+/// Values to change.
+#[derive(Debug, Args)]
+pub struct Values {
+    /// A key and its new value; all change together
+    #[arg(value_name = "KEY=VALUE", required = true, value_parser = pair)]
+    pub values: Vec<Pair>,
+}
+
+/// A [`Period`] that is longer than 0.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || "a whole number with ms, s, m or h is needed, as in 500ms or 10s".to_owned();
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let number: u64 = digits.parse().map_err(|_| wrong())?;
-    let ms: u64 = match &text[digits.len()..] {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        _ => return Err(wrong()),
-    };
-    match number.checked_mul(ms) {
-        Some(0) => Err("it must be longer than 0".to_owned()),
-        Some(ms) if ms <= 366 * 24 * 3_600_000 => Ok(Duration::from_millis(ms)),
-        Some(_) | None => Err("it must be at most a year".to_owned()),
-    }
+    let length = Duration::from(text.parse::<Period>().map_err(|why| why.to_string())?);
+    Some(length)
+        .filter(|it| !it.is_zero())
+        .ok_or_else(|| "it must be longer than 0".to_owned())
 }
 
 /// Parses an argument of the form `KEY=VALUE`.
-pub fn pair(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text
-        .split_once('=')
-        .ok_or("KEY=VALUE is needed, as in disk=nvme")?;
-    if key.is_empty() {
-        return Err("the key before = is empty".to_owned());
-    }
-    Ok((key.to_owned(), value.to_owned()))
-}
-
-/// Adds the pairs of `set` to `before`, removes the keys of `unset`, and checks the result.
-///
-/// # Errors
-/// When there are too many pairs, or one is too long or contains control characters.
-pub fn attributes(
-    before: &Attributes,
-    set: &[(String, String)],
-    unset: &[String],
-) -> Result<Attributes, crate::exit::Failure> {
-    let mut pairs: BTreeMap<String, String> = before.clone().into();
-    pairs.retain(|key, _| !unset.contains(key));
-    pairs.extend(set.iter().cloned());
-    Attributes::new(pairs).map_err(crate::exit::Failure::invalid)
+pub fn pair(text: &str) -> Result<Pair, &'static str> {
+    let pair = text.split_once('=').filter(|(key, _)| !key.is_empty());
+    pair.map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .ok_or("KEY=VALUE is needed, as in weight=50")
 }
 
 #[cfg(test)]
 #[path = "args_tests.rs"]
-mod lines;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_have_a_unit() {
-        let table = [
-            ("500ms", Some(500)),
-            ("10s", Some(10_000)),
-            ("2m", Some(120_000)),
-            ("4h", Some(14_400_000)),
-            ("10", None),
-            ("0s", None),
-            ("s", None),
-            ("-1s", None),
-            ("1.5s", None),
-            ("1d", None),
-            ("99999999999999999999s", None),
-            ("18446744073709551615h", None),
-            ("9000h", None),
-        ];
-        for (text, ms) in table {
-            assert_eq!(duration(text).ok(), ms.map(Duration::from_millis), "{text}");
-        }
-    }
-
-    #[test]
-    fn nodes_are_named_or_numbered() {
-        assert_eq!(node("id:7"), Ok(NodeRef::Id(NodeId(7))));
-        assert_eq!(node("7"), Ok(NodeRef::Name(NodeName::new("7").unwrap())));
-        assert_eq!(
-            node("db-1"),
-            Ok(NodeRef::Name(NodeName::new("db-1").unwrap()))
-        );
-        assert!(node("id:x").is_err());
-        assert!(node("Db").unwrap_err().contains("id:7"));
-    }
-
-    #[test]
-    fn pairs_have_a_key_and_a_value() {
-        assert_eq!(pair("a=b=c"), Ok(("a".to_owned(), "b=c".to_owned())));
-        assert_eq!(pair("a="), Ok(("a".to_owned(), String::new())));
-        assert!(pair("a").is_err());
-        assert!(pair("=b").is_err());
-    }
-
-    #[test]
-    fn labels_are_added_replaced_and_removed() {
-        let before = attributes(
-            &Attributes::default(),
-            &[pair("a=1").unwrap(), pair("b=2").unwrap()],
-            &[],
-        );
-        let after =
-            attributes(&before.unwrap(), &[pair("b=3").unwrap()], &["a".to_owned()]).unwrap();
-        assert_eq!(after.iter().collect::<Vec<_>>(), [("b", "3")]);
-    }
-}
+mod tests;

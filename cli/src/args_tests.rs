@@ -78,118 +78,75 @@ fn every_command_says_what_it_is_for() {
     }
 }
 
-fn all_refused(table: &[(&str, ErrorKind)]) {
-    for (line, kind) in table {
-        let refused = Cli::try_parse_from(words(line)).map(|_| ()).unwrap_err();
-        assert_eq!(refused.kind(), *kind, "{line}: {refused}");
-    }
-}
-
 #[test]
-fn invalid_command_lines_are_refused() {
-    let table = [
-        (
-            "tenure",
-            ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand,
-        ),
-        ("tenure stauts", ErrorKind::InvalidSubcommand),
-        ("tenure status --server nowhere", ErrorKind::ValueValidation),
-        ("tenure status --deadline 5", ErrorKind::ValueValidation),
-        ("tenure primary", ErrorKind::MissingRequiredArgument),
-        ("tenure primary Redis", ErrorKind::ValueValidation),
-        (
-            "tenure set-primary redis-server --to db-2",
-            ErrorKind::MissingRequiredArgument,
-        ),
-        (
-            "tenure set-primary redis-server --to db-2 --expected-epoch -1",
-            ErrorKind::UnknownArgument,
-        ),
-        ("tenure node add db-4 --label x", ErrorKind::ValueValidation),
-        (
-            "tenure node update db-4 --zone a --no-zone",
-            ErrorKind::ArgumentConflict,
-        ),
-        (
-            "tenure service add s --kind primry",
-            ErrorKind::InvalidValue,
-        ),
-        (
-            "tenure instance add s db-4 10.0.0.1",
-            ErrorKind::ValueValidation,
-        ),
-        (
-            "tenure instance report s db-4 --health healthy --epoch 2",
-            ErrorKind::MissingRequiredArgument,
-        ),
-        (
-            "tenure instance report s db-4 --health healthy --position 7",
-            ErrorKind::ValueValidation,
-        ),
-        (
-            "tenure pin set db-2 down",
-            ErrorKind::MissingRequiredArgument,
-        ),
-        ("tenure settings set", ErrorKind::MissingRequiredArgument),
-        ("tenure history --limit 0", ErrorKind::ValueValidation),
-        ("tenure raft remove 0", ErrorKind::ValueValidation),
-        ("tenure plan", ErrorKind::MissingRequiredArgument),
-    ];
-    all_refused(&table);
+fn the_help_lists_every_command_in_a_group() {
+    let mut cli = crate::commands::parser();
+    let help = cli.render_help().to_string();
+    let shown = cli
+        .get_subcommands()
+        .filter(|it| !it.is_hide_set() && it.get_name() != "help");
+    let names: Vec<&str> = shown.map(Clap::get_name).collect();
+    assert!(
+        names.len() <= 24,
+        "put a new command under a noun: {names:?}"
+    );
+    assert!(
+        names
+            .iter()
+            .all(|name| help.contains(&format!("\n  {name} "))),
+        "{help}"
+    );
+    assert!(
+        help.contains("\nSee what is:\n  status ") && help.contains("\nSet up and run:\n"),
+        "{help}"
+    );
 }
 
 #[test]
 fn what_operators_mistype_is_refused() {
+    use ErrorKind::*;
     let table = [
+        ("", DisplayHelpOnMissingArgumentOrSubcommand),
+        ("stauts", InvalidSubcommand),
+        ("status --server nowhere", ValueValidation),
+        ("status --deadline 5", ValueValidation),
+        ("status --deadline 0s", ValueValidation),
+        ("primary Redis", ValueValidation),
         (
-            "tenure pin set db-2 down --reason x --for 1h --until 2030-01-01T00:00Z",
-            ErrorKind::ArgumentConflict,
+            "service manual primary s --to db-2",
+            MissingRequiredArgument,
         ),
         (
-            "tenure pin set db-2 down --reason x --until tomorrow",
-            ErrorKind::ValueValidation,
+            "service manual report s db-4 healthy --position 7",
+            ValueValidation,
         ),
-        ("tenure agent", ErrorKind::MissingRequiredArgument),
-        ("tenure switchover", ErrorKind::MissingRequiredArgument),
+        ("service instance add s db-4 10.0.0.1", ValueValidation),
+        ("service start s", MissingRequiredArgument),
+        ("node add db-4 zone", ValueValidation),
+        ("node show id:x", ValueValidation),
+        ("node pin db-2 down", MissingRequiredArgument),
         (
-            "tenure failover redis-server --to Db",
-            ErrorKind::ValueValidation,
-        ),
-        (
-            "tenure switchover redis-server --accept-loss",
-            ErrorKind::UnknownArgument,
-        ),
-        (
-            "tenure pause --reason x",
-            ErrorKind::MissingRequiredArgument,
-        ),
-        ("tenure pause --cluster", ErrorKind::MissingRequiredArgument),
-        (
-            "tenure pause redis-server --cluster --reason x",
-            ErrorKind::ArgumentConflict,
-        ),
-        ("tenure resume", ErrorKind::MissingRequiredArgument),
-        (
-            "tenure resume --node db-1 --cluster",
-            ErrorKind::ArgumentConflict,
+            "node pin db-2 down --reason x --until tomorrow",
+            ValueValidation,
         ),
         (
-            "tenure what-if",
-            ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand,
+            "pause s --reason x --for 1h --until 2030-01-01T00:00:00Z",
+            ArgumentConflict,
         ),
-        (
-            "tenure what-if node lost",
-            ErrorKind::MissingRequiredArgument,
-        ),
-        ("tenure receipts --limit 0", ErrorKind::ValueValidation),
-        ("tenure automation set", ErrorKind::MissingRequiredArgument),
-        (
-            "tenure automation set fast_lease",
-            ErrorKind::ValueValidation,
-        ),
-        ("tenure drain", ErrorKind::MissingRequiredArgument),
+        ("pause --reason x", MissingRequiredArgument),
+        ("pause s --cluster --reason x", ArgumentConflict),
+        ("resume", MissingRequiredArgument),
+        ("switchover s --accept-loss", UnknownArgument),
+        ("cluster set", MissingRequiredArgument),
+        ("copies rebalance --pause --cancel", ArgumentConflict),
+        ("receipts --epoch 2", MissingRequiredArgument),
+        ("history --limit 0", ValueValidation),
+        ("raft remove 0", ValueValidation),
     ];
-    all_refused(&table);
+    for (line, kind) in table {
+        let refused = Cli::try_parse_from(words(&format!("tenure {line}"))).unwrap_err();
+        assert_eq!(refused.kind(), kind, "{line}: {refused}");
+    }
 }
 
 #[test]

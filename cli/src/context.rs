@@ -1,80 +1,145 @@
-//! What every command is run with.
+//! What every command is run with: the shared options, the output, and the connection to the cluster.
 
 use crate::{
     args::Global,
-    cluster::Cluster,
     exit::{Exit, Failure},
-    output::{Out, escape, shape},
+    home::{Home, Reach},
+    output::{self, Out, escape},
 };
-use serde::Serialize;
-use tenure_core::Done;
+use std::time::Duration;
+use tenure_client::{
+    Client, Error, Options,
+    ops::{DoneView, Ops},
+};
+use tenure_core::{Command, Note};
+use tokio::{
+    sync::OnceCell,
+    time::{Instant, sleep, timeout},
+};
 
-/// What every command needs: the shared options and the output.
-#[derive(Clone)]
+/// The time for each thing that follows the work of a command.
+const TIDY_WITHIN: Duration = Duration::from_secs(1);
+/// The pause between two looks of a command that waits.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// What every command needs.
 pub struct Context {
     /// The options that every command shares.
     pub global: Global,
     /// The output format: tables or JSON.
     pub out: Out,
-    /// The connection to use, if there is one already.
-    cluster: Option<Cluster>,
+    began: Instant,
+    connected: OnceCell<(Client, Reach)>,
 }
 
 impl Context {
     /// Builds the context from the shared options.
     pub fn new(global: Global) -> Self {
-        let out = Out::new(global.json);
+        let (out, began) = (Out::new(global.json), Instant::now());
         Self {
             global,
             out,
-            cluster: None,
+            began,
+            connected: OnceCell::new(),
         }
     }
 
-    /// The context of a command that answers an HTTP request.
-    pub fn connected(global: Global, cluster: Cluster) -> Self {
-        Self {
-            global,
-            out: Out {
-                json: true,
-                width: None,
-            },
-            cluster: Some(cluster),
-        }
+    /// The options of a client. The author of a change is `--actor`, or else `$USER`.
+    pub fn options(&self, reach: &Reach) -> Result<Options, Failure> {
+        let user = || Note::new(&std::env::var("USER").ok()?).ok();
+        Ok(Options {
+            deadline: self.global.deadline(),
+            change_deadline: self.global.patience(),
+            actor: self
+                .global
+                .actor
+                .clone()
+                .or_else(user)
+                .unwrap_or_default()
+                .to_string(),
+            login: reach.login()?,
+            ..Options::default()
+        })
     }
 
-    /// Connects to the cluster.
+    /// Connects to the cluster, once.
     ///
     /// # Errors
     /// When no server answers; a retry is safe.
-    pub async fn cluster(&self) -> Result<Cluster, Failure> {
-        match &self.cluster {
-            Some(cluster) => Ok(cluster.clone()),
-            None => Cluster::connect(&self.global).await,
-        }
+    pub async fn ops(&self) -> Result<Ops, Failure> {
+        let connect = async || {
+            let reach = Reach::find(&self.global).await?;
+            match Client::connect(reach.servers.clone(), self.options(&reach)?).await {
+                Ok(client) => Ok((client, reach)),
+                Err(why @ Error::Unreachable { .. }) if reach.login.is_none() && self.global.server.is_empty() => {
+                    Err(Failure::from(why).and(&format!(
+                        "these are the addresses of `tenure dev`, because {} has no login: set TENURE_DIR, or give \
+                         --login or --server",
+                        Home::find().config.display()
+                    )))
+                }
+                Err(why) => Err(why.into()),
+            }
+        };
+        Ok(self.connected.get_or_try_init(connect).await?.0.ops())
+    }
+
+    /// Sends a command, and prints that it was carried out.
+    ///
+    /// # Errors
+    /// Rejected, refused, unreachable, or of unknown outcome.
+    pub async fn execute(&self, what: impl ToString, command: Command) -> Result<Exit, Failure> {
+        self.done(&self.ops().await?.execute(what, command).await?)
     }
 
     /// Prints that a command was carried out.
     ///
     /// # Errors
     /// When stdout cannot be written to.
-    pub fn done(&self, what: &str, done: Done) -> Result<Exit, Failure> {
-        let shape = DoneShape {
-            what,
-            done: done.into(),
-        };
-        let text = || format!("{} (revision {})", escape(what), done.revision);
-        self.out.show(&shape, text)?;
-        Ok(Exit::Ok)
+    pub fn done(&self, done: &DoneView) -> Result<Exit, Failure> {
+        let text = || format!("{} (revision {})", escape(&done.what), done.revision);
+        self.out.show(done, text).map(|()| Exit::Ok)
     }
-}
 
-/// What `--json` prints for a command that was carried out.
-#[derive(Serialize)]
-pub struct DoneShape<'a> {
-    /// What was done, in words.
-    pub what: &'a str,
-    /// The answer of the cluster.
-    #[serde(flatten)]
-    pub done: shape::Done,
+    /// Prints a sentence about something that changed no record.
+    ///
+    /// # Errors
+    /// When stdout cannot be written to.
+    pub fn say(&self, what: &str) -> Result<Exit, Failure> {
+        let shape = serde_json::json!({ "what": what });
+        self.out.show(&shape, || escape(what)).map(|()| Exit::Ok)
+    }
+
+    /// Pauses before the next look of a command that waits. False when the command's time is up.
+    pub async fn looks_again(&self) -> bool {
+        let has_time = self.began.elapsed() + LOOK_EVERY < self.global.patience();
+        if has_time {
+            sleep(LOOK_EVERY).await;
+        }
+        has_time
+    }
+
+    /// Removes the client's registration, and renews a person's login if it is due.
+    pub async fn finish(&self) {
+        let Some((client, reach)) = self.connected.get() else {
+            return;
+        };
+        // The cluster drops old registrations anyway, so a failure does no harm.
+        let _closed = timeout(TIDY_WITHIN, client.clone().close()).await;
+        // Only the default file is renewed. Any other may have copies, which would stop working.
+        let Ok(options) = self.options(reach) else {
+            return;
+        };
+        let options = Options {
+            deadline: TIDY_WITHIN,
+            ..options
+        };
+        // After a failure the old key is still valid, and the next command tries again.
+        if reach.login == Some(Home::find().login())
+            && let Ok(client) = Client::new(reach.servers.clone(), options)
+            && client.access().renew(false).await == Ok(true)
+        {
+            output::remark("the key of your login was due for renewal and has been replaced");
+        }
+    }
 }

@@ -1,31 +1,34 @@
 //! The result of a command: its exit code, and one sentence that explains a failure.
 
-use serde::Serialize;
 use std::process::ExitCode;
-use tenure_core::wording::Worded;
+use tenure_client::{
+    Error, Refusal,
+    ops::{self, FailureKind},
+};
+use tenure_core::Severity;
 
 /// Exit codes with the meaning that monitoring plug-ins use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Exit {
-    /// 0: all is well, or the command was carried out.
-    Ok,
-    /// 1: a warning, a rejected command, or a difference.
-    Warning,
-    /// 2: an operator must act.
-    Critical,
-    /// 3: no server answered, the outcome is unknown, or the arguments are invalid.
-    Unknown,
+    /// All is well, or the command was carried out.
+    Ok = 0,
+    /// A warning, a rejected command, or a difference.
+    Warning = 1,
+    /// An operator must act.
+    Critical = 2,
+    /// No server answered, the outcome is unknown, or the arguments are invalid.
+    Unknown = 3,
 }
 
 impl Exit {
     /// The number that the shell sees.
     pub fn code(self) -> u8 {
-        match self {
-            Self::Ok => 0,
-            Self::Warning => 1,
-            Self::Critical => 2,
-            Self::Unknown => 3,
-        }
+        self as u8
+    }
+
+    /// Ok, or else a warning.
+    pub fn ok_if(is_well: bool) -> Self {
+        if is_well { Self::Ok } else { Self::Warning }
     }
 }
 
@@ -35,123 +38,86 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// The kind of a failure. Programs read these words with `--json`, so they are stable.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Why {
-    /// The arguments, or a file that they name, are invalid. The cluster received no command.
-    Invalid,
-    /// The cluster committed the command and rejected it. Nothing changed.
-    Rejected,
-    /// A server refused the command before it was committed.
-    Refused,
-    /// The caller has no valid login, or lacks the right. Nothing happened.
-    Denied,
-    /// The leader decided not to act. Nothing happened.
-    Held,
-    /// A named record does not exist.
-    NotFound,
-    /// No server answered, or no leader has a quorum.
-    Unreachable,
-    /// The deadline passed first. Nothing happened.
-    Deadline,
-    /// The command may have taken effect, or may still do so.
-    OutcomeUnknown,
-    /// A server process could not start or had to stop.
-    Server,
-    /// An agent could not start or had to stop.
-    Agent,
-    /// Something on this machine failed: a file, a process, or the terminal.
-    Local,
-}
-
-impl Why {
-    /// What the caller should do.
-    pub fn advice(self) -> &'static str {
-        match self {
-            Self::Invalid => "Nothing happened. Correct the request.",
-            Self::Denied => "Use a login that has the right. For a browser, run `tenure ui`.",
-            Self::NotFound => "Nothing happened. Check the name.",
-            Self::Rejected => {
-                "Nothing changed. Read the state again before you repeat the request."
-            }
-            Self::Refused | Self::Held => "Nothing changed. Remove the cause, then try again.",
-            Self::Unreachable | Self::Deadline => {
-                "Nothing happened. Try again; `tenure status` shows which servers answer."
-            }
-            Self::OutcomeUnknown => {
-                "The change may have happened. Check `tenure history` before you repeat it."
-            }
-            Self::Server | Self::Agent | Self::Local => {
-                "Remove the cause on that machine, then try again."
-            }
-        }
-    }
-
-    fn exit(self) -> Exit {
-        match self {
-            Self::Rejected | Self::Refused | Self::Denied | Self::Held | Self::NotFound => {
-                Exit::Warning
-            }
-            Self::Server | Self::Agent => Exit::Critical,
-            Self::Invalid
-            | Self::Unreachable
-            | Self::Deadline
-            | Self::OutcomeUnknown
-            | Self::Local => Exit::Unknown,
+impl From<Severity> for Exit {
+    fn from(severity: Severity) -> Self {
+        match severity {
+            Severity::Ok => Self::Ok,
+            Severity::Warning => Self::Warning,
+            Severity::Critical => Self::Critical,
         }
     }
 }
 
 /// Why a command failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{sentence}")]
+#[error("{shown}")]
 pub struct Failure {
-    /// The kind of the failure.
-    pub why: Why,
-    /// One sentence for people.
-    pub sentence: String,
+    /// What the command prints.
+    pub shown: ops::Failure,
     /// The exit code that the command ends with.
     pub exit: Exit,
-    /// The cluster's reason as programs get it: code, values and sentence.
-    pub reason: Option<serde_json::Value>,
 }
 
 impl Failure {
     /// A failure with the exit code of its kind.
-    pub fn new(why: Why, sentence: impl ToString) -> Self {
-        Self {
-            why,
-            sentence: sentence.to_string(),
-            exit: why.exit(),
-            reason: None,
-        }
+    pub fn new(kind: FailureKind, sentence: impl ToString) -> Self {
+        ops::Failure::new(kind, sentence).into()
     }
 
     /// The arguments, or a file that they name, are invalid.
     pub fn invalid(sentence: impl ToString) -> Self {
-        Self::new(Why::Invalid, sentence)
-    }
-
-    /// A named record does not exist.
-    pub fn not_found(sentence: impl ToString) -> Self {
-        Self::new(Why::NotFound, sentence)
+        Self::new(FailureKind::Invalid, sentence)
     }
 
     /// Something on this machine failed.
     pub fn local(sentence: impl ToString) -> Self {
-        Self::new(Why::Local, sentence)
+        Self::new(FailureKind::Local, sentence)
     }
 
-    /// The same failure with the cluster's reason.
-    pub fn with_reason(self, reason: impl Serialize + std::fmt::Display) -> Self {
-        let reason = serde_json::to_value(Worded::new(reason)).ok();
-        Self { reason, ..self }
+    /// A server or an agent could not start, or had to stop.
+    pub fn fatal(sentence: impl ToString) -> Self {
+        Self::local(sentence).with_exit(Exit::Critical)
     }
 
     /// The same failure with another exit code.
     pub fn with_exit(self, exit: Exit) -> Self {
         Self { exit, ..self }
+    }
+
+    /// The same failure with one more line.
+    pub fn and(mut self, line: &str) -> Self {
+        self.shown.message += &format!("\n{line}");
+        self
+    }
+}
+
+impl From<ops::Failure> for Failure {
+    fn from(shown: ops::Failure) -> Self {
+        use FailureKind::*;
+        let exit = match shown.kind {
+            Rejected | Refused | Denied | Held | NotFound => Exit::Warning,
+            Invalid | Unreachable | Deadline | OutcomeUnknown | Local => Exit::Unknown,
+        };
+        Self { shown, exit }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        // A monitoring check without a valid login cannot tell the cluster's health.
+        let has_no_login = matches!(
+            error,
+            Error::Refused {
+                reason: Refusal::UnknownCaller,
+                ..
+            }
+        );
+        let failure = Self::from(ops::Failure::from(error));
+        if has_no_login {
+            failure.with_exit(Exit::Unknown)
+        } else {
+            failure
+        }
     }
 }
 
@@ -160,22 +126,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_of_failure_has_its_exit_code() {
+    fn unknown_outcomes_are_distinguished_from_refusals() {
+        let refused = |reason| Error::Refused {
+            reason,
+            detail: String::new(),
+            leader: None,
+            hold: None,
+        };
         let table = [
-            (Why::Invalid, 3),
-            (Why::Rejected, 1),
-            (Why::Refused, 1),
-            (Why::Held, 1),
-            (Why::NotFound, 1),
-            (Why::Unreachable, 3),
-            (Why::Deadline, 3),
-            (Why::OutcomeUnknown, 3),
-            (Why::Server, 2),
-            (Why::Agent, 2),
-            (Why::Local, 3),
+            (
+                Error::OutcomeUnknown {
+                    last: String::new(),
+                },
+                3,
+            ),
+            (Error::Invalid(String::new()), 3),
+            (refused(Refusal::NoLeader), 3),
+            (refused(Refusal::UnknownCaller), 3),
+            (refused(Refusal::NotAllowed), 1),
+            (refused(Refusal::NotFound), 1),
+            (refused(Refusal::Membership), 1),
+            (refused(Refusal::Held { code: 5 }), 1),
         ];
-        for (why, code) in table {
-            assert_eq!(Failure::new(why, "x").exit.code(), code, "{why:?}");
+        for (error, code) in table {
+            assert_eq!(Failure::from(error.clone()).exit.code(), code, "{error:?}");
         }
     }
 }

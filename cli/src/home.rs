@@ -1,9 +1,13 @@
 //! Where this machine keeps the files of Tenure, and which login a command uses.
 
-use crate::args::Global;
-use std::path::PathBuf;
+use crate::{args::Global, exit::Failure};
+use std::{path::PathBuf, time::Duration};
 use tenure_client::Login;
 use tenure_core::Endpoint;
+use tokio::time::{Instant, sleep};
+
+/// The servers that `tenure dev` starts when its ports are free.
+const DEV_SERVERS: [&str; 3] = ["127.0.0.1:7410", "127.0.0.1:7420", "127.0.0.1:7430"];
 
 /// The folders that `init` and `join` write to.
 pub struct Home {
@@ -52,7 +56,7 @@ impl Home {
     }
 
     /// The person's login, or else the server's, or else the node's.
-    pub fn any_login(&self) -> Option<PathBuf> {
+    fn any_login(&self) -> Option<PathBuf> {
         let there = |path: PathBuf| path.exists().then_some(path);
         // The server's login may not exist before its first start. Name the file anyway, or a command would go to
         // `tenure dev`.
@@ -65,22 +69,85 @@ impl Home {
     }
 }
 
-/// Fills in the login of this machine, and the login's servers unless `names_servers` is set.
-pub fn complete(global: &mut Global, names_servers: bool) {
-    let Some(path) = global.login.clone().or_else(|| Home::find().any_login()) else {
-        return;
-    };
-    // Ignore a damaged file here. A command that needs the login reports the error later.
-    let servers = Login::load(&path)
-        .map(|it| it.servers())
-        .unwrap_or_default();
-    // `--server` with an unknown loopback address means an open cluster, such as that of `tenure dev`.
-    let is_other = |it: &Endpoint| it.as_str().starts_with("127.0.0.1:") && !servers.contains(it);
-    if names_servers && global.login.is_none() && global.server.iter().all(is_other) {
-        return;
+/// How a command reaches its cluster.
+pub struct Reach {
+    /// The servers to contact first.
+    pub servers: Vec<String>,
+    /// The file with the identity. None for an open cluster.
+    pub login: Option<PathBuf>,
+}
+
+impl Reach {
+    /// The options that were given, completed by the login of this machine and that login's servers. A server writes
+    /// its login when it first starts, so this waits for that file.
+    ///
+    /// # Errors
+    /// When this machine's server has not started within the deadline.
+    pub async fn find(global: &Global) -> Result<Self, Failure> {
+        let mut login = global.login.clone().or_else(|| Home::find().any_login());
+        let until = Instant::now() + global.deadline();
+        let is_own = global.login.is_none() && global.server.is_empty();
+        while let Some(path) = login.as_ref().filter(|it| is_own && !it.exists()) {
+            if Instant::now() >= until {
+                return Err(Failure::local(format!(
+                    "the server of this machine has never run, so {} is missing: start `tenure server`",
+                    path.display()
+                )));
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+        // Ignore a damaged file here. A command that needs the login reports the error later.
+        let known = login.as_ref().and_then(|it| Login::load(it).ok());
+        let known = known.map(|it| it.servers()).unwrap_or_default();
+        // `--server` with an unknown loopback address means an open cluster, such as that of `tenure dev`.
+        let is_other = |it: &Endpoint| it.as_str().starts_with("127.0.0.1:") && !known.contains(it);
+        if global.login.is_none() && !global.server.is_empty() && global.server.iter().all(is_other)
+        {
+            login = None;
+        }
+        let servers = match [&global.server, &known]
+            .into_iter()
+            .find(|it| !it.is_empty())
+        {
+            Some(servers) => servers.iter().map(Endpoint::to_string).collect(),
+            None => DEV_SERVERS.map(str::to_owned).into(),
+        };
+        Ok(Self { servers, login })
     }
-    global.login = Some(path);
-    if !names_servers && !servers.is_empty() {
-        global.server = servers;
+
+    /// Reads the identity.
+    ///
+    /// # Errors
+    /// When the file is missing, damaged, or open to other users.
+    pub fn login(&self) -> Result<Option<Login>, Failure> {
+        Ok(self.login.as_ref().map(Login::load).transpose()?)
+    }
+}
+
+/// The option of `server` and `agent` that says where their file is.
+#[derive(Debug, clap::Args)]
+pub struct ConfigArgs {
+    /// Configuration file, in TOML [default: the one that `tenure init` or `tenure join` wrote]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Check the configuration file, and exit
+    #[arg(long)]
+    pub check: bool,
+}
+
+impl ConfigArgs {
+    /// The file that was named, or else `usual`.
+    ///
+    /// # Errors
+    /// When no file was named, and the usual one does not exist.
+    pub fn file(&self, usual: PathBuf) -> Result<PathBuf, Failure> {
+        match &self.config {
+            Some(named) => Ok(named.clone()),
+            None if usual.exists() => Ok(usual),
+            None => Err(Failure::invalid(format!(
+                "{} does not exist: run `tenure init` or `tenure join`, set TENURE_DIR as you did then, or give --config",
+                usual.display()
+            ))),
+        }
     }
 }

@@ -4,67 +4,46 @@
 
 mod agent;
 mod args;
-mod clock;
-mod cluster;
 mod commands;
 mod context;
 mod daemon;
 mod dev;
 mod exit;
-mod fields;
 mod home;
 mod output;
 #[cfg(test)]
 mod pages_tests;
 mod signals;
-mod topology;
 
-use clap::{CommandFactory, FromArgMatches, parser::ValueSource};
+use clap::FromArgMatches;
 use commands::Cli;
+use context::Context;
 use exit::{Exit, Failure};
-use output::Out;
 use std::process::ExitCode;
 
 /// Runs the command that the process's arguments name, and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
-    let cli = match parse() {
+    let matches = commands::parser().try_get_matches();
+    let cli = match matches.and_then(|it| Cli::from_arg_matches(&it)) {
         Ok(cli) => cli,
         Err(why) => return usage(&why),
     };
-    let out = Out::new(cli.global.json);
-    let ended = runtime().and_then(|runtime| runtime.block_on(run(cli)));
-    match ended {
+    let context = Context::new(cli.global.clone());
+    let run = async {
+        let ended = commands::run(cli, &context).await;
+        context.finish().await;
+        ended
+    };
+    match runtime().and_then(|runtime| runtime.block_on(run)) {
         Ok(exit) => exit.into(),
         Err(failure) => {
             if failure.exit != Exit::Ok {
-                out.failure(&failure);
+                context.out.failure(&failure);
             }
             failure.exit.into()
         }
     }
-}
-
-fn parse() -> Result<Cli, clap::Error> {
-    let matches = Cli::command().try_get_matches()?;
-    let mut cli = Cli::from_arg_matches(&matches)?;
-    if cli.command.is_client() {
-        home::complete(
-            &mut cli.global,
-            matches.value_source("server") != Some(ValueSource::DefaultValue),
-        );
-    }
-    Ok(cli)
-}
-
-async fn run(cli: Cli) -> Result<Exit, Failure> {
-    let is_client = cli.command.is_client();
-    let exit = commands::run(cli.command, context::Context::new(cli.global.clone())).await?;
-    // A renewal takes seconds. An urgent command must not wait for it.
-    if is_client {
-        cluster::renew_own_login(&cli.global).await;
-    }
-    Ok(exit)
 }
 
 fn runtime() -> Result<tokio::runtime::Runtime, Failure> {

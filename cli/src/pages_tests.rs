@@ -2,9 +2,9 @@
 
 use crate::commands::Cli;
 use clap::CommandFactory;
-use serde_json::{Value, json};
 use std::{collections::BTreeMap, fs, path::Path};
-use tenure_core::{Automation, CopiesPolicy, PeersPolicy, PrimaryPolicy};
+use tenure_client::ops::values::pairs;
+use tenure_core::{Automation, CopiesPolicy, PeersPolicy, PrimaryPolicy, Settings};
 
 const REFERENCE: &str = include_str!("../../docs/configuration.md");
 
@@ -44,7 +44,7 @@ fn every_command_and_option_on_the_pages_exists() {
     let mut cli = Cli::command();
     cli.build();
     assert_eq!(unknown_word(&cli, "raft shuffle"), Some("shuffle"));
-    assert_eq!(unknown_word(&cli, "drain NODE [--now]"), Some("--now"));
+    assert_eq!(unknown_word(&cli, "node drain NODE [--now]"), Some("--now"));
     let pages = pages().concat().replace("target/release/", "");
     let pieces = pages.split(['`', '\n']);
     let lines: Vec<&str> = pieces.filter_map(|it| it.strip_prefix("tenure ")).collect();
@@ -127,21 +127,12 @@ fn the_reference_has_every_key_of_servers_and_agents() {
 
 #[test]
 fn the_reference_has_every_replicated_setting_with_its_default() {
-    let defaults = |records: &[Value]| -> BTreeMap<String, String> {
-        let fields = records.iter().flat_map(|it| it.as_object().unwrap());
-        fields
-            .map(|(key, value)| (key.clone(), value.to_string().replace('"', "")))
-            .collect()
-    };
     let policies = [
-        json!(PrimaryPolicy::default()),
-        json!(PeersPolicy::default()),
-        json!(CopiesPolicy::default()),
+        pairs(&PrimaryPolicy::default()),
+        pairs(&PeersPolicy::default()),
+        pairs(&CopiesPolicy::default()),
     ];
-    assert_eq!(documented("Policy"), defaults(&policies));
-    // `automation set` takes a time with its unit, so its keys have none.
-    let automation = defaults(&[json!(Automation::default())]).into_iter();
-    let automation = automation.filter(|(key, _)| key != "modified");
-    let automation = automation.map(|(key, value)| (key.replace("_ms", ""), value));
-    assert_eq!(documented("Automation"), automation.collect());
+    assert_eq!(documented("Policy"), BTreeMap::from_iter(policies.concat()));
+    let cluster = [pairs(&Automation::default()), pairs(&Settings::default())];
+    assert_eq!(documented("Cluster"), BTreeMap::from_iter(cluster.concat()));
 }

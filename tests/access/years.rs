@@ -78,9 +78,12 @@ async fn a_node_returns_after_a_year_and_three_rotations() {
     guest.run("status");
     server.run("access revoke node db-2");
     for _ in 0..3 {
-        server.run("authority rotate");
-        refused(server.try_run("authority rotate --finish"), "--force: db-1");
-        server.run("authority rotate --finish --force");
+        server.run("access authority rotate");
+        refused(
+            server.try_run("access authority rotate --finish"),
+            "--force: db-1",
+        );
+        server.run("access authority rotate --finish --force");
     }
 
     server.run("raft checkpoint 1");
@@ -99,8 +102,14 @@ async fn a_node_returns_after_a_year_and_three_rotations() {
         server.daemon.as_ref().expect("a server").log(),
         "audit: server 1 calls /tenure.v1.Admin/Digest",
     );
-    assert_eq!(away.run("authority show"), server.run("authority show"));
-    assert_eq!(away.run("authority show").matches("BEGIN").count(), 1);
+    assert_eq!(
+        away.run("access authority show"),
+        server.run("access authority show")
+    );
+    assert_eq!(
+        away.run("access authority show").matches("BEGIN").count(),
+        1
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

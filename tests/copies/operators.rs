@@ -41,15 +41,15 @@ async fn held(site: &Site) -> Vec<(String, u64)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drained_node_holds_nothing_and_a_removed_one_is_gone() {
     let (mut site, traffic) = set_up(&FIVE).await;
-    let drain = site.begin(&["drain", "store-1", "--wait", "--json"]);
+    let drain = site.begin(&["node", "drain", "store-1", "--json"]);
     site.lose_leader().await;
     let drain = drain.await.expect("nothing panics");
     assert_eq!(drain.status.code(), Some(0), "{}", told(&drain));
-    assert_eq!(json(&drain)["copies"], Value::Array(vec![]));
+    assert_eq!(json(&drain)["copies"], serde_json::json!({}));
     let empty = held(&site).await;
     assert!(empty.contains(&("store-1".to_owned(), 0)), "{empty:?}");
     traffic.goes_on(MORE).await;
-    tenure(&site, &["activate", "store-1"], 0).await;
+    tenure(&site, &["node", "activate", "store-1"], 0).await;
     let remove = site.begin(&["node", "remove", "store-2", "--reason", "sold"]);
     site.lose_leader().await;
     let remove = remove.await.expect("nothing panics");
@@ -66,7 +66,7 @@ async fn a_drained_node_holds_nothing_and_a_removed_one_is_gone() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drain_that_leaves_too_few_nodes_is_refused_with_the_items() {
     let (site, traffic) = set_up(&["a", "b", "c"]).await;
-    let refused = tenure(&site, &["drain", "store-3"], 1).await;
+    let refused = tenure(&site, &["node", "drain", "store-3"], 1).await;
     let sentence = told(&refused);
     assert!(sentence.contains("box-0/item"), "{sentence}");
     assert!(sentence.contains("--accept-loss"), "{sentence}");
@@ -94,9 +94,9 @@ async fn a_node_that_joins_is_given_its_share() {
         "{untouched:?}"
     );
     begin_wait_and_end(&site).await;
-    tenure(&site, &["copies", "rebalance"], 0).await;
+    tenure(&site, &["copies", "rebalance", "--no-wait"], 0).await;
     site.lose_leader().await;
-    tenure(&site, &["copies", "rebalance", "--wait"], 0).await;
+    tenure(&site, &["copies", "rebalance"], 0).await;
     let shared = held(&site).await;
     let of_new = shared.iter().find(|(name, _)| name == "store-6");
     let of_new = of_new.expect("it is there").1;
@@ -110,7 +110,7 @@ async fn a_node_that_joins_is_given_its_share() {
 async fn begin_wait_and_end(site: &Site) {
     tenure(site, &["pause", "blobs", "--reason", "a look at it"], 0).await;
     let step = async |flag: &[&str]| {
-        let args = [&["copies", "rebalance", "--json"], flag].concat();
+        let args = [&["copies", "rebalance", "--no-wait", "--json"], flag].concat();
         json(&tenure(site, &args, 0).await)["rebalance"].clone()
     };
     assert_eq!(step(&[]).await["paused"], false);
@@ -125,15 +125,15 @@ async fn a_corrupt_copy_is_found_and_replaced() {
     let (site, traffic) = set_up(&["a", "b", "c"]).await;
     let acknowledged = traffic.stop().await;
     site.whole().await;
-    tenure(&site, &["copies", "verify", "--wait"], 0).await;
+    tenure(&site, &["copies", "verify"], 0).await;
     let item = ItemName::new("box-1/item").expect("a name");
     site.damage(0, item.as_str());
-    let found = tenure(&site, &["copies", "verify", "--wait", "--json"], 1).await;
+    let found = tenure(&site, &["copies", "verify", "--json"], 1).await;
     assert_eq!(json(&found)["differ"], 1, "{}", told(&found));
     site.whole().await;
-    tenure(&site, &["copies", "verify", "--wait"], 0).await;
-    let shown = tenure(&site, &["copies", "where", item.as_str(), "--json"], 0).await;
-    assert_eq!(json(&shown)[0]["counted"], 3, "{}", told(&shown));
+    tenure(&site, &["copies", "verify"], 0).await;
+    let shown = tenure(&site, &["copies", "list", item.as_str(), "--json"], 0).await;
+    assert_eq!(json(&shown)["items"][0]["counted"], 3, "{}", told(&shown));
     super::verdict::all_is_there(&site, &acknowledged).await;
     site.stop().await;
 }

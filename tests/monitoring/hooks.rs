@@ -109,7 +109,7 @@ async fn a_failover_reaches_a_program_and_is_one_trace() {
 #[tokio::test]
 async fn a_new_hook_posts_new_events_only_to_a_trusted_receiver_and_logs_no_secret() {
     let mut cluster = servers(1, CALM, "").await;
-    tenure(&cluster, "service add wanted --kind peers").await;
+    tenure(&cluster, "service add wanted kind=peers").await;
     cluster.kill(0).expect("killed");
     let [right, trusted, headers, file] =
         ["right", "trusted", "headers", "server-1.toml"].map(|it| cluster.dir().join(it));
@@ -124,7 +124,7 @@ async fn a_new_hook_posts_new_events_only_to_a_trusted_receiver_and_logs_no_secr
     );
     append(&file, &hook);
     cluster.launch(0).expect("started");
-    tenure(&cluster, "service add other --kind peers").await;
+    tenure(&cluster, "service add other kind=peers").await;
     tenure(&cluster, "pause wanted --reason work").await;
     let failing = [
         r#"hook_attempts_total{hook="pager",outcome="failed"} > 1"#,

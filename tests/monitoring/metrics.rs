@@ -159,7 +159,7 @@ async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
     for node in [one, other] {
         tenure(
             &site.cluster,
-            &format!("pin set db-{} down --reason test", node + 1),
+            &format!("node pin db-{} down --reason test", node + 1),
         )
         .await;
     }

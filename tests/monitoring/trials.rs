@@ -147,12 +147,11 @@ impl Trial {
         self.fires(&["PrimaryMoved", "FailoverNotAcknowledged"])
             .await;
         self.site.redis.store(first).start().expect("started");
-        self.run("ack redis-server").await;
+        self.run("service ack redis-server").await;
         self.ends("PrimaryMoved").await;
 
         let [primary, ..] = self.site.whole().await;
-        self.run("service update redis-server --loss available")
-            .await;
+        self.run("service set redis-server loss=available").await;
         for node in (0..3).filter(|node| *node != primary) {
             self.site.redis.store(node).kill().expect("killed");
         }
@@ -176,8 +175,8 @@ impl Trial {
     async fn act(&mut self, number: usize) {
         let node = format!("db-{}", number / 9 % 3 + 1);
         match number % 9 {
-            1 => self.run(&format!("maintenance {node}")).await,
-            2 => self.run(&format!("activate {node}")).await,
+            1 => self.run(&format!("node maintenance {node}")).await,
+            2 => self.run(&format!("node activate {node}")).await,
             4 => self.run("pause redis-server --reason work --for 90s").await,
             6 => {
                 let [_, replica, _] = self.site.whole().await;
@@ -232,7 +231,11 @@ async fn each_alert_fires_on_its_fault() {
         ])
         .await;
     trial.chat.answer(200);
-    for line in ["resume blobs", "maintenance store-2", "maintenance store-3"] {
+    for line in [
+        "resume blobs",
+        "node maintenance store-2",
+        "node maintenance store-3",
+    ] {
         trial.run(line).await;
     }
     trial.break_the_service().await;

@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 
 use tenure_client::FailoverOptions;
+use tenure_client::ops::{End, Scoped};
 use tenure_core::controller::HoldCode;
-use tenure_core::{Completeness, Epoch, LossPolicy, Note, Scope};
+use tenure_core::{Completeness, Epoch, LossPolicy, Note};
 use testkit::redis::link::Info;
 
 use super::looks::node;
@@ -73,7 +74,7 @@ async fn a_power_cut_of_every_copy_is_held_until_an_operator_allows_loss() {
     let hold = site.held(|hold| hold.kind() == HoldCode::NotProven).await;
     println!("{hold}");
     assert!(hold.why().contains("restarted"), "{hold}");
-    let verb = "`tenure service update redis-server --loss available`";
+    let verb = "`tenure service set redis-server loss=available`";
     assert!(hold.why().contains(verb), "{hold}");
     assert_eq!(site.assignment().await.epoch, epoch, "nobody was promoted");
     site.allow_loss(LossPolicy::Available).await;
@@ -112,9 +113,9 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
     let unmoved = site.assignment().await.loss;
     // The operator has checked the replicas, and knows better than the leader which has the most
     // data.
-    let scope = Scope::Service(service());
-    let admin = site.client.admin();
-    let paused = admin.pause(scope.clone(), None, None, Note::default());
+    let scope = Scoped::Service(service());
+    let (admin, ops) = (site.client.admin(), site.client.ops());
+    let paused = ops.pause(&scope, End::Never, Note::default(), None);
     let paused = paused.await.expect("paused");
     site.allow_loss(LossPolicy::Available).await;
     let options = FailoverOptions {
@@ -124,7 +125,7 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
     };
     let moved = admin.failover(&service(), options).await;
     assert_eq!(moved.expect("moved").node.0, others[1]);
-    let resumed = admin.resume(scope, paused.revision).await;
+    let resumed = ops.resume(&scope, Some(paused.revision)).await;
     resumed.expect("resumed");
     let (_, next) = site.serves_after(epoch).await;
     assert_eq!(next, Epoch(epoch.0 + 1));

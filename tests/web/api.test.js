@@ -13,12 +13,13 @@ before(async () => {
 // Where a value differs from its schema. A field that the schema lacks is a difference too.
 function misfits(value, schema, at = '') {
   if (schema.$ref) return misfits(value, api.components.schemas[schema.$ref.split('/').pop()], at);
-  if (schema.anyOf) return schema.anyOf.some((one) => !misfits(value, one).length) ? [] : [`${at}: ${JSON.stringify(value)}`];
+  if ('const' in schema) return value === schema.const ? [] : [`${at}: ${JSON.stringify(value)}`];
+  if (schema.anyOf ?? schema.oneOf) return (schema.anyOf ?? schema.oneOf).some((one) => !misfits(value, one).length) ? [] : [`${at}: ${JSON.stringify(value)}`];
   if (!schema.type) return [];
   const type = value === null ? 'null' : Array.isArray(value) ? 'array' : Number.isInteger(value) ? 'integer' : typeof value;
-  if (type !== schema.type || schema.enum?.includes(value) === false) return [`${at}: ${JSON.stringify(value)}`];
+  if (![schema.type].flat().includes(type) || schema.enum?.includes(value) === false) return [`${at}: ${JSON.stringify(value)}`];
   if (type !== 'array' && type !== 'object') return [];
-  const of = (key) => schema.items ?? schema.properties?.[key] ?? schema.additionalProperties ?? { type: 'absent' };
+  const of = (key) => schema.items ?? schema.properties?.[key] ?? Object.values(schema.patternProperties ?? {})[0] ?? schema.additionalProperties ?? { type: 'absent' };
   return [...new Set([...Object.keys(value), ...(schema.required ?? [])])].flatMap((key) => misfits(value[key], of(key), `${at}.${key}`));
 }
 
@@ -44,25 +45,25 @@ async function watch(server, query, revision, headers) {
 }
 
 test('actions take effect', async () => {
-  assert.ok((await dev.ask('automation', 'set', 'switchover=30s', 'replica_grace=30s', 'stuck_after=30s')).revision);
+  assert.ok((await dev.ask('cluster', 'set', 'switchover=30s', 'replica_grace=30s', 'stuck_after=30s')).revision);
   await dev.settled();
   assert.equal((await act('/v1/switchover/{service}', { to: 'db-3' })).primary, 'db-3');
   await act('/v1/ack/{service}', {});
   await act('/v1/pause', { cluster: true, reason: 'a' });
   await act('/v1/pause', { service: 'git-server', for: '1h', reason: '--cluster' });
   await act('/v1/resume', { cluster: true });
-  assert.deepEqual((await dev.ask('automation', 'show')).pauses.map((it) => [it.service, it.reason]), [['git-server', '--cluster']]);
+  assert.deepEqual((await dev.ask('cluster', 'show')).pauses.map((it) => [it.service, it.reason]), [['git-server', '--cluster']]);
   assert.deepEqual((await act('/v1/plan', { topology: '[nodes.db-9]' })).steps.map(it => it.sentence), ['add node db-9']);
 });
 
 test('every read fits its schema', async () => {
-  await dev.ask('pin', 'set', 'search-1', 'down', '--reason', 'disk');
-  for (const [path, { get }] of Object.entries(api.paths).filter(([path, it]) => it.get?.['x-command'] && !path.includes('access'))) {
-    const values = path.includes('copies') ? { service: 'git-server', node: 'storage-1', item: 'repository-1', items: 'repository-2' } : { service: 'redis-server', node: 'db-3' };
+  await dev.ask('node', 'pin', 'search-1', 'down', '--reason', 'disk');
+  for (const [path, { get }] of Object.entries(api.paths).filter(([path, it]) => it.get && path.startsWith('/v1/') && !/access|watch/.test(path))) {
+    const values = path.includes('copies') ? { service: 'git-server', node: 'storage-1', item: 'repository-1' } : { service: 'redis-server', node: 'db-3' };
     const query = get.parameters.filter((it) => it.in === 'query' && values[it.name]).map((it) => `${it.name}=${values[it.name]}`);
     fits(get, await kit.request(`${base}${path.replace(/{(\w+)}/g, (_, name) => values[name])}?${query.join('&')}`));
   }
-  assert.notDeepEqual(misfits({ ...(await dev.ask('settings', 'show')), more: 1 }, { $ref: 'Settings' }), []);
+  assert.notDeepEqual(misfits({ ...(await dev.ask('cluster', 'show')).settings, more: 1 }, { $ref: 'Settings' }), []);
 });
 
 test('answers and errors are those of --json', async () => {
@@ -76,8 +77,20 @@ test('answers and errors are those of --json', async () => {
     assert.deepEqual([answer.code, answer.json], [code, await dev.ask(...words.split(' '))]);
   }
   const { code, json } = await kit.post(`${base}/v1/switchover/redis-server`, { to: 'search-1' });
-  assert.deepEqual([code, json.error, misfits(json, { $ref: 'ErrorShape' })], [409, 'held', []]);
+  assert.deepEqual([code, json.error, misfits(json, { $ref: 'Failure' })], [409, 'held', []]);
   assert.ok(json.reason.code && json.advice);
+});
+
+test('gRPC, the command line and HTTP give one verdict', async () => {
+  const codes = ({ findings }) => findings.map((it) => it.what.code);
+  const [http, command] = [(await kit.request(`${base}/v1/status`)).json, await dev.ask('status')];
+  assert.deepEqual([http.status, codes(http)], ['warning', ['paused']]);
+  assert.deepEqual([command.findings, command.primaries], [http.findings, http.primaries]);
+  const session = require('node:http2').connect(`http://${dev.servers[http.leader - 1]}`);
+  const call = session.request({ ':method': 'POST', ':path': '/tenure.v1.Admin/Status', 'content-type': 'application/grpc' });
+  const answer = Buffer.concat(await call.end(Buffer.alloc(5)).toArray());
+  session.destroy();
+  assert.ok(answer.includes(http.findings[0].what.sentence));
 });
 
 test('bad requests get an error', async () => {
@@ -88,15 +101,15 @@ test('bad requests get an error', async () => {
     const answer = await kit.request(base + path);
     assert.deepEqual([path, answer.code, typeof answer.json.message], [path, code, 'string']);
   }
-  assert.match((await kit.post(`${base}/v1/plan`, { file: '/etc/passwd' })).json.message, /"file" is unknown/);
+  assert.match((await kit.post(`${base}/v1/plan`, { file: '/etc/passwd' })).json.message, /unknown field `file`/);
   assert.equal((await kit.post(`${base}/v1/pause`, [])).code, 400);
 });
 
 test('other web sites are kept out', async () => {
   const code = async (path, headers) => (await kit.request(base + path, { headers })).code;
-  assert.equal(await code('/v1/pins', { host: 'localhost:1' }), 200);
-  assert.equal(await code('/v1/pins', { host: 'localhost.evil.example' }), 403);
-  assert.equal(await code('/v1/pins', { 'sec-fetch-site': 'cross-site' }), 403);
+  assert.equal(await code('/v1/cluster', { host: 'localhost:1' }), 200);
+  assert.equal(await code('/v1/cluster', { host: 'localhost.evil.example' }), 403);
+  assert.equal(await code('/v1/cluster', { 'sec-fetch-site': 'cross-site' }), 403);
   for (const headers of [{ origin: 'http://127.0.0.1:1' }, { origin: 'null' }, { 'content-type': 'text/plain' }]) {
     assert.equal((await kit.post(`${base}/v1/pause`, { cluster: true, reason: 'evil' }, { headers })).code, 403);
   }
@@ -107,25 +120,25 @@ test('tenure ui answers only with its key', async (t) => {
   const ui = kit.start('--server', dev.servers.join(), 'ui');
   t.after(ui.stop);
   const [door, key] = (await ui.line(Boolean)).address.split('/#key=');
-  for (const path of ['/v1/pins', '/page/live']) {
+  for (const path of ['/v1/cluster', '/page/live']) {
     for (const given of ['', key.slice(0, -1), '0'.repeat(32)]) {
       assert.equal((await kit.request(door + path, { headers: { authorization: `Bearer ${given}` } })).code, 403);
     }
   }
-  assert.equal((await kit.request(`${door}/v1/pins`, { headers: { authorization: `Bearer ${key}` } })).code, 200);
+  assert.equal((await kit.request(`${door}/v1/cluster`, { headers: { authorization: `Bearer ${key}` } })).code, 200);
 });
 
 test('a watch has the lines of the command, and resumes or says that it cannot', async (t) => {
   const [one, other] = dev.servers.map((it) => `http://${it}`);
   const everything = await watch(other, '', 0);
-  assert.deepEqual(everything.lines.flatMap((it) => misfits(it, { $ref: 'LineShape' })), []);
+  assert.deepEqual(everything.lines.flatMap((it) => misfits(it, { $ref: 'WatchLine' })), []);
   const first = await watch(one, '?service=web-server', everything.id);
   const command = kit.start('--server', dev.servers.join(), 'watch', 'web-server');
   t.after(command.stop);
   await command.line((it) => it.key === 'web-server on front-2');
   const bare = (lines) => lines.map((it) => ({ ...it, revision: 0 }));
   assert.deepEqual(bare(first.lines), bare(command.lines));
-  const { revision } = await dev.ask('instance', 'remove', 'web-server', 'front-2');
+  const { revision } = await dev.ask('service', 'instance', 'remove', 'web-server', 'front-2');
   for (const server of [one, other]) {
     const { isReset, lines } = await watch(server, '?service=web-server', revision, { 'last-event-id': first.id });
     assert.deepEqual([isReset, ...lines.map((it) => `${it.what} ${it.key}`)], [false, 'changed service web-server', 'removed web-server on front-2']);
@@ -141,4 +154,6 @@ test('without a quorum a server runs, but is not ready', async (t) => {
   signal('SIGSTOP');
   await kit.until('not ready', async () => (await code('/ready')) === 503);
   assert.equal(await code('/status'), 200);
+  const { status, leader, findings } = (await kit.request(`http://${dev.servers[0]}/v1/status`)).json;
+  assert.deepEqual([status, leader, findings[0].what.code], ['critical', null, 'no_quorum']);
 });

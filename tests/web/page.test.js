@@ -10,8 +10,8 @@ before(async () => {
   page = browser.page;
   dev = await kit.example();
   // On a busy machine, only the test may move the primary.
-  assert.ok((await dev.ask('automation', 'set', 'switchover=30s', 'fast_lease=10s', 'replica_grace=30s', 'stuck_after=30s')).revision);
-  assert.ok((await dev.ask('service', 'update', 'redis-server', '--anti-flap-ms', '3600000')).revision);
+  assert.ok((await dev.ask('cluster', 'set', 'switchover=30s', 'fast_lease=10s', 'replica_grace=30s', 'stuck_after=30s')).revision);
+  assert.ok((await dev.ask('service', 'set', 'redis-server', 'anti_flap=1h')).revision);
 });
 after(() => Promise.all([browser, ui].map((it) => it?.stop())));
 
@@ -123,6 +123,6 @@ test('a page that is cut off goes grey, says its age, and recovers', async () =>
 });
 
 test('the vendored library is the one that its page names', () => {
-  const read = (name) => require('node:fs').readFileSync(`${__dirname}/../../cli/page/vendor/${name}`, 'utf8');
+  const read = (name) => require('node:fs').readFileSync(`${__dirname}/../../web/page/vendor/${name}`, 'utf8');
   assert.ok(read('README.md').includes(createHash('sha256').update(read('preact.js')).digest('hex')));
 });

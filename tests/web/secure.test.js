@@ -13,7 +13,7 @@ let dev, admin, ca, base;
 before(async () => {
   dev = await kit.example();
   admin = (...words) => dev.ask('--login', dev.login, ...words);
-  ca = (await admin('authority', 'show')).pem;
+  ca = (await admin('access', 'authority', 'show')).pem;
   base = dev.follower.replace('http', 'https');
   for (const role of ['operator', 'reader', 'service']) {
     await kit.run('join', (await admin('invite', 'login', role, '--role', role)).line, '--out', file(role));
@@ -22,7 +22,7 @@ before(async () => {
 
 test('a stranger gets only the checks', async () => {
   for (const server of [base, dev.follower]) {
-    for (const [path, code] of [['/status', 200], ['/', 403], ['/v1/pins', 403], ['/v1/watch', 403], ['/page/live', 403]]) {
+    for (const [path, code] of [['/status', 200], ['/', 403], ['/v1/cluster', 403], ['/v1/watch', 403], ['/page/live', 403]]) {
       assert.equal((await kit.request(server + path, { ca })).code, code, server + path);
     }
   }
@@ -31,7 +31,7 @@ test('a stranger gets only the checks', async () => {
 test('each role has its own rights', async () => {
   for (const [role, codes] of [['operator', [200, 200, 200, 200]], ['reader', [200, 200, 403, 403]], ['service', [200, 403, 403, 403]]]) {
     const answers = [];
-    for (const path of ['pins', 'explain/redis-server', 'access/who']) answers.push(await kit.request(`${base}/v1/${path}`, as(role)));
+    for (const path of ['cluster', 'explain/redis-server', 'access/who']) answers.push(await kit.request(`${base}/v1/${path}`, as(role)));
     answers.push(await kit.post(`${base}/v1/pause`, PAUSE, as(role)));
     assert.deepEqual(answers.map((it) => it.code), codes, `${role}: ${answers.map((it) => it.json.message)}`);
   }
@@ -65,7 +65,7 @@ test('a revocation ends an open stream', async () => {
   stream.on('error', () => {}).resume();
   await admin('access', 'revoke', 'login', 'reader');
   await kit.until('the stream ends', () => stream.closed);
-  assert.equal((await kit.request(`${base}/v1/pins`, as('reader'))).code, 403);
+  assert.equal((await kit.request(`${base}/v1/cluster`, as('reader'))).code, 403);
 });
 
 test('a stranger who may see the page may not act', async () => {

@@ -17,7 +17,6 @@ pub mod namespaces;
 pub mod packages;
 pub mod planted;
 pub mod policy;
-pub mod schemas;
 pub mod simulate;
 pub mod source;
 pub mod stage;

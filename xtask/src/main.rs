@@ -25,7 +25,7 @@ enum Chore {
     Test(gate::Gate),
     /// Install the outside programs that the gate's tests need.
     Tools,
-    /// Format every crate, and write the schemas of the HTTP API.
+    /// Format every crate.
     Fix,
     /// Kill, freeze and restart servers under load, for a number of rounds.
     Chaos(long::Chaos),
@@ -81,7 +81,7 @@ fn run(chore: Chore) -> Result<(), Failure> {
     match chore {
         Chore::Test(which) => gate::test(&which),
         Chore::Tools => tools::ensure(Need::Tests),
-        Chore::Fix => gate::fix().and_then(|()| xtask::schemas::write()),
+        Chore::Fix => gate::fix(),
         Chore::Chaos(chaos) => chaos.run(),
         Chore::Operators(operators) => operators.run(),
         Chore::Alerts(alerts) => alerts.run(),

@@ -1,15 +1,19 @@
-//! `invite`, `access` and `authority`: the identities and rights in a secure cluster.
+//! `invite` and `access`: the identities and rights in a secure cluster.
 
 use super::Context;
 use crate::{
-    args, clock,
+    args::{self, Values},
     exit::{Exit, Failure},
-    output::{self, Out},
+    home::Reach,
+    output::{self, Out, dash},
 };
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::{path::PathBuf, time::Duration};
-use tenure_client::access::{Entry, Terms};
+use tenure_client::{
+    access::{Entry, Terms},
+    ops::{DoneView, values},
+};
 use tenure_core::access::Role;
 use tenure_core::{LoginName, NodeName, ServiceName};
 
@@ -90,45 +94,45 @@ pub enum AccessCommand {
         now: bool,
     },
     /// Change the role of a login, or the services of a node or login
-    #[command(
-        after_help = "Example:\n  tenure access set login ann --role admin\n  tenure access set node db-1 --allow mysql-server"
-    )]
+    #[command(after_help = "\
+The key `role` is reader, service, operator or admin. The keys `allow` and `deny` add and take away services.
+The instances of a node stay.
+
+Example:
+  tenure access set login ann role=admin
+  tenure access set node db-1 allow=mysql-server,redis-server")]
     Set {
         /// Whether to change a node or a login
         #[arg(value_parser = ["node", "login"])]
         kind: String,
         /// Name of the node or login
         name: String,
-        /// reader, service, operator or admin
-        #[arg(long, value_parser = role, required_unless_present_any = ["allow", "deny"])]
-        role: Option<Role>,
-        /// Services to add
-        #[arg(long, value_name = "SERVICE,..", value_delimiter = ',')]
-        allow: Vec<ServiceName>,
-        /// Services to take away; the instances of a node stay
-        #[arg(long, value_name = "SERVICE,..", value_delimiter = ',')]
-        deny: Vec<ServiceName>,
+        #[command(flatten)]
+        rights: Values,
     },
     /// Replace the key of your login now; copies of its file stop working
     #[command(after_help = "Example:\n  tenure access renew --login shop.pem")]
     Renew,
+    /// Make, show or replace the cluster's certificate authority
+    #[command(subcommand)]
+    Authority(AuthorityCommand),
 }
 
-/// The commands of `authority`.
+/// The commands of `access authority`.
 #[derive(Debug, Subcommand)]
 pub enum AuthorityCommand {
     /// Write the secret key of a new authority, for `access.authority_file` of all servers
-    #[command(after_help = "Example:\n  tenure authority new authority.pem")]
+    #[command(after_help = "Example:\n  tenure access authority new authority.pem")]
     New {
         /// File to write the key to; it must not exist yet
         file: PathBuf,
     },
     /// Print the certificates with which other programs verify the servers
-    #[command(after_help = "Example:\n  tenure authority show > ca.pem")]
+    #[command(after_help = "Example:\n  tenure access authority show > ca.pem")]
     Show,
     /// Replace the authority, such as after a server was stolen; nothing restarts
     #[command(
-        after_help = "Example:\n  tenure authority rotate\n  tenure authority rotate --finish"
+        after_help = "Example:\n  tenure access authority rotate\n  tenure access authority rotate --finish"
     )]
     Rotate {
         /// Stop trusting the old authority, once all nodes have renewed
@@ -184,7 +188,7 @@ pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, 
             ..terms(role, name.as_str())
         }],
     };
-    let access = context.cluster().await?.client().access();
+    let access = context.ops().await?.client().access();
     for terms in all {
         let line = access.invite(&terms).await?;
         let Terms {
@@ -207,95 +211,88 @@ pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, 
 }
 
 pub(super) async fn access(command: AccessCommand, context: &Context) -> Result<Exit, Failure> {
-    let access = context.cluster().await?.client().access();
+    let access = async || context.ops().await.map(|it| it.client().access());
     match command {
         AccessCommand::Who => {
-            let entries = access.who().await?;
+            let entries = context.ops().await?.who().await?;
             context
                 .out
-                .show(&entries, || table(context.out, &entries))?;
-            Ok(Exit::Ok)
+                .show(&entries, || table(context.out, &entries))
+                .map(|()| Exit::Ok)
         }
         AccessCommand::Revoke { kind, name, now } => {
-            let done = access.revoke(&format!("{kind}/{name}"), now).await?;
-            context.done(&format!("{kind} {name} revoked"), done)
-        }
-        AccessCommand::Set {
-            kind,
-            name,
-            role,
-            allow,
-            deny,
-        } => {
-            let done = access
-                .set_rights(&format!("{kind}/{name}"), role, &allow, &deny)
+            let done = access()
+                .await?
+                .revoke(&format!("{kind}/{name}"), now)
                 .await?;
-            context.done(&format!("rights of {kind} {name} set"), done)
+            context.done(&DoneView::new(format!("{kind} {name} revoked"), done))
+        }
+        AccessCommand::Set { kind, name, rights } => {
+            let ((role, [allow, deny]), whom) =
+                (parse_rights(&rights.values)?, format!("{kind}/{name}"));
+            let done = access()
+                .await?
+                .set_rights(&whom, role, &allow, &deny)
+                .await?;
+            context.done(&DoneView::new(format!("rights of {kind} {name} set"), done))
         }
         AccessCommand::Renew => {
-            access.renew(true).await?;
-            say(context, "the key was replaced")
+            access().await?.renew(true).await?;
+            context.say("the key was replaced")
         }
-    }
-}
-
-pub(super) async fn authority(
-    command: AuthorityCommand,
-    context: &Context,
-) -> Result<Exit, Failure> {
-    match command {
-        AuthorityCommand::New { file } => {
+        AccessCommand::Authority(AuthorityCommand::New { file }) => {
             tenure_server::new_authority(&file).map_err(Failure::local)?;
-            say(
-                context,
-                &format!(
-                    "{} has the key; give it to the servers alone",
-                    file.display()
-                ),
-            )
+            context.say(&format!(
+                "{} has the key; give it to the servers alone",
+                file.display()
+            ))
         }
-        AuthorityCommand::Show => {
+        AccessCommand::Authority(AuthorityCommand::Show) => {
             let none =
                 || Failure::invalid("there is no login here: run `tenure join`, or give --login");
-            let pem = context.global.login()?.ok_or_else(none)?.authorities_pem();
-            context.out.show(&json!({ "pem": pem }), || pem.clone())?;
-            Ok(Exit::Ok)
+            let login = Reach::find(&context.global).await?.login()?;
+            let pem = login.ok_or_else(none)?.authorities_pem();
+            context
+                .out
+                .show(&json!({ "pem": pem }), || pem)
+                .map(|()| Exit::Ok)
         }
-        AuthorityCommand::Rotate { finish: false, .. } => {
-            let done = context
-                .cluster()
-                .await?
-                .client()
-                .access()
-                .rotate_authority()
-                .await?;
-            context.done(
-                "the new authority signs now; run this again with --finish in some seconds",
-                done,
-            )
+        AccessCommand::Authority(AuthorityCommand::Rotate { finish: false, .. }) => {
+            let what = "the new authority signs now; run this again with --finish in some seconds";
+            context.done(&DoneView::new(
+                what,
+                access().await?.rotate_authority().await?,
+            ))
         }
-        AuthorityCommand::Rotate { force, .. } => {
-            let done = context
-                .cluster()
-                .await?
-                .client()
-                .access()
-                .finish_rotation(force)
-                .await?;
-            context.done("the old authority is retired", done)
+        AccessCommand::Authority(AuthorityCommand::Rotate { force, .. }) => {
+            let done = access().await?.finish_rotation(force).await?;
+            context.done(&DoneView::new("the old authority is retired", done))
         }
     }
 }
 
-fn say(context: &Context, what: &str) -> Result<Exit, Failure> {
-    context
-        .out
-        .show(&json!({ "what": what }), || what.to_owned())?;
-    Ok(Exit::Ok)
+/// The new role, the services to allow, and those to deny.
+fn parse_rights(given: &[values::Pair]) -> Result<(Option<Role>, [Vec<ServiceName>; 2]), Failure> {
+    let (mut new_role, [mut allow, mut deny]) = (None, [vec![], vec![]]);
+    for (key, value) in given {
+        let wrong = |why: String| Failure::invalid(format!("{key}={value}: {why}"));
+        let names = value
+            .split(',')
+            .map(ServiceName::new)
+            .collect::<Result<Vec<_>, _>>();
+        let names = names.map_err(|why| wrong(why.to_string()));
+        match key.as_str() {
+            "role" => new_role = Some(role(value).map_err(wrong)?),
+            "allow" => allow.extend(names?),
+            "deny" => deny.extend(names?),
+            _ => return Err(wrong("the keys are role, allow and deny".to_owned())),
+        }
+    }
+    Ok((new_role, [allow, deny]))
 }
 
 fn table(out: Out, entries: &[Entry]) -> String {
-    let mut grid = out.grid(&[
+    let header = [
         "kind",
         "name",
         "role",
@@ -304,25 +301,17 @@ fn table(out: Out, entries: &[Entry]) -> String {
         "key since",
         "until",
         "connected from",
-    ]);
-    for it in entries {
-        let cells = [
+    ];
+    out.table(header, entries, |it| {
+        [
             it.kind.clone(),
-            it.name.clone(),
-            it.role.clone(),
-            it.services.join(","),
-            it.standing.clone(),
-            it.key_since_ms.map(clock::utc).unwrap_or_default(),
-            it.until_ms.map(clock::utc).unwrap_or_default(),
-            it.connected_from.join(","),
-        ];
-        grid.row(cells.map(|cell| {
-            if cell.is_empty() {
-                "-".to_owned()
-            } else {
-                cell
-            }
-        }));
-    }
-    grid.to_string()
+            dash(Some(&it.name)),
+            dash(Some(&it.role)),
+            dash(Some(it.services.join(","))),
+            dash(Some(&it.standing)),
+            dash(it.key_since_ms),
+            dash(it.until_ms),
+            dash(Some(it.connected_from.join(","))),
+        ]
+    })
 }

@@ -15,7 +15,7 @@ use tenure_core::NodeName;
 
 /// The systems whose configuration Tenure reads.
 #[derive(Debug, Subcommand)]
-#[command(after_help = "Example:\n  tenure import sentinel /etc/redis/sentinel.conf")]
+#[command(after_help = "Example:\n  tenure cluster import sentinel /etc/redis/sentinel.conf")]
 pub enum ImportCommand {
     /// Print the topology and the configuration of servers and agents that replace Redis Sentinel
     #[command(after_help = "\
@@ -23,7 +23,7 @@ Use the file of a running Sentinel: it names the current primary, the replicas a
 This command changes nothing, and prints no password.
 
 Example:
-  tenure import sentinel /etc/redis/sentinel.conf --host 10.0.0.1")]
+  tenure cluster import sentinel /etc/redis/sentinel.conf --host 10.0.0.1")]
     Sentinel {
         /// The configuration of one Sentinel
         file: PathBuf,

@@ -87,15 +87,13 @@ pub(super) fn init(args: &InitArgs, context: &Context) -> Result<Exit, Failure> 
         tenure_server::new_authority(&config.authority_keys_file()).map_err(Failure::local)?;
     }
     create(&home.server(), &text)?;
-    let next = format!(
-        "start it: tenure server --config {}\nthen get a line for two more: tenure invite server --uses 2",
-        home.server().display()
-    );
+    let next =
+        "start it: tenure server\nthen get a line for two more: tenure invite server --uses 2";
     tell(
         context,
         &format!("server 1 of {}", args.cluster),
         &home.server(),
-        Some(&next),
+        Some(next),
     )
 }
 
@@ -160,12 +158,11 @@ impl Joining<'_> {
             &config,
             &(server_text(&self.home, &cluster, id.0, (raft, api)) + "join = true\n"),
         )?;
-        let next = format!("start it: tenure server --config {}", config.display());
         tell(
             self.context,
             &format!("server {id} of {cluster}"),
             &config,
-            Some(&next),
+            Some("start it: tenure server"),
         )
     }
 
@@ -214,7 +211,7 @@ impl Joining<'_> {
         }
         let next = if is_agent {
             format!(
-                "list its [[services]] in {0}, then start it: tenure agent --config {0}",
+                "list its [[services]] in {}, then start it: tenure agent",
                 file.display()
             )
         } else {

@@ -1,273 +1,380 @@
-//! `drain`, `maintenance` and `activate`: change the lifecycle of a node.
+//! `node drain`, `maintenance`, `activate` and `remove`: change the lifecycle of a node, and wait until it is empty.
 
-mod emptying;
-pub(super) mod evacuation;
-
-use super::{Context, copies::Step, find_node};
+use super::{Context, copies, node};
 use crate::{
-    args,
-    cluster::Cluster,
-    context::DoneShape,
+    args::{Because, Expected, OfNode},
     exit::{Exit, Failure},
-    output::{escape, shape},
+    output::{Bar, lines, remark},
 };
 use clap::Args;
-use emptying::{Emptied, Left, MovedAway};
-use evacuation::Remaining;
 use serde::Serialize;
-use tenure_core::{Command, Done, Lifecycle, Node, NodeRef, Note, RecordKind, Revision, State};
-use tokio::time::Instant;
+use std::collections::{BTreeMap, BTreeSet};
+use tenure_client::ops::{AssignmentView, DoneView, ExplanationView, FailureKind, Ops};
+use tenure_core::{Command, Done, Kind, Lifecycle, Node, RecordKind, ServiceName, State};
+
+/// How many items of each service an error names.
+const NAMED: u32 = 20;
 
 /// A node, and the reason for the change of its lifecycle.
 #[derive(Debug, Args)]
 pub struct LifecycleArgs {
-    /// Name of the node, or its number as id:7
-    #[arg(value_parser = args::node)]
-    pub(super) node: NodeRef,
-    /// Reason, shown to other operators
-    #[arg(long, value_parser = args::note, default_value = "")]
-    pub(super) reason: Note,
-    /// Change only if the node is still at this revision (its `modified`); default: the current one
-    #[arg(long, value_name = "REVISION")]
-    pub(super) expected: Option<u64>,
+    #[command(flatten)]
+    of: OfNode,
+    #[command(flatten)]
+    why: Because,
+    #[command(flatten)]
+    expected: Expected,
 }
 
 /// A node to drain.
 #[derive(Debug, Args)]
 pub struct DrainArgs {
     #[command(flatten)]
-    of: LifecycleArgs,
-    /// Wait until the node has no primaries and no copies of items, for at most --deadline; exit code 1 if
-    /// some are left
+    change: LifecycleArgs,
+    /// Return at once; the leader goes on
     #[arg(long)]
-    wait: bool,
+    no_wait: bool,
     /// Drain even if some items end up with fewer copies than their policy wants
     #[arg(long)]
     accept_loss: bool,
 }
 
-/// What `drain` and `maintenance` print with `--json`.
-#[derive(Serialize)]
-struct LifecycleShape<'a> {
-    #[serde(flatten)]
-    done: DoneShape<'a>,
+/// A node to remove.
+#[derive(Debug, Args)]
+pub struct RemoveArgs {
+    #[command(flatten)]
+    change: LifecycleArgs,
+    /// Remove the node at once, even if items are left with too few copies or with none
+    #[arg(long)]
+    accept_loss: bool,
+}
+
+/// What has left a node, and what is still there.
+#[derive(Default, Serialize)]
+struct Progress {
     /// The services whose primary has moved away, each with its new primary.
-    moved: Vec<MovedAway>,
-    /// The services whose primary is still on the node.
-    left: Vec<Left>,
-    /// The services of which the node still has copies of items.
-    copies: Vec<Remaining>,
+    moved: Vec<AssignmentView>,
+    /// The services whose primary is still on the node, each with the leader's reason.
+    left: Vec<ExplanationView>,
+    /// For each service, how many items still have a copy on the node.
+    copies: BTreeMap<ServiceName, u64>,
+}
+
+impl Progress {
+    fn remaining(&self) -> Vec<String> {
+        let primaries = self
+            .left
+            .iter()
+            .map(|it| format!("{}: still primary here; {}", it.service, it.sentence()));
+        let copies = self
+            .copies
+            .iter()
+            .map(|(name, items)| format!("{name}: copies of {items} items are still here"));
+        primaries.chain(copies).collect()
+    }
+}
+
+/// A node that a command changes.
+struct Changing<'a> {
+    context: &'a Context,
+    ops: Ops,
+    args: LifecycleArgs,
+    node: Node,
+    /// The services whose primary was seen on the node.
+    primaries: BTreeSet<ServiceName>,
+    /// The services of the kind `copies` that have an instance on the node.
+    holding: Vec<ServiceName>,
+}
+
+impl<'a> Changing<'a> {
+    async fn read(args: LifecycleArgs, context: &'a Context) -> Result<Self, Failure> {
+        let (ops, (node, _)) = (
+            context.ops().await?,
+            node::read(&args.of.node, context).await?,
+        );
+        let kinds = [
+            RecordKind::Service,
+            RecordKind::Assignment,
+            RecordKind::Instance,
+        ];
+        let state = ops.state(&kinds, &[]).await?;
+        let keeps_copies = |name: &&ServiceName| {
+            state
+                .services()
+                .get(*name)
+                .is_some_and(|it| it.kind() == Kind::Copies)
+        };
+        Ok(Self {
+            primaries: primaries_on(&state, &node).collect(),
+            holding: state
+                .services_on(node.id)
+                .filter(keeps_copies)
+                .cloned()
+                .collect(),
+            context,
+            ops,
+            args,
+            node,
+        })
+    }
+
+    /// Sets the lifecycle. A rejected drain names the items that prevent it.
+    async fn set(&mut self, to: Lifecycle, accept_loss: bool) -> Result<Done, Failure> {
+        let command = Command::SetLifecycle {
+            node: self.node.id.into(),
+            expected: self.args.expected.or(self.node.modified),
+            to,
+            reason: self.args.why.reason.clone(),
+            accept_loss,
+        };
+        match self.ops.client().admin().execute(command).await {
+            Ok(done) => {
+                // `--expected` applies to the first change only. Later ones go on from this one.
+                (self.args.expected, self.node.lifecycle) = (Expected::default(), to);
+                Ok(done)
+            }
+            Err(why) if to == Lifecycle::Draining => {
+                Err(self.explained(why.into(), copies::Step::Drain).await)
+            }
+            Err(why) => Err(why.into()),
+        }
+    }
+
+    /// Starts a drain. The cluster would reject a second one, but a command must be able to wait again.
+    async fn drain(&mut self, accept_loss: bool) -> Result<Done, Failure> {
+        if self.node.lifecycle == Lifecycle::Draining
+            && self.args.expected.or(self.node.modified) == self.node.modified
+        {
+            return Ok(Done {
+                revision: self.node.modified,
+                created: None,
+            });
+        }
+        self.set(Lifecycle::Draining, accept_loss).await
+    }
+
+    async fn look(&mut self) -> Result<Progress, Failure> {
+        let kinds = [
+            RecordKind::Node,
+            RecordKind::Service,
+            RecordKind::Assignment,
+        ];
+        let (state, mut progress) = (self.ops.state(&kinds, &[]).await?, Progress::default());
+        self.node = tenure_client::ops::find_node(&state, &self.node.id.into())?.clone();
+        let here: BTreeSet<ServiceName> = primaries_on(&state, &self.node).collect();
+        self.primaries.extend(here.clone());
+        let moved = self
+            .primaries
+            .difference(&here)
+            .filter_map(|name| state.assignment(name));
+        progress.moved = moved.map(|now| AssignmentView::new(&state, now)).collect();
+        for name in &here {
+            let (_, why) = self.ops.client().admin().explain(name).await?;
+            progress.left.push(ExplanationView::new(name, why));
+        }
+        for name in &self.holding {
+            let status = self.ops.copies(name.clone()).await?;
+            let own = status
+                .holders
+                .iter()
+                .find(|it| it.node == self.node.id && it.items > 0);
+            progress
+                .copies
+                .extend(own.map(|it| (name.clone(), it.items)));
+        }
+        Ok(progress)
+    }
+
+    /// Prints each move and each hold, until `is_done` or the deadline.
+    async fn wait(&mut self, is_done: fn(&Progress) -> bool) -> Result<Progress, Failure> {
+        let (mut told, mut total, mut bar) = (BTreeSet::new(), 0, Bar::new(self.context.out.json));
+        loop {
+            let progress = self.look().await?;
+            let moved = progress.moved.iter().map(|it| {
+                let to = it.primary.as_ref().map_or("nobody", |it| &it.node);
+                (
+                    (it.service.clone(), None),
+                    format!("{}: moved to {to}, epoch {}", it.service, it.epoch),
+                )
+            });
+            let held = progress.left.iter().filter_map(|it| {
+                let kind = it
+                    .hold
+                    .as_ref()
+                    .filter(|it| !it.hold.reason.is_serving())?
+                    .kind;
+                Some((
+                    (it.service.clone(), Some(kind)),
+                    format!("{}: {}", it.service, it.sentence()),
+                ))
+            });
+            for (key, line) in moved.chain(held) {
+                if told.insert(key) && !self.context.out.json {
+                    remark(&line);
+                }
+            }
+            let items: u64 = progress.copies.values().sum();
+            total = items.max(total);
+            if total > 0 {
+                bar.draw(
+                    total - items,
+                    total,
+                    &format!("copies of {items} items are still on {}", self.node.name),
+                );
+            }
+            if is_done(&progress) || !self.context.looks_again().await {
+                return Ok(progress);
+            }
+        }
+    }
+
+    fn tell(&self, what: &str, done: Done, progress: &Progress) -> Result<(), Failure> {
+        #[derive(Serialize)]
+        struct Shape<'a> {
+            #[serde(flatten)]
+            done: &'a DoneView,
+            #[serde(flatten)]
+            progress: &'a Progress,
+        }
+        let done = &DoneView::new(format!("node {} {what}", self.node.name), done);
+        let heading = format!("{} (revision {})", done.what, done.revision);
+        let text = || lines([heading].into_iter().chain(progress.remaining()));
+        self.context.out.show(&Shape { done, progress }, text)
+    }
+
+    /// Adds the items that prevent the drain or removal to a rejection, if there are any.
+    async fn explained(&self, refused: Failure, step: copies::Step) -> Failure {
+        if refused.shown.kind != FailureKind::Rejected {
+            return refused;
+        }
+        let mut all = self
+            .ops
+            .obstacles(&self.node.id.into(), NAMED)
+            .await
+            .unwrap_or_default();
+        all.retain(|it| step.of(it).0 > 0);
+        match all.is_empty() {
+            true => refused,
+            false => refused
+                .and(&copies::told(&all, step))
+                .and("repeat with --accept-loss to proceed anyway"),
+        }
+    }
+
+    /// Removes the node's instance from a service of the kind `copies`, and the node's copies from the ledger.
+    async fn take_away(&self, service: &ServiceName, accept_loss: bool) -> Result<(), Failure> {
+        let (client, node) = (self.ops.client(), self.node.id.into());
+        if let Err(why) = client
+            .copies(service.clone())
+            .empty_holder(&node, accept_loss)
+            .await
+        {
+            let (why, name) = (
+                self.explained(why.into(), copies::Step::Removal).await,
+                &self.node.name,
+            );
+            return Err(match (why.shown.kind, self.node.lifecycle) {
+                (FailureKind::Rejected, Lifecycle::Joining) => why.and(&format!(
+                    "node {name} is joining, so its copies do not move to other nodes: run `tenure node activate \
+                     {name}`, then remove it again"
+                )),
+                _ => why,
+            });
+        }
+        if let Some(instance) = self
+            .ops
+            .service_state(service)
+            .await?
+            .instance(service, self.node.id)
+        {
+            let (service, expected) = (service.clone(), instance.modified);
+            client
+                .admin()
+                .execute(Command::RemoveInstance {
+                    service,
+                    node,
+                    expected,
+                })
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+fn primaries_on<'a>(state: &'a State, node: &'a Node) -> impl Iterator<Item = ServiceName> + 'a {
+    let is_here = |name: &&ServiceName| {
+        let primary = state.assignment(name).and_then(|now| now.primary);
+        primary.is_some_and(|it| it.node == node.id)
+    };
+    state.services().keys().filter(is_here).cloned()
 }
 
 pub(super) async fn activate(args: LifecycleArgs, context: &Context) -> Result<Exit, Failure> {
-    let cluster = context.cluster().await?;
-    let node = read(&cluster, &args.node).await?;
-    let done = send(&cluster, &node, Lifecycle::Active, &args).await?;
-    context.done(&format!("node {} is active", node.name), done)
+    let mut it = Changing::read(args, context).await?;
+    let done = it.set(Lifecycle::Active, false).await?;
+    context.done(&DoneView::new(
+        format!("node {} is active", it.node.name),
+        done,
+    ))
 }
 
 pub(super) async fn drain(args: DrainArgs, context: &Context) -> Result<Exit, Failure> {
-    let until = Instant::now() + context.global.deadline();
-    let cluster = context.cluster().await?;
-    let node = read(&cluster, &args.of.node).await?;
-    let before = emptying::held(&cluster, &node).await?;
-    let services = evacuation::services(&cluster, &node).await?;
-    // The cluster rejects a second drain of a draining node. `--wait` must still work for such a node, so the command
-    // skips the drain and only waits.
-    let goes_on = args.wait && args.of.expected.is_none() && node.lifecycle == Lifecycle::Draining;
-    let done = if goes_on {
-        unchanged(&node)
-    } else {
-        match begin_drain(&cluster, &node, &args.of, args.accept_loss).await {
-            Ok(done) => done,
-            Err(why) => {
-                let why = evacuation::explained(why, &cluster, &node, Step::Drain);
-                return Err(why.await);
-            }
-        }
+    let mut it = Changing::read(args.change, context).await?;
+    let done = it.drain(args.accept_loss).await?;
+    let progress = match args.no_wait {
+        true => it.look().await?,
+        false => it.wait(|it| it.remaining().is_empty()).await?,
     };
-    let (emptied, copies) = if args.wait {
-        let emptied = emptying::wait(&cluster, &node, before, context).await?;
-        let copies = evacuation::wait(&cluster, &node, &services, until, context).await?;
-        (emptied, copies)
-    } else {
-        let emptied = emptying::look(&cluster, &node, before).await?;
-        (emptied, evacuation::look(&cluster, &node, &services).await?)
-    };
-    let what = format!("node {} is draining", node.name);
-    let exit = match (emptied.is_empty() && copies.is_empty()) || !args.wait {
-        true => Exit::Ok,
-        false => Exit::Warning,
-    };
-    tell(&what, done, emptied, copies, context)?;
-    Ok(exit)
+    it.tell("is draining", done, &progress)?;
+    Ok(Exit::ok_if(args.no_wait || progress.remaining().is_empty()))
 }
 
 /// A silent node under maintenance raises no alarm, so the loss of a primary there would go unnoticed. A node
 /// with primaries is therefore drained first.
 pub(super) async fn maintenance(args: LifecycleArgs, context: &Context) -> Result<Exit, Failure> {
-    let cluster = context.cluster().await?;
-    let mut node = read(&cluster, &args.node).await?;
-    let before = emptying::held(&cluster, &node).await?;
-    let mut emptied = Emptied::default();
-    let mut expected = args.expected;
-    if !before.is_empty() {
-        if node.lifecycle != Lifecycle::Draining {
-            send(&cluster, &node, Lifecycle::Draining, &args).await?;
-            expected = None;
+    let (mut it, mut progress) = (Changing::read(args, context).await?, Progress::default());
+    // Copies stay on a node under maintenance.
+    it.holding.clear();
+    if !it.primaries.is_empty() {
+        let done = it.drain(false).await?;
+        progress = it.wait(|it| it.left.is_empty()).await?;
+        if !progress.left.is_empty() {
+            let what = "is draining and not under maintenance yet, because it still has primaries";
+            return it.tell(what, done, &progress).map(|()| Exit::Warning);
         }
-        emptied = emptying::wait(&cluster, &node, before, context).await?;
-        node = read(&cluster, &NodeRef::Id(node.id)).await?;
     }
-    if !emptied.is_empty() {
-        let what = format!(
-            "node {} is draining and not under maintenance yet, because it still has primaries",
-            node.name
-        );
-        tell(&what, unchanged(&node), emptied, vec![], context)?;
-        return Ok(Exit::Warning);
+    let done = it.set(Lifecycle::Maintenance, false).await?;
+    it.tell("is under maintenance", done, &progress)
+        .map(|()| Exit::Ok)
+}
+
+pub(super) async fn remove(args: RemoveArgs, context: &Context) -> Result<Exit, Failure> {
+    let mut it = Changing::read(args.change, context).await?;
+    // An active node would get new copies, and would register the instances again that are removed below.
+    // Draining prevents both. A joining node cannot drain, and does neither: it never had an agent.
+    if !it.holding.is_empty() && it.node.lifecycle != Lifecycle::Joining {
+        it.drain(args.accept_loss).await?;
+        let progress = match args.accept_loss {
+            true => it.look().await?,
+            false => it.wait(|it| it.copies.is_empty()).await?,
+        };
+        if !args.accept_loss && !progress.copies.is_empty() {
+            let (name, left) = (&it.node.name, progress.remaining().join("; "));
+            let why = format!(
+                "node {name} is draining and not removed yet: {left}; run the same command again to continue"
+            );
+            return Err(Failure::new(FailureKind::Held, why));
+        }
     }
-    let args = LifecycleArgs { expected, ..args };
-    let done = send(&cluster, &node, Lifecycle::Maintenance, &args).await?;
-    let what = format!("node {} is under maintenance", node.name);
-    tell(&what, done, emptied, vec![], context)?;
-    Ok(Exit::Ok)
-}
-
-fn unchanged(node: &Node) -> Done {
-    Done {
-        revision: node.modified,
-        created: None,
+    for service in &it.holding {
+        it.take_away(service, args.accept_loss).await?;
     }
-}
-
-async fn read(cluster: &Cluster, node: &NodeRef) -> Result<Node, Failure> {
-    let state: State = cluster.state(&[RecordKind::Node], &[]).await?;
-    find_node(&state, node).cloned()
-}
-
-async fn send(
-    cluster: &Cluster,
-    node: &Node,
-    to: Lifecycle,
-    args: &LifecycleArgs,
-) -> Result<Done, Failure> {
-    set(cluster, node, to, args, false).await
-}
-
-pub(super) async fn begin_drain(
-    cluster: &Cluster,
-    node: &Node,
-    args: &LifecycleArgs,
-    accept_loss: bool,
-) -> Result<Done, Failure> {
-    set(cluster, node, Lifecycle::Draining, args, accept_loss).await
-}
-
-async fn set(
-    cluster: &Cluster,
-    node: &Node,
-    to: Lifecycle,
-    args: &LifecycleArgs,
-    accept_loss: bool,
-) -> Result<Done, Failure> {
-    let command = Command::SetLifecycle {
-        node: NodeRef::Id(node.id),
-        expected: args.expected.map_or(node.modified, Revision),
-        to,
-        reason: args.reason.clone(),
-        accept_loss,
+    let command = Command::RemoveNode {
+        node: it.node.id.into(),
+        expected: it.args.expected.or(it.node.modified),
+        reason: it.args.why.reason,
     };
-    cluster.execute(command).await
-}
-
-fn tell(
-    what: &str,
-    done: Done,
-    emptied: Emptied,
-    copies: Vec<Remaining>,
-    context: &Context,
-) -> Result<(), Failure> {
-    let shape = LifecycleShape {
-        done: DoneShape {
-            what,
-            done: shape::Done::from(done),
-        },
-        moved: emptied.moved,
-        left: emptied.left,
-        copies,
-    };
-    context.out.show(&shape, || text(&shape, done.revision))
-}
-
-/// The final output for people. It omits the services that have moved, because each move was printed already.
-fn text(shape: &LifecycleShape<'_>, revision: Revision) -> String {
-    let heading = format!("{} (revision {revision})", shape.done.what);
-    let left = shape.left.iter().map(ToString::to_string);
-    let copies = shape.copies.iter().map(ToString::to_string);
-    let lines = std::iter::once(heading).chain(left).chain(copies);
-    lines
-        .map(|line| escape(&line))
-        .collect::<Vec<_>>()
-        .join("\n")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use tenure_core::{
-        ServiceName,
-        decision::{Excluded, Hold, PassedOver},
-    };
-
-    #[test]
-    fn a_service_that_did_not_move_is_shown_with_the_reason() {
-        let name = |text: &str| ServiceName::new(text).unwrap();
-        let hold = Hold::NoCandidate {
-            excluded: vec![Excluded {
-                node: "db-3".parse().unwrap(),
-                why: PassedOver::NotInSync,
-            }],
-        };
-        let moved = MovedAway::new(&name("redis-server"), "db-2", 5);
-        assert_eq!(moved.to_string(), "redis-server: moved to db-2, epoch 5");
-        let emptied = Emptied {
-            moved: vec![moved],
-            left: vec![
-                Left::new(&name("mysql-server"), Some(&Err(hold))),
-                Left::new(&name("queue"), None),
-            ],
-        };
-        let done = Done {
-            revision: Revision(88),
-            created: None,
-        };
-        let shape = LifecycleShape {
-            done: DoneShape {
-                what: "node db-1 is draining",
-                done: done.into(),
-            },
-            moved: emptied.moved,
-            left: emptied.left,
-            copies: vec![],
-        };
-        let wanted = "\
-node db-1 is draining (revision 88)
-mysql-server: still primary here; held: no candidate: db-3: it is not in sync yet
-queue: still primary here";
-        assert_eq!(text(&shape, done.revision), wanted);
-        let json = serde_json::to_value(&shape).unwrap();
-        let known = [
-            "what", "revision", "node", "epoch", "moved", "left", "copies",
-        ];
-        assert!(known.iter().all(|key| json.get(key).is_some()), "{json}");
-        let hold = &json["left"][0]["hold"];
-        assert_eq!(hold["number"], 7);
-        assert_eq!(hold["code"], "no_candidate");
-        assert_eq!(hold["values"]["excluded"][0]["why"]["code"], "not_in_sync");
-        assert_eq!(
-            hold["sentence"],
-            "no candidate: db-3: it is not in sync yet"
-        );
-    }
+    context
+        .execute(format!("node {} removed", it.node.name), command)
+        .await
 }

@@ -1,20 +1,27 @@
 //! `node`: the machines that run services.
 
 use super::{
-    Context, find_node,
-    lifecycle::{self, DrainArgs, LifecycleArgs},
-    node_change, node_remove,
+    Context, instance,
+    lifecycle::{self, DrainArgs, LifecycleArgs, RemoveArgs},
 };
 use crate::{
-    args,
+    args::{self, Expected, Lasting, OfNode, Values},
     exit::{Exit, Failure},
-    output::{Out, escape, shape},
+    output::{Out, dash, lines},
 };
-use clap::{Args, Subcommand};
-use serde::Serialize;
+use clap::{Subcommand, builder::PossibleValuesParser};
+use tenure_client::ops::{FailureKind, NodeDetail, NodeView, find_node, values};
 use tenure_core::{
-    Attributes, Command, Incarnation, Node, NodeName, NodeRef, RecordKind, State, Zone,
+    Command, Node, NodeName, NodeRef, PinKind, RecordKind, Revision, TopologyNode, wording,
 };
+
+/// Says which command takes a node out of use in which way.
+pub const WHICH: &str = "\
+To take a node out of use:
+  pin NODE down   keeps all as it is, and gives the node no new primary
+  drain           also moves its primaries and copies away; it still serves as replica and peer
+  maintenance     moves its primaries away, and raises no alarm while the node is off
+`activate` ends a drain or maintenance.";
 
 /// The commands of `node`.
 #[derive(Debug, Subcommand)]
@@ -26,19 +33,79 @@ pub enum NodeCommand {
         #[arg(long)]
         removed: bool,
     },
-    /// Show one node, its instances and its pin
+    /// Show one node and its instances
     #[command(after_help = "Example:\n  tenure node show db-1")]
-    Show {
-        /// Name of the node, or its number as id:7
-        #[arg(value_parser = args::node)]
-        node: NodeRef,
+    Show(OfNode),
+    /// Move a node's primaries and copies to other nodes; it keeps serving as replica and peer
+    #[command(after_help = "\
+Tenure moves each primary by switchover, without losing a write. It copies each item to another node before
+this node deletes its copy. If too few nodes are left for that, Tenure rejects the drain and names the items.
+The command prints each move, and waits for at most --deadline. Exit code 1 if something is left then.
+
+Example:
+  tenure node drain db-1 --reason 'new disks'
+  tenure node drain storage-1 --deadline 1h")]
+    Drain(DrainArgs),
+    /// Move a node's primaries away and put it under maintenance: it gets no roles, and raises no alarm
+    #[command(after_help = "\
+Tenure first moves the node's primaries away, for at most --deadline. If one is left then, the node stays
+draining and the exit code is 1.
+
+Example:
+  tenure node maintenance db-1 --reason 'new disks'")]
+    Maintenance(LifecycleArgs),
+    /// Let a node take roles, such as after a drain or maintenance
+    #[command(after_help = "Example:\n  tenure node activate db-1")]
+    Activate(LifecycleArgs),
+    /// Keep a node's primaries there (up), or give it no new ones (down)
+    #[command(after_help = "\
+A new pin replaces the old one. The leader's clock decides when a pin ends.
+
+Example:
+  tenure node pin db-2 down --for 2h --reason 'disk is being replaced'")]
+    Pin {
+        #[command(flatten)]
+        of: OfNode,
+        /// Direction of the pin
+        #[arg(value_parser = PossibleValuesParser::new(["up", "down"]))]
+        pin: String,
+        #[command(flatten)]
+        lasting: Lasting,
+        #[command(flatten)]
+        expected: Expected,
     },
-    /// Add a node; its lifecycle starts as `joining`
-    #[command(after_help = "Example:\n  tenure node add db-4 --zone b --label disk=nvme")]
-    Add(AddArgs),
-    /// Change a node's zone, labels or weight
-    #[command(after_help = "Example:\n  tenure node update db-4 --weight 50")]
-    Update(node_change::UpdateArgs),
+    /// Remove the pin of a node
+    #[command(after_help = "Example:\n  tenure node unpin db-2")]
+    Unpin {
+        #[command(flatten)]
+        of: OfNode,
+        #[command(flatten)]
+        expected: Expected,
+    },
+    /// Add a node; an agent adds its own
+    #[command(after_help = "Example:\n  tenure node add db-4 zone=b labels.disk=nvme")]
+    Add {
+        /// Name of the node: a-z, 0-9 and -
+        name: NodeName,
+        /// The same keys as for `set`
+        #[arg(value_name = "KEY=VALUE", value_parser = args::pair)]
+        values: Vec<values::Pair>,
+    },
+    /// Change the keys `zone`, `weight` and `labels.NAME` of a node
+    #[command(after_help = "\
+The zone is the node's failure domain. The weight is its share of copies and load: 0 to 100000, usually 100.
+An empty value removes the zone or a label.
+
+Example:
+  tenure node set db-4 weight=50 labels.disk=")]
+    Set {
+        #[command(flatten)]
+        of: OfNode,
+        #[command(flatten)]
+        wanted: Values,
+        #[command(flatten)]
+        expected: Expected,
+    },
     /// Remove a node for good; its number is never used again
     #[command(after_help = "\
 Tenure first copies the node's items to other nodes, for at most --deadline. If some are left then, the node
@@ -49,251 +116,197 @@ need its copies.
 Example:
   tenure node remove db-4 --reason sold
   tenure node remove storage-4 --deadline 1h")]
-    Remove(node_remove::RemoveArgs),
-    /// Let a node take roles; the same as `tenure activate`
-    #[command(after_help = "Example:\n  tenure node activate db-4")]
-    Activate(LifecycleArgs),
-    /// Move a node's primaries and copies to other nodes; the same as `tenure drain`
-    #[command(after_help = "Example:\n  tenure node drain db-4 --reason 'new disks'")]
-    Drain(DrainArgs),
-    /// Put a node under maintenance; the same as `tenure maintenance`
-    #[command(after_help = "Example:\n  tenure node maintenance db-4 --reason 'new disks'")]
-    Maintenance(LifecycleArgs),
-    /// Start a node's next incarnation, as its agent does when it starts
-    #[command(after_help = "Example:\n  tenure node join db-4")]
-    Join {
-        /// Name of the node, or its number as id:7
-        #[arg(value_parser = args::node)]
-        node: NodeRef,
-        /// Previous incarnation of the node; default: the current one
-        #[arg(long, value_name = "N")]
-        last: Option<u64>,
-    },
-}
-
-/// A node to add.
-#[derive(Debug, Args)]
-pub struct AddArgs {
-    /// Name of the node: a-z, 0-9 and -
-    name: NodeName,
-    /// Failure domain of the node
-    #[arg(long)]
-    zone: Option<Zone>,
-    /// Label to set; repeatable
-    #[arg(long, value_name = "KEY=VALUE", value_parser = args::pair)]
-    label: Vec<(String, String)>,
-    /// Relative share of copies and load, 0 to 100000
-    #[arg(long, default_value_t = 100)]
-    weight: u32,
+    Remove(RemoveArgs),
 }
 
 pub(super) async fn run(command: NodeCommand, context: &Context) -> Result<Exit, Failure> {
+    let out = context.out;
     match command {
-        NodeCommand::List { removed } => list(removed, context).await,
-        NodeCommand::Show { node } => show(&node, context).await,
-        NodeCommand::Add(args) => add(args, context).await,
-        NodeCommand::Update(args) => node_change::update(args, context).await,
-        NodeCommand::Remove(args) => node_remove::run(args, context).await,
-        NodeCommand::Activate(args) => lifecycle::activate(args, context).await,
+        NodeCommand::List { removed } => {
+            let all = context.ops().await?.nodes(removed).await?;
+            out.show(&all, || table(out, &all)).map(|()| Exit::Ok)
+        }
+        NodeCommand::Show(of) => {
+            let shown = context.ops().await?.node(&of.node).await?;
+            out.show(&shown, || describe(out, &shown))
+                .map(|()| Exit::Ok)
+        }
         NodeCommand::Drain(args) => lifecycle::drain(args, context).await,
         NodeCommand::Maintenance(args) => lifecycle::maintenance(args, context).await,
-        NodeCommand::Join { node, last } => join(node, last, context).await,
+        NodeCommand::Activate(args) => lifecycle::activate(args, context).await,
+        NodeCommand::Remove(args) => lifecycle::remove(args, context).await,
+        NodeCommand::Pin {
+            of,
+            pin,
+            lasting,
+            expected,
+        } => set_pin(&of, &pin, lasting, expected, context).await,
+        NodeCommand::Unpin { of, expected } => {
+            let (now, pinned) = read(&of.node, context).await?;
+            let none = || {
+                Failure::new(
+                    FailureKind::NotFound,
+                    format!("node {} has no pin", now.name),
+                )
+            };
+            let (node, expected) = (now.id.into(), expected.or(pinned.ok_or_else(none)?));
+            context
+                .execute(
+                    format!("pin of node {} removed", now.name),
+                    Command::RemovePin { node, expected },
+                )
+                .await
+        }
+        NodeCommand::Add { name, values } => {
+            let TopologyNode {
+                zone,
+                labels,
+                weight,
+            } = values::assign(TopologyNode::default(), &values, "a node")?;
+            context
+                .execute(
+                    format!("node {name} added"),
+                    Command::AddNode {
+                        name,
+                        zone,
+                        labels,
+                        weight,
+                    },
+                )
+                .await
+        }
+        NodeCommand::Set {
+            of,
+            wanted,
+            expected,
+        } => set(&of.node, &wanted, expected, context).await,
     }
 }
 
-async fn list(removed: bool, context: &Context) -> Result<Exit, Failure> {
-    let cluster = context.cluster().await?;
-    let heard = async { Ok(cluster.admin().hearing().await?.1) };
-    let (state, heard) = tokio::try_join!(cluster.state(&[RecordKind::Node], &[]), heard)?;
-    let nodes: Vec<&Node> = state
-        .nodes()
-        .values()
-        .map(AsRef::as_ref)
-        .filter(|node| removed || node.is_present())
-        .collect();
-    let of = |node: &Node| heard.iter().find(|heard| heard.node == node.id).copied();
-    let shape = |node: &&Node| ListedShape {
-        node: Node::clone(node),
-        silent_ms: of(node).map(|heard| heard.silent.0),
-        lost: of(node).is_some_and(|heard| heard.lost),
+/// A node, and the revision of its pin.
+pub(super) async fn read(
+    node: &NodeRef,
+    context: &Context,
+) -> Result<(Node, Option<Revision>), Failure> {
+    let state = context
+        .ops()
+        .await?
+        .state(&[RecordKind::Node, RecordKind::Pin], &[])
+        .await?;
+    let node = find_node(&state, node)?;
+    Ok((
+        node.clone(),
+        state.pins().get(&node.id).map(|it| it.modified),
+    ))
+}
+
+async fn set_pin(
+    of: &OfNode,
+    pin: &str,
+    lasting: Lasting,
+    expected: Expected,
+    context: &Context,
+) -> Result<Exit, Failure> {
+    let (until, (now, pinned)) = (lasting.end()?.timestamp()?, read(&of.node, context).await?);
+    let what = format!("node {} pinned {pin} {}", now.name, wording::until(until));
+    let command = Command::SetPin {
+        node: now.id.into(),
+        expected: expected.given().or(pinned),
+        kind: if pin == "up" {
+            PinKind::Up
+        } else {
+            PinKind::Down
+        },
+        until,
+        reason: lasting.reason,
     };
-    let shapes: Vec<ListedShape> = nodes.iter().map(shape).collect();
-    let listed = || {
-        let mut grid = context.out.grid(&[
-            "node",
-            "id",
-            "zone",
-            "lifecycle",
-            "last heard",
-            "incarnation",
-            "weight",
-            "labels",
-        ]);
-        for node in &nodes {
-            let [name, id, zone, lifecycle, rest @ ..] = cells(node);
-            let [incarnation, weight, labels] = rest;
-            let heard = of(node).map_or_else(|| "-".to_owned(), |heard| heard.to_string());
-            grid.row([
-                name,
-                id,
-                zone,
-                lifecycle,
-                heard,
-                incarnation,
-                weight,
-                labels,
-            ]);
-        }
-        grid.to_string()
+    context.execute(what, command).await
+}
+
+async fn set(
+    node: &NodeRef,
+    wanted: &Values,
+    expected: Expected,
+    context: &Context,
+) -> Result<Exit, Failure> {
+    let (now, _) = read(node, context).await?;
+    let base = TopologyNode {
+        zone: now.zone,
+        labels: now.labels,
+        weight: now.weight,
     };
-    context.out.show(&shapes, listed)?;
-    Ok(Exit::Ok)
+    let wanted = values::assign(base, &wanted.values, "a node")?;
+    let command = Command::UpdateNode {
+        node: now.id.into(),
+        expected: expected.or(now.modified),
+        zone: wanted.zone,
+        labels: wanted.labels,
+        weight: wanted.weight,
+    };
+    context
+        .execute(format!("node {} changed", now.name), command)
+        .await
 }
 
-/// One node of `node list --json`.
-#[derive(Serialize)]
-struct ListedShape {
-    #[serde(flatten)]
-    node: Node,
-    /// Time since the leader last heard the agent; null when the node has none.
-    silent_ms: Option<u64>,
-    /// Whether the node has been silent for longer than its lease.
-    lost: bool,
-}
-
-fn cells(node: &Node) -> [String; 7] {
-    [
-        node.name.to_string(),
-        node.id.to_string(),
-        node.zone
-            .as_ref()
-            .map_or_else(|| "-".to_owned(), ToString::to_string),
-        node.lifecycle.to_string(),
-        node.incarnation.to_string(),
-        node.weight.to_string(),
-        labels(&node.labels),
-    ]
-}
-
-fn table(out: Out, nodes: &[&Node]) -> String {
-    let mut grid = out.grid(&[
+fn table(out: Out, all: &[NodeView]) -> String {
+    let header = [
         "node",
         "id",
         "zone",
         "lifecycle",
+        "pin",
+        "last heard",
         "incarnation",
         "weight",
         "labels",
-    ]);
-    for node in nodes {
-        grid.row(cells(node));
-    }
-    grid.to_string()
-}
-
-fn labels(labels: &Attributes) -> String {
-    let pairs: Vec<String> = labels
-        .iter()
-        .map(|(key, value)| format!("{key}={value}"))
-        .collect();
-    if pairs.is_empty() {
-        "-".to_owned()
-    } else {
-        pairs.join(" ")
-    }
-}
-
-/// What `node show --json` prints.
-#[derive(Serialize)]
-struct NodeShape {
-    node: Node,
-    instances: Vec<shape::Instance>,
-    pin: Option<shape::Pin>,
-    /// Time since the leader last heard the agent; null when the node has none.
-    silent_ms: Option<u64>,
-}
-
-async fn show(node: &NodeRef, context: &Context) -> Result<Exit, Failure> {
-    let kinds = [
-        RecordKind::Node,
-        RecordKind::Service,
-        RecordKind::Assignment,
-        RecordKind::Instance,
-        RecordKind::Pin,
     ];
-    let cluster = context.cluster().await?;
-    let heard = async { Ok(cluster.admin().hearing().await?.1) };
-    let (state, heard) = tokio::try_join!(cluster.state(&kinds, &[]), heard)?;
-    let node = find_node(&state, node)?;
-    let heard = heard.iter().find(|heard| heard.node == node.id);
-    let instances = state
-        .services_on(node.id)
-        .filter_map(|service| state.instance(service, node.id))
-        .map(|instance| shape::Instance::new(&state, instance))
-        .collect();
-    let pin = state
-        .pins()
-        .get(&node.id)
-        .map(|pin| shape::Pin::new(&state, pin));
-    let shape = NodeShape {
-        node: node.clone(),
-        instances,
-        pin,
-        silent_ms: heard.map(|heard| heard.silent.0),
-    };
-    context
-        .out
-        .show(&shape, || describe(context.out, &state, node))?;
-    Ok(Exit::Ok)
-}
-
-fn describe(out: Out, state: &State, node: &Node) -> String {
-    let mut text = table(out, &[node]);
-    if !node.reason.as_str().is_empty() {
-        text.push_str(&format!("\nreason: {}", escape(node.reason.as_str())));
-    }
-    if let Some(pin) = state.pins().get(&node.id) {
-        text.push_str(&format!(
-            "\npinned {}: {}",
-            pin.kind,
-            escape(pin.reason.as_str())
-        ));
-    }
-    let instances = state
-        .services_on(node.id)
-        .filter_map(|service| state.instance(service, node.id));
-    format!(
-        "{text}\n\n{}",
-        super::instance::table(out, state, instances.map(AsRef::as_ref))
+    out.table(
+        header,
+        all,
+        |NodeView {
+             node, pin, heard, ..
+         }| {
+            let labels = Vec::from_iter(
+                node.labels
+                    .iter()
+                    .map(|(key, value)| format!("{key}={value}")),
+            );
+            [
+                node.name.to_string(),
+                node.id.to_string(),
+                dash(node.zone.as_ref()),
+                node.lifecycle.to_string(),
+                dash(pin.as_ref().map(|it| it.pin.kind)),
+                dash(heard.as_ref()),
+                node.incarnation.to_string(),
+                node.weight.to_string(),
+                dash(Some(labels.join(" "))),
+            ]
+        },
     )
 }
 
-async fn add(args: AddArgs, context: &Context) -> Result<Exit, Failure> {
-    let AddArgs {
-        name,
-        zone,
-        label,
-        weight,
-    } = args;
-    let labels = args::attributes(&Attributes::default(), &label, &[])?;
-    let what = format!("node {name} added");
-    let command = Command::AddNode {
-        name,
-        zone,
-        labels,
-        weight,
-    };
-    let done = context.cluster().await?.execute(command).await?;
-    context.done(&what, done)
-}
-
-async fn join(node: NodeRef, last: Option<u64>, context: &Context) -> Result<Exit, Failure> {
-    let cluster = context.cluster().await?;
-    let last = match last {
-        Some(last) => Incarnation(last),
-        None => find_node(&cluster.state(&[RecordKind::Node], &[]).await?, &node)?.incarnation,
-    };
-    let what = format!("node {node} joined, in incarnation {}", last.next());
-    let done = cluster.execute(Command::JoinNode { node, last }).await?;
-    context.done(&what, done)
+fn describe(out: Out, shown: &NodeDetail) -> String {
+    let reason = Some(&shown.node.node.reason).filter(|it| !it.as_str().is_empty());
+    let pin = shown.node.pin.as_ref().map(|it| &it.pin);
+    let pin = pin.map(|it| {
+        format!(
+            "pinned {} {}: {}",
+            it.kind,
+            wording::until(it.until),
+            it.reason
+        )
+    });
+    let facts = lines(
+        reason
+            .map(|it| format!("reason: {it}"))
+            .into_iter()
+            .chain(pin),
+    );
+    let head = format!("{}\n{facts}", table(out, std::slice::from_ref(&shown.node)));
+    format!(
+        "{}\n\n{}",
+        head.trim_end(),
+        instance::table(out, &shown.instances)
+    )
 }

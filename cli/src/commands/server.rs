@@ -1,16 +1,16 @@
 //! `server`: runs one server of a cluster until a signal stops it.
 
-use super::web::Front;
 use crate::daemon::DaemonArgs;
 use crate::{
-    args::Global,
-    exit::{Exit, Failure, Why},
+    exit::{Exit, Failure},
+    home::{ConfigArgs, Home},
     output, signals,
 };
 use clap::{Args, ValueEnum};
 use rustix::fs::Mode;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use tenure_server::{Config, Running, Server};
+use tenure_web::Front;
 
 /// The options of a server.
 #[derive(Debug, Args)]
@@ -23,12 +23,11 @@ With such a folder it could vote twice, and the cluster could lose acknowledged 
 accepts the folder once, and exits.
 
 Example:
-  tenure server --config /etc/tenure/server.toml
+  tenure server
   tenure server --config /etc/tenure/server.toml --accept-folder moved")]
 pub struct ServerArgs {
-    /// Configuration file, in TOML
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    #[command(flatten)]
+    config: ConfigArgs,
     /// Accept the data folder even though it is a copy, and exit
     #[arg(long, value_enum, value_name = "WHY")]
     accept_folder: Option<Copied>,
@@ -52,18 +51,23 @@ pub struct ProbeImageArgs {
     folder: PathBuf,
 }
 
-pub(super) async fn run(args: ServerArgs, global: Global) -> Result<Exit, Failure> {
-    args.daemon.take_up(global.json);
+pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, Failure> {
+    args.daemon.take_up(json);
     // Huge pages make the unused parts of all buffers resident: 39 KB for each connection instead of 24 KB.
     if let Err(why) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::debug!(%why, "cannot switch huge pages off");
     }
     // The log and the image contain everything that clients stored. Other users must not read them.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
-    let config = Config::load(&args.config).map_err(Failure::invalid)?;
+    let file = args.config.file(Home::find().server())?;
+    let config = Config::load(&file).map_err(Failure::invalid)?;
+    if args.config.check {
+        output::remark(&format!("{} is valid", file.display()));
+        return Ok(Exit::Ok);
+    }
     if let Some(why) = args.accept_folder {
         let all = matches!(why, Copied::Restored);
-        Server::accept_folder(&config, all).map_err(|why| Failure::new(Why::Server, why))?;
+        Server::accept_folder(&config, all).map_err(Failure::fatal)?;
         let folder = config.data_dir().display();
         output::remark(&format!("{folder} is accepted; start the server"));
         return Ok(Exit::Ok);
@@ -76,9 +80,9 @@ pub(super) async fn run(args: ServerArgs, global: Global) -> Result<Exit, Failur
         }
     };
     let mut stop = signals::Stop::new(false)?;
-    let web = std::sync::Arc::new(Front::of_server(&config, global)?);
+    let web = std::sync::Arc::new(Front::of_server(&config).map_err(Failure::fatal)?);
     let running = tokio::select! {
-        started = Server::start_with(config, web) => started.map_err(|why| Failure::new(Why::Server, why))?,
+        started = Server::start_with(config, web) => started.map_err(Failure::fatal)?,
         signal = stop.next() => {
             tracing::info!(signal, "signal received before the start was complete: stopping");
             return Ok(Exit::Ok);
@@ -89,25 +93,21 @@ pub(super) async fn run(args: ServerArgs, global: Global) -> Result<Exit, Failur
 
 async fn serve(running: Running, mut stop: signals::Stop) -> Result<Exit, Failure> {
     tokio::select! {
-        ended = running.wait() => ended.map_err(|why| Failure::new(Why::Server, why))?,
+        ended = running.wait() => ended.map_err(Failure::fatal)?,
         signal = stop.next() => tracing::info!(signal, "signal received: stopping"),
     }
     tokio::select! {
         () = running.shutdown() => Ok(Exit::Ok),
         signal = stop.next() => {
             tracing::warn!(signal, "second signal received: the server ended at once");
-            Err(Failure::new(Why::Server, "ended at once by a second signal; no acknowledged change is lost"))
+            Err(Failure::fatal("ended at once by a second signal; no acknowledged change is lost"))
         }
     }
 }
 
 /// Checks the image in a folder. The server that started this process reads the exit code.
 pub(super) fn probe_image(args: &ProbeImageArgs) -> Result<Exit, Failure> {
-    probe(&args.folder).map_err(|why| Failure::new(Why::Server, why))?;
+    tenure_server::probe_image(&args.folder).map_err(Failure::fatal)?;
     output::remark("the image is intact");
     Ok(Exit::Ok)
-}
-
-fn probe(folder: &Path) -> Result<(), String> {
-    tenure_server::probe_image(folder)
 }

@@ -1,21 +1,16 @@
 //! `service`: the services that the nodes run.
 
-use super::{
-    Context, find_service,
-    policy::{KindArg, PolicyArgs},
-};
+use super::{Context, cluster::keys, instance, manual, status};
 use crate::{
-    cluster::Cluster,
+    args::{Expected, Values},
     exit::{Exit, Failure},
-    fields,
-    output::{Out, escape, shape},
+    output::{Out, dash, escape, lines, remark},
 };
-use clap::{Args, Subcommand};
-use serde::Serialize;
-use std::time::Duration;
-use tenure_core::decision::Fact;
-use tenure_core::{Command, Policy, RecordKind, Revision, Service, ServiceName, State};
-use tokio::time::{sleep, timeout};
+use clap::Subcommand;
+use tenure_client::ops::{ListedService, ServiceDetail, find_service, values};
+use tenure_core::{
+    Command, CopiesPolicy, Epoch, NodeRef, PeersPolicy, PrimaryPolicy, ServiceName, decision::Fact,
+};
 
 /// The commands of `service`.
 #[derive(Debug, Subcommand)]
@@ -23,88 +18,152 @@ pub enum ServiceCommand {
     /// List the services and their primaries
     #[command(after_help = "Example:\n  tenure service list")]
     List,
-    /// Show one service and its instances
+    /// Show one service, its policy and its instances
     #[command(after_help = "Example:\n  tenure service show redis-server")]
     Show {
         /// Name of the service
         service: ServiceName,
     },
-    /// Add a service
-    #[command(
-        after_help = "Example:\n  tenure service add redis-server --kind primary --replicas 2"
-    )]
-    Add(AddArgs),
-    /// Change the policy of a service; its kind is fixed
-    #[command(after_help = "Example:\n  tenure service update redis-server --loss available")]
-    Update(UpdateArgs),
+    /// Acknowledge a failover, which allows the next automatic one
+    #[command(after_help = "\
+After a failover, Tenure holds the next automatic failover of the service. The hold ends with the service's
+anti-flap window, or with this command. `tenure receipts SERVICE` shows the failovers.
+
+Example:
+  tenure service ack redis-server")]
+    Ack {
+        /// Name of the service
+        service: ServiceName,
+        /// Acknowledge failovers up to this epoch [default: all]
+        #[arg(long)]
+        epoch: Option<u64>,
+    },
+    /// Add a service; the key `kind` is required, and can never change
+    #[command(after_help = help("add redis-server kind=primary replicas=2"))]
+    Add {
+        /// Name of the service: a-z, 0-9 and -
+        service: ServiceName,
+        #[command(flatten)]
+        policy: Values,
+    },
+    /// Name the first primary of a service, and wait until a failover would work
+    #[command(after_help = "\
+Tenure never picks the first primary, because only you know which instance has the data. The other instances
+become its replicas. The command waits for their agents, for at most --deadline. Exit code 1 if the service still
+lacks something then. Repeating the command is safe.
+
+Example:
+  tenure service start redis-server --on db-1")]
+    Start {
+        /// Name of the service
+        service: ServiceName,
+        /// The node with the data: its name, or its number as id:7
+        #[arg(long, value_name = "NODE")]
+        on: NodeRef,
+    },
+    /// Change the policy of a service
+    #[command(after_help = help("set redis-server loss=available outage=350ms"))]
+    Set {
+        /// Name of the service
+        service: ServiceName,
+        #[command(flatten)]
+        policy: Values,
+        #[command(flatten)]
+        expected: Expected,
+    },
     /// Remove a service that has no instances but its primary
     #[command(after_help = "Example:\n  tenure service remove redis-server")]
     Remove {
         /// Name of the service
         service: ServiceName,
-        /// Change only if the service is still at this revision (its `modified`); default: the current one
-        #[arg(long, value_name = "REVISION")]
-        expected: Option<u64>,
+        #[command(flatten)]
+        expected: Expected,
     },
+    /// Add, change or remove one instance; an agent adds its own
+    #[command(subcommand)]
+    Instance(instance::InstanceCommand),
+    /// Publish the primary of a service that has no agents, such as a hosted database
+    #[command(subcommand)]
+    Manual(manual::ManualCommand),
 }
 
-/// A service to add.
-#[derive(Debug, Args)]
-pub struct AddArgs {
-    /// Name of the service: a-z, 0-9 and -
-    service: ServiceName,
-    /// Kind of the service; it can never change
-    #[arg(long, value_enum)]
-    kind: KindArg,
-    #[command(flatten)]
-    policy: PolicyArgs,
+fn help(example: &str) -> String {
+    format!(
+        "Keys of kind=primary, with their defaults:\n{}\n  loss is never, bounded or available. loss=bounded needs \
+         loss_bound=N: how far a position may be behind.\n\nKeys of kind=peers:\n{}\n\nKeys of kind=copies:\n{}\n\n\
+         Example:\n  tenure service {example}",
+        keys(&PrimaryPolicy::default()),
+        keys(&PeersPolicy::default()),
+        keys(&CopiesPolicy::default()),
+    )
 }
-
-/// The changes of a service.
-#[derive(Debug, Args)]
-pub struct UpdateArgs {
-    /// Name of the service
-    service: ServiceName,
-    #[command(flatten)]
-    policy: PolicyArgs,
-    /// Change only if the service is still at this revision (its `modified`); default: the current one
-    #[arg(long, value_name = "REVISION")]
-    expected: Option<u64>,
-}
-
-/// The kinds of record that a view of a service needs.
-const KINDS: &[RecordKind] = &[
-    RecordKind::Node,
-    RecordKind::Service,
-    RecordKind::Assignment,
-    RecordKind::Instance,
-];
 
 pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Exit, Failure> {
+    let out = context.out;
     match command {
-        ServiceCommand::List => list(context).await,
-        ServiceCommand::Show { service } => show(&service, context).await,
-        ServiceCommand::Add(args) => add(args, context).await,
-        ServiceCommand::Update(args) => update(args, context).await,
-        ServiceCommand::Remove { service, expected } => remove(&service, expected, context).await,
+        ServiceCommand::List => {
+            let all = context.ops().await?.services().await?;
+            out.show(&all, || table(out, &all)).map(|()| Exit::Ok)
+        }
+        ServiceCommand::Show { service } => {
+            let shown = context.ops().await?.service(&service).await?;
+            out.show(&shown, || describe(out, &shown))
+                .map(|()| Exit::Ok)
+        }
+        ServiceCommand::Ack { service, epoch } => {
+            let done = context
+                .ops()
+                .await?
+                .acknowledge(&service, epoch.map(Epoch))
+                .await?;
+            out.show(&done, || done.what.clone()).map(|()| Exit::Ok)
+        }
+        ServiceCommand::Add {
+            service: name,
+            policy,
+        } => {
+            let policy = values::new_policy(&policy.values)?;
+            let what = format!("service {name} added ({})", policy.kind());
+            context
+                .execute(what, Command::AddService { name, policy })
+                .await
+        }
+        ServiceCommand::Start { service, on } => start(&service, &on, context).await,
+        ServiceCommand::Set {
+            service,
+            policy,
+            expected,
+        } => {
+            let ops = context.ops().await?;
+            context.done(
+                &ops.set_policy(&service, &policy.values, expected.given())
+                    .await?,
+            )?;
+            match policy.values.iter().any(|(key, _)| key == "outage") && !out.json {
+                true => objective(&service, context).await,
+                false => Ok(Exit::Ok),
+            }
+        }
+        ServiceCommand::Remove {
+            service: name,
+            expected,
+        } => {
+            let state = context.ops().await?.service_state(&name).await?;
+            let expected = expected.or(find_service(&state, &name)?.modified);
+            context
+                .execute(
+                    format!("service {name} removed"),
+                    Command::RemoveService { name, expected },
+                )
+                .await
+        }
+        ServiceCommand::Instance(command) => instance::run(command, context).await,
+        ServiceCommand::Manual(command) => manual::run(command, context).await,
     }
 }
 
-async fn list(context: &Context) -> Result<Exit, Failure> {
-    let state = context.cluster().await?.state(KINDS, &[]).await?;
-    let services = state.services().values();
-    let shapes: Vec<_> = services
-        .clone()
-        .map(|service| shape::Service::new(&state, service))
-        .collect();
-    context.out.show(&shapes, || {
-        table(context.out, &state, services.map(AsRef::as_ref))
-    })?;
-    Ok(Exit::Ok)
-}
-
-fn table<'a>(out: Out, state: &State, services: impl Iterator<Item = &'a Service>) -> String {
-    let mut grid = out.grid(&[
+fn table(out: Out, all: &[ListedService]) -> String {
+    let header = [
         "service",
         "kind",
         "primary",
@@ -113,162 +172,88 @@ fn table<'a>(out: Out, state: &State, services: impl Iterator<Item = &'a Service
         "syncing",
         "instances",
         "healthy",
-    ]);
-    for service in services {
-        let now = state.assignment(&service.name);
-        let primary = now.and_then(|now| now.primary);
-        let none = || "-".to_owned();
-        let instances: Vec<_> = state.instances(&service.name).collect();
-        let serving = instances
-            .iter()
-            .filter(|one| state.health(one).serves())
-            .count();
-        grid.row([
+    ];
+    out.table(header, all, |ListedService { service, healthy }| {
+        let now = service.assignment.as_ref();
+        [
             service.name.to_string(),
-            service.kind().to_string(),
-            primary.map_or_else(none, |member| shape::node_name(state, member.node)),
-            now.map_or_else(none, |now| now.epoch.to_string()),
-            now.map_or_else(none, |now| now.in_sync.len().to_string()),
-            now.map_or_else(none, |now| now.syncing.len().to_string()),
-            instances.len().to_string(),
-            serving.to_string(),
-        ]);
-    }
-    grid.to_string()
-}
-
-/// What `service show --json` prints.
-#[derive(Serialize)]
-struct ServiceShape {
-    service: shape::Service,
-    instances: Vec<shape::Instance>,
-}
-
-async fn show(name: &ServiceName, context: &Context) -> Result<Exit, Failure> {
-    let state = context.cluster().await?.service(name).await?;
-    let service = find_service(&state, name)?;
-    let instances = state
-        .instances(name)
-        .map(|one| shape::Instance::new(&state, one))
-        .collect();
-    let shape = ServiceShape {
-        service: shape::Service::new(&state, service),
-        instances,
-    };
-    context
-        .out
-        .show(&shape, || describe(context.out, &state, service))?;
-    Ok(Exit::Ok)
-}
-
-fn describe(out: Out, state: &State, service: &Service) -> String {
-    let mut text = table(out, state, std::iter::once(service));
-    text.push_str(&format!("\npolicy: {}", wording(&service.policy)));
-    if let Some(now) = state.assignment(&service.name) {
-        let in_sync = shape::node_names(state, &now.in_sync).join(", ");
-        text.push_str(&format!("\nin sync: {}", escape(&in_sync)));
-        if !now.syncing.is_empty() {
-            let syncing = shape::node_names(state, &now.syncing).join(", ");
-            text.push_str(&format!("\nsyncing: {}", escape(&syncing)));
-        }
-        text.push_str(&match now.reason.as_str() {
-            "" => format!("\nreason: see `tenure receipts {}`", service.name),
-            reason => format!("\nreason: {}", escape(reason)),
-        });
-        text.push_str(&format!("\nlosses: {}", now.loss));
-    }
-    let instances = state.instances(&service.name).map(AsRef::as_ref);
-    format!(
-        "{text}\n\n{}",
-        super::instance::table(out, state, instances)
-    )
-}
-
-fn wording(policy: &Policy) -> String {
-    let set = fields::of_policy(policy)
-        .into_iter()
-        .filter(|(key, value)| key != "kind" && !value.is_null());
-    let pairs: Vec<_> = set
-        .map(|(key, value)| format!("{key} {}", value.to_string().trim_matches('"')))
-        .collect();
-    pairs.join(", ")
-}
-
-async fn add(args: AddArgs, context: &Context) -> Result<Exit, Failure> {
-    let policy = args.policy.over(Policy::default_for(args.kind.into()))?;
-    let what = format!("service {} added ({})", args.service, policy.kind());
-    let command = Command::AddService {
-        name: args.service,
-        policy,
-    };
-    let done = context.cluster().await?.execute(command).await?;
-    context.done(&what, done)
-}
-
-async fn update(args: UpdateArgs, context: &Context) -> Result<Exit, Failure> {
-    let cluster = context.cluster().await?;
-    let state = cluster
-        .state(&[RecordKind::Service], std::slice::from_ref(&args.service))
-        .await?;
-    let now = find_service(&state, &args.service)?;
-    let command = Command::UpdateService {
-        name: now.name.clone(),
-        expected: args.expected.map_or(now.modified, Revision),
-        policy: args.policy.over(now.policy)?,
-    };
-    let done = cluster.execute(command).await?;
-    let exit = context.done(&format!("service {} updated", args.service), done)?;
-    if args.policy.outage_ms.is_none() || context.out.json {
-        return Ok(exit);
-    }
-    // The update is committed, so a leader that cannot answer must not make it look failed.
-    let lasting = lasting_facts(&cluster, &args.service);
-    let Ok(Some(mut facts)) = timeout(context.global.deadline(), lasting).await else {
-        crate::output::remark(&format!(
-            "the leader has not said yet whether the objective is met: run `tenure explain {}`",
-            args.service
-        ));
-        return Ok(exit);
-    };
-    facts.retain(|fact| matches!(fact, Fact::Objective { .. } | Fact::Lease { .. }));
-    for fact in &facts {
-        context.out.show(fact, || escape(&fact.to_string()))?;
-    }
-    let missed = |fact: &Fact| matches!(fact, Fact::Objective { met: false, .. });
-    Ok(if facts.iter().any(missed) {
-        Exit::Warning
-    } else {
-        exit
+            dash(service.policy["kind"].as_str()),
+            dash(now.and_then(|now| now.primary.as_ref()).map(|it| &it.node)),
+            dash(now.map(|now| now.epoch)),
+            dash(now.map(|now| now.in_sync.len())),
+            dash(now.map(|now| now.syncing.len())),
+            service.instances.to_string(),
+            healthy.to_string(),
+        ]
     })
 }
 
-/// Polls the leader's facts until the old, longer lease has expired. Before that, no outage objective is met.
-async fn lasting_facts(cluster: &Cluster, service: &ServiceName) -> Option<Vec<Fact>> {
-    loop {
-        let facts = cluster.admin().explain(service).await.ok()?.1.facts;
-        if !Fact::lease_is_shrinking(&facts) {
-            return Some(facts);
-        }
-        sleep(Duration::from_millis(100)).await;
+fn describe(out: Out, shown: &ServiceDetail) -> String {
+    let service = &shown.service.service;
+    let policy = values::pairs(&service.policy)
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty());
+    let policy: Vec<String> = policy
+        .map(|(key, value)| format!("{key}={value}"))
+        .collect();
+    let mut facts = vec![format!("policy: {}", policy.join(" "))];
+    if let Some(now) = &service.assignment {
+        facts.push(match now.reason.as_str() {
+            "" => format!("reason: see `tenure receipts {}`", service.name),
+            reason => format!("reason: {reason}"),
+        });
+        facts.push(format!("losses: {}", now.loss));
     }
+    let (head, instances) = (std::slice::from_ref(&shown.service), &shown.instances);
+    format!(
+        "{}\n{}\n\n{}",
+        table(out, head),
+        lines(facts),
+        instance::table(out, instances)
+    )
 }
 
-async fn remove(
-    name: &ServiceName,
-    expected: Option<u64>,
-    context: &Context,
-) -> Result<Exit, Failure> {
-    let cluster = context.cluster().await?;
-    let state = cluster
-        .state(&[RecordKind::Service], std::slice::from_ref(name))
-        .await?;
-    let now = find_service(&state, name)?;
-    let expected = expected.map_or(now.modified, Revision);
-    let done = cluster
-        .execute(Command::RemoveService {
-            name: name.clone(),
-            expected,
-        })
-        .await?;
-    context.done(&format!("service {name} removed"), done)
+async fn start(service: &ServiceName, on: &NodeRef, context: &Context) -> Result<Exit, Failure> {
+    let mut told = String::new();
+    let waiting = |why: String| {
+        if why != told && !context.out.json {
+            remark(&format!("waiting: {why}"));
+        }
+        told = why;
+    };
+    let started = context.ops().await?.start(service, on, waiting).await?;
+    let heading = escape(&format!(
+        "{service}: {} is primary, epoch {}",
+        started.primary, started.epoch
+    ));
+    let pending = status::findings(context.out, &started.pending);
+    context
+        .out
+        .show(&started, || format!("{heading}\n\n{pending}"))?;
+    Ok(Exit::ok_if(started.pending.is_empty()))
+}
+
+/// Says whether a new outage objective is met. That is known only once the old, longer lease has expired.
+async fn objective(service: &ServiceName, context: &Context) -> Result<Exit, Failure> {
+    let admin = context.ops().await?.client().admin();
+    while let Ok((_, explained)) = admin.explain(service).await {
+        let mut facts = explained.facts;
+        if !Fact::lease_is_shrinking(&facts) {
+            facts.retain(|it| matches!(it, Fact::Objective { .. } | Fact::Lease { .. }));
+            context.out.show(&facts, || lines(&facts))?;
+            return Ok(Exit::ok_if(
+                !facts
+                    .iter()
+                    .any(|it| matches!(it, Fact::Objective { met: false, .. })),
+            ));
+        }
+        if !context.looks_again().await {
+            break;
+        }
+    }
+    // The change is committed, so a leader that cannot answer must not make it look failed.
+    remark(&format!(
+        "the leader has not said yet whether the objective is met: run `tenure explain {service}`"
+    ));
+    Ok(Exit::Ok)
 }

@@ -5,12 +5,14 @@ mod wording;
 use super::Context;
 use crate::{
     exit::{Exit, Failure},
-    output::{self, Out, escape, shape},
+    output::{self, Out, escape},
 };
 use clap::Args;
-use serde::Serialize;
 use std::collections::BTreeSet;
-use tenure_client::WatchEvent;
+use tenure_client::{
+    WatchEvent,
+    ops::{Happened, NamedRecord, WatchLine},
+};
 use tenure_core::{Event, Filter, Key, Record, RecordKind, Revision, ServiceName, State};
 
 /// The services to watch.
@@ -26,46 +28,6 @@ pub struct WatchArgs {
     services: Vec<ServiceName>,
 }
 
-/// What happened to a record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum What {
-    Present,
-    Changed,
-    Removed,
-}
-
-/// One line of `watch --json`.
-#[derive(Serialize)]
-struct LineShape {
-    revision: u64,
-    what: What,
-    #[serde(flatten)]
-    named: NamedRecord,
-}
-
-/// A record with its kind and its name.
-#[derive(Serialize)]
-pub(super) struct NamedRecord {
-    /// settings, server, node, service, assignment, instance, pin, automation or pause.
-    kind: &'static str,
-    /// The name of the record, for people.
-    key: String,
-    /// The record in the same shape as in other commands; null when it was removed.
-    record: Option<wording::RecordShape>,
-}
-
-impl NamedRecord {
-    /// The record under a key. None for kinds that watchers do not get.
-    pub(super) fn of(state: &State, key: &Key) -> Option<Self> {
-        Some(Self {
-            kind: wording::kind(RecordKind::of(key)?),
-            key: wording::key(state, key),
-            record: state.get(key).and_then(|it| wording::shape(state, &it)),
-        })
-    }
-}
-
 /// The state as the watch has reported it so far.
 struct WatchedState {
     state: State,
@@ -75,8 +37,7 @@ struct WatchedState {
 }
 
 pub(super) async fn run(args: WatchArgs, context: &Context) -> Result<Exit, Failure> {
-    let cluster = context.cluster().await?;
-    let mut watch = cluster.client().watch(&filter(&args.services));
+    let mut watch = context.ops().await?.client().watch(&filter(&args.services));
     let mut picture = WatchedState {
         state: State::default(),
         is_first: true,
@@ -88,7 +49,7 @@ pub(super) async fn run(args: WatchArgs, context: &Context) -> Result<Exit, Fail
             WatchEvent::Snapshot { revision, records } => picture.replace(revision, records)?,
             WatchEvent::Changes { revision, events } => {
                 let changes = events.into_iter().map(|Event { key, after }| (key, after));
-                picture.change(revision, What::Changed, changes.collect())?;
+                picture.change(revision, Happened::Changed, changes.collect())?;
             }
             WatchEvent::Progress { .. } => {}
             WatchEvent::Compacted { oldest } => {
@@ -126,8 +87,8 @@ impl WatchedState {
     /// Prints the differences between the old state and a new snapshot.
     fn replace(&mut self, revision: Revision, records: Vec<Record>) -> Result<(), Failure> {
         let what = match std::mem::take(&mut self.is_first) {
-            true => What::Present,
-            false => What::Changed,
+            true => Happened::Present,
+            false => Happened::Changed,
         };
         let present: BTreeSet<Key> = records.iter().map(Record::key).collect();
         let gone = self.state.records().map(|record| record.key());
@@ -146,7 +107,7 @@ impl WatchedState {
     fn change(
         &mut self,
         revision: Revision,
-        what: What,
+        what: Happened,
         changes: Vec<(Key, Option<Record>)>,
     ) -> Result<(), Failure> {
         let mut told = Vec::new();
@@ -156,7 +117,7 @@ impl WatchedState {
                 continue;
             }
             // The name must be read before the record is removed.
-            let name = wording::key(&self.state, &key);
+            let name = NamedRecord::of(&self.state, &key).map(|it| it.key);
             match &after {
                 Some(record) => self.state.put(record.clone()),
                 None => self.state.delete(&key),
@@ -164,10 +125,25 @@ impl WatchedState {
             told.push((key, name, before, after));
         }
         for (key, name, before, after) in told {
-            if self.is_told(what, &key) {
-                let what = if after.is_none() { What::Removed } else { what };
-                self.tell(revision, what, &key, name, before.as_ref(), after.as_ref())?;
+            let named = NamedRecord::of(&self.state, &key).filter(|_| self.is_told(what, &key));
+            let Some((mut named, name)) = named.zip(name) else {
+                continue;
+            };
+            let what = if after.is_some() {
+                what
+            } else {
+                Happened::Removed
+            };
+            if after.is_none() {
+                named.key = name;
             }
+            let text = escape(&wording::sentence(&self.state, &named, before.as_ref()));
+            let line = WatchLine {
+                revision,
+                what,
+                named,
+            };
+            self.out.line(&line, || format!("{revision:>8}  {text}"))?;
         }
         Ok(())
     }
@@ -175,41 +151,10 @@ impl WatchedState {
     /// Whether a change is printed. With named services, changes of nodes are left out, but every pause is
     /// printed because it may concern them. The first snapshot is long, so people see only its primaries and
     /// pauses.
-    fn is_told(&self, what: What, key: &Key) -> bool {
+    fn is_told(&self, what: Happened, key: &Key) -> bool {
         let is_pause = matches!(key, Key::Pause(_));
         let is_asked = self.services.is_empty() || key.service().is_some() || is_pause;
-        let is_beginning = what == What::Present && !self.out.json;
+        let is_beginning = what == Happened::Present && !self.out.json;
         is_asked && (!is_beginning || is_pause || matches!(key, Key::Assignment(_)))
-    }
-
-    fn tell(
-        &self,
-        revision: Revision,
-        what: What,
-        key: &Key,
-        name: String,
-        before: Option<&Record>,
-        after: Option<&Record>,
-    ) -> Result<(), Failure> {
-        let Some(kind) = RecordKind::of(key) else {
-            return Ok(());
-        };
-        let line = LineShape {
-            revision: revision.0,
-            what,
-            named: NamedRecord {
-                kind: wording::kind(kind),
-                key: name,
-                record: after.and_then(|record| wording::shape(&self.state, record)),
-            },
-        };
-        let text = || {
-            let text = match after {
-                Some(record) => wording::sentence(&self.state, record, before),
-                None => format!("{}: removed", line.named.key),
-            };
-            format!("{revision:>8}  {}", escape(&text))
-        };
-        self.out.line(&line, text)
     }
 }

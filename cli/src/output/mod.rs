@@ -4,16 +4,13 @@
 pub mod amount;
 mod bar;
 mod escape;
-pub mod shape;
 mod table;
 
 pub use bar::Bar;
 pub use escape::escape;
-pub use table::Grid;
 
-use crate::exit::{Exit, Failure, Why};
+use crate::exit::{Exit, Failure};
 use serde::Serialize;
-use std::cell::Cell;
 use std::io::{self, IsTerminal, Write};
 
 /// The format of the output.
@@ -23,45 +20,6 @@ pub struct Out {
     pub json: bool,
     /// Columns of the terminal; None when stdout is no terminal.
     pub width: Option<u16>,
-}
-
-/// An error as `--json` prints it on stderr.
-#[derive(Serialize)]
-pub struct ErrorShape<'a> {
-    error: Why,
-    message: &'a str,
-    /// What to do about this kind of error.
-    advice: &'static str,
-    exit: u8,
-    /// Null unless the cluster gave its reason as data.
-    reason: &'a Option<serde_json::Value>,
-}
-
-impl<'a> From<&'a Failure> for ErrorShape<'a> {
-    fn from(failure: &'a Failure) -> Self {
-        Self {
-            error: failure.why,
-            message: &failure.sentence,
-            advice: failure.why.advice(),
-            exit: failure.exit.code(),
-            reason: &failure.reason,
-        }
-    }
-}
-
-tokio::task_local! {
-    /// Takes the answer of a command that runs within [`capture`].
-    static CAPTURED: Cell<String>;
-}
-
-/// Runs a command, and returns the JSON that it shows instead of printing it. Remarks are dropped.
-pub async fn capture<T>(command: impl Future<Output = T>) -> (T, String) {
-    let run = async { (command.await, CAPTURED.with(Cell::take)) };
-    CAPTURED.scope(Cell::default(), run).await
-}
-
-fn is_captured() -> bool {
-    CAPTURED.try_with(|_| ()).is_ok()
 }
 
 impl Out {
@@ -87,10 +45,6 @@ impl Out {
         } else {
             text()
         };
-        if is_captured() {
-            CAPTURED.with(|answer| answer.set(text));
-            return Ok(());
-        }
         write_line(text.trim_end_matches('\n'))
     }
 
@@ -111,17 +65,23 @@ impl Out {
         write_line(&text)
     }
 
-    /// A table as wide as the terminal allows.
-    pub fn grid(self, header: &[&str]) -> Grid {
-        Grid::new(header, self.width)
+    /// A table with one row for each item.
+    pub fn table<T, const N: usize>(
+        self,
+        header: [&str; N],
+        items: impl IntoIterator<Item = T>,
+        cells: impl Fn(T) -> [String; N],
+    ) -> String {
+        let mut grid = table::Grid::new(&header, self.width);
+        items.into_iter().for_each(|it| grid.row(cells(it)));
+        grid.to_string()
     }
 
     /// Prints the reason of a failure on stderr.
     pub fn failure(self, failure: &Failure) {
-        let sentence = &failure.sentence;
+        let sentence = &failure.shown.message;
         let text = if self.json {
-            let shape = ErrorShape::from(failure);
-            serde_json::to_string(&shape)
+            serde_json::to_string(&failure.shown)
                 .map_or_else(|_| sentence.clone(), |text| escape::json(&text))
         } else {
             format!("error: {}", escape::lines(sentence))
@@ -133,9 +93,19 @@ impl Out {
 
 /// Prints a line to stderr that is not part of the answer, such as a progress message.
 pub fn remark(text: &str) {
-    if !is_captured() {
-        let _ = writeln!(io::stderr().lock(), "{}", escape(text));
-    }
+    let _ = writeln!(io::stderr().lock(), "{}", escape(text));
+}
+
+/// The text of a cell whose value may be missing.
+pub fn dash(value: Option<impl ToString>) -> String {
+    let text = value.map(|it| it.to_string()).filter(|it| !it.is_empty());
+    text.unwrap_or_else(|| "-".to_owned())
+}
+
+/// Escapes each line, and joins them.
+pub fn lines(all: impl IntoIterator<Item = impl ToString>) -> String {
+    let escaped: Vec<String> = all.into_iter().map(|it| escape(&it.to_string())).collect();
+    escaped.join("\n")
 }
 
 /// Prints text without escaping it, such as a completion script.

@@ -43,10 +43,10 @@ fn a_usage_error_gives_exit_code_3() {
 #[test]
 fn every_shell_gets_its_completion() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
-        let output = run(&["completion", shell]);
+        let output = run(&["--completion", shell]);
         assert_eq!(output.status.code(), Some(0), "{shell}");
         assert!(
-            String::from_utf8_lossy(&output.stdout).contains("set-primary"),
+            String::from_utf8_lossy(&output.stdout).contains("switchover"),
             "{shell}"
         );
     }
@@ -58,10 +58,10 @@ fn an_invalid_topology_file_is_reported_before_any_request() {
     let file = folder.path().join("t.toml");
     std::fs::write(&file, "[services.s]\nkind = \"primry\"\n").unwrap();
     let path = file.to_str().unwrap();
-    let output = run(&["--server", "127.0.0.1:1", "diff", "-f", path]);
+    let output = run(&["--server", "127.0.0.1:1", "cluster", "plan", path]);
     assert_eq!(output.status.code(), Some(3));
     let sentence = format!(
-        "error: {path}: services.s.kind = \"primry\": must be \"primary\", \"peers\" or \"copies\"\n"
+        "error: {path}: services.s: kind=primry: a service needs the kind primary, peers or copies\n"
     );
     assert_eq!(told(&output), sentence);
 }

@@ -19,7 +19,7 @@ pub struct Config {
     pub zone: Option<Zone>,
     /// The node's share of the copies, relative to other nodes.
     pub weight: Option<u32>,
-    /// The service. An operator adds it first, with `tenure service add NAME --kind copies`.
+    /// The service. An operator adds it first, with `tenure service add NAME kind=copies`.
     pub service: ServiceName,
     /// Where the node listens. Port 0 means any free port.
     pub listen: SocketAddr,

@@ -1,111 +1,67 @@
 //! `copies status`: whether every item has its copies, and the progress of the repair.
 
-use super::{Context, look, services};
+use super::{Context, verification};
 use crate::{
     exit::{Exit, Failure},
-    output::{Bar, Out, amount, shape},
+    output::{Bar, Out, amount, dash},
 };
-use clap::Args;
-use std::time::Duration;
-use tenure_client::copies::{
-    CopiesStatus, HolderSummary, RebalanceStatus, RepairStatus, VerifyStatus,
+use tenure_client::{
+    copies::{HolderSummary, RebalanceStatus, RepairStatus},
+    ops::CopiesView,
 };
 use tenure_core::ServiceName;
-use tokio::time::{Instant, sleep, timeout_at};
 
-/// Poll interval of `--watch`.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-
-/// The service to show.
-#[derive(Debug, Args)]
-pub struct StatusArgs {
-    /// Name of the service; default: all services that keep copies of items
+pub(super) async fn run(
     service: Option<ServiceName>,
-    /// Show a progress bar until no item lacks copies, for at most --deadline
-    #[arg(long)]
-    watch: bool,
-}
-
-pub(super) async fn run(args: StatusArgs, context: &Context) -> Result<Exit, Failure> {
-    let cluster = context.cluster().await?;
-    let names = match args.service {
-        Some(name) => vec![name],
-        None => services(&cluster).await?,
-    };
-    let mut all = Vec::new();
-    for name in names {
-        let copies = cluster.client().copies(name.clone());
-        let mut status = look(&copies).await?;
-        if args.watch {
-            let until = Instant::now() + context.global.deadline();
-            let total = status.summary.under_replicated;
-            let mut bar = Bar::new(context.out.json);
-            while status.summary.under_replicated > 0 {
-                draw(&mut bar, total, &status);
-                if Instant::now() + LOOK_EVERY >= until {
-                    break;
-                }
-                sleep(LOOK_EVERY).await;
-                match timeout_at(until, look(&copies)).await {
-                    Ok(now) => status = now?,
-                    Err(_late) => break,
-                }
-            }
+    wait: bool,
+    context: &Context,
+) -> Result<Exit, Failure> {
+    let (ops, mut total, mut bar) = (context.ops().await?, 0, Bar::new(context.out.json));
+    let all = loop {
+        let all = ops.copies_status(service.clone()).await?;
+        let left: u64 = all.iter().map(|it| it.summary.under_replicated).sum();
+        if !wait || left == 0 || !context.looks_again().await {
+            break all;
         }
-        all.push((name, status));
-    }
-    let shapes: Vec<_> = all
+        total = left.max(total);
+        let repair = all
+            .iter()
+            .filter_map(|it| it.repair.as_ref())
+            .find(|it| it.items > 0);
+        let pace = repair
+            .map(|it| format!("; {}", running(it)))
+            .unwrap_or_default();
+        bar.draw(
+            total - left,
+            total,
+            &format!("{left} items lack copies{pace}"),
+        );
+    };
+    drop(bar);
+    context.out.show(&all, || match all.is_empty() {
+        true => "no service keeps copies of items".to_owned(),
+        false => Vec::from_iter(all.iter().map(|it| text(context.out, it))).join("\n\n"),
+    })?;
+    Ok(all
         .iter()
-        .map(|(name, status)| shape::CopiesOf::new(name, status))
-        .collect();
-    context.out.show(&shapes, || text(context.out, &all))?;
-    Ok(all.iter().map(|(_, it)| exit(it)).max().unwrap_or(Exit::Ok))
+        .map(|it| it.status.into())
+        .max()
+        .unwrap_or(Exit::Ok))
 }
 
-fn draw(bar: &mut Bar, total: u64, status: &CopiesStatus) {
-    let left = status.summary.under_replicated;
-    let mut words = format!("{left} items lack copies");
-    if let Some(repair) = &status.repair {
-        words.push_str(&format!("; {}", running(repair)));
-    }
-    bar.draw(total.saturating_sub(left), total.max(left), &words);
-}
-
-fn exit(status: &CopiesStatus) -> Exit {
-    let unreadable = status.summary.by_usable.get(&0).copied().unwrap_or(0);
-    if unreadable > 0 {
-        return Exit::Critical;
-    }
-    let lost = status.holders.iter().any(|store| store.lost);
-    let differ = status.verify.as_ref().is_some_and(|it| it.differ > 0);
-    if status.summary.under_replicated > 0 || lost || differ {
-        Exit::Warning
-    } else {
-        Exit::Ok
-    }
-}
-
-fn text(out: Out, all: &[(ServiceName, CopiesStatus)]) -> String {
-    if all.is_empty() {
-        return "no service keeps copies of items".to_owned();
-    }
-    let each = all.iter().map(|(name, status)| service(out, name, status));
-    each.collect::<Vec<_>>().join("\n\n")
-}
-
-fn service(out: Out, name: &ServiceName, status: &CopiesStatus) -> String {
-    let mut lines = vec![heading(name, status)];
+fn text(out: Out, status: &CopiesView) -> String {
+    let mut lines = vec![heading(status)];
     for (copies, items) in &status.summary.by_usable {
         lines.push(format!("  {items} with {copies} fresh"));
     }
     lines.extend(status.repair.iter().flat_map(repair));
     lines.extend(status.rebalance.map(rebalance));
-    lines.extend(status.verify.as_ref().map(verify));
-    format!("{}\n\n{}", lines.join("\n"), stores(out, &status.holders))
+    lines.extend(status.verify.as_ref().map(verification));
+    format!("{}\n\n{}", lines.join("\n"), holders(out, &status.holders))
 }
 
-fn heading(name: &ServiceName, status: &CopiesStatus) -> String {
-    let summary = &status.summary;
+fn heading(status: &CopiesView) -> String {
+    let (name, summary) = (&status.service, &status.summary);
     let (items, bytes) = (summary.items, amount::bytes(summary.bytes));
     let lacking = match summary.under_replicated {
         0 => "none lacks copies".to_owned(),
@@ -171,133 +127,29 @@ fn rebalance(it: RebalanceStatus) -> String {
     )
 }
 
-fn verify(it: &VerifyStatus) -> String {
-    let state = if it.running { "runs" } else { "has ended" };
-    format!(
-        "verification {state}: {} of {} copies compared, {} differ, {} could not be read",
-        it.compared, it.copies, it.differ, it.unread
-    )
-}
-
-fn stores(out: Out, stores: &[HolderSummary]) -> String {
-    let mut grid = out.grid(&[
+fn holders(out: Out, holders: &[HolderSummary]) -> String {
+    let header = [
         "node", "zone", "state", "weight", "items", "fresh", "bytes", "free", "load",
-    ]);
-    for store in stores {
-        grid.row([
-            store.name.clone(),
-            Some(store.zone.as_str())
-                .filter(|zone| !zone.is_empty())
-                .unwrap_or("-")
-                .to_owned(),
-            standing(store).to_owned(),
-            store.weight.to_string(),
-            store.items.to_string(),
-            store.fresh.to_string(),
-            amount::bytes(store.fresh_bytes),
-            store.free.map_or_else(|| "-".to_owned(), amount::bytes),
-            format!("{} %", store.load / 10),
-        ]);
-    }
-    grid.to_string()
+    ];
+    out.table(header, holders, |holder| {
+        [
+            holder.name.clone(),
+            dash(Some(&holder.zone)),
+            standing(holder).to_owned(),
+            holder.weight.to_string(),
+            holder.items.to_string(),
+            holder.fresh.to_string(),
+            amount::bytes(holder.fresh_bytes),
+            dash(holder.free.map(amount::bytes)),
+            format!("{} %", holder.load / 10),
+        ]
+    })
 }
 
-fn standing(store: &HolderSummary) -> &'static str {
-    match (store.lost, store.draining) {
+fn standing(holder: &HolderSummary) -> &'static str {
+    match (holder.lost, holder.draining) {
         (true, _) => "lost",
         (false, true) => "draining",
         (false, false) => "ok",
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use tenure_client::Header;
-    use tenure_core::{Millis, NodeId, Revision, ServerId, copies::Summary};
-
-    fn status() -> CopiesStatus {
-        CopiesStatus {
-            header: Header {
-                revision: Revision(9),
-                age: Millis(0),
-                server: ServerId(1),
-            },
-            summary: Summary {
-                items: 3_000,
-                bytes: 3_072,
-                by_usable: [(3, 3_000)].into(),
-                ..Summary::default()
-            },
-            holders: vec![HolderSummary {
-                node: NodeId(7),
-                name: "storage-1".to_owned(),
-                zone: "a".to_owned(),
-                weight: 100,
-                lost: false,
-                draining: false,
-                items: 3_000,
-                fresh: 3_000,
-                fresh_bytes: 3_072,
-                free: Some(1 << 30),
-                total: Some(1 << 31),
-                load: 15,
-            }],
-            repair: Some(RepairStatus::default()),
-            rebalance: None,
-            verify: None,
-        }
-    }
-
-    fn told(status: &CopiesStatus) -> String {
-        let out = Out {
-            json: false,
-            width: None,
-        };
-        let name = ServiceName::new("git-server").unwrap();
-        text(out, &[(name, status.clone())])
-    }
-
-    #[test]
-    fn a_healthy_service_takes_few_lines() {
-        let wanted = "\
-git-server: 3000 items, 3.0 KiB; none lacks copies
-  3000 with 3 fresh
-
-NODE       ZONE  STATE  WEIGHT  ITEMS  FRESH  BYTES    FREE     LOAD
-storage-1  a     ok     100     3000   3000   3.0 KiB  1.0 GiB  1 %";
-        assert_eq!(told(&status()), wanted);
-        assert_eq!(exit(&status()), Exit::Ok);
-    }
-
-    #[test]
-    fn missing_copies_are_shown_with_their_repair() {
-        let mut status = status();
-        status.summary.under_replicated = 8;
-        status.summary.missing_bytes = 2_048;
-        status.summary.by_usable = [(2, 8), (3, 2_992)].into();
-        status.repair = Some(RepairStatus {
-            items: 8,
-            running: 3,
-            done: 20,
-            done_bytes: 1_024,
-            bytes_per_second: 1_024,
-            remaining: Some(Duration::from_secs(2)),
-            waits_for_grace: 5,
-            ..RepairStatus::default()
-        });
-        let told = told(&status);
-        let wanted = "\
-git-server: 3000 items, 3.0 KiB; 8 lack copies, 2.0 KiB left to copy
-  8 with 2 fresh
-  2992 with 3 fresh
-repair: 3 transfers run, 1.0 KiB/s, about 2 s left; \
-under this leader: 20 copies made (1.0 KiB), 0 attempts failed
-  5 wait for their lost node to return
-";
-        assert!(told.starts_with(wanted), "{told}");
-        assert_eq!(exit(&status), Exit::Warning);
-        status.summary.by_usable.insert(0, 1);
-        assert_eq!(exit(&status), Exit::Critical);
     }
 }

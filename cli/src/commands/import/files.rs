@@ -13,7 +13,7 @@ const PORT_STEP: usize = 100;
 /// Settings of one primary that the files leave out, and what to do about each.
 #[rustfmt::skip]
 const LEFT_OUT: [(&str, &str); 4] = [
-    ("down-after-milliseconds", "Tenure replaces a silent primary after its lease; see `tenure automation show`"),
+    ("down-after-milliseconds", "Tenure replaces a silent primary after its lease; see `tenure cluster show`"),
     ("notification-script", "use a hook"),
     ("client-reconfig-script", "use a hook"),
     ("rename-command", "the agent needs the commands under their usual names; restrict them by ACL instead"),
@@ -299,7 +299,7 @@ impl Plan<'_> {
         // The leader adopts a running primary only when an operator names it after its agent has started.
         for (service, monitored) in &self.services {
             let node = self.node(places(&monitored.instances).next());
-            notes.push(format!("When the agents run, name the present primary: tenure failover {service} --to {node}"));
+            notes.push(format!("When the agents run, name the present primary: tenure service start {service} --on {node}"));
         }
         notes
     }

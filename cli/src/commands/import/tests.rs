@@ -57,7 +57,7 @@ fn tenure_accepts_every_file() {
         } else if name.starts_with("server") {
             tenure_server::Config::parse(Path::new(&name), &format!("{server}{text}")).unwrap();
         } else {
-            crate::topology::parse(&name, &text).unwrap();
+            tenure_client::ops::topology::parse(&name, &text).unwrap();
         }
     }
 }

@@ -1,0 +1,177 @@
+//! `cluster`: the settings of the whole cluster, and topology files.
+
+use super::{Context, import};
+use crate::{
+    args::{Expected, Values},
+    exit::{Exit, Failure},
+    output::{self, dash, lines},
+};
+use clap::{Args, Subcommand};
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::{
+    io::{self, IsTerminal},
+    path::PathBuf,
+};
+use tenure_client::ops::{FailureKind, PlanView, topology, values};
+
+/// The commands of `cluster`.
+#[derive(Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Show the settings: intervals, timeouts, limits
+    #[command(after_help = "Example:\n  tenure cluster show")]
+    Show,
+    /// Change some of the settings
+    #[command(after_help = "\
+`tenure cluster show` lists the keys. Tenure rejects combinations that cannot work, and says why.
+
+Example:
+  tenure cluster set fast_heartbeat=50ms fast_lease=500ms
+  tenure cluster set history_max=5000")]
+    Set {
+        #[command(flatten)]
+        wanted: Values,
+        #[command(flatten)]
+        expected: Expected,
+    },
+    /// Show the steps that bring the cluster to a topology file; this changes nothing
+    #[command(
+        after_help = "Exit code 0 when the two are equal, 1 when not.\n\nExample:\n  tenure cluster plan topology.toml"
+    )]
+    Plan(Wanted),
+    /// Carry out the steps that bring the cluster to a topology file
+    #[command(after_help = "\
+Up to 4096 steps are one change: all of them take effect, or none. More steps are applied in several changes.
+
+Example:
+  tenure cluster apply topology.toml --yes")]
+    Apply {
+        #[command(flatten)]
+        wanted: Wanted,
+        /// Apply without asking
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// Translate the configuration of another system into Tenure's files
+    #[command(subcommand)]
+    Import(import::ImportCommand),
+}
+
+/// A topology file, and whether to remove what it does not name.
+#[derive(Debug, Args)]
+pub struct Wanted {
+    /// Topology file
+    file: PathBuf,
+    /// Also remove what the file does not name
+    #[arg(long)]
+    remove: bool,
+}
+
+pub(super) async fn run(command: ClusterCommand, context: &Context) -> Result<Exit, Failure> {
+    match command {
+        ClusterCommand::Show => {
+            let shown = context.ops().await?.cluster().await?;
+            let rows = [described(&shown.automation), described(&shown.settings)].concat();
+            let table = || {
+                context
+                    .out
+                    .table(["key", "value", "meaning"], rows, |it| it)
+            };
+            context.out.show(&shown, table).map(|()| Exit::Ok)
+        }
+        ClusterCommand::Set { wanted, expected } => {
+            let ops = context.ops().await?;
+            context.done(&ops.set_cluster(&wanted.values, expected.given()).await?)
+        }
+        ClusterCommand::Plan(wanted) => {
+            let plan = plan(&wanted, context).await?;
+            context.out.show(&plan, || describe(&plan))?;
+            Ok(Exit::ok_if(plan.steps.is_empty() && plan.holds.is_empty()))
+        }
+        ClusterCommand::Apply { wanted, yes } => apply(&wanted, yes, context).await,
+        ClusterCommand::Import(command) => import::run(&command, context),
+    }
+}
+
+/// Each key with its value, and the first clause of its field's comment.
+fn described<T: Serialize + JsonSchema>(value: &T) -> Vec<[String; 3]> {
+    let schema = schemars::schema_for!(T).to_value();
+    let row = |(key, value): values::Pair| {
+        let comment = |field: &str| schema["properties"][field]["description"].as_str();
+        let comment = comment(&key).or(comment(&format!("{key}_ms")));
+        let meaning = dash(comment.and_then(|it| it.split([';', '.']).next()));
+        [key, value, meaning.replace('\n', " ")]
+    };
+    values::pairs(value).into_iter().map(row).collect()
+}
+
+/// The keys of a value, for a help text.
+pub(super) fn keys<T: Serialize + JsonSchema>(value: &T) -> String {
+    let line =
+        |[key, value, meaning]: [String; 3]| format!("  {:<24}{meaning}", format!("{key}={value}"));
+    lines(described(value).into_iter().map(line))
+}
+
+async fn plan(wanted: &Wanted, context: &Context) -> Result<PlanView, Failure> {
+    let file = wanted.file.display().to_string();
+    let text = std::fs::read_to_string(&wanted.file);
+    let text = text
+        .map_err(|why| Failure::invalid(format!("{file}: {why}; name a readable topology file")))?;
+    let topology = topology::parse(&file, &text)?;
+    Ok(context.ops().await?.plan(&topology, wanted.remove).await?)
+}
+
+fn describe(plan: &PlanView) -> String {
+    if plan.steps.is_empty() && plan.holds.is_empty() {
+        return "nothing to do: the cluster matches the file".to_owned();
+    }
+    let steps = plan
+        .steps
+        .iter()
+        .zip(1..)
+        .map(|(step, number)| format!("{number:>4}. {step}"));
+    let holds = plan.holds.iter().map(|hold| format!("held: {hold}"));
+    let done = plan
+        .revision
+        .map(|it| format!("done: {} step(s), revision {it}", plan.steps.len()));
+    lines(steps.chain(holds).chain(done))
+}
+
+async fn apply(wanted: &Wanted, yes: bool, context: &Context) -> Result<Exit, Failure> {
+    let mut plan = plan(wanted, context).await?;
+    if !plan.steps.is_empty() && !yes && !agreed(&plan)? {
+        output::remark("nothing was changed");
+        return Ok(Exit::Warning);
+    }
+    if let Err(why) = context
+        .ops()
+        .await?
+        .apply(&mut plan)
+        .await
+        .map_err(Failure::from)
+    {
+        return Err(match plan.revision {
+            Some(_) => why
+                .and("the first steps were carried out; `tenure cluster plan` shows what is left"),
+            None if why.shown.kind == FailureKind::OutcomeUnknown => why,
+            None => why.and("none of the steps was carried out"),
+        });
+    }
+    context.out.show(&plan, || describe(&plan))?;
+    Ok(Exit::ok_if(plan.holds.is_empty()))
+}
+
+/// Asks the operator at the terminal.
+fn agreed(plan: &PlanView) -> Result<bool, Failure> {
+    let steps = plan.steps.len();
+    if !io::stdin().is_terminal() {
+        return Err(Failure::invalid(format!(
+            "cannot ask for confirmation of {steps} step(s), because stdin is no terminal: repeat with --yes"
+        )));
+    }
+    describe(plan).lines().for_each(output::remark);
+    output::remark(&format!("Carry out these {steps} step(s)? Type yes:"));
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).map_err(Failure::local)?;
+    Ok(matches!(answer.trim(), "yes" | "y"))
+}

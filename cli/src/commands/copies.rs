@@ -1,0 +1,381 @@
+//! `copies`: the items that a service keeps on several nodes, and the repair of items that lack copies.
+
+mod status;
+
+use super::Context;
+use crate::{
+    args::OfNode,
+    exit::{Exit, Failure},
+    output::{Bar, Out, amount, lines, remark},
+};
+use clap::{Args, Subcommand};
+use tenure_client::{
+    copies::{Obstacles, RebalanceAction, VerifyStatus},
+    ops::{ItemView, Selection},
+};
+use tenure_core::{ServiceName, Zone, copies::ItemName, wording::join};
+
+/// The commands of `copies`.
+#[derive(Debug, Subcommand)]
+pub enum CopiesCommand {
+    /// Show how many items lack copies, how much each node holds, and the progress of the repair
+    #[command(after_help = "\
+Exit code 0 when every item has its fresh copies, 1 when some lack copies or a node is lost, 2 when an item
+has no readable fresh copy.
+
+Example:
+  tenure copies status
+  tenure copies status --service git-server --wait")]
+    Status {
+        /// Name of the service [default: all services that keep copies]
+        #[arg(long)]
+        service: Option<ServiceName>,
+        /// Show a progress bar until no item lacks copies, for at most --deadline
+        #[arg(long)]
+        wait: bool,
+    },
+    /// List items, and how fresh each copy is
+    #[command(after_help = "\
+Exit code 0 when every listed item has its copies, 1 when one lacks copies or does not exist, 2 when one has no
+readable fresh copy.
+
+Example:
+  tenure copies list pages/index.html
+  tenure copies list --after pages/index.html --limit 20
+  tenure copies list --under-replicated")]
+    List(ListArgs),
+    /// Print the addresses to read an item from, and to write it to
+    #[command(after_help = "Example:\n  tenure copies locate pages/index.html --zone a")]
+    Locate {
+        /// Name of the item
+        item: ItemName,
+        #[command(flatten)]
+        of: OfService,
+        /// Zone of the reader; its copies come first
+        #[arg(long)]
+        zone: Option<Zone>,
+    },
+    /// Compare the copies on the nodes with their recorded checksums
+    #[command(after_help = "\
+Each node reads its copies. Tenure marks a copy that differs or is missing as stale, and replaces it. The command
+waits for at most --deadline. Exit code 1 when copies differ, or when the comparison still runs then.
+
+Example:
+  tenure copies verify --deadline 1h
+  tenure copies verify pages/index.html")]
+    Verify(VerifyArgs),
+    /// Move copies to the nodes where they belong, such as after a node joined
+    #[command(after_help = "\
+Tenure first makes a fresh copy on the new node, and then deletes the old one. No item ever has fewer copies
+than before. The command waits for at most --deadline. Exit code 1 when the rebalance still runs then.
+
+Example:
+  tenure copies rebalance --dry-run
+  tenure copies rebalance --deadline 1h
+  tenure copies rebalance --pause")]
+    Rebalance(RebalanceArgs),
+    /// Show the items that prevent the drain or the removal of a node
+    #[command(after_help = "Example:\n  tenure copies obstacles storage-1")]
+    Obstacles {
+        #[command(flatten)]
+        of: OfNode,
+        /// Name at most N items of each service
+        #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=4096))]
+        limit: u32,
+    },
+}
+
+/// The service of the items.
+#[derive(Debug, Args)]
+pub struct OfService {
+    /// Name of the service; needed only when several services keep copies of items
+    #[arg(long)]
+    service: Option<ServiceName>,
+}
+
+/// Which items to list.
+#[derive(Debug, Args)]
+pub struct ListArgs {
+    /// Items to show [default: all, in the order of their names]
+    #[arg(value_name = "ITEM", conflicts_with_all = ["after", "under_replicated", "limit"])]
+    items: Vec<ItemName>,
+    #[command(flatten)]
+    of: OfService,
+    /// List only the items that lack copies, those with the fewest first
+    #[arg(long, conflicts_with = "after")]
+    under_replicated: bool,
+    /// Start after this item
+    #[arg(long, value_name = "ITEM")]
+    after: Option<ItemName>,
+    /// List at most N items
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=4096))]
+    limit: u32,
+}
+
+/// The items to compare.
+#[derive(Debug, Args)]
+pub struct VerifyArgs {
+    /// Items to compare [default: all]
+    #[arg(value_name = "ITEM")]
+    items: Vec<ItemName>,
+    #[command(flatten)]
+    of: OfService,
+    /// Return at once; `tenure copies status` shows the progress
+    #[arg(long)]
+    no_wait: bool,
+    /// Cancel the running comparison
+    #[arg(long, conflicts_with = "items")]
+    cancel: bool,
+}
+
+/// What to do about the rebalance.
+#[derive(Debug, Args)]
+pub struct RebalanceArgs {
+    #[command(flatten)]
+    of: OfService,
+    /// Return at once; `tenure copies status` shows the progress
+    #[arg(long)]
+    no_wait: bool,
+    /// Show what would move, and move nothing
+    #[arg(long, group = "action")]
+    dry_run: bool,
+    /// Pause the running rebalance
+    #[arg(long, group = "action")]
+    pause: bool,
+    /// Resume a paused rebalance
+    #[arg(long, group = "action")]
+    resume: bool,
+    /// Cancel the running rebalance: moves that have begun are finished or dropped
+    #[arg(long, group = "action")]
+    cancel: bool,
+}
+
+pub(super) async fn run(command: CopiesCommand, context: &Context) -> Result<Exit, Failure> {
+    match command {
+        CopiesCommand::Status { service, wait } => status::run(service, wait, context).await,
+        CopiesCommand::List(args) => list(args, context).await,
+        CopiesCommand::Locate { item, of, zone } => {
+            let found = context.ops().await?.locate(of.service, item, zone).await?;
+            let (read, write) = (join(&found.read, " "), join(&found.write, " "));
+            let text = || format!("version {}\nread {read}\nwrite {write}", found.version);
+            context.out.show(&found, text).map(|()| Exit::Ok)
+        }
+        CopiesCommand::Verify(args) => verify(args, context).await,
+        CopiesCommand::Rebalance(args) if args.dry_run => dry_run(args.of, context).await,
+        CopiesCommand::Rebalance(args) => rebalance(args, context).await,
+        CopiesCommand::Obstacles { of, limit } => {
+            let all = context.ops().await?.obstacles(&of.node, limit).await?;
+            context.out.show(&all, || match all.is_empty() {
+                true => format!("{} holds no copies of items", of.node),
+                false => format!(
+                    "drain:\n{}\nremoval:\n{}",
+                    told(&all, Step::Drain),
+                    told(&all, Step::Removal)
+                ),
+            })?;
+            Ok(Exit::ok_if(
+                all.iter().all(|it| it.drain == 0 && it.removal == 0),
+            ))
+        }
+    }
+}
+
+async fn list(args: ListArgs, context: &Context) -> Result<Exit, Failure> {
+    let ListArgs { after, limit, .. } = args;
+    let which = match (args.items.is_empty(), args.under_replicated) {
+        (false, _) => Selection::Named(args.items),
+        (true, true) => Selection::UnderReplicated { limit },
+        (true, false) => Selection::All { after, limit },
+    };
+    let found = context.ops().await?.items(args.of.service, which).await?;
+    context
+        .out
+        .show(&found, || items(context.out, &found.items))?;
+    for name in &found.missing {
+        remark(&format!("there is no item {name}"));
+    }
+    if found.more {
+        remark("there are more items; raise --limit, or name the last one with --after");
+    }
+    Ok(found.status.into())
+}
+
+fn items(out: Out, all: &[ItemView]) -> String {
+    if all.is_empty() {
+        return "none".to_owned();
+    }
+    out.table(["item", "version", "size", "fresh", "copies"], all, |it| {
+        let copies = it.copies.iter().map(|copy| {
+            format!(
+                "{} ({}{})",
+                copy.node,
+                copy.state,
+                if copy.lost { ", lost" } else { "" }
+            )
+        });
+        [
+            it.item.clone(),
+            it.version.to_string(),
+            amount::bytes(it.bytes),
+            format!("{} of {}", it.counted, it.wanted),
+            Vec::from_iter(copies).join(", "),
+        ]
+    })
+}
+
+async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, Failure> {
+    let ops = context.ops().await?;
+    let copies = ops.copies_of(args.of.service).await?;
+    if args.cancel {
+        copies.cancel_verify().await?;
+        return context.say("no comparison is running");
+    }
+    copies.verify(&args.items).await?;
+    let mut bar = Bar::new(context.out.json || args.no_wait);
+    let now = loop {
+        let ended = || {
+            Failure::local("the leader changed, which ended the comparison: run the command again")
+        };
+        let now = ops
+            .copies(copies.service().clone())
+            .await?
+            .verify
+            .ok_or_else(ended)?;
+        let words = format!("copies compared, {} differ", now.differ);
+        bar.draw(now.compared.saturating_add(now.unread), now.copies, &words);
+        if !now.running || args.no_wait || !context.looks_again().await {
+            break now;
+        }
+    };
+    drop(bar);
+    let differing = now
+        .differing
+        .iter()
+        .map(|it| format!("  {} on node {}: {}", it.item, it.node, it.why));
+    context.out.show(&now, || {
+        lines([verification(&now)].into_iter().chain(differing))
+    })?;
+    Ok(Exit::ok_if(
+        now.differ == 0 && (!now.running || args.no_wait),
+    ))
+}
+
+fn verification(it: &VerifyStatus) -> String {
+    let state = if it.running { "runs" } else { "has ended" };
+    format!(
+        "verification {state}: {} of {} copies compared, {} differ, {} changed meanwhile or could not be read",
+        it.compared, it.copies, it.differ, it.unread
+    )
+}
+
+async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, Failure> {
+    let ops = context.ops().await?;
+    let copies = ops.copies_of(args.of.service).await?;
+    let (action, told) = match (args.pause, args.cancel, args.resume) {
+        (true, _, _) => (RebalanceAction::Pause, "rebalancing is paused"),
+        (_, true, _) => (RebalanceAction::Cancel, "rebalancing is cancelled"),
+        (_, _, true) => (RebalanceAction::Resume, "rebalancing continues"),
+        (false, false, false) => (RebalanceAction::Start, "rebalancing has started"),
+    };
+    copies.rebalance(action).await?;
+    let waits = !(args.no_wait || args.pause || args.cancel);
+    let mut bar = Bar::new(context.out.json || !waits);
+    let (now, has_ended) = loop {
+        let now = ops.copies(copies.service().clone()).await?;
+        // An item whose move is not finished has one copy too many or too few.
+        let left = now
+            .summary
+            .spare
+            .saturating_add(now.summary.under_replicated);
+        let (looked, total) = now.rebalance.map_or((1, 1), |it| (it.looked, it.total));
+        bar.draw(
+            looked.saturating_sub(left),
+            total,
+            &format!("{left} items have a copy too many or too few"),
+        );
+        let has_ended = now.rebalance.is_none() && left == 0;
+        if has_ended || !waits || !context.looks_again().await {
+            break (now, has_ended);
+        }
+    };
+    drop(bar);
+    context.out.show(&now, || match waits && has_ended {
+        true => "every copy is where it belongs".to_owned(),
+        false => format!("{told}; `tenure copies status` shows the progress"),
+    })?;
+    Ok(Exit::ok_if(has_ended || !waits))
+}
+
+async fn dry_run(of: OfService, context: &Context) -> Result<Exit, Failure> {
+    let ops = context.ops().await?;
+    let shown = ops.rebalance_dry_run(of.service).await?;
+    let (it, holders) = (
+        &shown.balanced,
+        ops.copies(shown.service.clone()).await?.holders,
+    );
+    let table = context
+        .out
+        .table(["node", "copies in", "copies out"], &it.nodes, |node| {
+            let name = holders.iter().find(|it| it.node == node.node);
+            let name = name.map_or_else(|| format!("id:{}", node.node), |it| it.name.clone());
+            [name, node.comes.to_string(), node.leaves.to_string()]
+        });
+    let heading = format!(
+        "{} copies of {} items would move ({})",
+        it.moves,
+        it.looked,
+        amount::bytes(it.bytes)
+    );
+    let text = || {
+        if it.nodes.is_empty() {
+            heading
+        } else {
+            format!("{heading}\n\n{table}")
+        }
+    };
+    context.out.show(&shown, text).map(|()| Exit::Ok)
+}
+
+/// What the operator wants to do with a node.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Step {
+    Drain,
+    Removal,
+}
+
+impl Step {
+    /// How many items prevent this step, some of their names, and why they do.
+    pub(super) fn of(self, all: &Obstacles) -> (u64, &[String], &'static str) {
+        match self {
+            Self::Drain => (
+                all.drain,
+                &all.drain_items,
+                "could not be replaced elsewhere",
+            ),
+            Self::Removal => (
+                all.removal,
+                &all.removal_items,
+                "would have too few fresh copies",
+            ),
+        }
+    }
+}
+
+/// One line for each service.
+pub(super) fn told(all: &[Obstacles], step: Step) -> String {
+    lines(all.iter().map(|of| match step.of(of) {
+        (0, ..) => format!(
+            "  {}: no obstacle; the node has copies of {} items",
+            of.service, of.items
+        ),
+        (count, named, why) => {
+            let more = Some(count.saturating_sub(named.len() as u64)).filter(|it| *it > 0);
+            let more = more.map(|it| format!(" and {it} more")).unwrap_or_default();
+            format!(
+                "  {}: {count} items {why}: {}{more}",
+                of.service,
+                named.join(", ")
+            )
+        }
+    }))
+}

@@ -1,0 +1,151 @@
+//! `primary`, `explain`, `what-if` and `history`: questions that change nothing.
+
+use super::Context;
+use crate::{
+    args::OfNode,
+    exit::{Exit, Failure},
+    output::{Out, dash, escape, lines},
+};
+use clap::{Args, Subcommand};
+use tenure_client::ops::ForecastView;
+use tenure_core::ServiceName;
+
+/// The service to look up.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Exit code 2 when the service has no primary.\n\nExample:\n  tenure primary redis-server"
+)]
+pub struct PrimaryArgs {
+    /// Name of the service
+    service: ServiceName,
+}
+
+pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit, Failure> {
+    let now = context.ops().await?.primary(&args.service).await?;
+    // The endpoint comes first, because scripts cut it out.
+    context.out.show(&now, || match &now.primary {
+        Some(it) => escape(&format!(
+            "{} epoch {} node {}",
+            dash(it.endpoint.as_ref()),
+            now.epoch,
+            it.node
+        )),
+        None => format!("{} has no primary (epoch {})", now.service, now.epoch),
+    })?;
+    Ok(now.primary.map_or(Exit::Critical, |_| Exit::Ok))
+}
+
+/// The service to explain.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The first line is the leader's decision; each line after it is one fact. Exit code 0 when all is well or a
+change is in progress, 1 when the leader holds a change or no other instance could replace the primary.
+
+Example:
+  tenure explain redis-server")]
+pub struct ExplainArgs {
+    /// Name of the service
+    service: ServiceName,
+}
+
+pub(super) async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit, Failure> {
+    let why = context.ops().await?.explain(&args.service).await?;
+    let heading = format!("{}: {}", why.service, why.sentence());
+    let facts = why.facts.iter().map(|fact| format!("  {fact}"));
+    context
+        .out
+        .show(&why, || lines([heading].into_iter().chain(facts)))?;
+    Ok(why.severity().into())
+}
+
+/// What `what-if` assumes to have happened.
+#[derive(Debug, Subcommand)]
+pub enum WhatIfCommand {
+    /// Assume an event on a node
+    #[command(subcommand)]
+    Node(NodeEvent),
+}
+
+/// The assumed event on a node.
+#[derive(Debug, Subcommand)]
+pub enum NodeEvent {
+    /// Assume that the node is lost now: show which node would take over each primary, and how soon
+    #[command(after_help = "\
+This command changes nothing. Exit code 0 when another node would take over every primary, 1 when the leader
+would hold a failover.
+
+Example:
+  tenure what-if node lost db-1")]
+    Lost {
+        #[command(flatten)]
+        of: OfNode,
+        /// Also show the facts behind each answer
+        #[arg(short, long)]
+        verbose: bool,
+    },
+}
+
+pub(super) async fn what_if(command: WhatIfCommand, context: &Context) -> Result<Exit, Failure> {
+    let WhatIfCommand::Node(NodeEvent::Lost { of, verbose }) = command;
+    let all = context.ops().await?.what_if_lost(&of.node).await?;
+    context.out.show(&all, || match all.is_empty() {
+        true => format!(
+            "{} is not primary of any service: no primary would move",
+            of.node
+        ),
+        false => forecasts(context.out, &all, verbose),
+    })?;
+    Ok(Exit::ok_if(all.iter().all(|it| it.hold.is_none())))
+}
+
+fn forecasts(out: Out, all: &[ForecastView], verbose: bool) -> String {
+    let mut text = out.table(["service", "new primary", "outage", "why not"], all, |it| {
+        let outage = match it.outage_least_ms.zip(it.outage_most_ms) {
+            Some((least, most)) => {
+                format!("{:.1} to {:.1} s", least as f64 / 1e3, most as f64 / 1e3)
+            }
+            None => "until an operator acts".to_owned(),
+        };
+        let to = it.takes_over.as_deref().unwrap_or("none");
+        [
+            it.service.to_string(),
+            to.to_owned(),
+            outage,
+            dash(it.hold.as_ref().map(|it| &it.hold)),
+        ]
+    });
+    for one in all.iter().filter(|_| verbose) {
+        text += &format!(
+            "\n\n{}\n{}",
+            one.service,
+            lines(one.facts.iter().map(|it| format!("  {it}")))
+        );
+    }
+    text
+}
+
+/// How many changes to show.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  tenure history --limit 20")]
+pub struct HistoryArgs {
+    /// Show at most N changes
+    #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    limit: u32,
+}
+
+pub(super) async fn history(args: HistoryArgs, context: &Context) -> Result<Exit, Failure> {
+    let entries = context.ops().await?.history(args.limit).await?;
+    context.out.show(&entries, || {
+        context
+            .out
+            .table(["revision", "when", "who", "what"], &entries, |it| {
+                [
+                    it.revision.to_string(),
+                    it.stamp.to_string(),
+                    it.actor.to_string(),
+                    it.to_string(),
+                ]
+            })
+    })?;
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,170 @@
+//! `service manual`: an operator states what agents would report and the leader would decide.
+
+use super::{Context, instance::Place};
+use crate::{
+    args::{Because, Expected},
+    exit::{Exit, Failure},
+};
+use clap::{Subcommand, builder::PossibleValuesParser};
+use tenure_client::ops::find_node;
+use tenure_core::{
+    Attributes, Command, Epoch, Health, NodeRef, Note, Position, Report, ServiceName,
+};
+
+/// The commands of `service manual`.
+#[derive(Debug, Subcommand)]
+pub enum ManualCommand {
+    /// Name the primary
+    #[command(after_help = "\
+This command does not fence the old primary, and does not prove that the new one has every write. If a service
+with agents already has a primary, Tenure rejects this command: use `tenure switchover` or `tenure failover`.
+
+Copy the expected epoch from `tenure primary SERVICE`. If another change came first, the epoch differs and
+Tenure rejects this command.
+
+Example:
+  tenure service manual primary hosted-db --to db-2 --expected-epoch 1 --reason 'new disks in db-1'")]
+    Primary {
+        /// Name of the service
+        service: ServiceName,
+        /// New primary: name of the node, or its number as id:7
+        #[arg(long, value_name = "NODE")]
+        to: NodeRef,
+        /// Current epoch of the service
+        #[arg(long, value_name = "EPOCH")]
+        expected_epoch: u64,
+        /// Allow the loss of acknowledged writes, as far as the service's policy allows it
+        #[arg(long)]
+        accept_loss: bool,
+        #[command(flatten)]
+        why: Because,
+    },
+    /// State which instances hold every acknowledged write
+    #[command(after_help = "\
+With loss=never, only an in-sync instance can become primary.
+
+Example:
+  tenure service manual in-sync hosted-db db-1 db-2 db-3")]
+    InSync {
+        /// Name of the service
+        service: ServiceName,
+        /// The nodes of these instances, including the primary's
+        #[arg(required = true)]
+        nodes: Vec<NodeRef>,
+        #[command(flatten)]
+        expected: Expected,
+    },
+    /// Report the state of an instance; this replaces the whole previous report
+    #[command(
+        after_help = "Example:\n  tenure service manual report hosted-db db-1 healthy --position a1b2:42"
+    )]
+    Report {
+        #[command(flatten)]
+        place: Place,
+        /// Health of the instance
+        #[arg(value_parser = PossibleValuesParser::new(["unknown", "starting", "healthy", "degraded", "failing"]))]
+        health: String,
+        /// Replication position: a history and an offset in it
+        #[arg(long, value_name = "HISTORY:OFFSET", value_parser = position)]
+        position: Option<Position>,
+        /// Free text to store with the report
+        #[arg(long, value_parser = Note::new)]
+        note: Option<Note>,
+    },
+}
+
+fn position(text: &str) -> Result<Position, &'static str> {
+    let parsed = text.rsplit_once(':').and_then(|(history, offset)| {
+        let (history, offset) = (Note::new(history).ok()?, offset.parse().ok()?);
+        Some(Position { history, offset })
+    });
+    parsed.ok_or("HISTORY:OFFSET is needed, as in a1b2:42")
+}
+
+pub(super) async fn run(command: ManualCommand, context: &Context) -> Result<Exit, Failure> {
+    match command {
+        ManualCommand::Primary {
+            service,
+            to,
+            expected_epoch,
+            accept_loss,
+            why,
+        } => {
+            let what = format!(
+                "{to} is primary of {service}, epoch {}",
+                expected_epoch.saturating_add(1)
+            );
+            let (succeeds, reason) = (Epoch(expected_epoch), why.reason);
+            context
+                .execute(
+                    what,
+                    Command::SetPrimary {
+                        service,
+                        to,
+                        succeeds,
+                        accept_loss,
+                        reason,
+                    },
+                )
+                .await
+        }
+        ManualCommand::InSync {
+            service,
+            nodes,
+            expected,
+        } => in_sync(service, &nodes, expected, context).await,
+        ManualCommand::Report {
+            place: Place { service, node },
+            health,
+            position,
+            note,
+        } => {
+            let state = context.ops().await?.service_state(&service).await?;
+            let what = format!("{service} on {node} is {health}");
+            let report = Report {
+                health: serde_json::from_value::<Health>(health.into())
+                    .map_err(Failure::invalid)?,
+                role: None,
+                position,
+                note: note.unwrap_or_default(),
+                attributes: Attributes::default(),
+            };
+            let (member, expected) = (find_node(&state, &node)?.member(), None);
+            context
+                .execute(
+                    what,
+                    Command::ReportInstance {
+                        service,
+                        member,
+                        expected,
+                        report,
+                    },
+                )
+                .await
+        }
+    }
+}
+
+async fn in_sync(
+    service: ServiceName,
+    nodes: &[NodeRef],
+    expected: Expected,
+    context: &Context,
+) -> Result<Exit, Failure> {
+    let ops = context.ops().await?;
+    let (now, state) = (
+        ops.primary(&service).await?,
+        ops.service_state(&service).await?,
+    );
+    let in_sync = nodes
+        .iter()
+        .map(|it| find_node(&state, it).map(|node| node.id));
+    let what = format!("{} instance(s) of {service} are in sync", nodes.len());
+    let command = Command::SetInSync {
+        service,
+        epoch: now.epoch,
+        expected: expected.or(now.modified),
+        in_sync: in_sync.collect::<Result<_, _>>()?,
+    };
+    context.execute(what, command).await
+}

@@ -1,0 +1,58 @@
+//! `ui`: serves the page on loopback, with the login of the person who runs it.
+
+use crate::{
+    context::Context,
+    exit::{Exit, Failure},
+    home::Reach,
+    signals,
+};
+use clap::Args;
+use serde_json::json;
+use std::net::Ipv4Addr;
+use tenure_web::Front;
+
+/// Where to serve the page.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The page acts with your login, so your browser needs no certificate. The printed address contains a key that
+keeps other users of this machine out. The key expires when this command exits. The page stays live when a server fails.
+
+Example:
+  tenure ui
+  tenure ui --port 7399")]
+pub struct UiArgs {
+    /// Port on 127.0.0.1; default: any free one
+    #[arg(long)]
+    port: Option<u16>,
+}
+
+pub(super) async fn run(args: UiArgs, context: &Context) -> Result<Exit, Failure> {
+    let mut stop = signals::Stop::new(true)?;
+    context.ops().await?;
+    let reach = Reach::find(&context.global).await?;
+    let port = args.port.unwrap_or(0);
+    let failed = |why| {
+        Failure::local(format!(
+            "cannot serve on port {port}: {why}; try another --port"
+        ))
+    };
+    let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
+    let listener = listener.map_err(failed)?;
+    let mut key = [0; 16];
+    getrandom::fill(&mut key).map_err(Failure::local)?;
+    let key = format!("{:032x}", u128::from_le_bytes(key));
+    // This command starts no browser: other users could read the key among the browser's arguments.
+    let address = format!(
+        "http://{}/#key={key}",
+        listener.local_addr().map_err(failed)?
+    );
+    let front =
+        Front::of_person(reach.servers.clone(), context.options(&reach)?, key).map_err(failed)?;
+    let text = || format!("Open {address}\nCtrl-C ends it.");
+    context.out.line(&json!({ "address": address }), text)?;
+    tokio::select! {
+        served = front.serve(listener) => served.map_err(failed)?,
+        _ = stop.next() => {}
+    }
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,150 @@
+// What an operator can do. Each action first shows what would happen, and its command.
+import { html, useLayoutEffect, useRef, useState } from './vendor/preact.js';
+import { all, get, isStale, post, redraw, site, useRead } from './live.js';
+import { Answer, Command, Mark, Trouble, pauses, sentence, standing } from './parts.js';
+import * as say from './words.js';
+
+// A successful action often removes the button that opened its dialog. So the dialog lives outside the views.
+let open = null;
+// Counts the dialogs. Without this key, a dialog would inherit the state of the one before it.
+let shown = 0;
+const Open = () => open;
+export const Action = () => html`<${Open} key=${shown} />`;
+
+export function show(dialog) {
+  open = dialog;
+  shown++;
+  redraw();
+}
+
+const button = (label, dialog, look) => html`<button class=${look} onClick=${() => show(dialog)}>${label}…</button>`;
+export const switchover = (name) => button('Switch over', html`<${Switchover} name=${name} />`);
+export const acknowledge = (receipt) => button('Acknowledge', html`<${Acknowledge} receipt=${receipt} />`, 'main');
+
+// `scope` is 'cluster', 'service' or 'node'.
+export function pauseOrResume(scope, name) {
+  const pause = pauses().find((it) => it.scope === scope && (scope === 'cluster' || it[scope] === name));
+  const target = {
+    title: name ?? 'the whole cluster',
+    words: { cluster: '--cluster', service: name, node: `--node ${name}` }[scope],
+    body: { [scope]: name ?? true },
+    covers: (now) => ({ cluster: get('service', now.service), service: now.service === name, node: now.primary?.node === name })[scope],
+  };
+  return pause ? button('Resume automation', html`<${Resume} target=${target} pause=${pause} />`)
+    : button('Pause automation', html`<${Pause} target=${target} />`);
+}
+
+function Dialog({ title, verb, path, body, line, obstacle, effects, told = (it) => html`<${Mark} level="ok">${it.what}<//>`, children }) {
+  const dialog = useRef();
+  const [run, setRun] = useState({});
+  // The browser reports a close late. The next dialog may be open by then, and must stay.
+  const [number] = useState(shown);
+  const closed = () => number === shown && show(null);
+  useLayoutEffect(() => dialog.current.showModal(), []);
+  const blocked = !site.caller.may_act ? 'You may only read here. An operator can run the command.'
+    : isStale() ? 'This page is not live, so it cannot say what would happen.' : obstacle;
+  const submit = (event) => {
+    event.preventDefault();
+    setRun({ busy: true });
+    post(path, body).then((done) => setRun({ done }), (error) => setRun({ error }));
+  };
+  return html`
+    <dialog ref=${dialog} aria-label=${title} onClose=${closed}>
+      <form onSubmit=${submit}>
+        <h2>${title}</h2>
+        ${run.done ? html`<p role="status">${told(run.done)}</p>` : html`
+          ${children}
+          <div><h3>What will happen</h3><ul class="effects">${effects.filter(Boolean).map((it) => html`<li>${it}</li>`)}</ul></div>
+          <${Command} line=${line} />
+          <${Trouble} error=${run.error ?? (!run.busy && blocked && { message: blocked })} />`}
+        <div class="buttons">
+          <button type="button" onClick=${() => dialog.current.close()}>${run.done || run.busy ? 'Close' : 'Cancel'}</button>
+          ${!run.done && html`<button class="main" disabled=${Boolean(blocked || run.busy)}>${run.busy ? 'Working…' : verb}</button>`}
+        </div>
+      </form>
+    </dialog>`;
+}
+
+const Reason = ({ value, set, required }) => html`
+  <label>Reason<input required=${required} maxlength="200" placeholder="for your colleagues" value=${value} onInput=${(event) => set(event.target.value)} /></label>`;
+
+function Switchover({ name }) {
+  const { now, replicas, forecast } = standing(name);
+  const [seen] = useState(now);
+  const [to, setTo] = useState(forecast?.takes_over ?? replicas[0] ?? '');
+  const [reason, setReason] = useState('');
+  const explained = useRead(`/v1/explain/${name}`, 1000);
+  const from = seen.primary.node;
+  const budget = useRead('/v1/cluster', 60e3).data?.automation.switchover_ms;
+  const obstacle = now.epoch !== seen.epoch ? 'The primary has moved since you opened this dialog.'
+    : !replicas.includes(to) ? 'A switchover needs a replica that is in sync.'
+    : get('pin', to)?.pin === 'down' ? `${to} is pinned down.`
+    : get('node', to)?.lifecycle !== 'active' && `${to} is not active.`;
+  const told = ({ primary, epoch, receipt }) => html`
+    <${Mark} level=${receipt ? 'ok' : 'warning'}>
+      ${primary} is primary. ${receipt ? `Writes paused for ${say.length(receipt.timeline.confirmed_ms)}.` : 'It has not confirmed yet that it serves.'}
+      ${' '}<a href="/change/${name}/${epoch}">See the change</a>
+    <//>`;
+  return html`
+    <${Dialog} title="Switch ${name} over" verb="Switch over to ${to}" obstacle=${obstacle} told=${told}
+      path="/v1/switchover/${name}" body=${{ to, reason }}
+      line="switchover ${name}${to && ` --to ${to}`}${reason && ` --reason=${say.quoted(reason)}`}"
+      effects=${[
+        `${from} pauses writes until ${to || 'a replica'} has all of them. No acknowledged write is lost.`,
+        `${to || 'The replica'} becomes primary in epoch ${seen.epoch + 1}, and ${from} follows it. Clients reconnect.`,
+        `If that takes ${budget ? `over ${say.length(budget)}` : 'too long'}, Tenure cancels, and ${from} goes on.`,
+      ]}>
+      <div>
+        <label>New primary<select value=${to} onChange=${(event) => setTo(event.target.value)}>${replicas.map((it) => html`<option value=${it}>${it}</option>`)}</select></label>
+        <${Answer} of=${explained}>${({ facts }) => html`<small>${facts.findLast((it) => it.values?.node === to)?.sentence}</small>`}<//>
+      </div>
+      <${Reason} value=${reason} set=${setReason} />
+    <//>`;
+}
+
+function Acknowledge({ receipt }) {
+  const { service, epoch, to } = receipt;
+  return html`
+    <${Dialog} title="Acknowledge the failover of ${service}" verb="Acknowledge"
+      path="/v1/ack/${service}" body=${{ epoch }} line="service ack ${service} --epoch ${epoch}"
+      effects=${[
+        `The warning about the failover to ${to} (epoch ${epoch}) ends.`,
+        `This failover no longer holds back the next one of ${service}.`,
+        standing(service).state[0] === 'critical' && 'The primary does not serve now, so a failover may start at once.',
+      ]}>
+      <p><${Mark} level=${receipt.completeness.lossless ? 'ok' : 'critical'}>${say.cause(receipt)}. ${say.proof(receipt)}<//></p>
+    <//>`;
+}
+
+const covered = (target) => all('assignment').filter(target.covers).map((it) => it.service);
+const listed = (names) => (names.length > 5 ? say.count(names.length, 'service') : names.join(', '));
+
+function Pause({ target }) {
+  const [time, setTime] = useState('1h');
+  const [reason, setReason] = useState('');
+  const names = covered(target);
+  return html`
+    <${Dialog} title="Pause automation for ${target.title}" verb="Pause" path="/v1/pause" body=${{ ...target.body, for: time, reason }}
+      line="pause ${target.words} --for ${time} --reason=${say.quoted(reason)}"
+      effects=${[
+        names.length > 0 && `No automatic failover for ${listed(names)}. A failed primary stays down until somebody acts.`,
+        target.body.node ? 'The node gets no new primary.' : (target.body.cluster || !names.length) && 'Tenure repairs no lost copy.',
+        'Nothing stops or moves now. Commands of operators still work.',
+      ]}>
+      <${Reason} value=${reason} set=${setReason} required />
+      <label>Ends after<select value=${time} onChange=${(event) => setTime(event.target.value)}>${['15m', '1h', '4h', '24h'].map((it) => html`<option value=${it}>${it}</option>`)}</select></label>
+    <//>`;
+}
+
+function Resume({ target, pause }) {
+  const down = covered(target).filter((name) => standing(name).state[0] === 'critical');
+  return html`
+    <${Dialog} title="Resume automation for ${target.title}" verb="Resume" path="/v1/resume"
+      body=${{ ...target.body, expected: pause.modified }} line="resume ${target.words}"
+      effects=${[
+        'This pause no longer holds back failover and repair.',
+        down.length > 0 && `A failover of ${listed(down)} may start at once: no primary serves there.`,
+      ]}>
+      <p>Paused ${say.until(pause.until_ms)}: ${sentence(pause.reason)}</p>
+    <//>`;
+}

@@ -1,0 +1,84 @@
+// The frame of the page: addresses, navigation, and the sign that the page is live.
+import { html, render } from './vendor/preact.js';
+import { Action, show } from './actions.js';
+import { age, all, follow, get, isStale, redraw, site, status } from './live.js';
+import { Head, Mark, Trouble } from './parts.js';
+import { length, local } from './words.js';
+import { Change } from './views/change.js';
+import { Copies } from './views/copies.js';
+import { History } from './views/history.js';
+import { Nodes } from './views/nodes.js';
+import { Now } from './views/now.js';
+import { Servers } from './views/servers.js';
+import { Service } from './views/service.js';
+
+const VIEWS = { '': Now, service: Service, change: Change, nodes: Nodes, servers: Servers, copies: Copies, history: History };
+const TABS = { '': 'Now', nodes: 'Nodes', servers: 'Servers', copies: 'Copies', history: 'History' };
+
+function CutOff() {
+  const others = all('server').filter((it) => site.caller.is_server && site.error && it.status === 'admitted' && it.api !== location.host);
+  const link = ({ id, api }) => html` <a href="//${api}${location.pathname}${location.search}">Try server ${id}.</a>`;
+  return html`
+    <p class="notice warning cut" role="alert">
+      <${Mark} level="warning">
+        <b>This page is not live.</b> ${site.currentAt ? `It shows the state of ${local(site.currentAt)}.` : 'The age of its data is unknown.'}
+        <small>${site.error?.message ?? 'No server with a quorum has confirmed it'}. The page keeps trying.${others.map(link)}</small>
+      <//>
+    </p>`;
+}
+
+function App() {
+  const [, view, name, epoch] = location.pathname.split('/');
+  const isOld = site.loaded && isStale();
+  const failed = !isOld && (get('failed', 'status') ?? get('failed', 'overview'));
+  const pulse = isOld ? (site.currentAt ? `${length(age())} old` : 'Not live') : site.currentAt ? 'Live' : 'Connecting';
+  document.title = [name ?? TABS[view], status()?.cluster, 'Tenure'].filter(Boolean).join(' · ');
+  return html`
+    <a class="skip" href="#main">Skip to the content</a>
+    <header>
+      <a class="brand" href="/"><img src="/page/icon.svg" alt="" />Tenure<span class="dim">${status()?.cluster}</span></a>
+      <nav>${Object.entries(TABS).map(([path, label]) => html`<a href="/${path}" aria-current=${path === view ? 'page' : null}>${label}</a>`)}</nav>
+      <span class="who dim">${site.caller.name}</span>
+      <span class="pulse ${pulse === 'Live' ? 'ok' : ''}" title="The data is at most ${length(age())} old">${pulse}</span>
+    </header>
+    ${isOld && html`<${CutOff} />`}
+    <main id="main" tabindex="-1" class=${isOld ? 'old' : ''}>
+      <${Trouble} error=${failed && { message: `Findings and forecasts may be missing: ${failed}` }} />
+      ${site.loaded ? html`<${VIEWS[view] ?? Now} key=${location.pathname} name=${name} epoch=${Number(epoch)} />`
+        : html`<${Head} title="Connecting…" /><${Trouble} error=${site.error} />`}
+    </main>
+    <${Action} />`;
+}
+
+// Many changes within one frame cause only one redraw.
+let isDue = false;
+addEventListener('redraw', () => {
+  if (isDue) return;
+  isDue = true;
+  requestAnimationFrame(() => {
+    isDue = false;
+    render(html`<${App} />`, document.getElementById('app'));
+  });
+});
+
+addEventListener('click', (event) => {
+  const link = event.target.closest('a');
+  if (link?.origin !== location.origin || link.hash || event.ctrlKey || event.metaKey || event.shiftKey) return;
+  event.preventDefault();
+  history.pushState(null, '', link.href);
+  show(null);
+  document.getElementById('main').focus({ preventScroll: true });
+  scrollTo(0, 0);
+});
+
+addEventListener('keydown', (event) => {
+  const filter = document.querySelector('input[type=search]');
+  if (event.key !== '/' || !filter || event.target.closest('input, dialog')) return;
+  event.preventDefault();
+  filter.focus();
+});
+
+addEventListener('popstate', () => show(null));
+setInterval(redraw, 1000);
+redraw();
+follow();

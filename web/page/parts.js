@@ -1,0 +1,200 @@
+// The parts that several views share.
+import { html, useRef, useState } from './vendor/preact.js';
+import { all, get, redraw, site, status } from './live.js';
+import * as say from './words.js';
+
+// Each level has its own shape, so that colour is never the only sign.
+const CIRCLE = 'M10 2a8 8 0 1 0 0 16 8 8 0 0 0 0-16z';
+const SHAPES = {
+  ok: `${CIRCLE}M6.5 10.3l2.4 2.4 4.6-5`,
+  warning: 'M10 2.5l8.3 14.5H1.7zM10 8v3.7M10 14.3v.1',
+  critical: 'M6.7 2h6.6L18 6.7v6.6L13.3 18H6.7L2 13.3V6.7zM7.3 7.3l5.4 5.4M12.7 7.3l-5.4 5.4',
+  moving: `${CIRCLE}M6.3 10h7.4M10.7 7l3 3-3 3`,
+  neutral: `${CIRCLE}M7 10h6`,
+};
+
+export const Icon = ({ level }) =>
+  html`<svg class="icon ${level}" viewBox="0 0 20 20" role="img" aria-label=${level}><path d=${SHAPES[level]} /></svg>`;
+export const Mark = ({ level, children }) => html`<span class="mark"><${Icon} level=${level} /><span>${children}</span></span>`;
+export const node = (name) => html`<a href="/nodes/${name}">${name}</a>`;
+export const service = (name) => html`<a href="/service/${name}">${name}</a>`;
+export const when = (ms) => html`<time title=${say.utc(ms)}>${say.ago(ms)}<small>${say.local(ms)}</small></time>`;
+// Shows a message from a server. Text in backticks is formatted as code.
+export const sentence = (text) => text.split('`').map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
+
+export const Head = ({ level, above, title, children }) => html`
+  <div class="head">
+    ${above && html`<p class="above">${above}</p>`}
+    <h1 aria-live="polite">${level && html`<${Icon} level=${level} />`}<span>${title}</span></h1>
+    ${children && html`<p class="lead">${children}</p>`}
+  </div>`;
+
+export const Section = ({ title, aside, children }) => html`
+  <section aria-label=${title}><div class="bar"><h2>${title}</h2>${aside}</div>${children}</section>`;
+
+export const Tile = ({ label, level, value, children }) => html`
+  <div class="tile" role="group" aria-label=${label}>
+    <h2>${label}</h2>
+    <p class="value">${level ? html`<${Mark} level=${level}>${value}<//>` : value}</p>
+    <div class="note">${children}</div>
+  </div>`;
+
+export const Trouble = ({ error }) => error && html`
+  <p class="notice warning" role="alert"><${Mark} level="warning">${sentence(error.message)}<small>${sentence(error.advice ?? '')}</small><//></p>`;
+
+// Shows the answer of `useRead`. After a failed refresh, the old answer is shown in grey.
+export const Answer = ({ of, children }) => html`
+  <${Trouble} error=${of.error} />
+  ${of.data ? html`<div class=${of.error ? 'old' : ''}>${children(of.data)}</div>` : !of.error && html`<p class="empty" aria-busy="true">Loading…</p>`}`;
+
+// Shows the first items of a long list, and a button for more. A full list would slow the page down.
+export function useFirst(items, step) {
+  const [limit, setLimit] = useState(step);
+  const more = items.length > limit && html`
+    <button class="more" onClick=${() => setLimit(limit + Math.max(step, 50))}>Show more (${say.number(items.length - limit)} left)</button>`;
+  return [items.slice(0, limit), more];
+}
+
+export function Table({ columns, rows, cells, id, empty, step = 30 }) {
+  const [shown, more] = useFirst(rows, step);
+  if (!rows.length) return html`<p class="empty">${empty}</p>`;
+  const cell = (content, at) => html`<td data-label=${columns[at]}>${content !== null && html`<div>${content}</div>`}</td>`;
+  return html`
+    <div class="card">
+      <table>
+        <thead><tr>${columns.map((name) => html`<th scope="col">${name}</th>`)}</tr></thead>
+        <tbody>${shown.map((row) => html`<tr key=${id?.(row)}>${cells(row).map(cell)}</tr>`)}</tbody>
+      </table>
+      ${more}
+    </div>`;
+}
+
+// Filters live in the address, so that a link shows a colleague the same rows.
+export const parameter = (name) => new URLSearchParams(location.search).get(name) ?? '';
+
+export function setParameter(name, value) {
+  const address = new URL(location);
+  if (value) address.searchParams.set(name, value);
+  else address.searchParams.delete(name);
+  history.replaceState(null, '', address);
+  redraw();
+}
+
+export const Filter = ({ label }) => html`
+  <input type="search" aria-label=${label} placeholder=${label} aria-keyshortcuts="/"
+    value=${parameter('q')} onInput=${(event) => setParameter('q', event.target.value)} />`;
+
+export function filtered(items, textOf) {
+  const words = parameter('q').toLowerCase().split(' ').filter(Boolean);
+  return items.filter((it) => words.every((word) => textOf(it).toLowerCase().includes(word)));
+}
+
+// A login knows its servers, and the default finds those of `tenure dev`. Every other command must name one.
+function serverOption() {
+  const servers = status()?.servers ?? [];
+  const named = servers.find((it) => it.reachable);
+  return site.caller.name || !named || servers.some((it) => it.api === '127.0.0.1:7410') ? '' : ` --server ${say.quoted(named.api)}`;
+}
+
+// A line must not break at the hyphen of a name or an option.
+const unbroken = (text) => text.split(/( +)/).map((it) => (it.trim() ? html`<span class="word">${it}</span>` : it));
+
+export function Command({ line, what }) {
+  const [copied, setCopied] = useState(false);
+  const code = useRef();
+  // The newer clipboard API is missing on plain HTTP.
+  const copy = () => {
+    getSelection().selectAllChildren(code.current);
+    setCopied(document.execCommand('copy'));
+    setTimeout(() => setCopied(false), 1500);
+  };
+  return html`
+    <div class="command">
+      ${what && html`<span class="what">${what}</span>`}
+      <code ref=${code}>tenure${unbroken(` ${line}`)}<span class="dim">${unbroken(serverOption())}</span></code>
+      <button type="button" aria-label="Copy tenure ${line}" onClick=${copy}>${copied ? 'Copied' : 'Copy'}</button>
+    </div>`;
+}
+
+export const Commands = ({ lines }) => html`
+  <${Section} title="In a terminal">
+    <div class="card">${lines.filter(Boolean).map(([what, line]) => html`<${Command} key=${what} what=${what} line=${line} />`)}</div>
+  <//>`;
+
+// The findings of the verdict. The worst come first.
+export const findings = () => status()?.findings ?? [];
+
+// Returns a function from the name of a service or node to its findings.
+export function findingsBy(code) {
+  const groups = grouped(findings().filter((it) => it.subject.code === code), ({ subject }) => subject.values.name ?? subject.values);
+  return (name) => groups.get(name) ?? [];
+}
+
+export function grouped(items, keyOf) {
+  const groups = new Map();
+  for (const item of items) groups.get(keyOf(item))?.push(item) ?? groups.set(keyOf(item), [item]);
+  return groups;
+}
+
+function finding({ code, values: it, sentence: text }) {
+  if (code === 'primary_unhealthy') {
+    const name = all('node').find((one) => one.id === it.node)?.name;
+    return html`its primary ${node(name)} ${it.health === 'unknown' ? 'does not report' : `is ${it.health}`}`;
+  }
+  if (code === 'paused') return `automation is paused ${say.until(it.until)}: ${it.reason}`;
+  if (code !== 'failed_over') return sentence(text);
+  const mayLack = it.completeness === 'unknown' || it.completeness.bounded;
+  return html`
+    its failover is not acknowledged yet. ${mayLack && html`<b>Writes may be lost. </b>`}
+    <a href="/change/${it.service}/${it.epoch}">Review and acknowledge</a>`;
+}
+
+// One entry for each subject.
+export function Findings({ list }) {
+  const [shown, more] = useFirst([...grouped(list, (it) => it.subject.sentence).values()], 5);
+  const subject = ({ code, values, sentence }) =>
+    code === 'service' ? service(values) : code === 'node' && values.name ? node(values.name)
+    : code.startsWith('server') ? html`<a href="/servers">${sentence}</a>` : sentence;
+  const entry = (some) => html`
+    <dt><${Mark} level=${say.worst(some)}><b>${subject(some[0].subject)}</b><//></dt>
+    <dd>${some.slice(0, 8).map((it) => html`<p>${finding(it.what)}</p>`)}${some.length > 8 && `and ${some.length - 8} more`}</dd>`;
+  return list.length > 0 && html`<div class="card findings ${say.worst(list)}"><dl>${shown.map(entry)}</dl>${more}</div>`;
+}
+
+export const pauses = () => all('pause').filter((it) => !it.until_ms || it.until_ms > Date.now());
+
+// Combines a service's assignment with its overview (forecast and receipt). The overview arrives a moment later.
+export function standing(name) {
+  const now = get('assignment', name);
+  const known = get('overview', name);
+  const isUnknown = !known || Boolean(get('failed', 'overview'));
+  const overview = isUnknown || (now && known.epoch !== now.epoch) ? null : known;
+  const primary = now?.primary?.node;
+  const replicas = now?.in_sync.filter((it) => it !== primary) ?? [];
+  const isMoving = !isUnknown && (!overview || (overview.serves === false && Date.now() - overview.since_ms < 2000));
+  const state = !primary ? ['critical', 'no primary'] : isUnknown ? ['neutral', 'state unknown']
+    : isMoving ? ['moving', 'taking over'] : overview.serves ? ['ok', 'serves'] : ['critical', 'does not serve'];
+  return { now, overview, primary, replicas, state, forecast: overview?.serves ? overview.forecast : null };
+}
+
+// Whether a failover would work now: a level, a short answer, and its reason.
+export function readiness({ overview, forecast, state }) {
+  if (overview && !overview.has_agents) return ['neutral', 'By hand only', 'no agent runs this service'];
+  if (state[0] === 'critical') return ['critical', 'Down already', 'no primary serves now'];
+  if (!forecast) return ['neutral', 'Not known', state[0] === 'moving' ? 'the primary is moving' : 'the leader has not answered'];
+  if (forecast.takes_over) return ['ok', `${forecast.takes_over} takes over`, `after ${say.outage(forecast)} without writes`];
+  const { code, values, sentence: text } = forecast.hold;
+  const why = code === 'anti_flap' ? `until the last one is acknowledged, or for ${say.length(values.left)}` : sentence(text);
+  return ['warning', 'No failover', why];
+}
+
+export const Changes = ({ receipts, named }) => html`
+  <${Table} columns=${['Change', 'When', 'Why', 'Data', 'Without writes']} rows=${receipts} step=${8}
+    id=${(it) => `${it.service} ${it.epoch}`} empty="No failover or switchover is on record."
+    cells=${(it) => [
+      html`<a href="/change/${it.service}/${it.epoch}"><b>${it.from ?? 'nobody'} → ${it.to}</b></a><small>${named && `${it.service}, `}epoch ${it.epoch}</small>`,
+      when(it.stamp_ms),
+      html`${say.cause(it)}${say.isFailover(it) && html`<small>${it.acknowledged ? 'acknowledged' : 'not acknowledged yet'}</small>`}`,
+      html`<${Mark} level=${it.completeness.lossless ? 'ok' : 'critical'}>${say.loss(it)}<//>`,
+      !it.from ? null : it.timeline.confirmed_ms === null ? 'not confirmed' : say.length(it.timeline.confirmed_ms),
+    ]} />`;

@@ -1,0 +1,94 @@
+// One change of primary, for a post-mortem: why, how long, what was lost, and why this node.
+import { html } from '../vendor/preact.js';
+import { acknowledge } from '../actions.js';
+import { get, useRead } from '../live.js';
+import { Answer, Commands, Head, Mark, Section, Table, Tile, node, service } from '../parts.js';
+import * as say from '../words.js';
+
+function Timeline({ receipt }) {
+  const { timeline, from, to, epoch } = receipt;
+  const isPlanned = receipt.completeness.proof === 'equal';
+  const steps = [
+    isPlanned ? [0, 'Writes paused', `${from} held new writes back.`]
+      : from ? [0, 'Last sign of life', `The leader last knew ${from} to be alive.`] : [0, 'Requested', 'An operator named the first primary.'],
+    [timeline.detected_ms, 'Detected', `${say.cause(receipt)}.`],
+    [timeline.fenced_ms, 'Fenced', say.fence(receipt)],
+    [timeline.surveyed_ms, 'Surveyed', isPlanned ? `${to} had caught up.` : 'The candidates reported their positions.'],
+    [timeline.committed_ms, 'Committed', `The servers recorded epoch ${epoch}.`],
+    [timeline.confirmed_ms, 'Confirmed', `${to} reported that it takes writes.`],
+  ].filter(([ms]) => ms !== null).sort(([a], [b]) => a - b);
+  const share = (ms) => `${(100 * ms) / (steps.at(-1)[0] || 1)}%`;
+  return html`
+    <ol class="card timeline">
+      ${steps.map(([ms, name, what], at) => {
+        const before = steps[at - 1]?.[0] ?? 0;
+        return html`
+          <li>
+            <span class="at">${say.number(ms)} ms</span>
+            <span class="step"><b>${name}</b><small>${what}</small></span>
+            <span class="track"><i style=${{ left: share(before), width: share(ms - before) }} /></span>
+            <small class="took">${at > 0 && `+${say.number(ms - before)} ms`}</small>
+          </li>`;
+      })}
+    </ol>`;
+}
+
+function afterwards({ from, returned }) {
+  if (!returned) return `${from} has not returned as a replica in this epoch.`;
+  const how = { identical: 'had the same data', behind: 'was behind' }[returned.rejoin] ?? 'had writes that the new primary lacks';
+  return `${from} returned as a replica, and ${how}${returned.tail && ` (${returned.tail})`}.`;
+}
+
+function Receipt({ it, epochs }) {
+  const history = useRead('/v1/history?limit=1000', 600e3);
+  const entry = history.data?.find(({ what }) => what.code === 'promoted' && what.values.service === it.service && what.values.succeeds === it.epoch - 1);
+  const isOpen = say.isFailover(it) && !it.acknowledged;
+  const outage = it.timeline.confirmed_ms;
+  const link = (epoch, label) => epochs.includes(epoch) && html`<a href="/change/${it.service}/${epoch}">${label}</a>`;
+  return html`
+    <div class="bar top">
+      <${Head} above=${html`${service(it.service)} · epoch ${it.epoch}`}
+        title=${it.from ? `The primary moved from ${it.from} to ${it.to}` : `${it.to} became the first primary`}>
+        ${say.utc(it.stamp_ms)}, ${say.ago(it.stamp_ms)}. ${say.isFailover(it) && (isOpen ? 'Not acknowledged yet.' : 'Acknowledged.')}
+      <//>
+      ${isOpen && acknowledge(it)}
+    </div>
+    <div class="tiles">
+      <${Tile} label="Why" value=${say.cause(it)}>${say.isFailover(it) ? 'Tenure failed over by itself.' : entry?.reason}<//>
+      <${Tile} label="Data" level=${it.completeness.lossless ? 'ok' : 'critical'} value=${say.loss(it)}>${say.proof(it)}<//>
+      <${Tile} label="Without writes" value=${outage === null ? 'Not confirmed' : say.length(outage)}>
+        ${outage === null ? `No confirmation of ${it.to} is on record.` : `Until ${it.to} served. Clients may need longer to reconnect.`}
+      <//>
+    </div>
+    <${Section} title="Timeline" aside=${html`<span class="buttons">${link(it.epoch - 1, '← Earlier change')}${link(it.epoch + 1, 'Later change →')}</span>`}>
+      <${Timeline} receipt=${it} />
+    <//>
+    <${Section} title="Why ${it.to}">
+      <${Table} columns=${['Candidate', 'Position', 'Verdict']} rows=${it.considered} empty="An operator named this node."
+        cells=${(one) => [
+          html`<b>${node(one.node)}</b>`,
+          one.position && html`<span title="history ${one.position.history}">${say.number(one.position.offset)}</span>`,
+          html`<${Mark} level=${one.passed_over ? 'neutral' : 'ok'}>${one.passed_over ? `passed over: ${one.passed_over.sentence}` : 'chosen'}<//>`,
+        ]} />
+    <//>
+    <${Section} title="Evidence">
+      <dl class="card">
+        <dt>Seen</dt><dd>${it.evidence.map((one) => html`<p>${one.sentence}</p>`)}</dd>
+        <dt>Fence</dt><dd>${say.fence(it)}</dd>
+        ${it.from && html`<dt>Afterwards</dt><dd>${afterwards(it)}</dd>`}
+      </dl>
+    <//>
+    <${Commands} lines=${[isOpen && ['Acknowledge', `service ack ${it.service} --epoch ${it.epoch}`], ['Save the receipts', `receipts ${it.service} --limit 32 --json`]]} />`;
+}
+
+export function Change({ name, epoch }) {
+  const receipts = useRead(`/v1/receipts?service=${encodeURIComponent(name)}&limit=32`, 5000, get('site', 'recent'));
+  return html`
+    <${Answer} of=${receipts}>${(list) => {
+      const it = list.find((receipt) => receipt.epoch === epoch);
+      return it ? html`<${Receipt} it=${it} epochs=${list.map((receipt) => receipt.epoch)} />` : html`
+        <${Head} above=${service(name)} title="This change has no receipt">
+          Tenure keeps the latest 32 of each service. A primary that was named by hand has none. <a href="/history?q=${name}">See the history.</a>
+        <//>`;
+    }}<//>`;
+}

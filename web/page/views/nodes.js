@@ -1,0 +1,125 @@
+// The nodes by zone, and one node with the effects of its loss.
+import { html, useMemo } from '../vendor/preact.js';
+import { pauseOrResume } from '../actions.js';
+import { all, get, site, status, useRead } from '../live.js';
+import { Answer, Commands, Filter, Findings, Head, Mark, Section, Table, Tile } from '../parts.js';
+import { filtered, findingsBy, grouped, readiness, service, standing, useFirst } from '../parts.js';
+import * as say from '../words.js';
+import { health, role } from './service.js';
+
+function Zone({ name, cells }) {
+  const [shown, more] = useFirst(cells, 20);
+  return html`
+    <${Section} title=${name ? `Zone ${name}` : 'No zone'} aside=${html`<span class="dim">${say.count(cells.length, 'node')}</span>`}>
+      <div class="card">
+        ${shown.map((it) => html`<a class="cell" key=${it.name} href="/nodes/${it.name}"><${Mark} level=${it.level}><b>${it.name}</b><small>${it.notes}</small><//></a>`)}
+        ${more}
+      </div>
+    <//>`;
+}
+
+// One cell for each node, trouble first.
+function allCells() {
+  const of = findingsBy('node');
+  const primaries = grouped(all('assignment'), (it) => it.primary?.node);
+  const replicas = grouped(all('assignment').flatMap((it) => it.in_sync.filter((name) => name !== it.primary?.node)), (name) => name);
+  const failing = grouped(get('site', 'failing') ?? [], ([name]) => name);
+  const cells = all('node').map(({ name, zone, lifecycle, labels }) => {
+    const [leads, follows, pin] = [primaries.get(name), replicas.get(name), get('pin', name)];
+    const notes = [
+      ...of(name).map((it) => it.what.sentence),
+      failing.has(name) && `failing: ${failing.get(name).map(([, service]) => service).join(', ')}`,
+      pin && `pinned ${pin.pin}`,
+      leads && `primary of ${leads.length > 2 ? say.count(leads.length, 'service') : leads.map((it) => it.service).join(', ')}`,
+      follows && `replica of ${say.count(follows.length, 'service')}`,
+    ];
+    const level = of(name).length ? say.worst(of(name)) : failing.has(name) ? 'warning' : lifecycle === 'active' && status()?.leader ? 'ok' : 'neutral';
+    const text = notes.filter(Boolean).join(' · ') || lifecycle;
+    const words = `${name} ${zone ?? ''} ${text} ${Object.entries(labels).map((pair) => pair.join('='))}`;
+    return { name, zone: zone ?? '', level, rank: say.rank(level), notes: text, words };
+  });
+  return cells.sort((a, b) => a.rank - b.rank || say.byName(a.name, b.name));
+}
+
+function Zones() {
+  // Thousands of cells take too long to rebuild at each keystroke.
+  const cells = useMemo(allCells, [site.kinds, site.changes]);
+  const shown = filtered(cells, (it) => it.words);
+  const byZone = [...grouped(shown, (it) => it.zone)].sort(([a, [one]], [b, [other]]) => one.rank - other.rank || say.byName(a, b));
+  const [zones, more] = useFirst(byZone, 12);
+  const troubled = cells.filter((it) => it.rank < say.rank('ok')).length;
+  return html`
+    <div class="bar top">
+      <${Head} title=${say.count(cells.length, 'node')}>${troubled > 0 && `${say.count(troubled, 'needs', 'need')} a look. `}Choose a node to see what happens if it dies.<//>
+      <${Filter} label="Filter nodes" />
+    </div>
+    <div class="zones">${zones.map(([name, cells]) => html`<${Zone} key=${name} name=${name} cells=${cells} />`)}</div>
+    ${more}${!zones.length && html`<p class="empty">No node is found.</p>`}`;
+}
+
+// The leader forecasts only the loss of a primary. For other instances, this function counts the remaining ones.
+function effect(instance) {
+  const it = standing(instance.service);
+  const policy = get('service', instance.service)?.policy;
+  if (!policy || !it.overview || it.primary === instance.node) return readiness(it);
+  if (policy.kind === 'primary') {
+    if (it.state[0] !== 'ok') return readiness(it);
+    const left = it.replicas.filter((name) => name !== instance.node).length;
+    const why = `${say.count(left, 'replica')} left in sync; a write needs ${policy.write_acks}`;
+    return left < policy.write_acks ? ['critical', 'Writes may stop', why] : [left ? 'ok' : 'warning', `${it.primary} stays primary`, why];
+  }
+  const left = it.overview.healthy - Number(['healthy', 'degraded'].includes(instance.health));
+  const need = policy.healthy_min ?? policy.write_min;
+  const why = `${say.number(left)} healthy left, ${need} needed`;
+  if (left < need) return ['critical', 'Too few are left', why];
+  if (it.overview.under_replicated) return ['warning', 'Items may become unreadable', 'some lack copies already'];
+  if (policy.copies === 1) return ['critical', 'Its items become unreadable', 'each has one copy'];
+  return left < policy.copies ? ['warning', 'Works with too few copies', why] : ['ok', 'The others go on', why];
+}
+
+function Node({ name }) {
+  const { lifecycle, reason, incarnation, zone, weight, labels, modified } = get('node', name);
+  const shown = useRead(`/v1/nodes/${name}`, 3000, get('site', 'recent'));
+  const obstacles = useRead(`/v1/copies/obstacles/${name}?limit=3`, 30e3, modified);
+  const [pin, found, silent] = [get('pin', name), findingsBy('node')(name), shown.data?.node.silent_ms];
+  const stuck = all('assignment').filter((it) => it.primary?.node === name).map((it) => [it.service, standing(it.service)])
+    .filter(([, it]) => !it.replicas.length || it.overview?.has_agents === false)
+    .map(([service, it]) => [service, it.replicas.length ? 'The primary has no agent. Move it by hand.' : 'No replica is in sync to take the primary.']);
+  const items = (it) => [it.service, `${say.count(it.drain, 'item')} would find no other node, such as ${it.drain_items.join(', ')}.`];
+  return html`
+    <div class="bar top">
+      <${Head} above=${html`<a href="/nodes">Nodes</a>`} title=${name}>
+        ${[zone ? `Zone ${zone}` : 'No zone', `weight ${weight}`, ...Object.entries(labels).map((pair) => pair.join('='))].join(' · ')}
+      <//>
+      ${pauseOrResume('node', name)}
+    </div>
+    <${Findings} list=${found} />
+    <div class="tiles">
+      <${Tile} label="Lifecycle" value=${lifecycle}>${reason} Joined ${say.count(incarnation, 'time')}. <a href="/history?q=${name}">History</a><//>
+      <${Tile} label="Agent" value=${silent === undefined || shown.error ? 'not known' : silent === null ? 'none' : `heard ${say.length(silent)} ago`}>
+        ${silent === null ? 'Tenure would not notice the loss of this node.' : 'By the leader, directly or through another server.'}
+      <//>
+      <${Tile} label="Pin" value=${pin ? `pinned ${pin.pin}` : 'none'}>${pin ? `${pin.reason}, ${say.until(pin.until_ms)}` : 'No operator keeps primaries here, or away.'}<//>
+    </div>
+    <${Section} title="If ${name} dies now">
+      <${Answer} of=${shown}>${({ instances }) => html`
+        <${Table} columns=${['Service', 'Role here', 'Health', 'Then']} empty="Nothing happens: this node runs no service." id=${([it]) => it.service}
+          rows=${instances.map((it) => [it, ...effect(it)]).sort((a, b) => say.rank(a[1]) - say.rank(b[1]))}
+          cells=${([it, level, answer, why]) => [html`<b>${service(it.service)}</b>`, role(it), health(it), html`<${Mark} level=${level}>${answer}<small>${why}</small><//>`]} />`}
+      <//>
+    <//>
+    <${Section} title="What prevents a drain">
+      <${Answer} of=${obstacles}>${(list) => html`
+        <${Table} columns=${['Service', 'Obstacle']} rows=${[...stuck, ...list.filter((it) => it.drain).map(items)]} empty="Nothing is known to prevent it."
+          cells=${([name, why]) => [html`<b>${service(name)}</b>`, why]} />`}
+      <//>
+    <//>
+    <${Commands} lines=${[
+      ['Predict its loss', `what-if node lost ${name}`],
+      lifecycle === 'active' ? ['Move its work away', `node drain ${name} --deadline 1h`] : ['Let it take roles', `node activate ${name}`],
+      pin && ['Remove the pin', `node unpin ${name}`],
+    ]} />`;
+}
+
+export const Nodes = ({ name }) => !name ? html`<${Zones} />`
+  : get('node', name) ? html`<${Node} name=${name} />` : html`<${Head} title="There is no such node"><a href="/nodes">See all nodes.</a><//>`;

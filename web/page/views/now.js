@@ -1,0 +1,105 @@
+// Now: one verdict, then what needs attention, what moved, and whether the next failure would be survived.
+import { html } from '../vendor/preact.js';
+import { pauseOrResume } from '../actions.js';
+import { all, get, isStale, status, useRead } from '../live.js';
+import { Changes, Filter, Findings, Head, Mark, Section, Table, Tile } from '../parts.js';
+import { filtered, findings, findingsBy, node, pauses, readiness, service, standing, when } from '../parts.js';
+import * as say from '../words.js';
+import { quorum } from './servers.js';
+
+function verdict(found, services) {
+  const down = services.filter((it) => it.kind === 'primary' && it.state[0] === 'critical');
+  const moving = services.find((it) => it.kind === 'primary' && it.state[0] === 'moving');
+  const moved = found.filter((it) => it.what.code === 'failed_over');
+  if (status()?.leader === null) return ['critical', 'The servers have no quorum'];
+  if (isStale() || get('failed', 'status')) return ['neutral', 'The present state is unknown'];
+  if (down.length) return ['critical', `${down.length > 1 ? `${down.length} services have` : `${down[0].name} has`} no working primary`];
+  if (moving) return ['moving', `${moving.primary} is taking over ${moving.name}`];
+  if (!status() || services.some((it) => !it.overview)) return ['neutral', 'Asking the leader…'];
+  if (say.worst(found) === 'critical') return ['critical', 'Somebody must act'];
+  if (moved.length) return ['warning', moved.length > 1 ? `${moved.length} services failed over, and serve again` : `${moved[0].subject.values} failed over, and serves again`];
+  return found.length ? ['warning', `All services work, with ${say.count(found.length, 'warning')}`] : ['ok', 'All is well'];
+}
+
+// One change of the last day. A change that may have lost writes comes before a later one that did not.
+function latest(recent) {
+  const today = recent.filter((it) => it.from && Date.now() - it.stamp_ms < 86400e3);
+  const it = today.find((one) => !one.completeness.lossless) ?? today[0];
+  return it ? html`<a href="/change/${it.service}/${it.epoch}">${it.service} moved to ${it.to}</a> ${say.ago(it.stamp_ms)}. ${say.cause(it)}. <b>${say.loss(it)}.</b>`
+    : recent.every((one) => Date.now() - one.stamp_ms >= 86400e3) && 'No failover or switchover in the last 24 hours.';
+}
+
+function Survival({ primaries }) {
+  const automatic = (isReady) => primaries.filter((it) => it.overview?.has_agents && (readiness(it)[0] === 'ok') === isReady);
+  const [ready, weak, manual] = [automatic(true), automatic(false), primaries.filter((it) => it.overview?.has_agents === false)];
+  const named = (list) => (list.length > 1 ? say.count(list.length, 'service') : list[0].name);
+  const [level, value, note] = primaries.some((it) => !it.overview) ? ['neutral', 'Not known', 'The leader has not answered yet.']
+    : weak.length ? ['warning', 'Not ready', `${named(weak)} could not fail over now.`]
+    : ready.length ? ['ok', 'Ready', `${named(ready)} would fail over.`] : ['neutral', 'None automatic', ''];
+  return html`<${Tile} label="The next failover" level=${level} value=${value}><p>${note}</p>${manual.length > 0 && `${named(manual)} can move only by hand.`}<//>`;
+}
+
+function Automation() {
+  const paused = pauses();
+  const history = useRead(paused.length ? '/v1/history?limit=1000' : null, 600e3, paused.map((it) => it.modified).join());
+  const by = (pause) => history.data?.find((it) => it.revision === pause.modified)?.actor;
+  const value = paused.some((it) => it.scope === 'cluster') ? 'Paused' : paused.length ? 'Partly paused' : 'On';
+  return html`
+    <${Tile} label="Automation" level=${paused.length ? 'warning' : 'ok'} value=${value}>
+      ${paused.slice(0, 3).map((it) => html`<p>${it.service ?? it.node ?? 'Everywhere'}${by(it) && `, by ${by(it)}`}, ${say.until(it.until_ms)}: ${it.reason}</p>`)}
+      ${pauseOrResume('cluster')}
+    <//>`;
+}
+
+const title = (it) => html`<${Mark} level=${it.level}><b>${service(it.name)}</b><//>`;
+
+function primaryCells(it) {
+  const [level, answer, why] = readiness(it);
+  return [
+    title(it),
+    html`${it.primary ? node(it.primary) : 'none'}<small>${it.state[1]}, epoch ${it.now?.epoch ?? 0}</small>`,
+    it.overview?.since_ms ? when(it.overview.since_ms) : it.overview && it.primary ? html`<span class="dim">${it.now.epoch === 1 ? 'the setup' : 'a move by hand'}</span>` : null,
+    html`${it.replicas.length} of ${it.policy.replicas}<small>${it.replicas.slice(0, 4).join(', ')}</small>`,
+    html`<${Mark} level=${level}>${answer}<small>${why}</small><//>`,
+  ];
+}
+
+const otherCells = (it) => [
+  title(it),
+  it.overview && `${say.number(it.overview.healthy)} of ${say.number(it.overview.instances)}`,
+  it.kind === 'peers' ? `peers; ${it.policy.healthy_min} must be healthy`
+    : html`${it.policy.copies} copies of <a href="/copies/${it.name}">${it.overview ? say.count(it.overview.items, 'item') : 'items'}</a>`,
+];
+
+export function Now() {
+  const [found, of, recent] = [findings(), findingsBy('service'), get('site', 'recent')];
+  const services = all('service').map(({ name, policy }) => {
+    const it = { name, policy, kind: policy.kind, ...standing(name) };
+    const own = it.kind === 'primary' ? it.state[0] : it.overview ? 'ok' : 'neutral';
+    return { ...it, level: own === 'ok' || (own === 'neutral' && of(name).length) ? say.worst(of(name)) : own };
+  });
+  services.sort((a, b) => say.rank(a.level) - say.rank(b.level) || say.byName(a.name, b.name));
+  const shown = filtered(services, (it) => `${it.name} ${it.primary ?? ''} ${it.kind} ${it.level}`);
+  const others = shown.filter((it) => it.kind !== 'primary');
+  const [level, headline] = verdict(found, services);
+  const servers = quorum();
+  // During an outage, "Nothing lost" about an earlier change would mislead. So the headline omits that change.
+  const isOver = level === 'ok' || level === 'warning';
+  return html`
+    <${Head} level=${level} title=${headline}>${isOver && recent && latest(recent)}<//>
+    <${Findings} list=${found} />
+    <div class="tiles">
+      <${Survival} primaries=${services.filter((it) => it.kind === 'primary')} />
+      <${Tile} label="Servers" level=${servers.level} value=${servers.answer}>${servers.meaning}<//>
+      <${Automation} />
+    </div>
+    <${Section} title="Primaries" aside=${html`<${Filter} label="Filter services" />`}>
+      <${Table} columns=${['Service', 'Primary', 'Since', 'Replicas in sync', 'If the primary dies now']} step=${12}
+        rows=${shown.filter((it) => it.kind === 'primary')} id=${(it) => it.name} cells=${primaryCells} empty="No service with a primary is found." />
+    <//>
+    ${recent?.length > 0 && html`<${Section} title="Latest changes"><${Changes} receipts=${recent} named /><//>`}
+    ${others.length > 0 && html`
+      <${Section} title="Other services">
+        <${Table} columns=${['Service', 'Healthy', 'Kind']} rows=${others} step=${12} id=${(it) => it.name} cells=${otherCells} />
+      <//>`}`;
+}

@@ -1,0 +1,243 @@
+//! One watch at the cluster that feeds many streams of server-sent events.
+
+use crate::{
+    overview,
+    rows::{Audience, Reader, Row, Rows},
+};
+use axum::{
+    body::Body,
+    http::header::CONTENT_TYPE,
+    response::{IntoResponse, Response},
+};
+use std::{
+    collections::BTreeSet,
+    convert::Infallible,
+    time::{Duration, Instant},
+};
+use tenure_client::{
+    WatchEvent,
+    ops::{Failure, FailureKind, NamedRecord, Ops},
+};
+use tenure_core::{Event, Filter, Key, Record, RecordKind, ServiceName, State};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout, timeout_at},
+};
+
+/// An idle stream gets a `progress` event at this interval.
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+/// The pause after a stream has caught up. Without it, a burst of changes would cost many small writes.
+const REST: Duration = Duration::from_millis(10);
+/// How long a new stream waits for the first snapshot, and then for the revision that it resumes after.
+const SNAPSHOT_WITHIN: Duration = Duration::from_secs(20);
+const REVISION_WITHIN: Duration = Duration::from_secs(2);
+
+/// What a feed carries.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Content {
+    /// Every record, for `/v1/watch`.
+    Records,
+    /// The records that every view of the page needs. Instances change most often, so the overview summarises them.
+    Page,
+}
+
+#[derive(Clone)]
+pub(crate) struct Feed {
+    rows: watch::Sender<Rows>,
+    /// Signals the overview task to poll again, because its data is outdated.
+    news: watch::Sender<()>,
+}
+
+impl Feed {
+    /// Starts a feed on this thread. The feed ends some time after its last stream has closed.
+    pub(crate) fn start(ops: Ops, content: Content) -> Self {
+        let feed = Self {
+            rows: watch::Sender::default(),
+            news: watch::Sender::default(),
+        };
+        let own = feed.clone();
+        tokio::spawn(async move {
+            let idle = Failure::new(FailureKind::Unreachable, "the watch has ended");
+            let why = tokio::select! {
+                Err(why) = own.follow(&ops, content) => why,
+                () = own.unused(content) => idle,
+                () = overview::keep(&ops, &own.rows, &own.news), if content == Content::Page => idle,
+            };
+            own.rows.send_modify(|rows| {
+                rows.reset(0);
+                rows.ended = Some(why);
+            });
+        });
+        feed
+    }
+
+    pub(crate) fn runs(&self) -> bool {
+        self.rows.borrow().ended.is_none()
+    }
+
+    /// Makes the overview task poll again soon.
+    pub(crate) fn refresh(&self) {
+        self.news.send_replace(());
+    }
+
+    async fn unused(&self, content: Content) {
+        // Only `/v1/watch` streams resume after a reconnect, so only their feed is kept for long.
+        let seconds = if content == Content::Records { 300 } else { 3 };
+        let mut idle = 0;
+        while idle < seconds {
+            sleep(Duration::from_secs(1)).await;
+            idle = if self.rows.is_closed() { idle + 1 } else { 0 };
+        }
+    }
+
+    async fn follow(&self, ops: &Ops, content: Content) -> Result<Infallible, Failure> {
+        let mut filter = Filter::default();
+        if content == Content::Page {
+            filter.kinds = RecordKind::ALL.into();
+            filter.kinds.remove(&RecordKind::Instance);
+        }
+        let (mut watch, mut state) = (ops.client().watch(&filter), State::default());
+        loop {
+            match watch.next().await? {
+                WatchEvent::Snapshot { revision, records } => {
+                    let keys: Vec<Key> = records.iter().map(Record::key).collect();
+                    state = State::default();
+                    records.into_iter().for_each(|record| state.put(record));
+                    let all: Vec<Row> = keys.iter().filter_map(|key| row(&state, key)).collect();
+                    self.rows.send_modify(|rows| {
+                        rows.reset(revision.0);
+                        all.into_iter().for_each(|row| rows.put(row));
+                    });
+                    self.refresh();
+                }
+                WatchEvent::Changes { revision, events } => {
+                    let keys = apply(&mut state, events);
+                    let all: Vec<Row> = keys.iter().filter_map(|key| row(&state, key)).collect();
+                    self.rows.send_modify(|rows| {
+                        (rows.revision, rows.current_at) = (Some(revision.0), Some(Instant::now()));
+                        all.into_iter().for_each(|row| rows.put(row));
+                    });
+                    if keys
+                        .iter()
+                        .any(|it| matches!(it, Key::Service(_) | Key::Pause(_)))
+                    {
+                        self.refresh();
+                    }
+                }
+                WatchEvent::Progress { revision, age } => self.rows.send_modify(|rows| {
+                    rows.revision = Some(revision.0);
+                    // A server that was never current reports the maximum age. That value does not fit and is ignored.
+                    let age = u32::try_from(age.0).map(|ms| Duration::from_millis(ms.into()));
+                    let at = age.ok().and_then(|age| Instant::now().checked_sub(age));
+                    rows.current_at = rows.current_at.max(at);
+                }),
+                WatchEvent::Compacted { .. } | WatchEvent::Interrupted { .. } => {}
+            }
+            // A backlog of changes must not keep the requests on this thread waiting.
+            tokio::task::consume_budget().await;
+        }
+    }
+
+    /// An endless answer with the rows of these services, or with all rows.
+    pub(crate) async fn stream(
+        &self,
+        services: BTreeSet<ServiceName>,
+        after: Option<u64>,
+    ) -> Result<Response, Failure> {
+        let mut rows = self.rows.subscribe();
+        let begun = timeout(SNAPSHOT_WITHIN, rows.wait_for(|it| it.revision.is_some()));
+        if begun.await.is_err() {
+            return Err(Failure::new(
+                FailureKind::Unreachable,
+                "no server has sent its state",
+            ));
+        }
+        // The caller's previous server may be ahead of this one, so wait for the caller's revision. After a timeout,
+        // the stream starts with `reset`.
+        drop(timeout(REVISION_WITHIN, rows.wait_for(|it| it.revision >= after)).await);
+        if let Some(why) = &rows.borrow().ended {
+            return Err(why.clone());
+        }
+        let reader = Reader::new(&rows.borrow(), services, after);
+        let events = futures::stream::unfold((rows, reader), |(mut rows, mut reader)| async move {
+            let text = next(&mut rows, &mut reader).await?;
+            Some((Ok::<_, Infallible>(text), (rows, reader)))
+        });
+        Ok((
+            [(CONTENT_TYPE, "text/event-stream")],
+            Body::from_stream(events),
+        )
+            .into_response())
+    }
+}
+
+/// The next events of a stream. None when the feed has ended.
+async fn next(rows: &mut watch::Receiver<Rows>, reader: &mut Reader) -> Option<String> {
+    let quiet = tokio::time::Instant::now() + PROGRESS_EVERY;
+    loop {
+        let text = {
+            let rows = rows.borrow_and_update();
+            rows.ended.is_none().then(|| reader.portion(&rows))?
+        };
+        if !text.is_empty() {
+            // A long snapshot could delay agents' heartbeats, which this thread handles too.
+            tokio::task::yield_now().await;
+            return Some(text);
+        }
+        sleep(REST).await;
+        if let Ok(changed) = timeout_at(quiet, rows.changed()).await {
+            changed.ok()?;
+        }
+        if tokio::time::Instant::now() >= quiet {
+            reader.ask_progress();
+        }
+    }
+}
+
+/// Applies changes. Returns their keys, and the keys of the records whose JSON repeats a part of them.
+fn apply(state: &mut State, events: Vec<Event>) -> BTreeSet<Key> {
+    let (mut keys, mut others) = (BTreeSet::new(), BTreeSet::new());
+    let endpoint = |state: &State, key: &Key| match state.get(key) {
+        Some(Record::Instance(it)) => Some(it.endpoint.clone()),
+        Some(_) | None => None,
+    };
+    for Event { key, after } in events {
+        let before = endpoint(state, &key);
+        match after {
+            Some(record) => state.put(record),
+            None => state.delete(&key),
+        }
+        if let Key::Node(node) = &key {
+            others.extend(
+                state
+                    .services_on(*node)
+                    .map(|it| Key::Instance(it.clone(), *node)),
+            );
+        } else if let Key::Assignment(name) = &key {
+            others.extend(
+                state
+                    .instances(name)
+                    .map(|it| Key::Instance(name.clone(), it.node)),
+            );
+            others.insert(Key::Service(name.clone()));
+        } else if let Some(name) = key.service().filter(|_| before != endpoint(state, &key)) {
+            others.extend([Key::Service(name.clone()), Key::Assignment(name.clone())]);
+        }
+        keys.insert(key);
+    }
+    keys.extend(others.into_iter().filter(|key| state.get(key).is_some()));
+    keys
+}
+
+fn row(state: &State, key: &Key) -> Option<Row> {
+    Some(Row {
+        key: format!("{key:?}"),
+        audience: match key.service() {
+            Some(name) => Audience::Service(name.clone()),
+            None if matches!(key, Key::Pause(_)) => Audience::All,
+            None => Audience::NoOthers,
+        },
+        json: serde_json::to_string(&NamedRecord::of(state, key)?).ok()?,
+        is_removed: state.get(key).is_none(),
+    })
+}

@@ -1,0 +1,52 @@
+//! The files of the page. They are part of the program, and need no build step.
+
+use axum::{
+    http::header::CONTENT_TYPE,
+    response::{IntoResponse, Response},
+};
+
+macro_rules! embedded {
+    ($($name:literal),* $(,)?) => {
+        &[$(($name, include_str!(concat!("../page/", $name)))),*]
+    };
+}
+
+const FILES: &[(&str, &str)] = embedded![
+    "actions.js",
+    "app.js",
+    "icon.svg",
+    "index.html",
+    "live.js",
+    "parts.js",
+    "style.css",
+    "vendor/preact.js",
+    "views/change.js",
+    "views/copies.js",
+    "views/history.js",
+    "views/nodes.js",
+    "views/now.js",
+    "views/servers.js",
+    "views/service.js",
+    "words.js",
+];
+
+/// The first part of each view's path.
+const VIEWS: [&str; 7] = [
+    "", "service", "change", "nodes", "servers", "copies", "history",
+];
+
+/// The file at a path. The path of every view returns `index.html`.
+pub(super) fn find(path: &str) -> Option<Response> {
+    let name = match VIEWS.contains(&path.split('/').nth(1)?) {
+        true => "index.html",
+        false => path.strip_prefix("/page/")?,
+    };
+    let (_, text) = FILES.iter().find(|(known, _)| *known == name)?;
+    let kind = match name.rsplit('.').next()? {
+        "html" => "text/html; charset=utf-8",
+        "css" => "text/css; charset=utf-8",
+        "svg" => "image/svg+xml",
+        _ => "text/javascript; charset=utf-8",
+    };
+    Some(([(CONTENT_TYPE, kind)], *text).into_response())
+}

@@ -1,0 +1,238 @@
+//! The page and the JSON API. A server serves them on its API port, `tenure ui` on a loopback port.
+//!
+//! A route of `/v1` calls one function of [`tenure_client::ops`], and serialises its result. All routes run on one thread
+//! of their own. Otherwise many open pages could delay the agents' heartbeats.
+
+mod callers;
+mod feed;
+mod files;
+mod guard;
+mod openapi;
+mod overview;
+mod routes;
+mod rows;
+
+use axum::{
+    Json, Router,
+    body::{Body, to_bytes},
+    extract::Request,
+    http::{Method, StatusCode},
+    response::{IntoResponse, Response},
+    serve::ListenerExt,
+};
+use callers::Callers;
+use futures::future::BoxFuture;
+use guard::Guard;
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tenure_client::{
+    Options,
+    ops::{Failure, FailureKind},
+};
+use tenure_server::{Config, HttpCaller, Web};
+use tokio::{
+    net::TcpListener,
+    runtime::{Builder, Handle},
+    sync::{OwnedSemaphorePermit, Semaphore, oneshot},
+};
+use tower_service::Service;
+
+/// The most requests that may wait for an answer. Open streams do not count. One identity may use half of the slots.
+const WAITING_MAX: usize = 512;
+/// The limits of a request's body. A topology of some ten thousand instances fits.
+const BODY_BYTES_MAX: usize = 1 << 20;
+const BODY_WITHIN: Duration = Duration::from_secs(10);
+
+/// Checks requests, serves the files of the page, and hands all else to the thread of the routes.
+#[derive(Clone)]
+pub struct Front(Arc<Inner>);
+
+struct Inner {
+    guard: Guard,
+    waiting: Arc<Semaphore>,
+    /// The request slots that each identity has left. Callers without a login count as one identity.
+    shares: Mutex<BTreeMap<Option<String>, Arc<Semaphore>>>,
+    callers: Arc<Callers>,
+    routes: Router,
+    thread: Handle,
+    /// The thread ends when this is dropped.
+    _running: oneshot::Sender<()>,
+}
+
+impl Front {
+    /// The front end of a server. It asks that server, with the rights of each caller.
+    ///
+    /// # Errors
+    /// When the system starts no thread.
+    pub fn of_server(config: &Config) -> io::Result<Self> {
+        let callers = Callers::of_server(config.login_file());
+        Self::start(Guard::new(config.page_hosts(), None), callers)
+    }
+
+    /// The front end of `tenure ui`. It asks `servers` with the login in `options`, for whoever knows `key`.
+    ///
+    /// # Errors
+    /// When the system starts no thread.
+    pub fn of_person(servers: Vec<String>, options: Options, key: String) -> io::Result<Self> {
+        Self::start(
+            Guard::new(Vec::new(), Some(key)),
+            Callers::of_person(servers, options),
+        )
+    }
+
+    fn start(guard: Guard, callers: Callers) -> io::Result<Self> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let (thread, (running, stopped)) = (runtime.handle().clone(), oneshot::channel());
+        let named = std::thread::Builder::new().name("web".to_owned());
+        named
+            .stack_size(8 << 20)
+            .spawn(move || runtime.block_on(stopped))?;
+        Ok(Self(Arc::new(Inner {
+            guard,
+            waiting: Arc::new(Semaphore::new(WAITING_MAX)),
+            shares: Mutex::default(),
+            callers: Arc::new(callers),
+            routes: routes::router(),
+            thread,
+            _running: running,
+        })))
+    }
+
+    /// Answers the connections of `listener` until the future is dropped.
+    ///
+    /// # Errors
+    /// When the listener fails.
+    pub async fn serve(self, listener: TcpListener) -> io::Result<()> {
+        let router =
+            Router::new().fallback(move |request: Request| self.clone().respond(None, request));
+        axum::serve(
+            listener.tap_io(|stream| drop(stream.set_nodelay(true))),
+            router,
+        )
+        .await
+    }
+
+    /// `sender` is None for `tenure ui`, which has the login of its own user.
+    async fn respond(self, sender: Option<HttpCaller>, request: Request) -> Response {
+        guard::harden(self.pass(sender, request).await.unwrap_or_else(failed))
+    }
+
+    /// Takes a slot for one request. Without a limit per identity, one caller could take all slots and lock operators
+    /// out.
+    fn place(&self, sender: Option<&HttpCaller>) -> Option<[OwnedSemaphorePermit; 2]> {
+        let mut shares = lock(&self.0.shares);
+        shares.retain(|_, share| Arc::strong_count(share) > 1);
+        let share = shares.entry(sender.and_then(|it| it.name.clone()));
+        let share = share.or_insert_with(|| Arc::new(Semaphore::new(WAITING_MAX / 2)));
+        let take = |places: &Arc<Semaphore>| places.clone().try_acquire_owned().ok();
+        Some([take(share)?, take(&self.0.waiting)?])
+    }
+
+    async fn pass(
+        &self,
+        sender: Option<HttpCaller>,
+        request: Request,
+    ) -> Result<Response, Failure> {
+        let (head, body) = request.into_parts();
+        let is_read = [Method::GET, Method::HEAD].contains(&head.method);
+        let file = files::find(head.uri.path()).filter(|_| is_read);
+        if let Err(why) = self.0.guard.check(&head, file.is_some()) {
+            return Ok(refused(StatusCode::FORBIDDEN, why));
+        }
+        if let Some(file) = file {
+            return Ok(file);
+        }
+        let place = self.place(sender.as_ref()).ok_or_else(busy)?;
+        let bytes_max = if is_read { 0 } else { BODY_BYTES_MAX };
+        let Ok(Ok(body)) = tokio::time::timeout(BODY_WITHIN, to_bytes(body, bytes_max)).await
+        else {
+            return Err(invalid(format!(
+                "the body must have at most {bytes_max} bytes, and arrive within {BODY_WITHIN:?}"
+            )));
+        };
+        // The server's router has left its own extensions in the request. They would be taken for ours.
+        let mut request = Request::from_parts(head, Body::from(body));
+        request.extensions_mut().clear();
+        request.extensions_mut().insert(self.0.callers.of(sender));
+        let mut routes = self.0.routes.clone();
+        let answered = self.0.thread.spawn(async move {
+            let (Ok(answer), _place) = (routes.call(request).await, place);
+            answer
+        });
+        let ended = |_| Failure::new(FailureKind::OutcomeUnknown, "the request got no answer");
+        answered.await.map_err(ended)
+    }
+}
+
+impl Web for Front {
+    fn refuse(&self, why: &str, for_now: bool) -> Response {
+        let kind = if for_now {
+            FailureKind::Unreachable
+        } else {
+            FailureKind::Denied
+        };
+        guard::harden(failed(Failure::new(kind, why)))
+    }
+
+    fn answer(&self, sender: HttpCaller, request: Request) -> BoxFuture<'static, Response> {
+        Box::pin(self.clone().respond(Some(sender), request))
+    }
+}
+
+/// A failure, with the HTTP status of its kind.
+fn failed(failure: Failure) -> Response {
+    let status = match failure.kind {
+        FailureKind::Invalid => StatusCode::BAD_REQUEST,
+        FailureKind::Denied => StatusCode::FORBIDDEN,
+        FailureKind::NotFound => StatusCode::NOT_FOUND,
+        FailureKind::Rejected | FailureKind::Refused | FailureKind::Held => StatusCode::CONFLICT,
+        FailureKind::Unreachable | FailureKind::Deadline => StatusCode::SERVICE_UNAVAILABLE,
+        FailureKind::OutcomeUnknown => StatusCode::GATEWAY_TIMEOUT,
+        FailureKind::Local => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    (status, Json(failure)).into_response()
+}
+
+/// The answer to a request that no route takes.
+fn refused(status: StatusCode, why: String) -> Response {
+    (status, Json(Failure::new(FailureKind::Refused, why))).into_response()
+}
+
+fn invalid(why: impl ToString) -> Failure {
+    Failure::new(FailureKind::Invalid, why)
+}
+
+fn busy() -> Failure {
+    Failure::new(FailureKind::Deadline, "too many HTTP requests are waiting")
+}
+
+/// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_identity_cannot_take_all_places() {
+        let front = Front::of_person(Vec::new(), Options::default(), String::new()).unwrap();
+        let place = |name: &str| {
+            front.place(Some(&HttpCaller {
+                api: ([127, 0, 0, 1], 1).into(),
+                user_agent: None,
+                key: None,
+                name: Some(name.to_owned()),
+            }))
+        };
+        let taken: Vec<_> = std::iter::from_fn(|| place("node db-1")).collect();
+        assert!(place("login ann").is_some());
+        drop(taken);
+        assert!(place("node db-1").is_some());
+    }
+}

@@ -1,0 +1,180 @@
+//! The overview: the verdict, forecasts and receipts that the page shows. No watch carries these. So one task polls them
+//! for all open pages of a caller.
+
+use crate::rows::{Audience, Row, Rows};
+use serde_json::{Value, json};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Mutex,
+    time::Duration,
+};
+use tenure_client::{
+    Error,
+    ops::{Failure, ForecastView, Ops, ReceiptView, StatusView, node_name},
+};
+use tenure_core::{
+    Epoch, Health, Kind, NodeRef, Receipt, Record, Service, ServiceName, State,
+    controller::Forecast,
+};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+/// The base pause between two polls. The pause grows with the number of records, to spare a large cluster.
+const REST: Duration = Duration::from_secs(1);
+const REST_PER_RECORD: Duration = Duration::from_micros(300);
+/// How many changes of primary the first view lists.
+const RECENT: u32 = 6;
+
+/// Keeps the overview in `rows` up to date, until the future is dropped.
+pub(super) async fn keep(ops: &Ops, rows: &watch::Sender<Rows>, news: &watch::Sender<()>) {
+    let overview = Overview {
+        ops,
+        rows,
+        rest: Mutex::new(REST),
+    };
+    // Reading the status waits for servers that do not answer. A separate loop keeps that from delaying the services.
+    let of_status = async {
+        let mut news = news.subscribe();
+        while overview.rested(&mut news).await {
+            let status = ops.status().await;
+            let failed = status.as_ref().err().map(ToString::to_string);
+            overview.tell("failed", "status", &json!(failed));
+            if let Ok(status) = status {
+                // The page has the primaries from its watch.
+                let primaries = Vec::new();
+                overview.tell(
+                    "site",
+                    "status",
+                    &json!(StatusView {
+                        primaries,
+                        ..status
+                    }),
+                );
+            }
+        }
+    };
+    let of_services = async {
+        let (mut news, mut began) = (news.subscribe(), BTreeMap::new());
+        while overview.rested(&mut news).await {
+            let failed = overview.services(&mut began).await.err();
+            overview.tell(
+                "failed",
+                "overview",
+                &json!(failed.map(|it| Failure::from(it).message)),
+            );
+        }
+    };
+    tokio::join!(of_status, of_services);
+}
+
+/// For each service: its epoch, and its latest receipt.
+type Began = BTreeMap<ServiceName, (Epoch, Option<Receipt>)>;
+
+struct Overview<'a> {
+    ops: &'a Ops,
+    rows: &'a watch::Sender<Rows>,
+    rest: Mutex<Duration>,
+}
+
+impl Overview<'_> {
+    /// Waits for the next round. Returns false when the feed has ended.
+    async fn rested(&self, news: &mut watch::Receiver<()>) -> bool {
+        let rest = *crate::lock(&self.rest);
+        let woken = timeout(rest, news.changed()).await;
+        // The change may be a failover, and requests would slow the leader down now. So wait a moment.
+        sleep(rest / 8).await;
+        news.mark_unchanged();
+        !matches!(woken, Ok(Err(_)))
+    }
+
+    fn tell(&self, kind: &str, key: &str, record: &Value) {
+        let row = Row {
+            key: format!("{kind} {key}"),
+            audience: Audience::NoOthers,
+            json: json!({ "kind": kind, "key": key, "record": record }).to_string(),
+            is_removed: record.is_null(),
+        };
+        if !self.rows.borrow().has(&row) {
+            self.rows.send_modify(|rows| rows.put(row));
+        }
+    }
+
+    async fn services(&self, began: &mut Began) -> Result<(), Error> {
+        let (admin, mut state) = (self.ops.client().admin(), self.ops.state(&[], &[]).await?);
+        let records = u32::try_from(state.nodes().len() + state.instance_count());
+        *crate::lock(&self.rest) = REST + REST_PER_RECORD * records.unwrap_or(u32::MAX);
+        let (_, recent) = admin.receipts(None, RECENT).await?;
+        let recent: Vec<_> = recent
+            .into_iter()
+            .map(|it| ReceiptView::new(&state, it))
+            .collect();
+        self.tell("site", "recent", &json!(recent));
+        let instances = state.services().keys().flat_map(|it| state.instances(it));
+        let failing = instances.filter(|it| state.health(it) == Health::Failing);
+        let failing = failing.map(|it| json!([node_name(&state, it.node), it.service]));
+        self.tell("site", "failing", &failing.collect());
+        for (gone, _) in began.extract_if(.., |name, _| !state.services().contains_key(name)) {
+            self.tell("overview", gone.as_str(), &Value::Null);
+        }
+        for name in state.services().clone().keys() {
+            let epoch = state.assignment(name).map_or(Epoch(0), |now| now.epoch);
+            let known = began.entry(name.clone()).or_default();
+            if known.0 != epoch {
+                let (_, latest) = admin.receipts(Some(name), 1).await?;
+                *known = (epoch, latest.into_iter().next());
+            }
+            // Without its receipt, a service whose agents report no role would look like one without agents.
+            if let Some(receipt) = &known.1 {
+                state.put(Record::Receipt(receipt.clone().into()));
+            }
+        }
+        let forecasts = self.forecasts(&state).await?;
+        for (name, service) in state.services() {
+            let mut summary = self.summary(&state, service).await?;
+            summary["forecast"] = json!(forecasts.get(name));
+            self.tell("overview", name.as_str(), &summary);
+        }
+        Ok(())
+    }
+
+    async fn summary(&self, state: &State, service: &Service) -> Result<Value, Error> {
+        let (name, now) = (&service.name, state.assignment(&service.name));
+        let healthy = state.instances(name).filter(|it| state.health(it).serves());
+        let began = now.and_then(|now| state.receipt(name, now.epoch));
+        let mut summary = json!({
+            "instances": state.instances(name).count(),
+            "healthy": healthy.count(),
+            "epoch": now.map(|now| now.epoch),
+            "serves": now.map(|_| state.has_serving_primary(name)),
+            "has_agents": state.is_kept_by_agents(name),
+            "since_ms": began.map(|it| it.stamp),
+        });
+        if service.kind() == Kind::Copies {
+            let items = self.ops.copies(name.clone()).await?.summary;
+            summary["items"] = items.items.into();
+            summary["under_replicated"] = items.under_replicated.into();
+        }
+        Ok(summary)
+    }
+
+    /// What would happen to each service if the node of its primary were lost.
+    async fn forecasts(&self, state: &State) -> Result<BTreeMap<ServiceName, ForecastView>, Error> {
+        let automatic = state
+            .services()
+            .keys()
+            .filter(|it| state.is_kept_by_agents(it));
+        let primaries = automatic.filter_map(|name| Some(state.assignment(name)?.primary?.node));
+        let (admin, mut all) = (self.ops.client().admin(), BTreeMap::new());
+        for node in primaries.collect::<BTreeSet<_>>() {
+            for forecast in admin.what_if_lost(&NodeRef::Id(node)).await?.1 {
+                // The facts differ in each poll, so every page would get every forecast again. Leave them out.
+                let facts = Vec::new();
+                let forecast = Forecast { facts, ..forecast };
+                all.insert(forecast.service.clone(), ForecastView::new(state, forecast));
+            }
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,255 @@
+//! The routes of `/v1`, and the operation that each one calls.
+
+use crate::{
+    callers::{Caller, Lane},
+    failed,
+    feed::Content,
+    invalid,
+    openapi::Api,
+    refused,
+};
+use axum::{
+    Extension, Json, Router,
+    extract::Query,
+    http::{HeaderMap, Method, StatusCode, Uri},
+    response::Response,
+    routing::get,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer};
+use std::{collections::BTreeSet, fmt::Display, num::NonZeroU32, str::FromStr};
+use tenure_client::{
+    Error,
+    ops::{End, Failure, FailureKind, Ops, Scoped, Selection, topology},
+};
+use tenure_core::{
+    Epoch, NodeRef, Note, Period, Revision, ServiceName, Timestamp, Zone, copies::ItemName,
+};
+
+/// A value in the form that the command line takes.
+#[derive(JsonSchema)]
+#[schemars(inline, bound = "", rename = "Text", description = "")]
+struct Text<T>(#[schemars(with = "String")] T);
+
+impl<'de, T: FromStr<Err: Display>> Deserialize<'de> for Text<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let parsed = String::deserialize(from)?.parse();
+        parsed.map(Self).map_err(serde::de::Error::custom)
+    }
+}
+
+/// Declares the parameters of routes. A parameter that a route does not know is an error.
+macro_rules! parameters {
+    ($(struct $name:ident $fields:tt)*) => {
+        $(#[derive(Deserialize, JsonSchema)] #[serde(deny_unknown_fields)] struct $name $fields)*
+    };
+}
+
+parameters! {
+    struct Nothing {}
+    struct OfService { service: ServiceName }
+    struct OfAnyService { service: Option<ServiceName> }
+    struct OfNode {
+        /// The name of the node, or its number as id:7.
+        node: Text<NodeRef>,
+    }
+    struct Receipts { service: Option<ServiceName>, limit: Option<NonZeroU32> }
+    struct History { limit: Option<NonZeroU32> }
+    struct Nodes {
+        /// Also list removed nodes.
+        #[serde(default)]
+        removed: bool,
+    }
+    struct Items {
+        service: Option<ServiceName>,
+        /// List only this item.
+        item: Option<Text<ItemName>>,
+        /// List only the items that lack copies, those with the fewest first.
+        #[serde(default)]
+        under_replicated: bool,
+        /// Start after this item.
+        after: Option<Text<ItemName>>,
+        limit: Option<NonZeroU32>,
+    }
+    struct Locate {
+        service: Option<ServiceName>,
+        item: Text<ItemName>,
+        /// The zone of the reader; its copies come first.
+        zone: Option<Zone>,
+    }
+    struct Obstacles { node: Text<NodeRef>, limit: Option<NonZeroU32> }
+    struct Plan {
+        /// The text of a topology file.
+        topology: String,
+        /// Also remove what the topology does not name.
+        #[serde(default)]
+        remove: bool,
+    }
+    struct Switchover {
+        service: ServiceName,
+        /// The node of the new primary; by default the leader chooses.
+        to: Option<Text<NodeRef>>,
+        reason: Option<Note>,
+    }
+    struct Ack {
+        service: ServiceName,
+        /// Acknowledge the failovers up to this epoch; by default all.
+        epoch: Option<Epoch>,
+    }
+    struct Pause {
+        service: Option<ServiceName>,
+        node: Option<Text<NodeRef>>,
+        #[serde(default)]
+        cluster: bool,
+        /// End after this time, such as 1h.
+        r#for: Option<Text<Period>>,
+        /// End at this time in UTC, such as 2025-03-04T05:06:07Z.
+        until: Option<Text<Timestamp>>,
+        reason: Note,
+        /// Change only if the pause is still at this revision.
+        expected: Option<Revision>,
+    }
+    struct Resume {
+        service: Option<ServiceName>,
+        node: Option<Text<NodeRef>>,
+        #[serde(default)]
+        cluster: bool,
+        /// Change only if the pause is still at this revision.
+        expected: Option<Revision>,
+    }
+}
+
+/// The value of `limit`, or a default.
+fn limit(given: Option<NonZeroU32>, default: u32) -> u32 {
+    given.map_or(default, NonZeroU32::get)
+}
+
+#[rustfmt::skip]
+fn operations(api: &mut Api) {
+    use Lane::{Change, Read};
+    api.add(Read, "status", "The verdict: each primary, the servers and every problem", |ops, Nothing {}| async move { ops.status().await });
+    api.add(Read, "primary/{service}", "The primary of a service", |ops, it: OfService| async move { ops.primary(&it.service).await });
+    api.add(Read, "explain/{service}", "What the leader does about a service, or why it does nothing", |ops, it: OfService| async move { ops.explain(&it.service).await });
+    api.add(Read, "what-if/node/lost/{node}", "What the leader would decide if a node were lost now", |ops, it: OfNode| async move { ops.what_if_lost(&it.node.0).await });
+    api.add(Read, "receipts", "The latest changes of primary, newest first", |ops, it: Receipts| async move { ops.receipts(it.service.as_ref(), limit(it.limit, 10).min(1_000)).await });
+    api.add(Read, "history", "The latest changes, newest first", |ops, it: History| async move { ops.history(limit(it.limit, 50)).await });
+    api.add(Read, "services", "All services", |ops, Nothing {}| async move { ops.services().await });
+    api.add(Read, "services/{service}", "One service with its instances", |ops, it: OfService| async move { ops.service(&it.service).await });
+    api.add(Read, "nodes", "All nodes", |ops, it: Nodes| async move { ops.nodes(it.removed).await });
+    api.add(Read, "nodes/{node}", "One node with its instances", |ops, it: OfNode| async move { ops.node(&it.node.0).await });
+    api.add(Read, "cluster", "The settings of the cluster, and all pauses", |ops, Nothing {}| async move { ops.cluster().await });
+    api.add(Read, "access/who", "Servers, nodes, logins and open invites", |ops, Nothing {}| async move { ops.who().await });
+    api.add(Read, "raft/digest", "The digest of each server's state", |ops, Nothing {}| async move { ops.digests().await });
+    api.add(Read, "copies/status", "How many items lack copies, and the progress of the repair", |ops, it: OfAnyService| async move { ops.copies_status(it.service).await });
+    api.add(Read, "copies/list", "Items with the state of each copy", items);
+    api.add(Read, "copies/locate", "The addresses to read an item from, and to write it to", |ops, it: Locate| async move { ops.locate(it.service, it.item.0, it.zone).await });
+    api.add(Read, "copies/obstacles/{node}", "The items that prevent the drain or the removal of a node", |ops, it: Obstacles| async move { ops.obstacles(&it.node.0, limit(it.limit, 20)).await });
+    api.add(Read, "copies/rebalance", "What a rebalance would move", |ops, it: OfAnyService| async move { ops.rebalance_dry_run(it.service).await });
+    api.add(Lane::Plan, "plan", "The steps that bring the cluster to a topology; this changes nothing", plan);
+    api.add(Change, "switchover/{service}", "Move a working primary, without losing a write", |ops, it: Switchover| async move { ops.switchover(&it.service, it.to.map(|to| to.0), it.reason.unwrap_or_default()).await });
+    api.add(Change, "ack/{service}", "Acknowledge a failover, which allows the next automatic one", |ops, it: Ack| async move { ops.acknowledge(&it.service, it.epoch).await });
+    api.add(Change, "pause", "Pause automation for a service, a node or the cluster", pause);
+    api.add(Change, "resume", "End a pause", |ops, it: Resume| async move { ops.resume(&scope(it.service, it.node, it.cluster)?, it.expected).await });
+}
+
+async fn items(ops: Ops, it: Items) -> Result<tenure_client::ops::ItemsView, Error> {
+    let limit = limit(it.limit, 100);
+    let which = match (it.item, it.under_replicated, it.after) {
+        (Some(item), false, None) => Selection::Named(vec![item.0]),
+        (None, true, None) => Selection::UnderReplicated { limit },
+        (None, false, after) => Selection::All {
+            after: after.map(|it| it.0),
+            limit,
+        },
+        _ => {
+            return Err(Error::Invalid(
+                "give at most one of item, under_replicated and after".to_owned(),
+            ));
+        }
+    };
+    ops.items(it.service, which).await
+}
+
+async fn plan(ops: Ops, it: Plan) -> Result<tenure_client::ops::PlanView, Error> {
+    // Parsing a large text here would stall the thread that feeds all pages.
+    let parsed = tokio::task::spawn_blocking(move || topology::parse("topology", &it.topology));
+    let parsed = parsed
+        .await
+        .map_err(|why| Error::Invalid(why.to_string()))?;
+    ops.plan(&parsed?, it.remove).await
+}
+
+async fn pause(ops: Ops, it: Pause) -> Result<tenure_client::ops::DoneView, Error> {
+    let end = End::of(it.r#for.map(|it| it.0), it.until.map(|it| it.0))?;
+    ops.pause(
+        &scope(it.service, it.node, it.cluster)?,
+        end,
+        it.reason,
+        it.expected,
+    )
+    .await
+}
+
+fn scope(
+    service: Option<ServiceName>,
+    node: Option<Text<NodeRef>>,
+    cluster: bool,
+) -> Result<Scoped, Error> {
+    Scoped::of(service, node.map(|it| it.0), cluster)
+}
+
+pub(crate) fn router() -> Router {
+    let mut api = Api::default();
+    operations(&mut api);
+    let (router, described) = api.finish();
+    let described = get(move || std::future::ready(Json(described.clone())));
+    let live = async |Extension(caller): Extension<Caller>| {
+        let feed = caller.feed(Content::Page).await.map_err(failed)?;
+        feed.stream(BTreeSet::new(), None).await.map_err(failed)
+    };
+    let about =
+        async |Extension(caller): Extension<Caller>| caller.about().await.map(Json).map_err(failed);
+    let watch = async |Extension(caller): Extension<Caller>, uri: Uri, headers: HeaderMap| {
+        watch(caller, uri, headers).await.map_err(failed)
+    };
+    router
+        .route("/v1", described.clone())
+        .route("/v1/openapi.json", described)
+        .route("/v1/watch", get(watch))
+        .route("/page/live", get(live))
+        .route("/page/caller", get(about))
+        .method_not_allowed_fallback(async |method: Method, uri: Uri| {
+            refused(
+                StatusCode::METHOD_NOT_ALLOWED,
+                format!("{} takes no {method}", uri.path()),
+            )
+        })
+        .fallback(async |uri: Uri| {
+            let why = format!(
+                "there is no route {}; /v1/openapi.json lists all routes",
+                uri.path()
+            );
+            failed(Failure::new(FailureKind::NotFound, why))
+        })
+}
+
+async fn watch(caller: Caller, uri: Uri, headers: HeaderMap) -> Result<Response, Failure> {
+    let Query(mut given) = Query::<Vec<(String, String)>>::try_from_uri(&uri).map_err(invalid)?;
+    if let Some(id) = headers.get("last-event-id").filter(|it| !it.is_empty()) {
+        given.push(("after".to_owned(), id.to_str().unwrap_or("?").to_owned()));
+    }
+    let (mut services, mut after) = (BTreeSet::new(), None);
+    for (name, value) in given {
+        let wrong = |why: &dyn Display| invalid(format!("{name}={value}: {why}"));
+        match name.as_str() {
+            "service" => drop(services.insert(ServiceName::new(&value).map_err(|it| wrong(&it))?)),
+            "after" => after = Some(value.parse().map_err(|_| wrong(&"a revision is needed"))?),
+            _ => return Err(wrong(&"this route takes [service, after]")),
+        }
+    }
+    caller
+        .feed(Content::Records)
+        .await?
+        .stream(services, after)
+        .await
+}
