@@ -204,7 +204,7 @@ fn findings_on_node_lifecycles_and_their_order() {
         world.state.findings().iter().map(line).collect::<Vec<_>>(),
         [
             "CRITICAL: service aa: 0 healthy peer(s) of 1 needed",
-            "CRITICAL: service it: 0 healthy store(s), a write needs 2",
+            "CRITICAL: service it: 0 healthy holder(s), a write needs 2",
             "WARNING: node n1: is in maintenance (as asked)",
             "WARNING: node n2: is draining (as asked)",
         ]

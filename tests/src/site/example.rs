@@ -117,7 +117,7 @@ impl Example {
     fn apply(&self, text: &str) -> Result<(), Error> {
         let file = self.dir.path().join("topology.toml");
         std::fs::write(&file, text).map_err(Error::file("write", &file))?;
-        let applied = self.ask(&["apply", "-f", &file.to_string_lossy(), "--yes"]);
+        let applied = self.ask(&["cluster", "apply", &file.to_string_lossy(), "--yes"]);
         match applied.status.success() {
             true => Ok(()),
             false => Err(Error::Refused(format!("the example: {applied:?}"))),
