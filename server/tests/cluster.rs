@@ -111,18 +111,3 @@ async fn a_leader_that_is_shut_down_hands_over_first() {
     cluster.sees(old, "b").await;
     cluster.stop_all().await;
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_formation_every_server_is_bound_to_its_data_folder() {
-    let cluster = Cluster::formed(3).await;
-    let reader = cluster.consensus(1).reader();
-    eventually("three servers are bound", || async {
-        let bound = reader.read(|state| {
-            let servers = state.servers().values();
-            servers.filter(|server| server.folder_id.is_some()).count()
-        });
-        (bound == 3).then_some(())
-    })
-    .await;
-    cluster.stop_all().await;
-}

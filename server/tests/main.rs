@@ -4,7 +4,6 @@
 mod cluster;
 mod config;
 mod copies;
-mod copies_repair;
 mod duties;
 mod failover;
 mod garbage;

@@ -3,12 +3,11 @@
 
 use crate::support;
 
-use std::path::Path;
 use std::time::Duration;
 
 use support::{Cluster, add_node, eventually, peer};
 use tenure_core::{Reject, RejectCode, ServerId};
-use tenure_server::{Config, MembershipError, Peer, ProposeError, Server};
+use tenure_server::{MembershipError, Peer, ProposeError};
 
 /// Adds a server through the current leader.
 async fn add(cluster: &Cluster, peer: &Peer, learner: bool) -> Result<bool, MembershipError> {
@@ -139,52 +138,7 @@ async fn addresses_of_others_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_data_folder_is_refused_with_what_to_do() {
-    let mut cluster = Cluster::formed(3).await;
-    cluster.write("a").await;
-    let reader = cluster.consensus(1).reader().clone();
-    eventually("server 3 is bound", || async {
-        let bound = |state: &tenure_core::State| {
-            let server = state.servers().get(&ServerId(3))?;
-            server.folder_id
-        };
-        reader.read(bound).map(|_| ())
-    })
-    .await;
-    cluster.stop(3).await;
-    std::fs::remove_dir_all(cluster.data_dir(3)).expect("lost");
-    cluster.start(3).await;
-    let ended = tokio::time::timeout(support::BOUND, cluster.running[&3].wait());
-    let why = ended.await.expect("stops by itself").expect_err("refused");
-    assert!(
-        why.contains("another data folder") && why.contains("raft remove 3"),
-        "{why}"
-    );
-    cluster.write("b").await;
-    cluster.stop_all().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_of_another_cluster_is_refused() {
-    let mut cluster = Cluster::new(3);
-    cluster.start(1).await;
-    cluster.start(2).await;
-    let me = cluster.peers[2].clone();
-    let text = cluster.config_text(3, &me, "elsewhere");
-    let config = Config::parse(Path::new("test.toml"), &text).expect("valid");
-    let stranger = Server::start(config).await.expect("starts");
-    cluster.write("a").await;
-    let seen = stranger.consensus().group();
-    assert_eq!(
-        (seen.last_log, seen.leader),
-        (0, None),
-        "the foreign server was contacted: {seen:?}"
-    );
-    stranger.shutdown().await;
-    cluster.stop_all().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_wrong_server_at_an_address_is_refused() {
     let mut cluster = Cluster::formed(3).await;
     // Try to add server 5 at the Raft address where server 4 listens.

@@ -13,9 +13,7 @@ use tenure_server::{Config, Consensus, Peer, Running, Server};
 use tenure_storage::format::encode_command;
 use tenure_storage::types::Payload;
 
-pub mod holder;
 pub mod member;
-pub mod obedient;
 pub mod site;
 
 /// How long a condition may take on a busy machine.
