@@ -1,0 +1,56 @@
+name: Nightly
+
+# New seeds and long runs. A failure prints its seed and the command that repeats it.
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+env:
+  CARGO_INCREMENTAL: "0"
+
+jobs:
+  check:
+    name: ${{ matrix.check }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    container:
+      image: rust:1.95-bookworm
+      # Namespaces and mounts need the privilege. `--init` reaps the processes whose parents a test has killed.
+      options: --privileged --init --shm-size 2g
+    strategy:
+      fail-fast: false
+      matrix:
+        check:
+          - simulate --minutes 30
+          - simulate --exhaustive 3
+          - simulate-system --seeds 200 --seed "$(date +%s)"
+          - chaos
+          - power-loss
+          - copies
+          - fuzz --minutes 30
+          - planted --first
+        include:
+          - { check: deps, tool: cargo-deny }
+          - { check: mutants, tool: cargo-mutants }
+          - { check: test --nightly, tool: cargo-nextest, install: tests }
+          - { check: operators, install: tests }
+          - { check: trials, install: tests }
+          - { check: alerts, install: tests alerts }
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - if: matrix.tool
+        uses: taiki-e/install-action@v2
+        with:
+          tool: ${{ matrix.tool }}
+      - if: matrix.install
+        env:
+          NEEDS: ${{ matrix.install }}
+        run: for need in $NEEDS; do cargo xtask install "$need"; done
+      - run: cargo xtask ${{ matrix.check }}
