@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use tenure_client::{Client, Consistency, Error, Options as ClientOptions};
 use tenure_core::{LogIndex, NodeName, State};
@@ -10,10 +10,9 @@ use testkit::chaos::schedule::{Done, Schedule, heal};
 use testkit::chaos::{Counts, Work, verdict};
 use testkit::cluster::{Cluster, Keeping, Options, SETTLE_BOUND, until};
 use testkit::power_loss::chance::Chance;
+use testkit::seeded::Seeded;
 use tokio::task::JoinSet;
 
-const ROUNDS: &str = "TENURE_CHAOS_ROUNDS";
-const SEED: &str = "TENURE_CHAOS_SEED";
 const ROUNDS_IN_GATE: u32 = 10;
 
 /// Checkpoints and purges all the time, so that servers that come back need snapshots now and then.
@@ -23,44 +22,11 @@ const KEEPING: Keeping = Keeping {
     events_max: 10_000,
 };
 
-fn from_env<T: std::str::FromStr>(name: &str) -> Option<T> {
-    let text = std::env::var(name).ok()?;
-    let number = text.parse().ok();
-    assert!(
-        number.is_some(),
-        "{name} = {text:?} is no number of the right size"
-    );
-    number
-}
-
-fn any_seed() -> u64 {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    now.as_secs() << 20 | u64::from(now.subsec_micros())
-}
-
-/// Prints how to repeat a run that fails.
-struct Repeat {
-    rounds: u32,
-    seed: u64,
-}
-
-impl Drop for Repeat {
-    #[expect(clippy::print_stderr, reason = "how to repeat the failure")]
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            let Self { rounds, seed } = self;
-            eprintln!("to repeat: cargo xtask chaos --rounds {rounds} --seed {seed}");
-        }
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn nothing_acknowledged_is_lost_and_nothing_is_applied_twice() {
-    let rounds = from_env(ROUNDS).unwrap_or(ROUNDS_IN_GATE);
-    let seed = from_env(SEED).unwrap_or_else(any_seed);
-    let _repeat = Repeat { rounds, seed };
+    let run = Seeded::from_env("TENURE_CHAOS", ROUNDS_IN_GATE, "cargo xtask chaos");
+    let (rounds, seed) = (run.steps, run.seed);
     let options = Options {
         keeping: Some(KEEPING),
         ..Options::default()
@@ -164,6 +130,7 @@ fn report(rounds: u32, seed: u64, done: &Done, counts: &Counts) {
 /// A thawed server that finds many cancelled calls closes the connection (HTTP/2 `ENHANCE_YOUR_CALM`). Other calls on
 /// that connection may have taken effect.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn no_client_is_told_that_nothing_happened_when_it_may_have() {
     let one = Options {
         servers: 1,

@@ -43,6 +43,7 @@ async fn judge(site: Site, traffic: Traffic) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_node_that_is_lost_for_good_is_replaced() {
     let (mut site, traffic) = set_up(&FIVE).await;
     site.kill_store(4);
@@ -54,6 +55,7 @@ async fn a_node_that_is_lost_for_good_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_node_that_returns_with_old_data_catches_up() {
     let (mut site, traffic) = set_up(&FIVE).await;
     site.kill_store(0);
@@ -68,6 +70,7 @@ async fn a_node_that_returns_with_old_data_catches_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "nightly"]
 async fn a_zone_that_is_lost_fails_no_read() {
     let (mut site, traffic) = set_up(&FIVE).await;
     site.kill_store(2);
@@ -79,6 +82,7 @@ async fn a_zone_that_is_lost_fails_no_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_node_that_returns_without_its_data_is_given_all_of_it_again() {
     let (mut site, traffic) = set_up(&FIVE).await;
     site.kill_store(1);

@@ -40,6 +40,7 @@ const FAULTS: [Fault; 8] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn reads_and_conditional_writes_are_linearizable_through_changes_of_leader() {
     let mut cluster = Cluster::start(Options::default()).await.expect("a cluster");
     let registers = cluster

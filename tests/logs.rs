@@ -23,6 +23,7 @@ async fn line_with(processes: &[&Process], texts: &[&str]) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn one_search_finds_a_failover_in_the_logs_of_leader_and_agents() {
     let (tenure, dir) = (binary::tenure().unwrap(), tempfile::tempdir().unwrap());
     let mut launcher = Launcher::new(dir.path(), None);

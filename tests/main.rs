@@ -1,4 +1,4 @@
-//! Tests that need several crates. The modules that start clusters are named in `.config/nextest.toml`.
+//! Tests that need several crates. Most start servers, and keep time.
 #![allow(missing_docs)]
 
 mod access;
@@ -6,12 +6,7 @@ mod agents;
 mod bad_input;
 mod calls;
 mod chaos;
-mod client_surface;
 mod copies;
-mod dependencies;
-mod docs;
-mod hygiene;
-mod layering;
 mod linearizable;
 mod logs;
 mod many_services;
@@ -21,7 +16,6 @@ mod mysql;
 mod namespaces;
 mod operator;
 mod ports;
-mod power_loss;
 mod redis;
 mod watches;
 mod web;

@@ -48,6 +48,7 @@ fn away_entries() -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_server_that_was_away_catches_up_by_snapshot_under_load() {
     let entries = away_entries();
     let mut cluster = Cluster::start(keeping_little()).await.expect("a cluster");
@@ -135,6 +136,7 @@ async fn catch_up(cluster: &Cluster, away: usize, target: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn servers_join_and_leave_under_load_and_ids_are_never_used_again() {
     let mut cluster = Cluster::start(keeping_little()).await.expect("a cluster");
     let registers = cluster
@@ -245,6 +247,7 @@ async fn refuse_the_removed_server(cluster: &mut Cluster, pump: &Pump) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_wiped_server_is_refused_and_told_what_to_do() {
     let mut cluster = Cluster::start(Options::default()).await.expect("a cluster");
     let registers = cluster
@@ -323,6 +326,7 @@ async fn wait_for_bound_folders(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn leadership_is_handed_over_on_request_and_before_a_leader_exits() {
     let mut cluster = Cluster::start(Options::default()).await.expect("a cluster");
     let registers = cluster

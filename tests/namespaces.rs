@@ -3,8 +3,8 @@
 //! acknowledged write.
 #![allow(clippy::print_stdout, reason = "the tests print their timings")]
 
-mod beyond_the_gate;
 mod cuts;
 mod losses;
+mod stress;
 mod traffic;
 mod trial;

@@ -1,7 +1,7 @@
 //! Power cuts at every write and sync of a traced program. `TENURE_POWER_LOSS_FULL=1` runs longer traces with more ways
 //! in which the unsynced part of a file can end up.
 
-// These tests fail if they cannot run. They print their counts, which are part of the result.
+// These tests print their counts, which are part of the result.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 use std::path::Path;
@@ -144,6 +144,7 @@ fn the_log_keeps_what_it_acknowledged_through_every_power_cut() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_bench_catches_a_log_on_a_disk_that_does_not_sync() {
     for lie in ["file-sync", "folder-sync"] {
         let (run, log) = (run_log(lie, 100), Log::new(plan(1, 100)));
@@ -168,6 +169,7 @@ fn after_writes(trace: &[Record], count: usize) -> Vec<usize> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_log_survives_a_power_cut_during_recovery_from_a_power_cut() {
     let (run, log) = honest_log();
     let mut total = Report::default();
@@ -222,6 +224,7 @@ fn cuts_after_kills<S: Subject>(
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_log_survives_a_power_cut_during_recovery_from_a_kill() {
     let (run, log) = honest_log();
     let length = log_length().to_string();
@@ -238,6 +241,7 @@ fn the_log_survives_a_power_cut_during_recovery_from_a_kill() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_log_is_refused_and_left_alone() {
     let (run, log) = honest_log();
     let folder = scratch().unwrap();
@@ -276,6 +280,7 @@ fn honest_store(probe: Probe) -> (Traced, Store) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_store_keeps_what_it_acknowledged_through_every_power_cut() {
     let (run, store) = honest_store(Probe::None);
     let report = sweep(&store, &Image::default(), &run.trace, few_ways).unwrap();
@@ -284,6 +289,7 @@ fn the_store_keeps_what_it_acknowledged_through_every_power_cut() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_store_keeps_acknowledged_data_with_an_image_of_many_segments() {
     let (length, count) = if full() { (300, 200) } else { (36, 5) };
     let words = ["store", "heavy", "2", &length.to_string()];
@@ -307,6 +313,7 @@ fn the_store_keeps_acknowledged_data_with_an_image_of_many_segments() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_store_survives_a_power_cut_during_recovery_from_a_kill() {
     let (run, store) = honest_store(Probe::None);
     let total = cuts_after_kills(
@@ -324,6 +331,7 @@ fn the_store_survives_a_power_cut_during_recovery_from_a_kill() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_bench_catches_an_image_that_is_flushed_but_not_synced() {
     let (mut run, store) = honest_store(Probe::None);
     run.trace
@@ -344,6 +352,7 @@ fn the_bench_catches_an_image_that_is_flushed_but_not_synced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_image_is_refused_or_rebuilt_and_never_trusted() {
     let trial = Probe::Command {
         program: load().to_owned(),

@@ -49,16 +49,19 @@ async fn passes(script: &str, options: Options) {
 }
 
 #[tokio::test]
+#[ignore = "needs node, redis-server"]
 async fn the_api_answers_as_the_command_line_and_keeps_other_sites_out() {
     passes("api.test.js", OPEN).await;
 }
 
 #[tokio::test]
+#[ignore = "needs node, redis-server, chromium"]
 async fn the_page_answers_an_operators_questions() {
     passes("page.test.js", Options { servers: 1, ..OPEN }).await;
 }
 
 #[tokio::test]
+#[ignore = "needs node, redis-server"]
 async fn in_a_secure_cluster_each_caller_of_http_has_its_own_rights() {
     let secure = true;
     passes("secure.test.js", Options { secure, ..OPEN }).await;

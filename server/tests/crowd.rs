@@ -21,6 +21,8 @@ const FILES: u64 = 256;
 static LIMIT: Mutex<()> = Mutex::const_new(());
 
 fn limit_files(current: Option<u64>) {
+    // The first reservation of a port raises the limit, so it must come before.
+    let _first = tenure_free_ports::free_port();
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let limit = Rlimit { current, maximum };
     setrlimit(Resource::Nofile, limit).expect("another limit");

@@ -118,6 +118,7 @@ fn own_loopback() -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn the_first_site_fails_over() {
     let screen = follow(
         include_str!("../../docs/site.md"),
@@ -130,6 +131,7 @@ async fn the_first_site_fails_over() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn the_readme_leads_from_three_empty_machines_to_a_failover() {
     const PAGE: &str = include_str!("../../README.md");
     // Use a separate thread, because a thread cannot return from a new network namespace.

@@ -106,6 +106,7 @@ async fn rotate(world: &World) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs redis-server"]
 async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
     let world = World::start(3).await;
     let mut site = site(&world).await;
@@ -169,6 +170,7 @@ async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
 
 /// `cargo xtask bench-failover --strangers N` measures the times, and counts elections.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs redis-server"]
 async fn a_failover_and_a_join_succeed_among_strangers_on_every_port() {
     const STRANGERS: usize = 2_000;
     let mut world = World::start(3).await;
@@ -211,6 +213,7 @@ async fn a_failover_and_a_join_succeed_among_strangers_on_every_port() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs redis-server"]
 async fn an_agent_finds_the_servers_of_its_login_when_those_in_its_file_are_gone() {
     let world = World::start(1).await;
     let terms = tenure_client::access::Terms::new(tenure_core::access::Role::Node, "db-1");

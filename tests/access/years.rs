@@ -4,6 +4,7 @@ use super::machines::{Machine, YEAR};
 use super::world::{WAIT, refused, says};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn machines_in_1970_and_2100_form_one_cluster() {
     const Y2100: i64 = 4_102_531_200;
     let first = Machine::at(60).found().await;
@@ -56,6 +57,7 @@ async fn machines_in_1970_and_2100_form_one_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_returns_after_a_year_and_three_rotations() {
     let mut server = Machine::new().found().await;
     let [mut away, revoked, ann, guest] = [(); 4].map(|()| Machine::new());

@@ -187,6 +187,7 @@ async fn folders_that_lack_a_part_are_refused_and_left_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_log_without_one_of_its_segments_is_refused() {
     let used = Used::new(5_000, 8_000).await;
     let alone = used.alone();

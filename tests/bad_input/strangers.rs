@@ -174,6 +174,7 @@ async fn snapshots_of_strangers_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_flood_of_strangers_does_not_stop_the_cluster() {
     let mut cluster = start().await;
     let leader = cluster.wait_for_leader().await.expect("a leader");

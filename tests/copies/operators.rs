@@ -39,6 +39,7 @@ async fn held(site: &Site) -> Vec<(String, u64)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_drained_node_holds_nothing_and_a_removed_one_is_gone() {
     let (mut site, traffic) = set_up(&FIVE).await;
     let drain = site.begin(&["node", "drain", "store-1", "--json"]);
@@ -64,6 +65,7 @@ async fn a_drained_node_holds_nothing_and_a_removed_one_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_drain_that_leaves_too_few_nodes_is_refused_with_the_items() {
     let (site, traffic) = set_up(&["a", "b", "c"]).await;
     let refused = tenure(&site, &["node", "drain", "store-3"], 1).await;
@@ -80,6 +82,7 @@ async fn a_drain_that_leaves_too_few_nodes_is_refused_with_the_items() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_node_that_joins_is_given_its_share() {
     let (mut site, traffic) = set_up(&FIVE).await;
     site.add_store("c");
@@ -121,6 +124,7 @@ async fn begin_wait_and_end(site: &Site) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_corrupt_copy_is_found_and_replaced() {
     let (site, traffic) = set_up(&["a", "b", "c"]).await;
     let acknowledged = traffic.stop().await;

@@ -215,6 +215,7 @@ fn summary(run: &Run) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn local_reads_tell_their_age_and_respect_the_bound() {
     let mut cluster = Cluster::start(Options::default()).await.expect("a cluster");
     let registers = cluster

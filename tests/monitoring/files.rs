@@ -30,6 +30,7 @@ pub fn queries() -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn each_alert_is_documented_and_passes_its_test() {
     let files = ["alerts_test.yml", "slow_alerts_test.yml"];
     let files = files.map(|it| tools::in_repository("tests/monitoring").join(it));
@@ -48,6 +49,7 @@ fn each_alert_is_documented_and_passes_its_test() {
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn the_queries_of_the_dashboard_are_valid() {
     let rule = |(at, query)| json!({ "record": format!("panel_{at}"), "expr": query });
     let rules: Vec<Value> = queries().into_iter().enumerate().map(rule).collect();

@@ -57,6 +57,7 @@ async fn events_arrive_in_order_after_the_death_of_the_leader_and_of_all_servers
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server, python3"]
 async fn a_failover_reaches_a_program_and_is_one_trace() {
     let (collector, folder) = (
         Receiver::start(None).await,

@@ -121,6 +121,7 @@ async fn waiting_proxy(site: &mut Site, node: usize) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server, promtool"]
 async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
     let hook = "[[hooks]]\nname = 'all'\nevents = ['*']\nprogram = ['true']";
     let mut site = Site::on(servers(1, CALM, hook).await).await;
@@ -182,6 +183,7 @@ async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server, promtool"]
 async fn an_agent_reports_why_it_fenced_and_when_it_relies_on_pledges() {
     let mut site = Site::on(servers(1, CALM, "").await).await;
     let [old, ..] = site.whole().await;
@@ -207,6 +209,7 @@ async fn an_agent_reports_why_it_fenced_and_when_it_relies_on_pledges() {
 }
 
 #[tokio::test]
+#[ignore = "needs promtool, dig"]
 async fn only_the_leader_forecasts_and_without_a_quorum_it_reports_only_its_own_metrics() {
     let mut cluster = servers(2, CALM, "").await;
     let add = |number| Command::AddService {
@@ -243,6 +246,7 @@ async fn only_the_leader_forecasts_and_without_a_quorum_it_reports_only_its_own_
 }
 
 #[tokio::test]
+#[ignore = "needs promtool, dig"]
 async fn each_surface_counts_its_requests_and_watchers() {
     let [sentinel, dns] = [(); 2].map(|()| Host::LOOPBACK.free_address().expect("a port"));
     let ports = format!("[sentinel]\nlisten = '{sentinel}'\n[dns]\nlisten = '{dns}'");

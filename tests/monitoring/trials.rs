@@ -204,10 +204,8 @@ impl Trial {
 
 /// Every `for` is 10 s here, and the rules run each second. All expressions are unchanged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "cargo xtask alerts runs it"]
 async fn each_alert_fires_on_its_fault() {
-    if std::env::var_os("TENURE_ALERTS_FIRE").is_none() {
-        return;
-    }
     let hurried = RULES.lines().map(|line| match line.split_once(" for: ") {
         Some((indent, _)) => format!("{indent} for: 10s\n"),
         None => line.replace("interval: 5s", "interval: 1s") + "\n",
@@ -268,12 +266,9 @@ async fn each_alert_fires_on_its_fault() {
 
 /// The rules are unchanged, and the servers have their default timing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "cargo xtask alerts runs it"]
 async fn no_alert_fires_in_normal_operation() {
-    let seconds =
-        std::env::var("TENURE_ALERTS_QUIET_S").map_or(0, |it| it.parse().expect("seconds"));
-    if seconds == 0 {
-        return;
-    }
+    let seconds = testkit::seeded::number("TENURE_ALERTS_QUIET_S").unwrap_or(60);
     let mut trial = Trial::start(RULES, None).await;
     let (_holders, began) = (trial.site.holders().await, Instant::now());
     for number in (0..).take_while(|_| began.elapsed().as_secs() < seconds) {

@@ -10,6 +10,7 @@ use super::traffic::{Beside, NO_GAP_MS, Traffic};
 use super::trial::{NODES, SERVERS, Trial, Wanted, nodes, run, servers};
 
 #[test]
+#[ignore = "needs root for namespaces, redis-server"]
 fn a_primary_cut_off_from_everybody_is_replaced_and_acknowledges_nothing_more() {
     run(Wanted::default(), async |trial| {
         let service = trial.service();
@@ -47,6 +48,7 @@ fn a_primary_cut_off_from_everybody_is_replaced_and_acknowledges_nothing_more() 
 }
 
 #[test]
+#[ignore = "needs root for namespaces, redis-server"]
 fn a_primary_cut_from_the_leader_alone_is_not_noticed() {
     run(Wanted::short_grace(), async |trial| {
         let service = trial.service();
@@ -79,14 +81,14 @@ fn a_primary_cut_from_the_leader_alone_is_not_noticed() {
 
 /// The direction in which the primary's node is cut off.
 #[derive(Clone, Copy)]
-pub enum OneWay {
+enum OneWay {
     /// The node can send but not receive.
     Deaf,
     /// The node can receive but not send.
     Mute,
 }
 
-pub async fn one_way(trial: Trial, way: OneWay, others: &[Place]) {
+async fn one_way(trial: Trial, way: OneWay, others: &[Place]) {
     let service = trial.service();
     let (old, epoch) = trial.settled(&service).await;
     let traffic = Traffic::start(&trial, &service).await;
@@ -118,7 +120,7 @@ pub async fn one_way(trial: Trial, way: OneWay, others: &[Place]) {
 }
 
 /// All hosts except the first node, which holds the primary.
-pub fn all_others() -> Vec<Place> {
+fn all_others() -> Vec<Place> {
     let mut others = servers(0..SERVERS);
     others.extend(nodes(1..NODES));
     others.push(Place::Hub);
@@ -126,8 +128,93 @@ pub fn all_others() -> Vec<Place> {
 }
 
 #[test]
+#[ignore = "needs root for namespaces, redis-server"]
 fn a_primary_that_hears_nobody_is_replaced() {
     run(Wanted::default(), async |trial| {
         one_way(trial, OneWay::Deaf, &all_others()).await
+    });
+}
+
+/// Twice the default lease, to allow for a late fence on a busy machine.
+const FENCED_BY: Duration = Duration::from_secs(2);
+
+#[test]
+#[ignore = "nightly; needs root for namespaces, redis-server"]
+fn a_primary_cut_off_with_one_of_two_replicas_stops_in_time() {
+    run(Wanted::default(), async |trial| {
+        let service = trial.service();
+        let (old, epoch) = trial.settled(&service).await;
+        let traffic = Traffic::start(&trial, &service).await;
+        let beside = Beside::start(&trial, old, &service).await;
+        let island = nodes([old, (old + 1) % NODES]);
+        let mut mainland = servers(0..SERVERS);
+        mainland.extend(nodes([(old + 2) % NODES]));
+        mainland.push(Place::Hub);
+        trial.network.silence(&island, &mainland).expect("cut");
+        trial.network.silence(&mainland, &island).expect("cut");
+        let cut = Moment::now();
+        tokio::time::sleep(FENCED_BY).await;
+        let stopped = beside.last();
+        // How long the cut lasts.
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        println!(
+            "acknowledged for {:.0} ms in its partition; {}",
+            stopped.ms_since(cut),
+            trial.explained(&service).await
+        );
+        let (_, explained) = trial
+            .client
+            .admin()
+            .explain(&service)
+            .await
+            .expect("explained");
+        assert!(
+            explained.decision.is_err(),
+            "held under policy never: {explained:?}"
+        );
+        assert_eq!(
+            beside.last(),
+            stopped,
+            "the primary stops when its lease expires"
+        );
+        trial.network.let_hear(&island, &mainland).expect("healed");
+        trial.network.let_hear(&mainland, &island).expect("healed");
+        let healed = Moment::now();
+        traffic.acknowledged(150).await;
+        let (_, next) = trial.settled(&service).await;
+        let seen = traffic.stop(&trial, &service).await;
+        let again = seen
+            .acks
+            .iter()
+            .find(|ack| ack.at >= healed)
+            .map(|ack| ack.at);
+        let again = again.expect("writes resume").ms_since(healed);
+        println!("epoch {epoch}, then {next}; acknowledged again {again:.0} ms after healing");
+        beside.stop(&trial, &service, None).await;
+        trial.stop();
+    });
+}
+
+#[test]
+#[ignore = "nightly; needs root for namespaces, redis-server"]
+fn a_primary_that_does_not_hear_the_servers_is_replaced() {
+    run(Wanted::short_grace(), async |trial| {
+        one_way(trial, OneWay::Deaf, &servers(0..SERVERS)).await;
+    });
+}
+
+#[test]
+#[ignore = "nightly; needs root for namespaces, redis-server"]
+fn a_primary_that_the_servers_do_not_hear_is_replaced() {
+    run(Wanted::short_grace(), async |trial| {
+        one_way(trial, OneWay::Mute, &servers(0..SERVERS)).await;
+    });
+}
+
+#[test]
+#[ignore = "nightly; needs root for namespaces, redis-server"]
+fn a_primary_that_nobody_hears_is_replaced() {
+    run(Wanted::default(), async |trial| {
+        one_way(trial, OneWay::Mute, &all_others()).await
     });
 }

@@ -94,11 +94,3 @@ impl Beside {
         );
     }
 }
-
-/// The number in an environment variable, if the variable is set.
-pub fn from_env(name: &str) -> Option<u64> {
-    let text = std::env::var(name).ok()?;
-    let number = text.parse().ok();
-    assert!(number.is_some(), "{name} = {text:?} is no number");
-    number
-}

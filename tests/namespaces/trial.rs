@@ -7,7 +7,7 @@ use tempfile::TempDir;
 use tenure_core::{Automation, Epoch, Millis, Receipt, ServiceName};
 use testkit::Error;
 use testkit::cluster::binary;
-use testkit::failover::network::{Network, Place, enter_new, permitted};
+use testkit::failover::network::{Network, Place, enter_new};
 use testkit::process::Process;
 use testkit::redis::{PROGRAM, Redis};
 use testkit::site::launcher::Launcher;
@@ -64,17 +64,7 @@ pub struct Trial {
 }
 
 /// Starts a settled site and runs `body`, on a thread in a new network namespace.
-/// Without namespaces, this prints the reason and runs nothing. The gate then reports these tests as skipped.
 pub fn run(wanted: Wanted, body: impl AsyncFnOnce(Trial) + Send + 'static) {
-    let why = match permitted() {
-        Ok(["--net"]) => String::new(),
-        Ok(_as_somebody) => "only root may enter one".to_owned(),
-        Err(why) => why,
-    };
-    if !why.is_empty() {
-        println!("skipped: no network namespaces on this machine: {why}");
-        return;
-    }
     let thread = std::thread::spawn(move || {
         let dir = tempfile::tempdir().expect("a folder");
         enter_new(dir.path()).expect("a namespace for the test");

@@ -129,6 +129,7 @@ async fn site(rig: &Rig) -> Site<Redis> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server, python3, node, dig"]
 async fn every_client_follows_the_primary_and_loses_no_acknowledged_write() {
     let rig = Rig::start(3, "allow_failover = true").await;
     let mut site = site(&rig).await;
@@ -174,6 +175,7 @@ async fn every_client_follows_the_primary_and_loses_no_acknowledged_write() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server, python3, node, dig"]
 async fn in_a_secure_cluster_the_password_allows_a_switchover_at_every_server() {
     let password = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&password, "secret").expect("written");

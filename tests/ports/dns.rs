@@ -33,6 +33,7 @@ const ANSWERS: &[(&str, &str)] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs dig"]
 async fn names_have_the_records_of_usable_instances() {
     let mut rig = Rig::start(1, "").await;
     rig.add_redis(&["10.0.0.1:1", "10.0.0.2:2", "[fd00::3]:3"])

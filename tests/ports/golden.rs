@@ -68,6 +68,7 @@ async fn real_sentinel(rig: &Rig, primary: u16) -> (Process, SocketAddr) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server, redis-sentinel"]
 async fn the_answers_are_those_of_a_real_sentinel_and_go_on_without_a_quorum() {
     let mut rig = Rig::start(2, "").await;
     let hosts = [Host::LOOPBACK; 2];

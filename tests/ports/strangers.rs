@@ -41,6 +41,7 @@ async fn a_stranger_learns_nothing_without_the_current_password() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn tls_admits_only_the_certificates_of_its_authority() {
     let [own, foreign] = [(); 2].map(|()| {
         let made =
@@ -115,6 +116,7 @@ fn send_garbage(rig: &Rig) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn five_thousand_subscribers_hear_a_switch_while_strangers_misbehave() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     assert!(

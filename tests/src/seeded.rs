@@ -1,7 +1,5 @@
 //! A seeded run: its length, its seed, and the command that repeats it after a failure.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 /// How many steps a run has, and the seed that determines them.
 #[derive(Debug, Clone)]
 pub struct Seeded {
@@ -14,7 +12,7 @@ pub struct Seeded {
 
 impl Seeded {
     /// Reads both from the environment, as `PREFIX_STEPS` and `PREFIX_SEED`. The gate sets neither: then the run has
-    /// `in_gate` steps and a new seed.
+    /// `in_gate` steps and the seed 1.
     ///
     /// `command` repeats a run when `--steps N --seed N` follows it.
     ///
@@ -27,7 +25,7 @@ impl Seeded {
             steps: steps.map_or(in_gate, |steps| {
                 u32::try_from(steps).expect("a number of steps")
             }),
-            seed: number(&format!("{prefix}_SEED")).unwrap_or_else(any_seed),
+            seed: number(&format!("{prefix}_SEED")).unwrap_or(1),
             command,
         }
     }
@@ -45,16 +43,14 @@ impl Drop for Seeded {
     }
 }
 
-fn number(name: &str) -> Option<u64> {
+/// The number in an environment variable, if the variable is set.
+///
+/// # Panics
+/// When the value is not a number.
+#[must_use]
+pub fn number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     let number = text.parse().ok();
     assert!(number.is_some(), "{name} = {text:?} is not a number");
     number
-}
-
-fn any_seed() -> u64 {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    now.as_secs() << 20 | u64::from(now.subsec_micros())
 }

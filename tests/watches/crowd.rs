@@ -19,6 +19,7 @@ const COUNT_IN_GATE: usize = 200;
 const WRITES: u64 = 200;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_crowd_of_watchers_is_served_while_writes_go_on() {
     let count = std::env::var(COUNT).ok().map_or(COUNT_IN_GATE, |text| {
         text.parse().expect("TENURE_WATCHERS is a number")

@@ -46,6 +46,7 @@ struct Watcher {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn watchers_miss_nothing_and_never_go_back_while_servers_fail() {
     let mut cluster = Cluster::start(cluster::Options::default())
         .await

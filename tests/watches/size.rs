@@ -16,6 +16,7 @@ const INSTANCES: usize = 2_000;
 type Past = BTreeMap<Revision, Records>;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_snapshot_in_parts_matches_its_revision_while_records_are_changed_and_removed() {
     let cluster = one_server(100_000).await;
     let client = patient(&cluster.endpoints()).await.expect("a client");
@@ -120,6 +121,7 @@ async fn change(client: &tenure_client::Client, service: &ServiceName, round: u6
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn one_revision_of_many_megabytes_is_cut_into_messages() {
     const LARGE: usize = 4_096;
     let cluster = one_server(100_000).await;

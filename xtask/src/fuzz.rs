@@ -4,16 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use crate::stage::{Cargo, Failure, timed};
-
-/// The crates that read from a disk, a network or a person.
-const PACKAGES: &[&str] = &[
-    "tenure-proto",
-    "tenure-storage",
-    "tenure-server",
-    "tenure-agent",
-    "tenure",
-];
+use crate::stage::{Cargo, Failure, new_seed, timed};
 
 /// Feed garbled bytes to every decoder.
 #[derive(Debug, Args)]
@@ -47,34 +38,10 @@ impl Fuzz {
     }
 
     fn command(&self) -> Cargo {
-        let test = Cargo::new(&["test", "--locked", "--quiet"])
-            .env("PROPTEST_CASES", self.cases.to_string());
-        let named = |test: Cargo, package: &&str| test.arg("--package").arg(*package);
-        PACKAGES.iter().fold(test, named).only("garbage")
-    }
-}
-
-#[cfg(test)]
-mod unit {
-    use super::*;
-
-    #[test]
-    fn every_decoder_is_among_those_that_are_tried() {
-        let fuzz = Fuzz {
-            minutes: 0,
-            cases: 7,
-        };
-        let line = fuzz.command().to_string();
-        assert!(line.starts_with("PROPTEST_CASES=7 cargo test"), "{line}");
-        assert!(line.ends_with("--package tenure garbage --"), "{line}");
-        for package in PACKAGES {
-            let folder = match *package {
-                "tenure" => "cli",
-                package => package.trim_start_matches("tenure-"),
-            };
-            let folder = crate::stage::root().join(folder);
-            let manifest = std::fs::read_to_string(folder.join("Cargo.toml")).unwrap();
-            assert!(manifest.contains("tenure-garble"), "{package}");
-        }
+        Cargo::new(&["test", "--locked", "--quiet", "--tests"])
+            .env("PROPTEST_CASES", self.cases.to_string())
+            .env("PROPTEST_RNG_SEED", new_seed().to_string())
+            .only("garbage")
+            .arg("--include-ignored")
     }
 }

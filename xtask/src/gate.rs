@@ -1,72 +1,109 @@
 //! The gate: what must pass before a commit, cheapest first.
+//!
+//! Plain `cargo test` ignores each test that needs more than Rust, or much time. The reason in its `#[ignore]` tells
+//! the gate whether the test can run here.
+
+use std::collections::BTreeMap;
 
 use clap::Args;
 
-use crate::namespaces;
 use crate::stage::{Cargo, Failure, timed};
-use crate::stores;
-use crate::tools::{self, Need};
+use crate::tools::{self, Lack, Need};
 
-/// The gate leaves out each test with these words in its path. `cargo xtask trials` runs them.
-const BEYOND_THE_GATE: &str = "beyond_the_gate";
-
-/// The tests that `--quick` runs. `.config/nextest.toml` defines the groups.
-const QUICK: &str = "not (group(clusters) | group(simulations))";
+/// The workspace's members that are not default members. Plain `cargo test` does not build them.
+pub const TOOLS: [&str; 3] = ["xtask", "tenure-benches", "tenure-generate"];
 
 /// Which tests to run.
 #[derive(Debug, Default, Args)]
 pub struct Gate {
-    /// Run only the tests whose paths contain this text, such as `redis::` or `layering`.
+    /// Run only the tests whose paths contain this text, such as `redis::`, and no lints.
     name: Option<String>,
-    /// Leave out the tests that start whole clusters. This needs cargo-nextest.
+    /// Install the missing programs first. Packages of the distribution need root and apt-get.
     #[arg(long)]
-    quick: bool,
+    install: bool,
+    /// Skip the tests whose programs are missing, instead of stopping.
+    #[arg(long)]
+    skip_missing: bool,
+    /// Leave out what plain `cargo test` runs.
+    #[arg(long, conflicts_with = "name")]
+    rest: bool,
+    /// Add the tests of the nightly run.
+    #[arg(long)]
+    nightly: bool,
 }
 
-/// Runs every stage and stops at the first that fails. The tests come last, so that the
-/// last lines of a run that passed are the test runner's own summary.
-///
-/// # Errors
-/// The first stage that failed, with the command to repeat it.
-pub fn test(gate: &Gate) -> Result<(), Failure> {
-    let only = gate.name.as_deref();
-    if only.is_none() {
-        timed("format", format)?;
-    }
-    // Downloads mostly wait, so they run beside the build.
-    let installing = std::thread::spawn(|| tools::ensure(Need::Tests).map(|()| stores::mysql()));
-    let built = timed("build and lints", || build().stage("build and lints"));
-    let installed = installing.join();
-    built?;
-    let mysql = installed.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-    if only.is_none() {
-        timed("doc tests", || doc_tests().stage("doc tests"))?;
-    }
-    let mut left_out = Vec::from_iter(only.is_none().then_some(BEYOND_THE_GATE));
-    if let Err(why) = namespaces::permitted() {
-        println!("==> less is checked: no network namespaces, so their tests are left out: {why}");
-        left_out.push(namespaces::TESTS);
-    }
-    match mysql {
-        Ok(version) => println!("==> MySQL for the tests: {version}"),
-        Err(why) => {
-            println!("==> less is checked: no MySQL, so its tests are left out: {why}");
-            left_out.push(stores::TESTS);
+impl Gate {
+    /// Runs every stage and stops at the first that fails. The last lines are the test runner's own summary.
+    ///
+    /// # Errors
+    /// A missing program, before anything is built. Or the first stage that failed, with the command to repeat it.
+    pub fn run(&self) -> Result<(), Failure> {
+        let lacks = self.check_machine()?;
+        let selected = match &self.name {
+            Some(name) => nextest("all").arg(format!("--filterset=test({name})")),
+            None => {
+                self.before_the_ignored_tests()?;
+                nextest("only")
+            }
+        };
+        timed("build", || build().stage("build"))?;
+        let mut tests = selected.arg("--").arg("--exact");
+        let named = |test: &str| self.name.as_ref().is_none_or(|name| test.contains(name));
+        for (test, reason) in ignored()?.into_iter().filter(|(test, _)| named(test)) {
+            if !runs(&reason, &lacks, self.nightly) {
+                println!("SKIPPED {test} ({reason})");
+                tests = tests.arg("--skip").arg(test);
+            }
         }
+        // Without this variable, each test's process asks cargo for the programs.
+        let passed = tests.env("TENURE_BUILT", "1").run("tests");
+        let repeat = "cargo xtask test NAME".to_owned();
+        passed.map_err(|failure| Failure { repeat, ..failure })
     }
-    let repeat = "cargo xtask test NAME".to_owned();
-    let tests = tests(gate.quick || nextest_is_there(), gate, &left_out);
-    // Without this variable, each test of a cluster asks cargo for the programs.
-    let passed = tests.env("TENURE_BUILT", "1").stage("tests");
-    passed.map_err(|failure| Failure { repeat, ..failure })
-}
 
-fn format() -> Result<(), Failure> {
-    let checked = Cargo::new(&["fmt", "--all", "--check"]).stage("format");
-    checked.map_err(|failure| Failure {
-        repeat: format!("{} (cargo xtask fix repairs it)", failure.repeat),
-        ..failure
-    })
+    /// Returns what the machine lacks, if the gate may run without it.
+    fn check_machine(&self) -> Result<Vec<Lack>, Failure> {
+        if self.install {
+            tools::install(Need::Tests)?;
+        }
+        if !Cargo::new(&["nextest", "--version"]).succeeds() {
+            return Err(Failure {
+                what: "cargo-nextest is missing: `cargo install --locked cargo-nextest`".to_owned(),
+                repeat: String::new(),
+            });
+        }
+        if !self.skip_missing && self.name.is_none() {
+            tools::ensure(Need::Tests).map_err(|failure| Failure {
+                what: format!("{}\nOr add --skip-missing.", failure.what),
+                ..failure
+            })?;
+        }
+        let mut lacks = tools::missing(Need::Tests);
+        lacks.extend(tools::missing_extras());
+        for lack in &lacks {
+            println!("==> less is checked: this machine lacks {}", lack.what);
+        }
+        Ok(lacks)
+    }
+
+    fn before_the_ignored_tests(&self) -> Result<(), Failure> {
+        let format = Cargo::new(&["fmt", "--all", "--check"]);
+        // With clippy as the compiler of both stages, `cargo doc` reuses what the lints have checked.
+        let lints = Cargo::linted(&["check", "--workspace", "--locked", "--all-targets"]);
+        let docs = Cargo::linted(&["doc", "--workspace", "--locked", "--no-deps", "--lib"]);
+        let tools = TOOLS.map(|tool| format!("package({tool})")).join("|");
+        let mut stages = vec![
+            ("format (`cargo xtask fix` repairs it)", format),
+            ("lints", lints),
+            ("docs", docs.env("RUSTDOCFLAGS", "-Dwarnings")),
+            ("tools' tests", nextest("default").arg("-E").arg(tools)),
+        ];
+        if !self.rest {
+            stages.push(("plain tests", Cargo::new(&["test", "--locked"])));
+        }
+        let mut stages = stages.into_iter();
+        stages.try_for_each(|(name, command)| timed(name, || command.stage(name)))
+    }
 }
 
 /// Formats every crate.
@@ -77,50 +114,36 @@ pub fn fix() -> Result<(), Failure> {
     Cargo::new(&["fmt", "--all"]).stage("format")
 }
 
-/// True when the faster test runner is installed; without it everything still runs.
-fn nextest_is_there() -> bool {
-    Cargo::new(&["nextest", "--version"]).succeeds()
-}
-
-/// Builds every target, and so lints it. The later stages compile no crate again.
+/// Builds the programs and the library that tests start.
 fn build() -> Cargo {
-    let all = Cargo::linted(&[
-        "build",
-        "--workspace",
-        "--locked",
-        "--lib",
-        "--tests",
-        "--examples",
-    ]);
-    all.arg("--bin=tenure")
-        .arg("--bin=blobstore")
-        .arg("--bin=xtask")
+    Cargo::new(&["build", "--locked", "--lib", "--bins"])
 }
 
-fn doc_tests() -> Cargo {
-    Cargo::linted(&["test", "--doc", "--workspace", "--locked", "--quiet"])
+/// `--package` would select other features, and cargo would compile the dependencies again.
+fn nextest(ignored: &str) -> Cargo {
+    Cargo::new(&["nextest", "run", "--workspace", "--locked", "--run-ignored"]).arg(ignored)
 }
 
-/// The command that runs the tests, except those whose paths contain one of `left_out`.
-fn tests(nextest: bool, gate: &Gate, left_out: &[&str]) -> Cargo {
-    let name = gate.name.as_deref();
-    let skips = left_out.iter().flat_map(|name| ["--skip", name]);
-    if nextest {
-        let mut run = Cargo::linted(&["nextest", "run", "--workspace", "--locked"]);
-        if gate.quick {
-            run = run.arg("--filterset").arg(QUICK);
-        }
-        let selection = name.into_iter().chain(skips);
-        return selection.fold(run.arg("--"), Cargo::arg);
-    }
-    let all = Cargo::linted(&["test", "--workspace", "--locked", "--tests"]);
-    let selected = match name {
-        Some(name) => all.only(name),
-        None => all.arg("--"),
-    };
-    // Under the load of too many clusters, tests see false faults. `cargo test` has no test groups, so limit its
-    // threads.
-    skips.fold(selected, Cargo::arg).arg("--test-threads=2")
+/// The reason of each ignored test, by the test's path. A test binary says a reason only when it is asked to run the test.
+fn ignored() -> Result<BTreeMap<String, String>, Failure> {
+    let all = Cargo::new(&["test", "--workspace", "--locked", "--tests", "--"]);
+    let listed = all.clone().arg("--list").arg("--ignored").output()?;
+    let names = listed.lines().filter_map(|it| it.strip_suffix(": test"));
+    let asked = names.fold(all.arg("--exact").arg("no test"), Cargo::arg);
+    Ok(reasons(&asked.output()?))
+}
+
+fn reasons(output: &str) -> BTreeMap<String, String> {
+    let lines = output.lines().filter_map(|it| it.strip_prefix("test "));
+    let pairs = lines.filter_map(|it| it.split_once(" ... ignored, "));
+    pairs.map(|(a, b)| (a.to_owned(), b.to_owned())).collect()
+}
+
+/// Whether the gate runs a test that is ignored for `reason`. CONTRIBUTING.md lists the forms of a reason.
+fn runs(reason: &str, lacks: &[Lack], nightly: bool) -> bool {
+    let has_own_command = reason.contains("cargo xtask");
+    let is_due = nightly || !reason.starts_with("nightly");
+    is_due && !has_own_command && !lacks.iter().any(|lack| reason.contains(lack.word))
 }
 
 #[cfg(test)]
@@ -128,25 +151,18 @@ mod unit {
     use super::*;
 
     #[test]
-    fn every_stage_refuses_a_stale_lock_file_and_shares_the_linted_build() {
-        let tests = [true, false].map(|nextest| tests(nextest, &Gate::default(), &[]));
-        for command in [build(), doc_tests()].into_iter().chain(tests) {
-            let line = command.to_string();
-            assert!(line.contains(" --locked"), "{line}");
-            assert!(line.contains("CLIPPY_ARGS=-Dwarnings"), "{line}");
-        }
-    }
-
-    #[test]
-    fn both_runners_select_the_same_tests() {
-        for nextest in [true, false] {
-            let gate = Gate {
-                name: Some("redis".to_owned()),
-                quick: false,
-            };
-            let line = tests(nextest, &gate, &["a", "b"]).to_string();
-            let selection = line.replace(" -- ", " ");
-            assert!(selection.contains(" redis --skip a --skip b"), "{line}");
-        }
+    fn the_reason_of_a_test_decides_whether_it_runs() {
+        let output = "test a ... ignored, slow\ntest b ... ignored, needs redis-server, mysqld\n\
+                      test c ... ignored, nightly; needs redis-server\ntest d ... ok\n\
+                      test e ... ignored, cargo xtask alerts\ntest result: ok. 4 ignored";
+        let run = |lacks: &[Lack], nightly| -> String {
+            let all = reasons(output).into_iter();
+            let running = all.filter(|(_, reason)| runs(reason, lacks, nightly));
+            running.map(|(test, _)| test).collect()
+        };
+        let (word, what) = ("mysqld", String::new());
+        assert_eq!(run(&[], false), "ab");
+        assert_eq!(run(&[], true), "abc");
+        assert_eq!(run(&[Lack { word, what }], true), "ac");
     }
 }

@@ -1,6 +1,4 @@
 //! The gate of Tenure and its longer checks; see CONTRIBUTING.md for when to use which.
-//!
-//! [`source`] is public for the tests that read the project's own sources.
 #![allow(
     clippy::print_stdout,
     reason = "a command-line tool: its output is what it is for"
@@ -13,7 +11,6 @@ pub mod fuzz;
 pub mod gate;
 pub mod long;
 pub mod mutants;
-pub mod namespaces;
 pub mod packages;
 pub mod planted;
 pub mod policy;

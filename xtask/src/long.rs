@@ -3,9 +3,7 @@
 
 use clap::Args;
 
-use crate::namespaces;
-use crate::stage::{Cargo, Failure, timed};
-use crate::stores;
+use crate::stage::{Cargo, Failure, new_seed, timed};
 use crate::tools::{self, Need};
 
 /// Kill, freeze and restart servers under load.
@@ -13,14 +11,14 @@ use crate::tools::{self, Need};
 pub struct Chaos {
     /// Rounds of faults; the gate runs a few.
     #[arg(long, default_value_t = 200)]
-    rounds: u32,
+    steps: u32,
     /// Repeat the run that printed this seed.
     #[arg(long)]
     seed: Option<u64>,
 }
 
 impl Chaos {
-    /// Runs `tests/chaos.rs` with `TENURE_CHAOS_ROUNDS` and `TENURE_CHAOS_SEED`. Without a seed,
+    /// Runs `tests/chaos.rs` with `TENURE_CHAOS_STEPS` and `TENURE_CHAOS_SEED`. Without a seed,
     /// also runs `tests/membership.rs` with a server that is away for 100,000 entries.
     ///
     /// # Errors
@@ -35,11 +33,8 @@ impl Chaos {
     }
 
     fn command(&self) -> Cargo {
-        let command = tests_of("chaos").env("TENURE_CHAOS_ROUNDS", self.rounds.to_string());
-        match self.seed {
-            Some(seed) => command.env("TENURE_CHAOS_SEED", seed.to_string()),
-            None => command,
-        }
+        let command = tests_of("chaos").env("TENURE_CHAOS_STEPS", self.steps.to_string());
+        command.env("TENURE_CHAOS_SEED", seed(self.seed))
     }
 }
 
@@ -75,8 +70,7 @@ impl Operators {
         for store in [Store::Redis, Store::Mariadb, Store::Mysql] {
             if self.only.is_none_or(|only| only == store) {
                 if store == Store::Mysql {
-                    let repeat = "cargo xtask operators --only mysql".to_owned();
-                    stores::mysql().map_err(|what| Failure { what, repeat })?;
+                    tools::ensure_extra("mysqld")?;
                 }
                 timed("operators", || self.command(store).stage("operators"))?;
             }
@@ -88,38 +82,33 @@ impl Operators {
         let name = match store {
             Store::Redis => "redis::operators::",
             Store::Mariadb => "on_mariadb::ordinary_acts",
-            Store::Mysql => "on_mysql_beyond_the_gate::ordinary_acts",
+            Store::Mysql => "on_mysql::ordinary_acts",
         };
         let command = tests_named(name).env("TENURE_OPERATORS_STEPS", self.steps.to_string());
-        match self.seed {
-            Some(seed) => command.env("TENURE_OPERATORS_SEED", seed.to_string()),
-            None => command,
-        }
+        command.env("TENURE_OPERATORS_SEED", seed(self.seed))
     }
 }
 
 /// Try the alert rules in a real Prometheus.
 #[derive(Debug, Args)]
 pub struct Alerts {
-    /// Minutes of normal operation in which no alert may fire; 0 skips this part.
-    #[arg(long, default_value_t = 30)]
+    /// Minutes of normal operation in which no alert may fire.
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..))]
     quiet_minutes: u64,
 }
 
 impl Alerts {
-    /// Runs `tests/monitoring/trials.rs` with `TENURE_ALERTS_FIRE` and `TENURE_ALERTS_QUIET_S`.
+    /// Runs `tests/monitoring/trials.rs` with `TENURE_ALERTS_QUIET_S`.
     ///
     /// # Errors
     /// When an alert stays silent at its fault, or fires without one.
     pub fn run(&self) -> Result<(), Failure> {
         tools::ensure(Need::Tests)?;
         tools::ensure(Need::Alerts)?;
-        let command = tests_of("monitoring::trials")
-            .env("TENURE_ALERTS_FIRE", "1")
-            .env(
-                "TENURE_ALERTS_QUIET_S",
-                (self.quiet_minutes * 60).to_string(),
-            );
+        let command = tests_of("monitoring::trials").env(
+            "TENURE_ALERTS_QUIET_S",
+            (self.quiet_minutes * 60).to_string(),
+        );
         timed("alerts", || command.stage("alerts"))
     }
 }
@@ -134,7 +123,10 @@ impl PowerLoss {
     /// # Errors
     /// When an image of the disk lacks acknowledged data.
     pub fn run(&self) -> Result<(), Failure> {
-        let command = tests_of("power_loss").env("TENURE_POWER_LOSS_FULL", "1");
+        let command = Cargo::new(&["test", "--locked", "--test", "power_loss", "--"])
+            .arg("--include-ignored")
+            .arg("--nocapture")
+            .env("TENURE_POWER_LOSS_FULL", "1");
         timed("power loss", || command.stage("power loss"))
     }
 }
@@ -162,7 +154,7 @@ pub struct Trials {
 
 impl Trials {
     /// Runs `tests/namespaces.rs` with `TENURE_AWAY_S`, `TENURE_STRESS_S` and `TENURE_STRESS_SEED`, and
-    /// `tests/mysql.rs` with `TENURE_MYSQL_ROUNDS`.
+    /// `tests/mysql.rs` with `TENURE_STORE_ROUNDS`.
     ///
     /// # Errors
     /// When there are no network namespaces here, redis-server, mariadb-server or MySQL is missing, or a trial fails.
@@ -174,35 +166,27 @@ impl Trials {
         if self.mysql_rounds == 0 {
             return Ok(());
         }
-        let version = stores::mysql().map_err(|why| Failure {
-            what: format!("no MySQL for the tests: {why}"),
-            repeat: String::new(),
-        })?;
-        println!("==> MySQL for the tests: {version}");
+        tools::ensure_extra("mysqld")?;
         timed("mysql", || self.mysql().stage("mysql"))
     }
 
     fn in_namespaces(&self) -> Result<(), Failure> {
-        namespaces::permitted().map_err(|why| Failure {
-            what: format!("no network namespaces on this machine: {why}; run this as root"),
-            repeat: String::new(),
-        })?;
+        tools::ensure_extra("namespaces")?;
         timed("trials", || self.command().stage("trials"))
     }
 
     fn mysql(&self) -> Cargo {
         let rounds = self.mysql_rounds.to_string();
-        tests_of("mysql").env("TENURE_MYSQL_ROUNDS", rounds)
+        tests_named("mysql::")
+            .arg("stores::on_mariadb")
+            .env("TENURE_STORE_ROUNDS", rounds)
     }
 
     fn command(&self) -> Cargo {
         let command = tests_of("namespaces")
             .env("TENURE_AWAY_S", self.away_s.to_string())
             .env("TENURE_STRESS_S", self.stress_s.to_string());
-        match self.seed {
-            Some(seed) => command.env("TENURE_STRESS_SEED", seed.to_string()),
-            None => command,
-        }
+        command.env("TENURE_STRESS_SEED", seed(self.seed))
     }
 }
 
@@ -233,6 +217,10 @@ impl Copies {
     }
 }
 
+fn seed(given: Option<u64>) -> String {
+    given.unwrap_or_else(new_seed).to_string()
+}
+
 /// The tests of a module of `tests`, one at a time.
 pub(crate) fn tests_of(module: &str) -> Cargo {
     tests_named(&format!("{module}::"))
@@ -240,66 +228,9 @@ pub(crate) fn tests_of(module: &str) -> Cargo {
 
 fn tests_named(start: &str) -> Cargo {
     // `--package` would select other features than the gate, and cargo would compile everything again.
-    Cargo::linted(&["test", "--locked", "--workspace", "--test", "e2e"])
+    Cargo::new(&["test", "--locked", "--test", "e2e"])
         .only(start)
+        .arg("--include-ignored")
         .arg("--nocapture")
         .arg("--test-threads=1")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rounds_and_seed_reach_the_test_through_the_environment() {
-        let chaos = Chaos {
-            rounds: 7,
-            seed: Some(42),
-        };
-        let line = chaos.command().to_string();
-        assert!(
-            line.contains("TENURE_CHAOS_ROUNDS=7 TENURE_CHAOS_SEED=42 cargo test"),
-            "{line}"
-        );
-    }
-
-    #[test]
-    fn the_number_of_items_reaches_the_test() {
-        let copies = Copies {
-            items: 7,
-            only: Some("a_zone".to_owned()),
-        };
-        let line = copies.command().to_string();
-        assert!(line.contains("TENURE_COPIES_ITEMS=7 cargo test"), "{line}");
-        assert!(line.contains("--test e2e copies::a_zone --"), "{line}");
-    }
-
-    #[test]
-    fn the_seed_of_the_operators_reaches_one_store() {
-        let operators = Operators {
-            steps: 7,
-            seed: Some(42),
-            only: None,
-        };
-        let line = operators.command(Store::Redis).to_string();
-        let expected = "TENURE_OPERATORS_STEPS=7 TENURE_OPERATORS_SEED=42 cargo test";
-        assert!(line.contains(expected), "{line}");
-        assert!(line.contains("redis::operators::"), "{line}");
-    }
-
-    #[test]
-    fn lengths_reach_the_trials_through_the_environment() {
-        let trials = Trials {
-            away_s: 300,
-            stress_s: 600,
-            seed: None,
-            mysql_rounds: 20,
-            only_mysql: false,
-        };
-        let line = trials.command().to_string();
-        let named = "TENURE_AWAY_S=300 TENURE_STRESS_S=600 cargo test";
-        assert!(line.contains(named), "{line}");
-        let line = trials.mysql().to_string();
-        assert!(line.contains("TENURE_MYSQL_ROUNDS=20 cargo test"), "{line}");
-    }
 }

@@ -21,10 +21,14 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Chore {
-    /// Run the gate: format, lints, doc tests, tests. It must pass before a commit.
+    /// Run the gate: format, lints, docs, `cargo test`, then the tests that need more. It must pass before a commit.
     Test(gate::Gate),
-    /// Install the outside programs that the gate's tests need.
-    Tools,
+    /// Install the outside programs that a check needs.
+    Install {
+        /// The check.
+        #[arg(default_value = "tests")]
+        need: Need,
+    },
     /// Format every crate.
     Fix,
     /// Kill, freeze and restart servers under load, for a number of rounds.
@@ -63,7 +67,7 @@ enum Chore {
     Planted(planted::Planted),
     /// Mutate the core's safety rules with cargo-mutants. List the mutants that no test detects.
     Mutants(mutants::Mutants),
-    /// Check the full dependency policy with cargo-deny.
+    /// Check the dependency policy with cargo-deny.
     Deps,
 }
 
@@ -79,8 +83,8 @@ fn main() -> ExitCode {
 
 fn run(chore: Chore) -> Result<(), Failure> {
     match chore {
-        Chore::Test(which) => gate::test(&which),
-        Chore::Tools => tools::ensure(Need::Tests),
+        Chore::Test(gate) => gate.run(),
+        Chore::Install { need } => tools::install(need),
         Chore::Fix => gate::fix(),
         Chore::Chaos(chaos) => chaos.run(),
         Chore::Operators(operators) => operators.run(),

@@ -101,7 +101,7 @@ impl Mutants {
         let checks = woven::build(folder, &mut mutants)?;
         let search = Search {
             kinds: QUICK,
-            seeds: 0,
+            seeds: None,
             first: true,
         };
         checks.pass(&search)?;

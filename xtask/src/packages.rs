@@ -1,7 +1,7 @@
 //! Packages that checks need and the distribution lacks. They go into `target/tools`, which needs no root.
 //! Tests find them through `tests/src/tools.rs`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::stage::{Failure, root};
@@ -18,17 +18,33 @@ pub enum Package {
 }
 
 impl Package {
+    /// The package's name and version.
+    #[must_use]
+    pub fn pinned(self) -> &'static str {
+        let (Self::Pip(pinned) | Self::Npm(pinned) | Self::Conda(pinned)) = self;
+        pinned
+    }
+
+    /// Whether this version is installed.
+    #[must_use]
+    pub fn is_there(self) -> bool {
+        self.mark().exists()
+    }
+
+    fn mark(self) -> PathBuf {
+        let name = self.pinned().replace('/', "-");
+        root().join(format!("target/tools/{name}.installed"))
+    }
+
     /// Installs the package, unless this version is installed. Retrying is safe.
     ///
     /// # Errors
     /// The installer is missing or fails.
     pub fn ensure(self) -> Result<(), Failure> {
-        let folder = root().join("target/tools");
-        let (Self::Pip(pinned) | Self::Npm(pinned) | Self::Conda(pinned)) = self;
-        let done = folder.join(format!("{}.installed", pinned.replace('/', "-")));
-        if done.exists() {
+        if self.is_there() {
             return Ok(());
         }
+        let (folder, pinned) = (root().join("target/tools"), self.pinned());
         let (program, arguments) = self.installer(&folder);
         let repeat = format!("{program} {arguments} {pinned}");
         println!("==> {repeat}");
@@ -36,7 +52,7 @@ impl Package {
         command.args(arguments.split(' ')).arg(pinned);
         let status = command.current_dir(root()).stdin(Stdio::null()).status();
         let installed = status.and_then(|status| match status.success() {
-            true => std::fs::write(done, ""),
+            true => std::fs::write(self.mark(), ""),
             false => Err(std::io::Error::other(status.to_string())),
         });
         installed.map_err(|error| Failure {

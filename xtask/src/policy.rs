@@ -1,5 +1,4 @@
-//! The dependency policy in full, by cargo-deny. What needs no extra tool is a test of the
-//! gate (`tests/dependencies.rs`), so this can stay optional.
+//! The dependency policy of `deny.toml`, by cargo-deny.
 
 use crate::stage::{Cargo, Failure};
 
@@ -12,9 +11,7 @@ use crate::stage::{Cargo, Failure};
 pub fn check() -> Result<(), Failure> {
     if !Cargo::new(&["deny", "--version"]).succeeds() {
         return Err(Failure {
-            what: "cargo-deny is not installed; the gate checks the part of the policy that \
-                   needs no tool (tests/dependencies.rs)"
-                .to_owned(),
+            what: "cargo-deny is not installed".to_owned(),
             repeat: "cargo install --locked cargo-deny && cargo xtask deps".to_owned(),
         });
     }

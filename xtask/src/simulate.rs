@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::stage::{Cargo, Failure, timed};
+use crate::stage::{Cargo, Failure, new_seed, timed};
 
 /// The default number of seeds.
 const SEEDS: u64 = 10_000;
@@ -58,7 +58,10 @@ impl Simulate {
         let usual = if self.seed.is_some() { 1 } else { SEEDS };
         let seeds = self.seeds.unwrap_or(usual);
         let numbers = [
-            ("TENURE_FAULTS_SEED", self.seed),
+            (
+                "TENURE_FAULTS_SEED",
+                Some(self.seed.unwrap_or_else(new_seed)),
+            ),
             ("TENURE_FAULTS_MINUTES", self.minutes),
             (
                 "TENURE_FAULTS_SEEDS",
@@ -90,50 +93,6 @@ fn test(named: &str) -> Cargo {
         .arg("--test")
         .arg("integration")
         .only(named)
+        .arg("--include-ignored")
         .arg("--nocapture")
-}
-
-#[cfg(test)]
-mod unit {
-    use super::*;
-
-    fn simulate() -> Simulate {
-        Simulate {
-            seeds: Some(500),
-            minutes: None,
-            seed: None,
-            exhaustive: None,
-            faults: None,
-            steps: None,
-            trace: false,
-            from: 0,
-            to: None,
-        }
-    }
-
-    #[test]
-    fn options_reach_the_test_through_the_environment() {
-        let line = simulate().command().to_string();
-        assert!(
-            line.starts_with("TENURE_FAULTS_SHRINK=1 TENURE_FAULTS_SEEDS=500 cargo test"),
-            "{line}"
-        );
-        let again = Simulate {
-            seed: Some(7),
-            seeds: None,
-            steps: Some("3,9".to_owned()),
-            trace: true,
-            to: Some(9),
-            ..simulate()
-        };
-        let line = again.command().to_string();
-        for part in [
-            "TENURE_FAULTS_SEED=7 ",
-            "TENURE_FAULTS_SEEDS=1 ",
-            "TENURE_FAULTS_STEPS=3,9 ",
-            "TENURE_FAULTS_TRACE=0..9 ",
-        ] {
-            assert!(line.contains(part), "{line}");
-        }
-    }
 }

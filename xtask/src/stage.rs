@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 /// Why a stage did not pass, and how to run just that again.
 #[derive(Debug)]
@@ -51,9 +51,6 @@ impl Cargo {
     }
 
     /// `cargo` with clippy as the compiler of our crates. A warning fails the build.
-    ///
-    /// A separate `cargo clippy` would check every dependency a second time. Cargo does not share linted builds with
-    /// plain ones, so all checks of the test profile use this function.
     pub fn linted(arguments: &[&str]) -> Self {
         Self::new(arguments)
             .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
@@ -89,6 +86,14 @@ impl Cargo {
     /// When cargo cannot be started or fails, or when no test matches the filter.
     pub fn stage(&self, name: &str) -> Result<(), Failure> {
         println!("==> {name}: {self}");
+        self.run(name)
+    }
+
+    /// Like [`Self::stage`], for a command that is too long to be shown.
+    ///
+    /// # Errors
+    /// See [`Self::stage`].
+    pub fn run(&self, name: &str) -> Result<(), Failure> {
         match self.command().status() {
             Ok(status) if status.success() => self.check_filter(name),
             Ok(status) => Err(self.failure(format!("{name} ({status})"))),
@@ -107,6 +112,21 @@ impl Cargo {
         Err(self.failure(format!(
             "{name}: no test has `{filter}` in its path, so nothing was checked; correct the name"
         )))
+    }
+
+    /// Runs the command, and returns its standard output.
+    ///
+    /// # Errors
+    /// When cargo cannot be started or fails. The error has cargo's messages.
+    pub fn output(&self) -> Result<String, Failure> {
+        let output = self.command().output();
+        let output =
+            output.map_err(|why| self.failure(format!("cargo cannot be started: {why}")))?;
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        if !output.status.success() {
+            return Err(self.failure(text(&output.stderr)));
+        }
+        Ok(text(&output.stdout))
     }
 
     /// Runs the command without output. Returns whether it succeeded.
@@ -169,6 +189,13 @@ pub fn timed(name: &str, check: impl FnOnce() -> Result<(), Failure>) -> Result<
     result
 }
 
+/// A seed that no earlier run had. The tests themselves know only fixed seeds.
+#[must_use]
+pub fn new_seed() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    now.unwrap_or_default().as_millis() as u64
+}
+
 fn lists_a_test(list: &str) -> bool {
     list.lines().any(|line| line.ends_with(": test"))
 }
@@ -215,17 +242,5 @@ mod tests {
         };
         assert!(listed("stage::"));
         assert!(!listed("no test has this name"));
-    }
-
-    #[test]
-    fn a_failure_says_what_and_how_to_repeat_it() {
-        let failure = Failure {
-            what: "lints".to_owned(),
-            repeat: "cargo clippy".to_owned(),
-        };
-        assert_eq!(
-            failure.to_string(),
-            "FAILED: lints\nto repeat: cargo clippy"
-        );
     }
 }

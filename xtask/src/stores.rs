@@ -14,35 +14,35 @@ use crate::stage::root;
 
 /// The variable that points the tests to another MySQL folder.
 const FOLDER_KEY: &str = "TENURE_MYSQL";
+const FOLDER: &str = "target/stores/mysql";
 const PACKAGES: [&str; 2] = ["mysql-server-core", "mysql-client-core"];
 const RELEASE: &str = "unstable";
 /// The MySQL programs that the tests run.
 const PROGRAMS: [&str; 3] = ["mysqld", "mysql", "mysqlbinlog"];
 
-/// The paths of the tests that need MySQL contain this.
-pub const TESTS: &str = "::on_mysql";
-
-/// Makes MySQL available to the tests, and returns its version.
+/// What the tests' MySQL says of its version.
 ///
 /// # Errors
 /// Why MySQL is unavailable, in one line.
-pub fn mysql() -> Result<String, String> {
-    let usual = root().join("target/stores/mysql");
+pub fn version() -> Result<String, String> {
     let named = std::env::var_os(FOLDER_KEY).map(PathBuf::from);
-    let folder = named.unwrap_or_else(|| usual.clone());
-    if folder == usual && !folder.join("bin/mysqld").is_file() {
-        println!(
-            "==> MySQL for the tests: downloading {} of Debian {RELEASE}",
-            PACKAGES.join(", ")
-        );
-        unpack(&usual)?;
+    let folder = named.unwrap_or_else(|| root().join(FOLDER));
+    run(Command::new(folder.join("bin/mysqld")).arg("--version"))
+}
+
+/// Downloads and unpacks MySQL, unless the tests have one. A retry is safe.
+///
+/// # Errors
+/// Why that failed, in one line.
+pub fn install() -> Result<(), String> {
+    if version().is_ok() || std::env::var_os(FOLDER_KEY).is_some() {
+        return Ok(());
     }
-    let said = run(Command::new(folder.join("bin/mysqld")).arg("--version"))?;
-    // "/some/path/mysqld  Ver 9.7.4 for Linux on x86_64 (...)"
-    let version = said
-        .split_once("Ver ")
-        .map_or(said.as_str(), |(_, rest)| rest);
-    Ok(version.trim().to_owned())
+    println!(
+        "==> downloading {} of Debian {RELEASE}",
+        PACKAGES.join(", ")
+    );
+    unpack(&root().join(FOLDER))
 }
 
 /// Runs a program, and returns its output.

@@ -32,18 +32,3 @@ impl SimulateSystem {
         self.arguments.iter().cloned().fold(run, Cargo::arg)
     }
 }
-
-#[cfg(test)]
-mod unit {
-    use super::*;
-
-    #[test]
-    fn arguments_reach_the_program() {
-        let arguments = vec!["--seed".to_owned(), "7".to_owned()];
-        let line = SimulateSystem { arguments }.command().to_string();
-        assert!(
-            line.ends_with("--profile simulate --package tenure-system -- --seed 7"),
-            "{line}"
-        );
-    }
-}

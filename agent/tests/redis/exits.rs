@@ -33,6 +33,7 @@ async fn running() -> (Server, Box<dyn Driver>, PresenceWatch) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn a_kill_and_the_restart_are_reported_at_once() {
     let (mut server, mut driver, mut watch) = running().await;
     let mut took = Vec::new();
@@ -73,6 +74,7 @@ async fn a_kill_and_the_restart_are_reported_at_once() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn an_exit_is_reported_although_a_child_keeps_the_connections_open() {
     let (mut server, mut driver, mut watch) = running().await;
     let mut client = server.client();
@@ -114,6 +116,7 @@ async fn an_exit_is_reported_although_a_child_keeps_the_connections_open() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_closed_connection_does_not_count_as_an_exit() {
     let (server, mut driver, mut watch) = running().await;
     let mut client = server.client();
@@ -128,6 +131,7 @@ async fn a_closed_connection_does_not_count_as_an_exit() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn an_unobserved_restart_is_a_new_run_and_gets_fenced() {
     let (mut server, mut driver, _) = running().await;
     let before = driver.observe().await.run;
@@ -154,6 +158,7 @@ async fn an_unobserved_restart_is_a_new_run_and_gets_fenced() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn replicas_are_not_emptied_by_a_primary_that_came_back_empty() {
     let group = Group::start(2, PLAIN).await;
     group.write("a", "1");
@@ -190,6 +195,7 @@ async fn until_kept(server: &Server) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_restarted_agent_finds_the_primary_unchanged() {
     let (server, driver, _) = running().await;
     until_kept(&server).await;
@@ -204,6 +210,7 @@ async fn a_restarted_agent_finds_the_primary_unchanged() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn an_instance_with_a_start_command_is_started_and_fenced() {
     let mut server = Server::stopped(&["--save", "", "--daemonize", "yes", "--pidfile", "pid"]);
     let program = format!("{:?}", server.command());
@@ -233,6 +240,7 @@ async fn an_instance_with_a_start_command_is_started_and_fenced() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_failed_start_is_reported() {
     let server = Server::stopped(&[]);
     let start = "start = ['sh', '-c', 'echo it is broken >&2; exit 3']";
@@ -244,6 +252,7 @@ async fn a_failed_start_is_reported() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn fencing_an_exited_process_succeeds() {
     let (mut server, mut driver, _) = running().await;
     server.kill();
@@ -255,6 +264,7 @@ async fn fencing_an_exited_process_succeeds() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn an_instance_with_a_configuration_file_always_starts_fenced() {
     let mut server = Server::stopped(&[]);
     let file = server.path().join("redis.conf");
@@ -291,6 +301,7 @@ async fn an_instance_with_a_configuration_file_always_starts_fenced() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn the_configuration_file_stays_unchanged_if_so_configured() {
     let mut server = Server::stopped(&[]);
     let file = server.path().join("redis.conf");

@@ -66,6 +66,7 @@ async fn writes_acknowledged_after_waking(early: bool) -> (usize, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn a_thawed_primary_acknowledges_no_write_sent_after_its_replicas_left() {
     let early = writes_acknowledged_after_waking(true).await;
     let late = writes_acknowledged_after_waking(false).await;
@@ -76,6 +77,7 @@ async fn a_thawed_primary_acknowledges_no_write_sent_after_its_replicas_left() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_fence_works_on_a_replica_and_may_be_repeated() {
     let Group {
         servers,
@@ -115,6 +117,7 @@ async fn a_fence_works_on_a_replica_and_may_be_repeated() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_fenced_primary_accepts_no_new_replica_and_reports_none() {
     let Group {
         servers,
@@ -161,6 +164,7 @@ async fn a_fenced_primary_accepts_no_new_replica_and_reports_none() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn in_a_handover_a_replica_still_gets_the_last_bytes() {
     let Group {
         servers,
@@ -181,6 +185,7 @@ async fn in_a_handover_a_replica_still_gets_the_last_bytes() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn an_unresponsive_instance_is_killed_only_if_allowed() {
     let hasty = "answer_within = '100ms'\nfence_within = '100ms'";
     let Group {
@@ -209,6 +214,7 @@ async fn an_unresponsive_instance_is_killed_only_if_allowed() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn the_stop_command_is_tried_before_a_kill() {
     let Group {
         servers,
@@ -228,6 +234,7 @@ async fn the_stop_command_is_tried_before_a_kill() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn an_abandoned_promotion_does_not_run_after_a_fence() {
     let hasty = "answer_within = '50ms'\nfence_within = '20s'";
     let Group {

@@ -117,6 +117,7 @@ async fn survey(kind: Kind) -> Vec<Row> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn what_clients_can_still_do() {
     let kinds = [Kind::Nothing, Kind::Fence, Kind::Orderly, Kind::Pause];
     let mut all = Vec::new();

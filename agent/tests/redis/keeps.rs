@@ -26,6 +26,7 @@ fn accounts(server: &Server) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn settings_that_an_operator_changed_are_restored_and_named() {
     let Group {
         servers,
@@ -65,6 +66,7 @@ async fn settings_that_an_operator_changed_are_restored_and_named() {
 
 /// `ACL LOAD` and `ACL DELUSER` take the replicas' accounts away, and end their connections.
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn deleted_accounts_are_recreated() {
     let Group {
         servers,
@@ -96,6 +98,7 @@ async fn deleted_accounts_are_recreated() {
 
 /// No secret in Tenure's source or left on a replica opens an account.
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn nobody_can_log_in_as_a_replica() {
     let Group {
         servers,
@@ -118,6 +121,7 @@ async fn nobody_can_log_in_as_a_replica() {
 
 /// A copy of a replica, started somewhere with the same configuration, says that it is that replica.
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_stranger_under_the_address_of_a_member_is_detached() {
     let Group {
         servers,
@@ -140,6 +144,7 @@ async fn a_stranger_under_the_address_of_a_member_is_detached() {
 
 /// An operator set up these replicas. Each moves to its own account and keeps its data.
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn replicas_that_were_attached_by_hand_stay_attached() {
     let servers: Vec<Server> = (0..3).map(|_| Server::start()).collect();
     let port = servers[0].port.to_string();
@@ -192,6 +197,7 @@ async fn replicas_that_were_attached_by_hand_stay_attached() {
 
 /// Otherwise the missing command would show only during a failover.
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_command_that_was_renamed_is_named() {
     let mut server = Server::stopped(&["--save", ""]);
     let file = server.path().join("redis.conf");

@@ -36,6 +36,7 @@ impl std::fmt::Display for Times {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn times() {
     let settings = PLAIN.replace("probe_every = '20ms'", "probe_every = '250ms'");
     let Group {

@@ -1,7 +1,7 @@
 //! The driver of Redis against real `redis-server` processes on loopback.
 //!
 //! Each test starts its own servers with their own ports and folders, and kills them by their
-//! process ids. A machine without `redis-server` fails these tests, and says what to install.
+//! process ids.
 
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 

@@ -6,6 +6,7 @@ use super::client::Reply;
 use super::setup::{Group, ORDERLY, PLAIN, following, lead, position, see, see_linked};
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn connections_end_at_a_former_primary_and_nowhere_else() {
     let Group {
         servers,

@@ -18,6 +18,7 @@ fn lost(server: &Server, replica: &Server) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn permitting_members_keeps_them_attached_and_returns_the_position() {
     let Group {
         servers,
@@ -39,6 +40,7 @@ async fn permitting_members_keeps_them_attached_and_returns_the_position() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_former_member_is_kept_out_and_acknowledges_nothing() {
     let Group {
         servers,
@@ -106,6 +108,7 @@ async fn a_stranger_comes(
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn an_unknown_replica_is_detached_each_time_it_is_seen() {
     let Group {
         servers,
@@ -118,6 +121,7 @@ async fn an_unknown_replica_is_detached_each_time_it_is_seen() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn with_a_shared_login_strangers_are_recognised_by_address() {
     let shared = format!("{PLAIN}\nreplication_username = 'all'\nreplication_password = 'x'");
     let servers: Vec<Server> = (0..2).map(|_| Server::start()).collect();
@@ -143,6 +147,7 @@ async fn with_a_shared_login_strangers_are_recognised_by_address() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_replica_that_follows_before_it_is_let_in_is_linked_soon_after() {
     let Group {
         servers,
@@ -173,6 +178,7 @@ async fn a_replica_that_follows_before_it_is_let_in_is_linked_soon_after() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_replica_refuses_the_permit_action() {
     let Group {
         servers,

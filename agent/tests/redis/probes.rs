@@ -12,6 +12,7 @@ const STALL: Millis = Millis(100);
 const HASTY: &str = "probe_every = '20ms'\nanswer_within = '50ms'";
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_frozen_process_counts_as_running_and_stalled_until_it_thaws() {
     let Group {
         servers,
@@ -49,6 +50,7 @@ async fn a_frozen_process_counts_as_running_and_stalled_until_it_thaws() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_disk_that_fails_stops_writes_and_is_seen() {
     let protected = ["--enable-protected-configs", "yes"];
     let server = Server::with(&[&["--save", "3600 1000000"][..], &protected].concat());
@@ -94,6 +96,7 @@ async fn a_disk_that_fails_stops_writes_and_is_seen() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_script_that_does_not_end_is_seen_and_a_fence_ends_it() {
     let Group {
         servers,
@@ -127,6 +130,7 @@ async fn a_script_that_does_not_end_is_seen_and_a_fence_ends_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_memory_limit_is_no_reason_for_a_failover() {
     let Group {
         servers,
@@ -144,6 +148,7 @@ async fn a_memory_limit_is_no_reason_for_a_failover() {
 
 /// Otherwise the leader could promote this replica instead of a replica that can take writes.
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_replica_that_would_refuse_writes_reports_a_high_load() {
     let Group {
         servers,
@@ -162,6 +167,7 @@ async fn a_replica_that_would_refuse_writes_reports_a_high_load() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn an_instance_that_loads_its_data_is_starting() {
     let mut server = Server::with(&["--appendonly", "yes"]);
     let mut client = server.client();

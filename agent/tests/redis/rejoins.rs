@@ -105,6 +105,7 @@ pub fn replayed(path: &Path, database: &str, keys: &[&str]) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn identical_and_behind_resume_where_they_were() {
     for (more, expected) in [(false, Rejoin::Identical), (true, Rejoin::Behind)] {
         let mut pair = Pair::start(&quiet(""), &["--save", ""]).await;
@@ -130,6 +131,7 @@ async fn identical_and_behind_resume_where_they_were() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn ahead_and_diverged_are_saved_and_can_be_replayed() {
     for (more, expected) in [(false, Rejoin::Ahead), (true, Rejoin::Diverged)] {
         let mut pair = Pair::start(&quiet(""), &["--save", ""]).await;
@@ -174,6 +176,7 @@ async fn ahead_and_diverged_are_saved_and_can_be_replayed() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn pings_and_probes_are_not_saved() {
     let mut pair = Pair::start(&quiet(""), &["--save", ""]).await;
     pair.part().await;
@@ -190,6 +193,7 @@ async fn pings_and_probes_are_not_saved() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn all_data_are_saved_if_the_backlog_is_too_short() {
     let small = ["--save", "", "--repl-backlog-size", "16kb"];
     let mut pair = Pair::start(&quiet(""), &small).await;
@@ -212,6 +216,7 @@ async fn all_data_are_saved_if_the_backlog_is_too_short() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_restarted_primary_with_an_unknown_history_is_saved_whole() {
     let mut pair = Pair::start(&quiet(""), &["--appendonly", "yes", "--save", ""]).await;
     pair.part().await;
@@ -234,6 +239,7 @@ async fn a_restarted_primary_with_an_unknown_history_is_saved_whole() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_primary_that_restarts_empty_has_nothing_to_save() {
     let mut pair = Pair::start(&quiet(""), &["--save", ""]).await;
     pair.part().await;
@@ -248,6 +254,7 @@ async fn a_primary_that_restarts_empty_has_nothing_to_save() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_restarted_primary_is_compared_by_its_saved_position() {
     let mut pair = Pair::start(&quiet(""), &["--save", "3600 1000000"]).await;
     assert!(pair.old.client().ask(&["SAVE"]).is("OK"));
@@ -287,6 +294,7 @@ async fn interrupted<T>(
 
 /// Redis carries out the attach, but the driver does not see the answer. A timeout has the same result.
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn an_interrupted_follow_forgets_neither_the_saved_writes_nor_its_primary() {
     let mut pair = Pair::start(&quiet(""), &["--save", ""]).await;
     pair.part().await;

@@ -60,6 +60,7 @@ async fn follows_no_more(driver: &mut dyn Driver, primary: &Server) -> String {
 
 /// A rewrite of the file removes the fence, and leaves the replicas' accounts in it.
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn an_empty_primary_without_its_agent_empties_no_replica_after_its_file_was_rewritten() {
     let servers = (0..3).map(|_| with_file()).collect();
     let group = Group::of(servers, &hasty("on_restart = 'leave'")).await;
@@ -105,6 +106,7 @@ async fn an_empty_primary_without_its_agent_empties_no_replica_after_its_file_wa
 
 /// With a shared login, no account shows whether the primary's agent has seen the restart.
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn with_a_shared_login_a_restarted_primary_with_less_data_is_not_followed() {
     let settings = "replication_username = 'all'\nreplication_password = 'x'";
     let user = [
@@ -146,6 +148,7 @@ async fn with_a_shared_login_a_restarted_primary_with_less_data_is_not_followed(
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_replica_that_left_its_history_answers_no_survey_before_it_counts_as_restarted() {
     for restarts_agent in [false, true] {
         let mut group = Group::start(2, PLAIN).await;
@@ -165,6 +168,7 @@ async fn a_replica_that_left_its_history_answers_no_survey_before_it_counts_as_r
 
 /// The commands of the promotion reached Redis, but the agent ended before it saved the new role.
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_promotion_that_the_agent_has_not_saved_is_no_loss() {
     let mut group = Group::start(2, PLAIN).await;
     let before = group.drivers.remove(1).observe().await.run;
@@ -177,6 +181,7 @@ async fn a_promotion_that_the_agent_has_not_saved_is_no_loss() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn the_agent_of_a_replica_repairs_a_link_without_the_agent_of_the_primary() {
     let Group {
         servers,
@@ -201,6 +206,7 @@ async fn the_agent_of_a_replica_repairs_a_link_without_the_agent_of_the_primary(
 /// The agent may run as another user than Redis, or not see its file. Then Redis writes the fence
 /// itself.
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn redis_writes_the_fence_where_the_agent_cannot() {
     let mut server = with_file();
     let file = server.path().join("redis.conf");
@@ -226,6 +232,7 @@ async fn redis_writes_the_fence_where_the_agent_cannot() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn an_unwritable_configuration_file_is_reported() {
     let mut server = Server::stopped(&[]);
     let folder = server.path().join("etc");
@@ -251,6 +258,7 @@ async fn an_unwritable_configuration_file_is_reported() {
 
 /// `CONFIG REWRITE` removes the fence. The next observation restores it.
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn the_fence_is_back_in_the_file_right_after_a_rewrite() {
     let server = with_file();
     let file = server.path().join("redis.conf");

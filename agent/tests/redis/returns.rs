@@ -13,6 +13,7 @@ use super::setup::{
 };
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_replica_that_was_restarted_is_not_saved() {
     let Group {
         mut servers,
@@ -38,6 +39,7 @@ async fn a_replica_that_was_restarted_is_not_saved() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_replica_that_has_more_than_the_one_promoted_is_saved_too() {
     let Group {
         servers,
@@ -66,6 +68,7 @@ async fn a_replica_that_has_more_than_the_one_promoted_is_saved_too() {
 
 /// Otherwise the leader would remove the replica before the primary sends anything.
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_replica_that_waits_for_a_full_resync_is_starting() {
     // Each attempt to follow would otherwise wait 10 s for the link.
     let settings = PLAIN.replace("link_within = '10s'", "link_within = '50ms'");
@@ -102,6 +105,7 @@ async fn a_replica_that_waits_for_a_full_resync_is_starting() {
 
 /// The last `SELECT` is too far back in the stream, and the agent has written nothing since.
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_tail_for_an_unknown_database_is_not_replayed_into_another() {
     let large = ["--save", "", "--repl-backlog-size", "32mb"];
     let mut pair = Pair::start(&quiet(""), &large).await;
@@ -143,6 +147,7 @@ async fn a_tail_for_an_unknown_database_is_not_replayed_into_another() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn under_the_hold_setting_a_diverged_instance_stays_fenced_and_says_what_to_do() {
     let mut pair = Pair::start(&quiet("on_diverged = 'hold'"), &["--save", ""]).await;
     pair.part().await;
@@ -171,6 +176,7 @@ async fn under_the_hold_setting_a_diverged_instance_stays_fenced_and_says_what_t
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_fence_can_interrupt_the_wait_for_a_long_save() {
     let small = ["--save", "", "--repl-backlog-size", "16kb"];
     let mut pair = Pair::start(&quiet(""), &small).await;
@@ -216,6 +222,7 @@ async fn a_fence_can_interrupt_the_wait_for_a_long_save() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn the_tail_is_not_discarded_if_saving_it_fails() {
     let mut pair = Pair::start(&quiet("save_dir = '/proc/nowhere'"), &["--save", ""]).await;
     pair.part().await;
@@ -231,6 +238,7 @@ async fn the_tail_is_not_discarded_if_saving_it_fails() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn an_unmanaged_instance_is_saved_before_it_is_overwritten() {
     let (old, new) = (Server::start(), Server::start());
     set(&old, "precious", "1");

@@ -11,6 +11,7 @@ use super::setup::{
 };
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn an_instance_that_got_no_action_is_left_alone() {
     let server = Server::start();
     let mut driver = driver(&server, PLAIN);
@@ -32,6 +33,7 @@ async fn an_instance_that_got_no_action_is_left_alone() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn promotion_follows_the_policy_and_may_be_repeated() {
     let group = Group::start(2, PLAIN).await;
     let Group {
@@ -70,6 +72,7 @@ async fn promotion_follows_the_policy_and_may_be_repeated() {
 /// Decisions rest on the observed process. A restarted process may have lost the data that it was
 /// chosen for.
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_restarted_instance_is_not_promoted_or_measured_before_it_is_observed() {
     let Group {
         mut servers,
@@ -90,6 +93,7 @@ async fn a_restarted_instance_is_not_promoted_or_measured_before_it_is_observed(
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn detached_replicas_keep_their_position_and_one_resumes_from_the_other() {
     // The probe of the primary would write in between.
     let quiet = PLAIN.replace("probe_every = '20ms'", "probe_every = '60s'");
@@ -143,6 +147,7 @@ async fn detached_replicas_keep_their_position_and_one_resumes_from_the_other() 
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_repeated_follow_does_not_disturb_the_replica() {
     let group = Group::start(2, PLAIN).await;
     let Group {
@@ -164,6 +169,7 @@ async fn a_repeated_follow_does_not_disturb_the_replica() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn following_an_unpromoted_instance_fails_and_may_be_retried() {
     let group = Group::start(3, PLAIN).await;
     let Group {
@@ -183,6 +189,7 @@ async fn following_an_unpromoted_instance_fails_and_may_be_retried() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn detaching_a_primary_leaves_it_as_it_is() {
     let group = Group::start(1, PLAIN).await;
     group.write("a", "1");
@@ -196,6 +203,7 @@ async fn detaching_a_primary_leaves_it_as_it_is() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_probe_needs_an_answer_from_the_process_itself() {
     let (own, primary) = (Server::start(), Server::start());
     let mut driver = driver(&own, PLAIN);
@@ -214,6 +222,7 @@ async fn a_probe_needs_an_answer_from_the_process_itself() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn an_action_that_hangs_is_cancelled_in_time_and_replaced_by_a_fence() {
     let group = Group::start(1, "answer_within = '10s'\nfence_within = '60s'").await;
     let Group {

@@ -16,6 +16,7 @@ use super::setup::{
 const SECRET: &str = "a secret";
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn the_password_is_required_and_also_used_for_following() {
     let servers: Vec<Server> = (0..2)
         .map(|_| Server::secured(&["--save", ""], SECRET))
@@ -46,6 +47,7 @@ async fn the_password_is_required_and_also_used_for_following() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn the_rights_in_the_documentation_are_enough() {
     let page = include_str!("../../../docs/redis.md");
     let (_, rest) = page.split_once("redis-cli ACL SETUSER ").unwrap();
@@ -162,6 +164,7 @@ fn files(folder: &Path) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn everything_goes_over_tls_the_tail_too() {
     let issuer = authority();
     let (old, old_at) = secured(&issuer);
@@ -204,6 +207,7 @@ async fn everything_goes_over_tls_the_tail_too() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_certificate_from_another_authority_is_refused() {
     let (server, at) = secured(&authority());
     let stranger = tempfile::tempdir().unwrap();
@@ -221,6 +225,7 @@ async fn a_certificate_from_another_authority_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn expiring_certificates_and_plain_replication_are_named() {
     let (server, at) = secured(&authority());
     let plain = ["CONFIG", "SET", "tls-replication", "no"];
@@ -240,6 +245,7 @@ async fn expiring_certificates_and_plain_replication_are_named() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_secret_that_others_can_read_is_refused() {
     use std::os::unix::fs::PermissionsExt as _;
     let folder = tempfile::tempdir().unwrap();

@@ -16,6 +16,7 @@ const LONG: Action = Action::Quiesce {
 };
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn writers_wait_while_held_back_and_readers_do_not() {
     let Group {
         servers,
@@ -42,6 +43,7 @@ async fn writers_wait_while_held_back_and_readers_do_not() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_replica_is_not_held_back() {
     let Group {
         servers: _servers,
@@ -52,6 +54,7 @@ async fn a_replica_is_not_held_back() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn blocked_writers_of_a_demoted_primary_get_an_error_and_write_nothing() {
     let Group {
         servers,
@@ -117,6 +120,7 @@ fn write_until_refused(mut client: Client, name: usize, stop: &AtomicBool) -> (V
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn a_handover_under_load_loses_nothing_and_leaves_nothing_in_doubt() {
     let Group {
         servers,
@@ -197,6 +201,7 @@ async fn until_at(driver: &mut dyn tenure_agent::driver::Driver, at: &Position) 
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn writes_resume_after_a_handover_is_rolled_back() {
     let Group {
         servers,

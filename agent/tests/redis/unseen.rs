@@ -36,6 +36,7 @@ fn change_password(server: &Server) {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_changed_password_is_read_again_from_its_file() {
     let (server, mut driver, _) = secured().await;
     std::fs::write(server.path().join("password"), "two\n").unwrap();
@@ -52,6 +53,7 @@ async fn a_changed_password_is_read_again_from_its_file() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_primary_that_refuses_the_agents_login_keeps_its_role_while_it_lives() {
     let (mut server, mut before, settings) = secured().await;
     let run = before.observe().await.run;
@@ -86,6 +88,7 @@ async fn a_primary_that_refuses_the_agents_login_keeps_its_role_while_it_lives()
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn connections_stay_free_for_replicas_and_the_agent() {
     let server = Server::with(&["--save", "", "--maxclients", "40"]);
     let mut driver = driver(&server, PLAIN);
@@ -113,6 +116,7 @@ async fn connections_stay_free_for_replicas_and_the_agent() {
 }
 
 #[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_long_command_is_named_and_does_not_count_as_a_stall() {
     let server = Server::start();
     let mut driver = driver(&server, "probe_every = '20ms'\nanswer_within = '50ms'");

@@ -171,6 +171,7 @@ fn without_redis_a_stand_in_fails_over_and_ctrl_c_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn with_redis_a_real_one_fails_over_and_ctrl_c_leaves_nothing() {
     let mut demo = Demo::start(|it| it);
     demo.wait_for(&["Each db node runs"]);

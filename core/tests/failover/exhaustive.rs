@@ -293,6 +293,7 @@ impl at_once::Sum for Reached {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_small_world_recovers_from_every_fault_sequence() {
     let scope = scope();
     let pieces = (scope.worlds * LETTERS.len()) as u64;

@@ -5,7 +5,9 @@
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixListener};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, Once, PoisonError};
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The start of the kernel's default ephemeral range. An outgoing connection could take such a port while its
 /// server is down, so tests use lower ports.
@@ -29,6 +31,13 @@ pub struct NoFreePorts {
 /// # Errors
 /// Too few ports are free.
 pub fn free_ports(wanted: usize) -> Result<Vec<u16>, NoFreePorts> {
+    // Each reservation keeps a file open. The tests of one binary would soon pass the usual limit of 1,024.
+    static RAISED: Once = Once::new();
+    RAISED.call_once(|| {
+        let maximum = getrlimit(Resource::Nofile).maximum;
+        let current = maximum;
+        let _stays_lower = setrlimit(Resource::Nofile, Rlimit { current, maximum });
+    });
     let span = EPHEMERAL_FROM - FIRST;
     // Processes that run side by side start their search at different places.
     let start = u16::try_from(std::process::id() % u32::from(span)).unwrap_or(0);

@@ -22,7 +22,7 @@ pub fn tenure() -> Result<PathBuf, ClusterError> {
     }
     static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     BUILT
-        .get_or_init(|| build("tenure"))
+        .get_or_init(|| build("tenure", "--bin=tenure"))
         .clone()
         .map_err(ClusterError::Program)
 }
@@ -34,29 +34,43 @@ pub fn tenure() -> Result<PathBuf, ClusterError> {
 pub fn blobstore() -> Result<PathBuf, ClusterError> {
     static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     BUILT
-        .get_or_init(|| build("blobstore"))
+        .get_or_init(|| build("blobstore", "--bin=blobstore"))
         .clone()
         .map_err(ClusterError::Program)
 }
 
-fn build(name: &str) -> Result<PathBuf, String> {
-    if std::env::var_os(BUILT_BY_THE_GATE).is_some() {
-        return Ok(profile_folder()?.join(name));
-    }
+/// The library that records a program's writes, as for [`tenure`].
+///
+/// # Errors
+/// When the build fails. The message has the compiler's output.
+pub fn recorder() -> std::io::Result<PathBuf> {
+    static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
+    // `cargo test` has built all other libraries in the usual profile, and `--package` would compile libc again.
+    let is_usual = profile_folder().is_ok_and(|it| it.ends_with("debug"));
+    let target = if is_usual {
+        "--lib"
+    } else {
+        "--package=tenure-recorder"
+    };
+    let built = BUILT.get_or_init(|| build("libtenure_recorder.so", target));
+    built.clone().map_err(std::io::Error::other)
+}
+
+fn build(name: &str, target: &str) -> Result<PathBuf, String> {
     let folder = profile_folder()?;
+    if std::env::var_os(BUILT_BY_THE_GATE).is_some() {
+        return Ok(folder.join(name));
+    }
     let profile = match folder.file_name().and_then(|name| name.to_str()) {
         Some("debug") | None => "dev",
         Some(other) => other,
     };
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
-    command.args(["build", "--locked", "--quiet", "--workspace", "--bin", name]);
-    if profile == "dev" {
-        // Without a test target, cargo selects other features than for this test, and compiles every crate again.
-        command.args(["--test", "e2e"]);
-    }
-    command.args(["--profile", profile]);
-    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")));
+    command.args(["build", "--locked", "--quiet", target, "--profile", profile]);
+    // In the root, cargo selects features for the default members, as `cargo test` does. In a package's folder it would
+    // select others, and compile the dependencies again.
+    command.current_dir(crate::tools::in_repository(""));
     // Cargo's variables for this test's package are wrong for the packages built now.
     for (name, _value) in std::env::vars_os() {
         if name.to_str().is_some_and(is_about_a_package) {

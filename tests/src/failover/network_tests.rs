@@ -57,12 +57,10 @@ fn arrives(from: &UdpSocket, to: &UdpSocket, other: &UdpSocket) -> bool {
 }
 
 #[test]
+#[ignore = "needs root for namespaces"]
 fn a_one_way_cut_leaves_the_other_direction_open() {
     let dir = tempfile::tempdir().expect("a folder");
-    if let Err(why) = permitted().and_then(|_| enter_new(dir.path()).map_err(|it| it.to_string())) {
-        println!("not tried: there are no network namespaces here: {why}");
-        return;
-    }
+    enter_new(dir.path()).expect("a namespace");
     let network = Network::namespaces(3, None, dir.path()).expect("three hosts");
     let sockets: Vec<UdpSocket> = network.hosts.iter().map(socket_at).collect();
     let [a, b, c] = [0, 1, 2].map(|at| &sockets[at]);

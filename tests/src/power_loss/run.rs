@@ -1,11 +1,10 @@
 //! Running a program with the recorder preloaded.
 
 use std::{
-    env, fs, io,
+    fs, io,
     os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
     process::{Command, Output},
-    sync::OnceLock,
 };
 
 use tempfile::TempDir;
@@ -95,7 +94,7 @@ impl Place {
         let mut command = Command::new(program);
         command.args(arguments).arg(&self.folder).arg(&self.marks);
         command
-            .env("LD_PRELOAD", recorder()?)
+            .env("LD_PRELOAD", crate::cluster::binary::recorder()?)
             .env("TENURE_RECORDER_FOLDER", &self.folder);
         command
             .env("TENURE_RECORDER_MARKS", &self.marks)
@@ -136,74 +135,6 @@ pub fn scratch() -> io::Result<TempDir> {
         .prefix("tenure-power-loss-")
         .tempdir_in(memory)
         .or_else(|_| tempfile::tempdir())
-}
-
-/// The library to preload. Cargo builds it into the target folder of the running test or program.
-///
-/// # Errors
-/// When it cannot be built, or the program does not lie in a target folder.
-pub fn recorder() -> io::Result<PathBuf> {
-    static RECORDER: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    let built = RECORDER.get_or_init(|| build_recorder().map_err(|error| error.to_string()));
-    built.clone().map_err(io::Error::other)
-}
-
-fn build_recorder() -> io::Result<PathBuf> {
-    let test = env::current_exe()?;
-    // target/<profile>/deps/<this test>, or target/<profile>/<this program>
-    let folder = test.parent();
-    let profile_folder = match folder.and_then(Path::file_name) {
-        Some(name) if name == "deps" => folder.and_then(Path::parent),
-        Some(_) | None => folder,
-    };
-    let target = profile_folder.and_then(Path::parent);
-    let (Some(profile_folder), Some(target)) = (profile_folder, target) else {
-        return Err(io::Error::other(format!(
-            "{} is not below a target folder",
-            test.display()
-        )));
-    };
-    let profile = match profile_folder.file_name().and_then(|name| name.to_str()) {
-        Some("debug") | None => "dev",
-        Some(name) => name,
-    };
-    let library = profile_folder.join("libtenure_recorder.so");
-    if is_newer(
-        &library,
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("recorder"),
-    )? {
-        return Ok(library);
-    }
-    let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut build = Command::new(cargo);
-    build.current_dir(env!("CARGO_MANIFEST_DIR")).args([
-        "build",
-        "--offline",
-        "--package",
-        "tenure-recorder",
-    ]);
-    build
-        .args(["--profile", profile, "--target-dir"])
-        .arg(target);
-    succeeded("the build of the recorder", &build.output()?)?;
-    Ok(library)
-}
-
-/// Whether `library` was built after the last change of the package in `folder`.
-fn is_newer(library: &Path, folder: &Path) -> io::Result<bool> {
-    let Ok(built) = fs::metadata(library).and_then(|library| library.modified()) else {
-        return Ok(false);
-    };
-    let mut sources = vec![folder.join("Cargo.toml")];
-    for source in fs::read_dir(folder.join("src"))? {
-        sources.push(source?.path());
-    }
-    for source in sources {
-        if fs::metadata(source)?.modified()? >= built {
-            return Ok(false);
-        }
-    }
-    Ok(true)
 }
 
 fn succeeded(what: &str, output: &Output) -> io::Result<()> {

@@ -34,7 +34,7 @@ pub fn recorded(arguments: &[String]) -> io::Result<(Command, TempDir)> {
     let mut command = Command::new(env::current_exe()?);
     command
         .args(arguments)
-        .env("LD_PRELOAD", run::recorder()?)
+        .env("LD_PRELOAD", testkit::cluster::binary::recorder()?)
         .env(FOLDER, &folder)
         .env(TRACE, base.join("trace"));
     Ok((command, place))

@@ -29,8 +29,8 @@ pub struct Checks {
 pub struct Search<'a> {
     /// The kinds of tests, in order.
     pub kinds: &'a [&'static str],
-    /// How many seeds the random faults try.
-    pub seeds: u64,
+    /// How many seeds the random faults try. With None, they try those of plain `cargo test`.
+    pub seeds: Option<u64>,
     /// Whether the search ends at the first test that fails.
     pub first: bool,
 }
@@ -106,9 +106,12 @@ impl Checks {
             let mut command = self.command(kind)?;
             command
                 .env(VARIABLE, number.to_string())
-                .env("TENURE_FAULTS_SHRINK", "1")
-                .env("TENURE_FAULTS_SEED", "1")
-                .env("TENURE_FAULTS_SEEDS", search.seeds.to_string());
+                .env("TENURE_FAULTS_SHRINK", "1");
+            command.envs(
+                search
+                    .seeds
+                    .map(|it| ("TENURE_FAULTS_SEEDS", it.to_string())),
+            );
             let began = Instant::now();
             // The test of random faults prints its seed last. So never stop that test at its first failure.
             let (passed, said) = output(&mut command, search.first && kind != FAULTS)?;

@@ -1,5 +1,7 @@
 //! Planted safety bugs: each goes into a copy of the core, and some check must find it. An
 //! undetected bug means that a check is missing.
+//!
+//! Only tests that plain `cargo test` runs take part, with the same seeds: an ignored test finds nothing here.
 
 pub mod bug;
 pub mod checks;
@@ -17,9 +19,9 @@ use checks::{Checks, Found, QUICK, SLOW, Search};
 /// Plant bugs in a copy of the core, and show which check finds each.
 #[derive(Debug, Args)]
 pub struct Planted {
-    /// Try random faults with at most this many seeds.
-    #[arg(long, default_value_t = 400)]
-    seeds: u64,
+    /// Try random faults with this many seeds, instead of those that plain `cargo test` tries.
+    #[arg(long)]
+    seeds: Option<u64>,
     /// Stop at the first test that finds a bug; the quick tests run first.
     #[arg(long)]
     first: bool,

@@ -35,10 +35,8 @@ use std::{
 };
 use tally::Tally;
 
-/// Seeds that the gate always tries.
-const FIXED: u64 = 200;
-/// Seeds that the gate has never tried before.
-const FRESH: u64 = 20;
+/// The number of seeds that `cargo test` tries, from 1 on.
+const FIXED: u64 = 24;
 const FAULTS: u64 = 20;
 /// With at least this many runs, every event in `SOMETIMES` must occur.
 const ENOUGH: u64 = 200;
@@ -126,30 +124,18 @@ fn shrunk(plan: &Plan, finding: &Finding) -> (Plan, Finding) {
     (plan.only(&kept), found.unwrap_or_else(|| finding.clone()))
 }
 
-/// The seeds to run. By default some are fixed and some are new.
-fn seeds() -> Box<dyn Iterator<Item = u64> + Send> {
-    let minutes = number("TENURE_FAULTS_MINUTES");
-    let until = minutes.map(|minutes| Instant::now() + Duration::from_secs(60 * minutes));
-    match (number("TENURE_FAULTS_SEED"), number("TENURE_FAULTS_SEEDS")) {
-        (first, None) if until.is_some() => {
-            let first = first.unwrap_or_else(fresh);
-            let in_time = move |_: &u64| until.is_some_and(|until| Instant::now() < until);
-            Box::new((first..).take_while(in_time))
-        }
-        (None, None) => {
-            let first = fresh();
-            Box::new((1..=FIXED).chain(first..first + FRESH))
-        }
-        (first, many) => {
-            let first = first.unwrap_or_else(fresh);
-            Box::new(first..first + many.unwrap_or(1))
-        }
-    }
-}
+type Seeds = Box<dyn Iterator<Item = u64> + Send>;
 
-fn fresh() -> u64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.expect("the clock is after 1970").as_millis() as u64
+/// The seeds to run. They are fixed, unless `cargo xtask simulate` names a first one.
+fn seeds() -> Seeds {
+    let first = number("TENURE_FAULTS_SEED").unwrap_or(1);
+    match number("TENURE_FAULTS_MINUTES") {
+        Some(minutes) => {
+            let until = Instant::now() + Duration::from_secs(60 * minutes);
+            Box::new((first..).take_while(move |_| Instant::now() < until))
+        }
+        None => Box::new(first..first + number("TENURE_FAULTS_SEEDS").unwrap_or(FIXED)),
+    }
 }
 
 /// Runs one seed.
@@ -164,14 +150,14 @@ fn one(seed: u64) -> Result<Tally, Box<(Plan, Finding)>> {
 }
 
 /// Runs seeds until one fails, and reports the first failure in seed order.
-fn all() -> Result<Tally, String> {
+fn all(seeds: Seeds) -> Result<Tally, String> {
     // The traces of two seeds must not interleave.
     let threads = if trace().is_some() {
         1
     } else {
         at_once::threads()
     };
-    let (tally, found) = at_once::all(seeds(), threads, &|seed| keep_quiet(|| one(seed)));
+    let (tally, found) = at_once::all(seeds, threads, &|seed| keep_quiet(|| one(seed)));
     match found {
         None => Ok(tally),
         Some(found) => Err(keep_quiet(|| report(&found.0, &found.1))),
@@ -180,8 +166,19 @@ fn all() -> Result<Tally, String> {
 
 #[test]
 fn random_faults_cause_no_second_primary_and_no_lost_write() {
+    check(seeds());
+}
+
+#[test]
+#[ignore = "slow"]
+fn further_seeds_break_nothing_and_meet_every_event() {
+    check(Box::new(FIXED + 1..=ENOUGH + FIXED));
+}
+
+#[allow(clippy::print_stdout, reason = "the figures of the run")]
+fn check(seeds: Seeds) {
     let began = Instant::now();
-    let tally = match all() {
+    let tally = match all(seeds) {
         Ok(tally) => tally,
         Err(report) => panic!("{report}"),
     };

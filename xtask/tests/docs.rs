@@ -6,7 +6,12 @@ use std::path::{Path, PathBuf};
 use xtask::source;
 
 /// The pages at the root. Every page in `docs/` is checked too.
-const ROOT_PAGES: &[&str] = &["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"];
+const ROOT_PAGES: &[&str] = &[
+    "README.md",
+    "ARCHITECTURE.md",
+    "CONTRIBUTING.md",
+    "SECURITY.md",
+];
 /// A newcomer reads the whole README.
 const README_LINES_MAX: usize = 150;
 
@@ -200,7 +205,7 @@ fn a_name_that_points_nowhere_is_found() {
 
 #[test]
 fn the_protocol_page_has_every_refusal_and_only_calls_that_exist() {
-    let page = include_str!("../docs/protocol.md");
+    let page = include_str!("../../docs/protocol.md");
     let files = source::files(&root().join("proto/proto/tenure/v1")).expect("the protocol");
     let protocol: String = files.into_iter().map(|file| file.text).collect();
     let reasons = |text: &str| -> BTreeSet<String> {

@@ -1,14 +1,15 @@
 //! High CPU load and short stalls must not cause a failover.
 
 use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use testkit::failover::moment::Moment;
 use testkit::power_loss::chance::Chance;
 use testkit::process::Process;
+use testkit::seeded::number;
 
-use crate::namespaces::traffic::{Traffic, from_env};
-use crate::namespaces::trial::{NODES, Trial, Wanted, run};
+use super::traffic::Traffic;
+use super::trial::{NODES, Trial, Wanted, run};
 
 /// The duration in seconds; the long form is 600.
 const STRESS: &str = "TENURE_STRESS_S";
@@ -19,15 +20,16 @@ const STALL: Duration = Duration::from_millis(500);
 const BETWEEN_STALLS: Duration = Duration::from_millis(1_500);
 
 #[test]
+#[ignore = "disturbs other tests; cargo xtask trials runs it"]
 fn busy_cores_and_stalls_of_leader_and_agents_move_nothing() {
     run(Wanted::default(), async |trial| {
         let service = trial.service();
         let settled = trial.settled(&service).await;
         let traffic = Traffic::start(&trial, &service).await;
-        let seed = from_env(SEED).unwrap_or_else(any_seed);
+        let seed = number(SEED).unwrap_or(1);
         println!("{SEED}={seed}");
         let mut chance = Chance::new(seed);
-        let length = Duration::from_secs(from_env(STRESS).unwrap_or(STRESS_S));
+        let length = Duration::from_secs(number(STRESS).unwrap_or(STRESS_S));
         let dir = tempfile::tempdir().expect("a folder");
         let busy = occupy(dir.path());
         let begun = Moment::now();
@@ -79,10 +81,4 @@ fn occupy(dir: &Path) -> Vec<Process> {
         spinning.push(process);
     }
     spinning
-}
-
-fn any_seed() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.unwrap_or_default();
-    now.as_secs() << 20 | u64::from(now.subsec_micros())
 }

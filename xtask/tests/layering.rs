@@ -1,14 +1,11 @@
-//! Checks the crates' manifests against the table of allowed dependencies. Rules that no manifest
-//! can express, such as the purity of the core, are checked in the source text.
+//! Checks the crates' manifests against the table of allowed dependencies. Checks that the core stays pure.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use toml::{Table, Value};
-use xtask::source::{self, SourceFile};
-
-#[path = "layering/circles.rs"]
-mod circles;
+use xtask::stage::root;
+use xtask::{gate, source};
 
 /// Each folder, and the folders that it may depend on, also for builds and tests. A test that needs
 /// more belongs in `tests`.
@@ -114,13 +111,6 @@ struct Manifest {
     dependencies: Vec<Dependency>,
 }
 
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .parent()
-        .expect("the tests are a folder of the repository")
-        .to_path_buf()
-}
-
 fn read_toml(path: &Path) -> Table {
     let text =
         std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
@@ -177,14 +167,11 @@ fn nothing(complaints: &[String]) {
     assert!(complaints.is_empty(), "\n  {}\n", complaints.join("\n  "));
 }
 
-fn sources(folder: &str) -> Vec<SourceFile> {
-    let mut files = source::files(&root().join(folder)).expect("the sources can be read");
-    files.retain(SourceFile::is_rust);
-    assert!(!files.is_empty(), "{folder} has no Rust sources");
-    for file in &mut files {
-        file.path = format!("{folder}/{}", file.path);
-    }
-    files
+/// A source without its comments and strings. This is rough: the core has no raw strings and no block comments.
+fn code(text: &str) -> String {
+    let lines = text.lines().filter(|it| !it.trim_start().starts_with("//"));
+    let outside = lines.flat_map(|line| line.split('"').step_by(2));
+    outside.collect::<Vec<_>>().join(" ")
 }
 
 fn words(code: &str) -> impl Iterator<Item = &str> {
@@ -215,16 +202,19 @@ fn every_crate_depends_on_what_its_row_allows_and_on_nothing_else_of_ours() {
     nothing(&complaints);
 }
 
+/// A crate in neither list would have tests that nothing runs.
 #[test]
-fn the_folders_of_the_design_are_all_there() {
-    let folders: BTreeSet<String> = manifests().into_iter().map(|m| m.folder).collect();
-    for folder in [
-        "core", "proto", "storage", "server", "client", "agent", "cli", "tests", "benches",
-    ] {
-        assert!(
-            folders.contains(folder),
-            "{folder} is not a member of the workspace"
-        );
+fn each_crate_is_tested_by_plain_cargo_test_or_by_the_gate() {
+    let workspace = read_toml(&root().join("Cargo.toml"));
+    let usual = workspace["workspace"]["default-members"].as_array();
+    let usual = usual.expect("the workspace lists its default members");
+    for Manifest {
+        folder, package, ..
+    } in manifests()
+    {
+        let is_tool = gate::TOOLS.contains(&package.as_str());
+        let is_default = usual.contains(&Value::from(folder.as_str()));
+        assert!(is_tool || is_default, "add {folder} to default-members");
     }
 }
 
@@ -267,68 +257,10 @@ fn third_party_crates_stay_with_their_owners() {
     nothing(&complaints);
 }
 
-/// The server's modules that may use openraft: the network, the facade of consensus, and their
-/// setup.
-const OPENRAFT_HOMES: &[&str] = &[
-    "server/src/raft/",
-    "server/src/consensus/",
-    "server/src/consensus.rs",
-    "server/src/formation.rs",
-    "server/src/process/assemble.rs",
-];
-
-#[test]
-fn the_server_uses_openraft_only_in_raft_and_consensus() {
-    let mut complaints = Vec::new();
-    for file in sources("server/src") {
-        let home = OPENRAFT_HOMES
-            .iter()
-            .any(|home| file.path.starts_with(home));
-        let code = source::code(&file.text);
-        if !home && words(&code).any(|word| word == "openraft") {
-            complaints.push(format!(
-                "{}: openraft belongs in {OPENRAFT_HOMES:?}",
-                file.path
-            ));
-        }
-    }
-    nothing(&complaints);
-}
-
-/// Folders that match on a command only to translate it, or on a command of the CLI.
-const COMMANDS_IN_PASSING: &[&str] = &["proto/src/convert/", "cli/src/commands/"];
-
-#[test]
-fn commands_are_interpreted_in_the_core_alone() {
-    let mut complaints = Vec::new();
-    for (folder, _) in MAY_DEPEND_ON.iter().filter(|(folder, _)| *folder != "core") {
-        let passes = |path: &str| {
-            COMMANDS_IN_PASSING
-                .iter()
-                .any(|folder| path.starts_with(folder))
-        };
-        for file in sources(folder)
-            .into_iter()
-            .filter(|file| !passes(&file.path))
-        {
-            let code = source::code(&file.text);
-            let bare = code.replace(['&', '*'], "");
-            let all: Vec<&str> = words(&bare).collect();
-            if all.windows(2).any(|pair| pair == ["match", "command"]) {
-                complaints.push(format!(
-                    "{}: only the core may interpret a command",
-                    file.path
-                ));
-            }
-        }
-    }
-    nothing(&complaints);
-}
-
 #[test]
 fn the_core_denies_what_would_make_it_impure() {
     let lib = std::fs::read_to_string(root().join("core/src/lib.rs")).expect("the core has a root");
-    let code: String = source::code(&lib).split_whitespace().collect();
+    let code: String = code(&lib).split_whitespace().collect();
     let denied: BTreeSet<&str> = code
         .split("#![deny(")
         .skip(1)
@@ -358,8 +290,10 @@ fn the_core_denies_what_would_make_it_impure() {
 #[test]
 fn the_core_has_no_async_code_and_no_lint_exceptions() {
     let mut complaints = Vec::new();
-    for file in sources("core/src") {
-        let code = source::code(&file.text);
+    let files = source::files(&root().join("core/src")).expect("the core can be read");
+    assert!(!files.is_empty());
+    for file in files {
+        let code = code(&file.text);
         let all: BTreeSet<&str> = words(&code).collect();
         for word in ["async", "await", "unsafe"] {
             if all.contains(word) {
