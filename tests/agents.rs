@@ -1,267 +1,199 @@
-//! Agents and servers with in-memory stores. Nodes join and a primary is chosen. After any loss,
-//! writes resume and no acknowledged write is lost.
-#![allow(missing_docs)]
+//! Agents and servers, with the store in memory: how nodes join and leave, and what they do without servers.
 
-mod site;
-mod world;
+use std::net::SocketAddr;
 
-use std::time::{Duration, Instant};
+use tenure_agent::Handle;
+use tenure_client::member::{NodeSpec, join};
+use tenure_client::{Consistency, FailoverOptions, Options};
+use tenure_core::{Cause, NodeName, Note};
+use testkit::failover::{trace::Outcome, writer::Protocol as _};
+use testkit::site::config::{self, AgentConfig, CLUSTER};
+use testkit::wait::{Wait, eventually};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::timeout;
 
-use site::{BOUND, CLUSTER, Site, ask, eventually, service};
-use tenure_core::agent::Action;
-use tenure_core::{Cause, Endpoint, Epoch, Note, Phase};
-use world::Refused;
+use crate::stores::memory::{Append, Memory};
+use crate::stores::site::{Kind as _, Plan, node};
 
-fn note(text: &str) -> Note {
-    Note::new(text).expect("short")
-}
+type Site = crate::stores::site::Site<Memory>;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_join_and_one_becomes_primary() {
-    let site = Site::start().await;
-    let (_follow, primary) = site.settled().await;
-    assert_eq!(primary.epoch, Epoch(1));
-    site.world
-        .write(&primary.endpoint, 7)
-        .expect("acknowledged");
-    for store in site.world.lock().values() {
-        assert_eq!(store.data, [7]);
-    }
-    let (_, receipts) = site
-        .client
-        .admin()
-        .receipts(None, 0)
-        .await
-        .expect("receipts");
-    assert_eq!(receipts.len(), 1);
-    assert_eq!(receipts[0].account.cause, Cause::First);
-    site.stop().await;
-}
+const BOUND: std::time::Duration = Wait::DEFAULT.bound;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_that_dies_is_replaced_and_nothing_is_lost() {
-    let site = Site::start().await;
-    let (mut follow, mut primary) = site.settled().await;
-    let mut acknowledged = Vec::new();
-    for round in 0..2 {
-        for value in 0..10 {
-            let value = round * 10 + value;
-            if site.world.write(&primary.endpoint, value).is_ok() {
-                acknowledged.push(value);
-            }
-        }
-        assert_eq!(acknowledged.len(), 10 * (round as usize + 1));
-        if round == 1 {
-            break;
-        }
-        site.world.kill(&primary.endpoint);
-        let next = async {
-            loop {
-                let next = follow.serving().await.expect("it is watched");
-                if next.epoch > primary.epoch {
-                    return next;
-                }
-                follow.changed().await.expect("it is watched");
-            }
+impl Site {
+    async fn with_three_servers() -> Site {
+        let plan = Plan {
+            more_servers: 2,
+            ..Plan::default()
         };
-        primary = match tokio::time::timeout(BOUND, next).await {
-            Ok(next) => next,
-            Err(_) => panic!("it is not replaced: {}", site.story().await),
-        };
-        site.replicated(&primary).await;
+        Site::of(plan).await
     }
-    assert_eq!(site.world.lock()[&primary.endpoint].data, acknowledged);
-    let (_, receipts) = site
-        .client
-        .admin()
-        .receipts(None, 0)
-        .await
-        .expect("receipts");
-    let receipt = receipts.first().expect("one");
-    assert_eq!(receipt.account.cause, Cause::Exited);
-    assert!(receipt.account.completeness.is_lossless());
-    site.stop().await;
-}
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_switchover_loses_and_refuses_no_write() {
-    let site = Site::start().await;
-    let (mut follow, first) = site.settled().await;
-    let admin = site.client.admin();
-    let moving = tokio::spawn(async move { admin.switchover(&service(), None, note("x")).await });
-    let mut value = 0;
-    let mut acknowledged = Vec::new();
-    let mut last = None;
-    // The client follows the primary, and retries writes that certainly did not happen.
-    while !moving.is_finished() || last.as_ref() == Some(&first.endpoint) {
-        let now = follow.serving().await.expect("it is watched");
-        match site.world.write(&now.endpoint, value) {
-            Ok(()) => {
-                acknowledged.push(value);
-                last = Some(now.endpoint);
-                value += 1;
-            }
-            Err(Refused::Paused | Refused::NotPrimary) => {}
-            Err(Refused::TooFew) => panic!("write {value} was only partly replicated"),
-        }
-        tokio::time::sleep(Duration::from_micros(300)).await;
+    /// Starts an agent that the site does not know, for the store of node 3.
+    async fn other_agent(&self, config: AgentConfig, endpoint: SocketAddr) -> Handle {
+        let config = config.parse(&config::service("store", "embedded", endpoint));
+        let started = self.stores[&3].launch(config).start().await;
+        started.expect("it starts")
     }
-    let moved = moving.await.expect("it ends").expect("it is moved");
-    assert_eq!(moved.epoch, Epoch(2));
-    let receipt = moved.receipt.expect("it has confirmed");
-    assert_eq!(receipt.account.cause, Cause::Switchover);
-    assert!(receipt.account.timeline.contains_key(&Phase::Confirmed));
-    let now = follow.serving().await.expect("it is watched");
-    assert_ne!(now.endpoint, first.endpoint);
-    site.replicated(&now).await;
-    assert_eq!(site.world.lock()[&now.endpoint].data, acknowledged);
-    site.stop().await;
+
+    /// Sends an HTTP GET to a node's agent, and returns the whole response.
+    async fn ask(&mut self, node: u64, path: &str) -> String {
+        let at = self.agent(node).checks().expect("it listens");
+        let mut stream = tokio::net::TcpStream::connect(at).await.expect("connects");
+        let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.expect("sent");
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).await.expect("answered");
+        answer
+    }
+
+    async fn write(&self, node: u64) -> Outcome {
+        Append.write(&mut self.address(node), "test", 1).await
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_agent_leaves_its_primary_alone() {
     let mut site = Site::start().await;
-    let (follow, primary) = site.settled().await;
-    let at = site.at(&primary.endpoint);
-    let before = site.world.told(&primary.endpoint);
-    site.stop_agent(at).await;
-    site.start_agent(at).await;
-    let agent = site.agents[at].as_mut().expect("it runs");
-    let member = tokio::time::timeout(BOUND, agent.member()).await;
-    assert_eq!(member.expect("it has joined"), Some(primary.member));
-    // The primary still serves in the same epoch, and got no action.
-    let checks = agent.checks().expect("it listens");
+    let (primary, epoch) = site.primary().await;
+    let member = site.agent(primary).member().await;
+    let told = site.stores[&primary].told();
+    site.stop_agent(primary).await;
+    site.start_agent(primary).await;
+    let again = timeout(BOUND, site.agent(primary).member()).await;
+    assert_eq!(again.expect("it has joined"), member);
     eventually("the check says yes", async || {
-        let answer = ask(checks, "/primary/store").await;
+        let answer = site.ask(primary, "/primary/store").await;
         answer.starts_with("HTTP/1.1 200").then_some(())
     })
     .await;
-    site.world
-        .write(&primary.endpoint, 1)
-        .expect("acknowledged");
-    assert_eq!(follow.current(), Some(primary.clone()));
-    let told = site.world.told(&primary.endpoint);
-    let touched = told[before.len()..]
-        .iter()
-        .filter(|action| !matches!(action, Action::Permit { .. }));
-    assert_eq!(touched.count(), 0, "{told:?}");
+    assert_eq!(site.write(primary).await, Outcome::Acknowledged);
+    assert_eq!(site.primary().await, (primary, epoch));
+    assert_eq!(site.stores[&primary].told(), told);
     site.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_loss_of_the_leader_moves_no_primary() {
-    let mut site = Site::start().await;
-    let (follow, primary) = site.settled().await;
-    let leader = site.leader().await;
+    let mut site = Site::with_three_servers().await;
+    let (load, before) = (site.busy().await, site.primary().await);
+    let begun = testkit::failover::moment::Moment::now();
+    let leader = eventually("a leader", async || site.servers.leader()).await;
     site.servers.stop(leader).await;
-    let until = Instant::now() + Duration::from_secs(3);
-    let mut value = 0;
-    while Instant::now() < until {
-        site.world
-            .write(&primary.endpoint, value)
-            .expect("every write is acknowledged");
-        value += 1;
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    assert_eq!(follow.current(), Some(primary));
-    site.stop().await;
+    load.outlasts(3).await;
+    assert_eq!(load.refused_since(begun), 0);
+    assert_eq!(site.primary().await, before);
+    site.finish(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_serves_on_pledges_after_the_loss_of_all_servers() {
-    let mut site = Site::start().await;
-    let (follow, primary) = site.settled().await;
-    for at in 0..3 {
-        site.servers.stop(at).await;
-    }
-    let until = Instant::now() + Duration::from_secs(4);
-    let mut value = 0;
-    while Instant::now() < until {
-        site.world
-            .write(&primary.endpoint, value)
-            .expect("every write is acknowledged");
-        value += 1;
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    for at in 0..3 {
-        site.servers.start(at).await;
-    }
-    site.leader().await;
-    let (_, now) = site.settled().await;
+async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
+    let mut site = Site::unattended(Plan {
+        more_servers: 2,
+        ..Plan::default()
+    })
+    .await;
+    site.start_agent(1).await;
+    let options = Options {
+        actor: "ada".to_owned(),
+        ..Options::default()
+    };
+    let apis = site.servers.apis.iter().map(ToString::to_string);
+    let admin = tenure_client::Client::new(apis, options)
+        .expect("a client")
+        .admin();
+    let first = FailoverOptions {
+        to: Some(node(1)),
+        reason: Note::new("the first").expect("short"),
+        ..FailoverOptions::default()
+    };
+    let choose = async || admin.failover(&site.service, first.clone()).await.ok();
+    let receipt = site.until("the first primary", choose).await.receipt;
     assert_eq!(
-        (now.epoch, &now.endpoint),
-        (primary.epoch, &primary.endpoint)
+        receipt.expect("it has confirmed").account.cause,
+        Cause::First
     );
-    assert_eq!(follow.current().map(|now| now.epoch), Some(primary.epoch));
+    let history = admin.history(0, Consistency::Linearizable).await;
+    let history = history.expect("the history");
+    let mut by_leader = history
+        .iter()
+        .filter(|it| it.actor.as_str() == "controller");
+    let is_named = by_leader.any(|it| it.reason.as_str().contains("ada: the first"));
+    assert!(is_named, "{history:?}");
+
+    // The primary has no replica yet.
+    let refused = site.switchover(None).await.expect_err("held");
+    assert!(
+        refused.held().is_some_and(|it| it.code.is_some()),
+        "{refused}"
+    );
+    let (_, forecasts) = admin.what_if_lost(&node(1)).await.expect("a forecast");
+    assert!(
+        matches!(&forecasts[..], [it] if it.decision.is_err()),
+        "{forecasts:?}"
+    );
+
+    site.start_agent(2).await;
+    site.in_sync(&[1, 2]).await;
+    let second = site.until("a switchover", async || site.switchover(None).await.ok());
+    site.receipt(second.await).await;
+    for api in &site.servers.apis {
+        let mut one = tenure_proto::v1::admin_client::AdminClient::connect(format!("http://{api}"))
+            .await
+            .expect("an API");
+        let shown = one
+            .receipts(tenure_proto::v1::ReceiptsRequest::default())
+            .await;
+        let shown = shown.expect("receipts").into_inner().receipts;
+        assert_eq!(Vec::from_iter(shown.iter().map(|it| it.epoch)), [2, 1]);
+    }
     site.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_primary_without_servers_and_pledges_stops_in_time() {
     let mut site = Site::start().await;
-    let (_follow, primary) = site.settled().await;
-    let at = site.at(&primary.endpoint);
-    let other = (at + 1) % 3;
-    site.stop_agent(other).await;
-    for at in 0..3 {
-        site.servers.stop(at).await;
-    }
-    eventually("the primary is fenced", async || {
-        let stopped = site.world.write(&primary.endpoint, 1) == Err(Refused::NotPrimary);
-        stopped.then_some(())
-    })
-    .await;
+    site.stop_agent(2).await;
+    site.servers.stop_all().await;
+    let is_fenced = async || matches!(site.write(1).await, Outcome::Refused(_)).then_some(());
+    eventually("the primary is fenced", is_fenced).await;
     site.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_leaves_hands_over_first() {
     let mut site = Site::start().await;
-    let (mut follow, primary) = site.settled().await;
-    let at = site.at(&primary.endpoint);
-    let agent = site.agents[at].as_mut().expect("it runs");
-    assert!(agent.leave(BOUND).await, "the role was handed over");
-    let next = async {
-        loop {
-            let next = follow.serving().await.expect("it is watched");
-            if next.epoch > primary.epoch {
-                return next;
-            }
-            follow.changed().await.expect("it is watched");
-        }
-    };
-    let next = tokio::time::timeout(BOUND, next).await.expect("it serves");
-    assert_ne!(next.endpoint, primary.endpoint);
-    site.stop_agent(at).await;
-    site.world.write(&next.endpoint, 1).expect("acknowledged");
+    let (primary, epoch) = site.primary().await;
+    assert!(site.agent(primary).leave(BOUND).await, "it hands over");
+    let (next, _) = site.serves_after(epoch).await;
+    assert_ne!(next, primary);
+    site.stop_agent(primary).await;
+    assert_eq!(site.write(next).await, Outcome::Acknowledged);
     site.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_of_another_cluster_or_with_a_taken_name_is_refused() {
     let mut site = Site::start().await;
-    let store = site.stores[2].clone();
-    let mut stranger = site.agent("elsewhere", 2, "stranger", &store).await;
-    let ended = tokio::time::timeout(BOUND, stranger.ended()).await;
-    let error = ended
-        .expect("it ends")
-        .expect_err("it is refused")
-        .to_string();
+    let config = |cluster: &str| AgentConfig {
+        cluster: cluster.to_owned(),
+        state_dir: site.folder.path().join(cluster),
+        ..site.agent_config(3)
+    };
+    let mut stranger = site.other_agent(config("elsewhere"), site.address(3)).await;
+    let ended = timeout(BOUND, stranger.ended()).await.expect("it ends");
+    let error = ended.expect_err("it is refused").to_string();
     let expected = "the servers belong to cluster \"test\", the configuration says \"elsewhere\"";
     assert!(error.starts_with(expected), "{error}");
     // A second agent with the same name is refused, and the leader names it. The first one keeps the node.
-    let double = site.agent(CLUSTER, 2, "double", &store).await;
-    let first = site.agents[2].as_mut().expect("it runs").member().await;
-    let first = first.expect("a member");
+    let double = site.other_agent(config(CLUSTER), site.address(3)).await;
     let admin = site.client.admin();
     eventually("the leader names the second agent", async || {
         let (_, heard) = admin.hearing().await.ok()?;
-        let own = heard.into_iter().find(|it| it.node == first.node)?;
+        let own = heard.into_iter().find(|it| it.node.0 == 3)?;
         own.doubled.map(drop)
     })
     .await;
-    let checks = site.agents[2].as_ref().expect("it runs").checks();
-    let status = ask(checks.expect("it listens"), "/status").await;
+    let status = site.ask(3, "/status").await;
     assert!(!status.contains("another agent has joined"), "{status}");
     double.stop().await.expect("the agent stops");
     site.stop().await;
@@ -270,22 +202,13 @@ async fn an_agent_of_another_cluster_or_with_a_taken_name_is_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_agent_sets_the_endpoint_of_its_instance() {
     let mut site = Site::start().await;
-    let (_follow, primary) = site.settled().await;
-    let at = (site.at(&primary.endpoint) + 1) % 3;
-    site.stop_agent(at).await;
-    let elsewhere = Endpoint::new("127.0.0.1:9").expect("an endpoint");
-    let folder = format!("agent-{at}");
-    let mut agent = site.agent(CLUSTER, at, &folder, &elsewhere).await;
-    let member = agent.member().await.expect("a member");
-    let discovery = site.client.discovery();
+    site.stop_agent(3).await;
+    let elsewhere = SocketAddr::from(([127, 0, 0, 1], 9));
+    let agent = site.other_agent(site.agent_config(3), elsewhere).await;
     eventually("the cluster has the new endpoint", async || {
-        let found = discovery
-            .resolve(&service(), Default::default())
-            .await
-            .ok()?;
-        let mut instances = found.instances.into_iter();
-        let own = instances.find(|instance| instance.node == member.node)?;
-        (own.endpoint == elsewhere).then_some(())
+        let mut instances = site.resolved().await?.instances.into_iter();
+        let own = instances.find(|instance| instance.node.0 == 3)?;
+        (own.endpoint.as_str() == "127.0.0.1:9").then_some(())
     })
     .await;
     agent.stop().await.expect("the agent stops");
@@ -294,12 +217,10 @@ async fn the_agent_sets_the_endpoint_of_its_instance() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_a_changed_weight_joins_once() {
-    use tenure_client::member::{NodeSpec, join};
-
-    let site = Site::start().await;
+    let site = Site::unattended(Plan::default()).await;
     let mut spec = NodeSpec {
         cluster: CLUSTER.to_owned(),
-        name: tenure_core::NodeName::new("extra").expect("a name"),
+        name: NodeName::new("extra").expect("a name"),
         id: None,
         zone: None,
         labels: None,
@@ -307,7 +228,7 @@ async fn a_node_with_a_changed_weight_joins_once() {
     };
     let first = join(&site.client, &spec).await.expect("it joins").member;
     (spec.id, spec.weight) = (Some(first.node), Some(7));
-    let second = tokio::time::timeout(BOUND, join(&site.client, &spec)).await;
+    let second = timeout(BOUND, join(&site.client, &spec)).await;
     let second = second.expect("the update is accepted").expect("it joins");
     assert_eq!(second.member.incarnation, first.incarnation.next());
     site.stop().await;

@@ -17,5 +17,6 @@ mod namespaces;
 mod operator;
 mod ports;
 mod redis;
+mod stores;
 mod watches;
 mod web;

@@ -1,8 +1,7 @@
 //! Real `mariadbd` processes under this build's agents and servers. Each test injects a fault,
 //! checks the decision, and checks that no commit is lost.
 //!
-//! Each fault occurs once or twice, or `TENURE_MYSQL_ROUNDS` times, always from a healthy state. A
-//! line that begins with `TALLY` has the results.
+//! Each fault occurs once or twice, or `TENURE_STORE_ROUNDS` times, always from a healthy state.
 #![allow(
     clippy::print_stdout,
     reason = "each test prints its results, and the runner shows them on a failure"
@@ -11,11 +10,8 @@
 mod adopt;
 mod alone;
 mod elsewhere;
-mod full;
 mod hands;
 mod interrupted;
-mod kills;
-mod load;
 mod looks;
 mod operators;
 mod proxied;
@@ -30,6 +26,5 @@ mod site;
 mod stuck;
 mod switching;
 mod table;
-mod tally;
 mod terms;
 mod weakened;

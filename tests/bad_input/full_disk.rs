@@ -27,11 +27,13 @@ enum Whose {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root for mounts"]
 async fn writes_go_on_when_the_disk_of_a_follower_is_full() {
     full(Whose::Follower).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root for mounts"]
 async fn others_take_over_when_the_disk_of_the_leader_is_full() {
     full(Whose::Leader).await;
 }
@@ -39,9 +41,7 @@ async fn others_take_over_when_the_disk_of_the_leader_is_full() {
 async fn full(whose: Whose) {
     let mut cluster = Cluster::prepare(Options::default()).expect("three servers");
     let small = 1;
-    let Some(disk) = SmallDisk::mount(cluster.servers()[small].data(), SIZE_MIB) else {
-        return;
-    };
+    let disk = SmallDisk::mount(cluster.servers()[small].data(), SIZE_MIB);
     cluster.expect_log(NO_ROOM);
     for at in 0..3 {
         cluster.launch(at).expect("started");

@@ -4,16 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Write as _;
 
-use tenure_core::Cause;
 use testkit::failover::moment::Moment;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 use testkit::mariadb::page::agents_account;
 use testkit::mariadb::writer::prepare;
 
-use super::load::Load;
 use super::sessions::Session;
 use super::setup::shown;
+use super::site::Load;
 use super::site::{ALL, Plan, Site};
 use testkit::mariadb::dialect::Dialect;
 
@@ -40,7 +39,7 @@ impl Site {
     async fn made_by_hand(dialect: Dialect) -> Site {
         let plan = Plan {
             dialect,
-            mariadbd: by_hand(dialect),
+            settings: by_hand(dialect),
             ..Plan::default()
         };
         let site = Site::unattended(plan).await;
@@ -119,7 +118,6 @@ pub async fn a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_not
     site.whole().await;
     load.acknowledged(300).await;
 
-    println!("longest gap {:.0} ms", load.longest_gap_ms(before));
     assert_eq!(load.unknown_since(before), 0, "no commit fails");
     assert_eq!(load.refused_since(before), 0, "none is refused");
     assert_eq!(site.processes(), processes, "nothing was restarted");
@@ -136,24 +134,14 @@ pub async fn a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_not
     site.all_alike().await;
 
     // The adopted service must now behave like any other service.
-    let load = site.load().await;
-    load.acknowledged(300).await;
-    let (primary, epoch) = site.primary().await;
-    site.kill(primary);
-    let (_, next) = site.serves_after(epoch).await;
-    load.acknowledged(200).await;
-    let receipt = site.receipt(next).await;
-    assert_eq!(receipt.account.cause, Cause::Exited);
-    assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
-    site.start_store(primary);
-    site.whole().await;
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
+    let load = site.busy().await;
+    site.survives_a_kill(&load).await;
+    site.finish(load).await;
 }
 
 /// A lock on the table of accounts makes the first promotions time out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn an_adoption_that_needs_several_attempts_fails_no_commit() {
     let mut site = Site::made_by_hand(Dialect::MariaDb).await;
     let (load, before) = (Load::at(site.address(PRIMARY)), Moment::now());

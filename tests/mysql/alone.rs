@@ -34,6 +34,7 @@ impl Site {
 /// In MariaDB one connection waits for the replica on behalf of its whole commit group. If a fence ends that
 /// connection first, the other clients of the group are told that their commits succeeded.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn a_fence_confirms_no_commit_of_a_waiting_group() {
     let mut site = Site::start().await;
     let (primary, _) = site.primary().await;
@@ -169,8 +170,7 @@ async fn is_guarded(site: &Site, dialect: Dialect, primary: u64) -> bool {
 /// being copied.
 pub async fn two_replicas_are_copied_from_a_primary_whose_commits_wait_for_them(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;
-    let load = site.load().await;
-    load.acknowledged(300).await;
+    let load = site.busy().await;
     let (primary, _) = site.primary().await;
     let replicas = [primary % 3 + 1, (primary + 1) % 3 + 1];
     // Otherwise an empty server could replay the whole binary log, and would need no copy.
@@ -187,7 +187,5 @@ pub async fn two_replicas_are_copied_from_a_primary_whose_commits_wait_for_them(
         .await
         .expect("both are copied");
     load.acknowledged(200).await;
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
+    site.finish(load).await;
 }

@@ -3,11 +3,9 @@
 
 use std::path::Path;
 
-use testkit::failover::moment::Moment;
 use testkit::mariadb::config::AGENT;
 
 use super::site::{Plan, Site, eventually, rounds};
-use super::tally::Tally;
 
 /// The primary, whose process the agents cannot find locally, and the replica that needs a copy.
 const PRIMARY: u64 = 1;
@@ -58,17 +56,15 @@ impl Site {
     /// Restarts the late replica's agent with more settings.
     async fn told_how(&mut self, settings: String) {
         self.plan.agent = settings;
-        self.drop_agent(LATE);
-        self.start_agent(LATE).await;
+        self.restart_agents(&[LATE]).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn an_operator_program_fetches_the_backup_from_another_machine() {
     let mut site = Site::with_primary_elsewhere().await;
-    let mut tally = Tally::of("data are copied from another machine");
-    let load = site.load().await;
-    load.acknowledged(300).await;
+    let load = site.busy().await;
     let backup = site.backup_there();
     let stream = site.program("backup", &format!("{backup}backup --stream=xbstream\n"));
     for _ in 0..rounds(1) {
@@ -85,24 +81,18 @@ async fn an_operator_program_fetches_the_backup_from_another_machine() {
         println!("{said}");
         assert_eq!(site.data_of(LATE), data, "nothing is touched");
 
-        let returns = Moment::now();
         site.told_how(format!("backup = {stream}\n")).await;
         site.whole().await;
-        tally.since("back in sync", returns);
-        tally.decided("copied from the output of `backup`");
         assert_ne!(site.data_of(LATE), data, "its data are a copy");
     }
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
+    site.finish(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn an_operator_program_does_the_whole_copy() {
     let mut site = Site::with_primary_elsewhere().await;
-    let mut tally = Tally::of("a program of the operator's copies data");
-    let load = site.load().await;
-    load.acknowledged(300).await;
+    let load = site.busy().await;
     let own = site.stores[&LATE].files.folder.clone();
     let copying = copying(&own);
     let copies = site.program("reclone", &format!("{}{copying}", site.backup_there()));
@@ -111,7 +101,6 @@ async fn an_operator_program_does_the_whole_copy() {
         site.whole().await;
         let data = site.data_of(LATE);
         site.comes_too_late().await;
-        let returns = Moment::now();
         load.acknowledged(100).await;
         site.until("the copy is reported", || async {
             let said = site.remark(LATE).await;
@@ -119,13 +108,9 @@ async fn an_operator_program_does_the_whole_copy() {
         })
         .await;
         site.whole().await;
-        tally.since("back in sync", returns);
-        tally.decided("copied by `reclone`");
         assert_ne!(site.data_of(LATE), data, "its data are a copy");
     }
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
+    site.finish(load).await;
 }
 
 /// A script that makes a backup, stops the server in `own`, and replaces its data.

@@ -42,6 +42,7 @@ impl Site {
 
 /// `FLUSH PRIVILEGES` is logged as a transaction, which the primary does not have.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn statements_on_replicas_that_change_no_data_stop_no_replication() {
     let mut site = Site::start().await;
     let load = site.load().await;
@@ -163,11 +164,9 @@ impl Site {
 
 /// The plug-in refuses a password that was set before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn accounts_are_made_where_a_password_may_be_set_only_once() {
-    let plan = Plan {
-        mariadbd: "plugin-load-add = password_reuse_check",
-        ..Plan::default()
-    };
+    let plan = Plan::with("plugin-load-add = password_reuse_check");
     let mut site = Site::of(plan).await;
     let load = site.load().await;
     load.acknowledged(50).await;
@@ -178,11 +177,9 @@ async fn accounts_are_made_where_a_password_may_be_set_only_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn a_replica_whose_filter_leaves_transactions_out_is_named_and_never_takes_over() {
-    let plan = Plan {
-        mariadbd: "replicate-do-db = app",
-        ..Plan::default()
-    };
+    let plan = Plan::with("replicate-do-db = app");
     let mut site = Site::empty(plan).await;
     site.choose_first().await;
     let (primary, epoch) = site.primary().await;
@@ -199,7 +196,7 @@ async fn a_replica_whose_filter_leaves_transactions_out_is_named_and_never_takes
 pub async fn scheduled_events_move_with_the_primary(dialect: Dialect) {
     let plan = Plan {
         dialect,
-        mariadbd: "event-scheduler = ON",
+        settings: "event-scheduler = ON",
         ..Plan::default()
     };
     let mut site = Site::of(plan).await;
@@ -277,6 +274,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn a_reader_of_the_binary_log_stays_attached_where_it_is_allowed_and_is_named_elsewhere() {
     let account = [
         "CREATE USER 'cdc'@'%' IDENTIFIED BY 'cdc'",

@@ -81,6 +81,7 @@ async fn interrupted<T>(
 
 /// A replica that still received after its answer to a survey could acknowledge writes that the failover loses.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn after_an_interrupted_follow_an_old_primary_can_be_detached_and_says_how_it_returned() {
     let mut site = Site::start().await;
     let (old, epoch) = site.primary().await;
@@ -114,6 +115,7 @@ async fn after_an_interrupted_follow_an_old_primary_can_be_detached_and_says_how
 
 /// The leader ignores the offset in an earlier epoch. It would pass over a replica that alone has the latest writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn what_arrives_after_an_interrupted_follow_does_not_count_towards_the_old_epoch() {
     let mut site = Site::patient().await;
     let (_, epoch) = site.primary().await;
@@ -150,6 +152,7 @@ async fn what_arrives_after_an_interrupted_follow_does_not_count_towards_the_old
 
 /// The driver gets no `Resume` after its pause, as when the leader dies during a switchover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn settings_are_still_restored_after_a_pause_that_ran_out() {
     let mut site = Site::patient().await;
     let (primary, _) = site.primary().await;

@@ -1,21 +1,12 @@
-//! Routine operator actions, chosen by a seed, against real servers under load.
-//!
-//! After each action, every replica must be in sync again. The primary may move only if the action justifies it.
-//! At the end, no commit may be missing.
+//! What operators do to MariaDB and MySQL.
 
-use std::time::Duration;
-
-use tenure_core::{Epoch, Note};
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
-use testkit::power_loss::chance::Chance;
-use testkit::seeded::Seeded;
+use testkit::mariadb::server::Mariadb;
 
-use super::load::Load;
-use super::site::{ALL, Site, service};
-
-const IN_GATE: u32 = 6;
+use super::site::{ALL, Site};
+use crate::stores::operators;
 
 /// What an operator does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,43 +27,21 @@ enum Act {
     DropProgress,
     /// `KILL` of every connection at the primary.
     KillSessions,
-    /// A replica is stopped and started.
-    RestartReplica,
-    /// The primary's agent is killed and started.
-    RestartAgent,
-    /// The primary is frozen for less than its lease.
-    ShortFreeze,
-    /// A complete `tenure switchover`.
-    Switchover,
-    /// The primary's process is killed and started.
-    KillPrimary,
 }
 
-const ACTS: [Act; 13] = [
-    Act::FlushPrivileges,
-    Act::DropAccounts,
-    Act::ExpireAccounts,
-    Act::ChangeSettings,
-    Act::StopReplication,
-    Act::OpenReplica,
-    Act::DropProgress,
-    Act::KillSessions,
-    Act::RestartReplica,
-    Act::RestartAgent,
-    Act::ShortFreeze,
-    Act::Switchover,
-    Act::KillPrimary,
-];
+impl operators::Act<Mariadb> for Act {
+    const ALL: &[Self] = &[
+        Self::FlushPrivileges,
+        Self::DropAccounts,
+        Self::ExpireAccounts,
+        Self::ChangeSettings,
+        Self::StopReplication,
+        Self::OpenReplica,
+        Self::DropProgress,
+        Self::KillSessions,
+    ];
 
-impl Act {
-    /// Whether this action may move the primary.
-    fn may_move(self) -> bool {
-        matches!(self, Self::Switchover | Self::KillPrimary)
-    }
-
-    async fn carry_out(self, site: &mut Site, chance: &mut Chance) {
-        let (primary, epoch) = site.primary().await;
-        let replica = (primary + chance.below(2)) % 3 + 1;
+    async fn carry_out(self, site: &mut Site, primary: u64, replica: u64) {
         match self {
             Self::FlushPrivileges => site.tell(replica, &["FLUSH PRIVILEGES"]).await,
             Self::DropAccounts => site.each_account(primary, "DROP USER").await,
@@ -89,29 +58,36 @@ impl Act {
                 site.shows(primary, restored, "1").await;
             }
             Self::KillSessions => site.kill_sessions(primary).await,
-            Self::RestartReplica => {
-                site.kill(replica);
-                site.start_store(replica);
-            }
-            Self::RestartAgent => {
-                site.drop_agent(primary);
-                site.start_agent(primary).await;
-            }
-            Self::ShortFreeze => {
-                site.freeze(primary);
-                tokio::time::sleep(Duration::from_millis(300)).await;
-                site.thaw(primary);
-            }
-            Self::Switchover => {
-                let admin = site.client.admin();
-                let moved = admin.switchover(&service(), None, Note::default()).await;
-                assert!(moved.expect("moved").epoch > epoch);
-            }
-            Self::KillPrimary => {
-                site.kill(primary);
-                site.start_store(primary);
-            }
         }
+    }
+
+    async fn replicates(site: &Site, primary: u64) {
+        // A replica may stop at the act only when it comes to apply it. So it must have applied later writes.
+        let primary = site.address(primary);
+        let rows = link::ask(primary, OPERATOR, "SELECT COUNT(*) FROM app.writes").await;
+        let rows: u64 = rows.expect("it answers")[0];
+        for node in ALL {
+            let applied = format!("SELECT COUNT(*) >= {rows} FROM app.writes");
+            site.shows(node, &applied, "1").await;
+        }
+        site.until("every replica applies", || async {
+            for node in ALL
+                .into_iter()
+                .filter(|node| site.address(*node) != primary)
+            {
+                let rows = link::ask(site.address(node), OPERATOR, "SHOW REPLICA STATUS").await;
+                let row: mysql_async::Row = rows.ok()?.pop()?;
+                for thread in ["IO", "SQL"] {
+                    let state =
+                        |side| row.get::<String, _>(format!("{side}_{thread}_Running").as_str());
+                    state("Slave")
+                        .or(state("Replica"))
+                        .filter(|it| it == "Yes")?;
+                }
+            }
+            Some(())
+        })
+        .await;
     }
 }
 
@@ -174,59 +150,5 @@ pub async fn ordinary_acts_lose_nothing_and_move_nothing_without_need(dialect: D
         Dialect::MariaDb => "cargo xtask operators --only mariadb",
         Dialect::MySql => "cargo xtask operators --only mysql",
     };
-    let run = Seeded::from_env("TENURE_OPERATORS", IN_GATE, repeat);
-    let mut chance = Chance::new(run.seed);
-    let mut site = Site::of_store(dialect).await;
-    let load = site.load().await;
-    load.acknowledged(200).await;
-    for step in 1..=run.steps {
-        let act = ACTS[chance.up_to(ACTS.len() - 1)];
-        let (before, epoch) = site.primary().await;
-        println!("step {step}: {act:?}, primary db-{before}, epoch {epoch}");
-        act.carry_out(&mut site, &mut chance).await;
-        settled(&mut site, &load, act, epoch).await;
-    }
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
-}
-
-/// Waits for commits and for all replicas to be in sync. Checks that the primary moved only if the
-/// act allows it.
-async fn settled(site: &mut Site, load: &Load, act: Act, epoch: Epoch) {
-    load.acknowledged(50).await;
-    site.whole().await;
-    let (_, now) = site.primary().await;
-    assert!(
-        act.may_move() || now == epoch,
-        "{act:?} moved the primary: {:?}",
-        site.receipt(now).await
-    );
-    // A replica may stop at the act only when it comes to apply it. So it must have applied later writes.
-    let primary = site.primary_now().await;
-    let rows = link::ask(primary, OPERATOR, "SELECT COUNT(*) FROM app.writes").await;
-    let rows: u64 = rows.expect("it answers")[0];
-    for node in ALL {
-        let applied = format!("SELECT COUNT(*) >= {rows} FROM app.writes");
-        site.shows(node, &applied, "1").await;
-    }
-    site.until("every replica applies", || async {
-        for node in ALL
-            .into_iter()
-            .filter(|node| site.address(*node) != primary)
-        {
-            let rows = link::ask(site.address(node), OPERATOR, "SHOW REPLICA STATUS").await;
-            let row: mysql_async::Row = rows.ok()?.pop()?;
-            for thread in ["IO", "SQL"] {
-                let state =
-                    |side| row.get::<String, _>(format!("{side}_{thread}_Running").as_str());
-                state("Slave")
-                    .or(state("Replica"))
-                    .filter(|it| it == "Yes")?;
-            }
-        }
-        Some(())
-    })
-    .await;
-    site.settled().await;
+    operators::run::<_, Act>(Site::of_store(dialect).await, 6, repeat).await;
 }

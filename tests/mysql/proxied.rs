@@ -73,6 +73,7 @@ fn free() -> SocketAddr {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd, haproxy"]
 async fn pools_follow_the_primary_through_the_local_proxy_and_through_haproxy() {
     let mut site = Site::unattended(Plan::default()).await;
     let (local, primary, replicas) = (free(), free(), free());

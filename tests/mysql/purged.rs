@@ -8,7 +8,6 @@ use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 
 use super::site::{Site, rounds};
-use super::tally::Tally;
 
 /// The text before an estimate.
 const ABOUT: &str = " of about ";
@@ -48,11 +47,10 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn a_replica_that_needs_purged_logs_is_resynced_automatically() {
     let mut site = Site::start().await;
-    let mut tally = Tally::of("a replica lacks what the primary has purged");
-    let load = site.load().await;
-    load.acknowledged(300).await;
+    let load = site.busy().await;
     for _ in 0..rounds(1) {
         let (primary, epoch) = site.primary().await;
         let late = primary % 3 + 1;
@@ -63,8 +61,6 @@ async fn a_replica_that_needs_purged_logs_is_resynced_automatically() {
         load.acknowledged(300).await;
         site.purge(primary).await;
         load.acknowledged(100).await;
-        tally.gap_while("it is away", &load, before);
-        let returns = Moment::now();
         site.start_store(late);
         let said = site
             .until("the copy is reported", || async {
@@ -77,14 +73,9 @@ async fn a_replica_that_needs_purged_logs_is_resynced_automatically() {
         let about: u64 = about.and_then(|it| it.parse().ok()).expect("bytes");
         assert!(about > FIRST_FILE, "{said}");
         site.whole().await;
-        tally.since("back in sync", returns);
         assert_ne!(site.data_of(late), data, "its data is a copy");
         assert_eq!(site.primary().await, (primary, epoch));
         assert_eq!(load.unknown_since(before), 0, "no commit fails");
-        tally.gap_while("it is copied", &load, returns);
-        tally.decided("resynced");
     }
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
+    site.finish(load).await;
 }

@@ -5,9 +5,9 @@ use tenure_core::controller::Hold;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 
-use super::load::Load;
 use super::replicas::alter_replica;
 use super::setup::shown;
+use super::site::Load;
 use super::site::Site;
 
 /// Longer than any test.
@@ -58,6 +58,7 @@ impl Site {
 
 /// Both replicas receive commits while they do not acknowledge. Their agents then attach them again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn commits_whose_acknowledgements_were_lost_do_not_stop_the_primary() {
     let mut site = Site::patient().await;
     let before = site.primary().await;
@@ -86,13 +87,12 @@ async fn commits_whose_acknowledgements_were_lost_do_not_stop_the_primary() {
     }
     load.acknowledged(100).await;
     assert_eq!(site.primary().await, before, "the primary keeps its role");
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
+    site.finish(load).await;
 }
 
 /// Only node 2 has the latest commits, and it cannot apply them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn a_relay_log_is_kept_by_the_agent_and_proves_nothing_once_an_operator_discards_it() {
     let mut site = Site::patient().await;
     site.drop_agent(1);
@@ -126,7 +126,5 @@ async fn a_relay_log_is_kept_by_the_agent_and_proves_nothing_once_an_operator_di
 
     site.start_store(1);
     site.whole().await;
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
+    site.finish(load).await;
 }

@@ -1,20 +1,16 @@
 //! Unusable replicas: one whose replication has broken, and one that is far behind.
 
 use tenure_core::Cause;
-use testkit::failover::moment::Moment;
 use testkit::mariadb::config::{KEEPER, OPERATOR};
 
 use super::sessions::Session;
 use super::site::{Site, eventually, rounds};
-use super::tally::Tally;
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 
 pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;
-    let mut tally = Tally::of("a replica's replication is broken, then the primary killed");
-    let load = site.load().await;
-    load.acknowledged(300).await;
+    let load = site.busy().await;
     // The agent sets `super_read_only` again at its next observation, so both statements go together.
     let rename = |tables| match dialect {
         Dialect::MariaDb => format!("RENAME TABLE {tables}"),
@@ -24,10 +20,8 @@ pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dia
         let (primary, epoch) = site.primary().await;
         let (broken, other) = (primary % 3 + 1, (primary + 1) % 3 + 1);
         // Make the primary's next writes fail on this replica.
-        let breaks = Moment::now();
         alter_replica(&site, broken, &rename("app.writes TO app.hidden")).await;
         site.left_out(broken).await;
-        tally.since("left out", breaks);
         let said = site
             .until("its remark", || async {
                 let said = site.remark(broken).await;
@@ -39,13 +33,10 @@ pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dia
         println!("{code}: {why}");
         load.acknowledged(200).await;
 
-        let before = Moment::now();
         site.kill(primary);
         let (successor, next) = site.serves_after(epoch).await;
         load.acknowledged(200).await;
         let receipt = site.receipt(next).await;
-        tally.moved(&receipt);
-        tally.gap(&load, before);
         assert_eq!(successor, other, "the replica with all writes");
         assert_eq!(receipt.account.cause, Cause::Exited);
         assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
@@ -53,25 +44,19 @@ pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dia
         site.start_store(primary);
         site.in_sync_at_least(&[primary, other]).await;
 
-        let repaired = Moment::now();
         let own = Session::open(site.address(broken), OPERATOR).await;
         own.tell("SET SESSION sql_log_bin = 0").await;
         own.tell(&rename("app.hidden TO app.writes")).await;
         site.whole().await;
-        tally.since("back in sync", repaired);
     }
     load.acknowledged(200).await;
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
+    site.finish(load).await;
 }
 
 /// The replica receives and acknowledges, but applies nothing.
 pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;
-    let mut tally = Tally::of("a replica is far behind, then the primary killed");
-    let load = site.load().await;
-    load.acknowledged(300).await;
+    let load = site.busy().await;
     for _ in 0..rounds(1) {
         let (primary, epoch) = site.primary().await;
         let (late, other) = (primary % 3 + 1, (primary + 1) % 3 + 1);
@@ -82,13 +67,10 @@ pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: 
             "{}",
             tenure_core::wording::join(&site.explained().await.facts, "\n")
         );
-        let before = Moment::now();
         site.kill(primary);
         let (successor, next) = site.serves_after(epoch).await;
         load.acknowledged(200).await;
         let receipt = site.receipt(next).await;
-        tally.moved(&receipt);
-        tally.gap(&load, before);
         let considered = &receipt.account.considered;
         let at = |node: u64| {
             let found = considered.iter().find(|it| it.node.0 == node);
@@ -98,24 +80,14 @@ pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: 
         };
         // Received transactions count. So the late replica may be ahead of the one that has applied
         // everything.
-        match successor == other {
-            true => tally.also("passed over"),
-            false => {
-                tally.also("waited for");
-                assert!(at(late) > at(other), "{considered:?}");
-            }
-        }
+        assert!(successor == other || at(late) > at(other), "{considered:?}");
         assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
-        let released = Moment::now();
         drop(lock);
         site.start_store(primary);
         site.whole().await;
-        tally.since("back in sync", released);
     }
     load.acknowledged(200).await;
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
+    site.finish(load).await;
 }
 
 /// Runs a statement that locks a table on a replica, outside the binary log.

@@ -4,13 +4,11 @@
 use std::path::Path;
 use std::process::Command;
 
-use testkit::failover::moment::Moment;
 use testkit::mariadb::config::{OPERATOR, WRITER};
 use testkit::mariadb::link;
 use tokio::task::JoinHandle;
 
 use super::site::{Plan, Site, eventually, rounds};
-use super::tally::Tally;
 use testkit::mariadb::dialect::Dialect;
 
 /// The rows of a saved extract of a binary log, as the store's own tool shows them.
@@ -39,13 +37,13 @@ pub async fn an_old_primary_with_transactions_of_its_own_saves_them_and_is_in_sy
 
 /// A server that compresses its transactions logs them in another format.
 pub async fn an_old_primary_that_packs_its_transactions_saves_them_as_well(dialect: Dialect) {
-    let mariadbd = match dialect {
+    let settings = match dialect {
         Dialect::MariaDb => "log-bin-compress = 1\nlog-bin-compress-min-len = 10",
         Dialect::MySql => "binlog-transaction-compression = ON",
     };
     returns_with_its_own(Plan {
         dialect,
-        mariadbd,
+        settings,
         ..Plan::default()
     })
     .await;
@@ -54,30 +52,24 @@ pub async fn an_old_primary_that_packs_its_transactions_saves_them_as_well(diale
 async fn returns_with_its_own(plan: Plan) {
     let dialect = plan.dialect;
     let mut site = Site::of(plan).await;
-    let mut tally = Tally::of("the old primary returns with transactions of its own");
     for round in 0..rounds(1) {
-        let mut load = site.load().await;
-        load.acknowledged(300).await;
+        let mut load = site.busy().await;
         load.rest().await;
         let (primary, epoch) = site.primary().await;
-        let number = ALONE + u64::from(round);
-        let alone = alone_at(&site, primary, number).await;
+        let number = ALONE + round;
+        let alone = alone_at(&mut site, primary, number).await;
         let (_, next) = site.serves_after(epoch).await;
         let receipt = site.receipt(next).await;
-        tally.moved(&receipt);
         assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
         alone
             .await
             .expect("asked")
             .expect_err("nobody acknowledged it");
-        let after = site.load().await;
-        after.acknowledged(300).await;
-        let returns = Moment::now();
+        let after = site.busy().await;
         site.start_store(primary);
         let said = site.returned(next).await;
         println!("{said}");
         let (verdict, _) = said.split_once(": ").expect("a verdict");
-        tally.also(verdict);
         assert!(matches!(verdict, "diverged" | "ahead"), "{said}");
         let saved = site.saved(primary);
         let found = saved
@@ -87,7 +79,6 @@ async fn returns_with_its_own(plan: Plan) {
         let row = number.to_string();
         assert!(tail.contains("alone") && tail.contains(&row), "{tail}");
         site.whole().await;
-        tally.since("back in sync", returns);
         let own = "SELECT number FROM app.writes WHERE writer = 'alone'";
         for node in super::site::ALL {
             let rows: Vec<u64> = link::ask(site.address(node), OPERATOR, own)
@@ -108,20 +99,19 @@ async fn returns_with_its_own(plan: Plan) {
 
 /// The agent reaches its verdict before the copy, and restarts before the copy ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn a_verdict_outlives_an_agent_that_is_restarted_while_data_are_copied() {
     let mut site = Site::start().await;
-    let mut load = site.load().await;
-    load.acknowledged(300).await;
+    let mut load = site.busy().await;
     load.rest().await;
     let (primary, epoch) = site.primary().await;
-    let alone = alone_at(&site, primary, ALONE).await;
+    let alone = alone_at(&mut site, primary, ALONE).await;
     let (_, next) = site.serves_after(epoch).await;
     alone
         .await
         .expect("asked")
         .expect_err("nobody acknowledged it");
-    let after = site.load().await;
-    after.acknowledged(300).await;
+    let after = site.busy().await;
     let data = site.data_of(primary);
     site.start_store(primary);
     site.until("its data are copied", || async {
@@ -148,14 +138,16 @@ async fn a_verdict_outlives_an_agent_that_is_restarted_while_data_are_copied() {
     site.whole().await;
     after.acknowledged(200).await;
     site.nothing_lost(load).await;
-    site.nothing_lost(after).await;
-    site.all_alike().await;
-    site.stop().await;
+    site.finish(after).await;
 }
 
 /// Makes the primary log a row that no replica receives, then kills it. Returns the writer's
 /// result.
-async fn alone_at(site: &Site, primary: u64, number: u64) -> JoinHandle<mysql_async::Result<()>> {
+async fn alone_at(
+    site: &mut Site,
+    primary: u64,
+    number: u64,
+) -> JoinHandle<mysql_async::Result<()>> {
     let replicas = [primary % 3 + 1, (primary + 1) % 3 + 1];
     // The server continues a commit whose client has left. Two such commits would keep the next one
     // out of the log.
@@ -175,7 +167,7 @@ async fn alone_at(site: &Site, primary: u64, number: u64) -> JoinHandle<mysql_as
         [b"alone".as_slice(), &number.to_le_bytes()].concat(),
         format!("'alone', {number}").into_bytes(),
     ];
-    if site.plan.mariadbd.contains("compress") {
+    if site.plan.settings.contains("compress") {
         // A search cannot find a compressed row. It is in the log once its commit has waited a
         // while for a replica.
         site.has_writes(primary, "TIME >= 1", true).await;

@@ -105,9 +105,9 @@ pub async fn everything_works_where_tls_is_required(dialect: Dialect) {
     );
     let mut site = Site::unattended(Plan {
         dialect,
-        mariadbd: format!("ssl-ca = {at}/ca\nssl-cert = {at}/cert\nssl-key = {at}/key").leak(),
+        settings: format!("ssl-ca = {at}/ca\nssl-cert = {at}/cert\nssl-key = {at}/key").leak(),
         agent: tls.clone(),
-        first: None,
+        ..Plan::default()
     })
     .await;
     site.refuses(&format!("{tls}tls.server_name = 'db.example'"))

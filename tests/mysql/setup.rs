@@ -5,8 +5,11 @@ use testkit::mariadb::config::{OPERATOR, WRITER};
 use testkit::mariadb::link;
 use testkit::mariadb::writer::TABLE;
 
-use super::site::{ALL, Plan, Site, lone};
+use super::site::{ALL, Plan, Site, WAIT};
+use crate::stores::site::Kind as _;
 use testkit::mariadb::dialect::Dialect;
+use testkit::mariadb::server::Mariadb;
+use testkit::store::Store as _;
 
 /// The value of `SHOW GLOBAL what` at a server.
 pub async fn shown(site: &Site, node: u64, what: &str) -> String {
@@ -78,9 +81,12 @@ pub async fn three_empty_servers_become_a_primary_and_two_replicas_that_acknowle
 
 /// Every instance starts read-only for accounts with a writer's ordinary rights.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn an_instance_without_a_role_takes_no_writes() {
     let folder = tempfile::tempdir().expect("a folder");
-    let store = lone(folder.path()).await;
+    let mut store = Mariadb::prepare(&Plan::default(), folder.path(), folder.path().join("1"), 1);
+    store.start().expect("started");
+    store.wait_until_up(WAIT).await.expect("an answer");
     let refused = link::tell(store.address, WRITER, &TABLE).await;
     let refused = refused.expect_err("it takes no writes").to_string();
     assert!(refused.contains("1290"), "{refused}");

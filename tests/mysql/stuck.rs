@@ -5,25 +5,23 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 
 use tenure_core::Cause;
-use testkit::failover::moment::Moment;
 use testkit::mariadb::config::{KEEPER, OPERATOR, WRITER};
 use testkit::mariadb::link;
 
 use super::sessions::Session;
-use super::site::{Plan, Site, eventually, rounds};
-use super::tally::Tally;
+use super::site::{ALL, Plan, Site, eventually, rounds};
+use crate::stores::scenarios::the_disk_fills;
+use testkit::mariadb::server::Mariadb;
 
 /// A backup that stays in its last stage blocks all commits. The server still answers queries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn a_primary_whose_commits_all_hang_is_moved_although_it_answers() {
     let mut site = Site::start().await;
-    let mut tally = Tally::of("all commits hang, and a ping is answered");
-    let load = site.load().await;
-    load.acknowledged(300).await;
+    let load = site.busy().await;
     for _ in 0..rounds(1) {
         let (primary, epoch) = site.primary().await;
         let backup = Session::open(site.address(primary), KEEPER).await;
-        let before = Moment::now();
         for stage in ["START", "FLUSH", "BLOCK_DDL", "BLOCK_COMMIT"] {
             backup.tell(&format!("BACKUP STAGE {stage}")).await;
         }
@@ -38,20 +36,11 @@ async fn a_primary_whose_commits_all_hang_is_moved_although_it_answers() {
             })
             .await;
         println!("{said}");
-        let (_, next) = site.serves_after(epoch).await;
+        let receipt = site.moved(epoch, Cause::Stuck).await;
         load.acknowledged(200).await;
-        let receipt = site.receipt(next).await;
-        tally.moved(&receipt);
-        tally.gap(&load, before);
-        println!("{:?}", receipt.account.evidence);
-        assert_eq!(receipt.account.cause, Cause::Stuck);
-        assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
-        site.whole().await;
-        println!("it returned: {}", site.returned(next).await);
+        site.rejoined(&receipt).await;
     }
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
+    site.finish(load).await;
 }
 
 /// A file system on a file, which can be frozen.
@@ -74,9 +63,7 @@ fn ran(program: &str, arguments: &[&str]) -> Result<(), String> {
 }
 
 impl Frozen {
-    /// Mounts the disk. If that is not permitted, prints the reason and returns None.
-    #[expect(clippy::print_stdout, reason = "a skipped check must be visible")]
-    fn mount(folder: &Path) -> Option<Frozen> {
+    fn mount(folder: &Path) -> Frozen {
         let (image, at) = (folder.join("image"), folder.join("disk"));
         std::fs::create_dir(&at).expect("a folder");
         let file = std::fs::File::create(&image).expect("a file");
@@ -84,16 +71,9 @@ impl Frozen {
         let (image, place) = (image.display().to_string(), at.display().to_string());
         let mounted = ran("mkfs.ext4", &["-q", "-F", &image])
             .and_then(|()| ran("mount", &["-o", "loop", &image, &place]));
-        match mounted {
-            Ok(()) => Some(Frozen {
-                at,
-                guard: Mutex::new(None),
-            }),
-            Err(why) => {
-                println!("SKIPPED: no file system of its own can be mounted here: {why}");
-                None
-            }
-        }
+        mounted.expect("a file system on a loop device");
+        let guard = Mutex::new(None);
+        Frozen { at, guard }
     }
 
     fn freeze(&self) {
@@ -133,23 +113,19 @@ impl Drop for Frozen {
 /// All writes hang on the disk, and cannot even be killed. So no replica may take over before the
 /// lease expires.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd, root for loop devices"]
 async fn a_primary_whose_disk_hangs_is_replaced_and_follows_after_the_thaw() {
     let place = tempfile::tempdir().expect("a folder");
-    let Some(disk) = Frozen::mount(place.path()) else {
-        return;
-    };
+    let disk = Frozen::mount(place.path());
     let mut site = Site::of(Plan {
         first: Some(disk.at.join("mariadbd")),
         ..Plan::default()
     })
     .await;
-    let mut tally = Tally::of("the primary's disk hangs");
-    let load = site.load().await;
-    load.acknowledged(300).await;
+    let load = site.busy().await;
     for _ in 0..rounds(1) {
         let (primary, epoch) = site.primary().await;
         assert_eq!(primary, 1, "the node with the separate disk");
-        let before = Moment::now();
         disk.freeze();
         let (_, next) = site.serves_after(epoch).await;
         let answers = link::ask::<u64>(site.address(primary), OPERATOR, "SELECT 1").await;
@@ -159,16 +135,11 @@ async fn a_primary_whose_disk_hangs_is_replaced_and_follows_after_the_thaw() {
         );
         load.acknowledged(200).await;
         let receipt = site.receipt(next).await;
-        tally.moved(&receipt);
-        tally.gap(&load, before);
         println!("{:?}", receipt.account.evidence);
         assert_eq!(receipt.account.cause, Cause::Stuck);
         assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
-        let returns = Moment::now();
         disk.thaw();
-        site.whole().await;
-        tally.since("back in sync", returns);
-        println!("it returned: {}", site.returned(next).await);
+        site.rejoined(&receipt).await;
         // The old primary may catch up slowly, because its disk is a file.
         eventually("it is primary once more", || async {
             site.switchover(Some(primary)).await.ok()
@@ -176,8 +147,41 @@ async fn a_primary_whose_disk_hangs_is_replaced_and_follows_after_the_thaw() {
         .await;
         site.whole().await;
     }
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
+    site.finish(load).await;
     drop(disk);
+}
+
+/// The `stop` program stops a server in order. MariaDB would then report success for commits that no replica has.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn a_primary_whose_fence_fails_is_killed_before_its_stop_program_runs() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let record = |node: u64| folder.path().join(node.to_string());
+    let mut site = Site::unattended(Plan::default()).await;
+    for node in ALL {
+        let pid = site.stores[&node].pid().expect("the server runs");
+        let record = record(node).display().to_string();
+        let script = format!("echo $(grep State: /proc/{pid}/status) > {record}");
+        site.plan.agent = format!("stop = ['sh', '-c', '{script}']\n");
+        site.start_agent(node).await;
+    }
+    site.serving().await;
+    let (primary, _) = site.primary().await;
+    site.freeze(primary);
+    let state = eventually("the stop program has run", async || {
+        let text = std::fs::read_to_string(record(primary)).ok();
+        text.filter(|text| text.ends_with('\n'))
+    })
+    .await;
+    // The server is this test's child. It is a zombie until the test has seen its exit.
+    assert!(state == "\n" || state.contains("zombie"), "{state}");
+    site.stop().await;
+}
+
+/// The initial data take a third of the disk, and a copy in progress takes another third. Some versions wait for free
+/// space, and some exit.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd, root for mounts"]
+async fn a_primary_whose_disk_is_full_is_replaced_and_follows_when_there_is_room() {
+    the_disk_fills::<Mariadb>(Plan::default(), 192, &[Cause::Stuck, Cause::Exited]).await;
 }

@@ -1,6 +1,5 @@
-//! Switchovers: under load, with obstacles, and aborted.
+//! Switchovers with obstacles.
 
-use tenure_core::Completeness;
 use tenure_core::controller::HoldCode;
 use testkit::failover::moment::Moment;
 use testkit::mariadb::config::{KEEPER, OPERATOR, WRITER};
@@ -8,56 +7,20 @@ use testkit::mariadb::link;
 
 use super::sessions::Session;
 use super::site::{Site, rounds};
-use super::tally::Tally;
 use testkit::mariadb::dialect::Dialect;
-
-pub async fn a_switchover_under_load_fails_no_commit(dialect: Dialect) {
-    let mut site = Site::of_store(dialect).await;
-    let mut tally = Tally::of("a switchover under load");
-    let load = site.load().await;
-    load.acknowledged(300).await;
-    let begun = Moment::now();
-    for _ in 0..rounds(3) {
-        let (_, epoch) = site.primary().await;
-        let before = Moment::now();
-        let next = site.switchover(None).await.expect("moved");
-        assert!(next > epoch);
-        load.acknowledged(200).await;
-        let receipt = site.receipt(next).await;
-        tally.moved(&receipt);
-        tally.gap(&load, before);
-        assert_eq!(receipt.account.completeness, Completeness::Equal);
-        site.whole().await;
-        // The new primary writes its epoch before the old one is compared with it.
-        assert_eq!(site.returned(next).await, "behind: it has no extra writes");
-    }
-    assert_eq!(
-        load.unknown_since(begun),
-        0,
-        "a client that waits sees no commit fail"
-    );
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
-}
 
 pub async fn a_long_transaction_in_the_way_is_ended(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;
-    let mut tally = Tally::of("a long transaction in the way of a switchover");
-    let load = site.load().await;
-    load.acknowledged(300).await;
+    let load = site.busy().await;
     for _ in 0..rounds(1) {
         let (primary, _) = site.primary().await;
         let long = Session::open(site.address(primary), WRITER).await;
         long.tell("BEGIN").await;
         long.tell("INSERT INTO app.writes (writer, number) VALUES ('long', 1)")
             .await;
-        let before = Moment::now();
         let moved = site.switchover(None).await;
         let next = moved.expect("moved past a long transaction");
         load.acknowledged(200).await;
-        tally.moved(&site.receipt(next).await);
-        tally.gap(&load, before);
         println!("{}", long.refused("COMMIT").await);
         site.whole().await;
         let (primary, epoch) = site.primary().await;
@@ -71,43 +34,31 @@ pub async fn a_long_transaction_in_the_way_is_ended(dialect: Dialect) {
         .expect("it answers");
         assert_eq!(there, [0u64; 0], "no server has the uncommitted row");
     }
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
+    site.finish(load).await;
 }
 
 /// A backup holds the global read lock, which blocks all writes. So the primary is stuck, and is
 /// moved.
 pub async fn a_read_lock_in_the_way_is_ended(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;
-    let mut tally = Tally::of("FLUSH TABLES WITH READ LOCK at the primary");
-    let load = site.load().await;
-    load.acknowledged(300).await;
+    let load = site.busy().await;
     for _ in 0..rounds(1) {
         let (primary, epoch) = site.primary().await;
         let backup = Session::open(site.address(primary), KEEPER).await;
-        let before = Moment::now();
         backup.tell("FLUSH TABLES WITH READ LOCK").await;
         let (_, next) = site.serves_after(epoch).await;
         load.acknowledged(200).await;
         let receipt = site.receipt(next).await;
-        tally.moved(&receipt);
-        tally.gap(&load, before);
         println!("{:?}", receipt.account.evidence);
         assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
-        site.whole().await;
-        println!("it returned: {}", site.returned(next).await);
+        site.rejoined(&receipt).await;
     }
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
+    site.finish(load).await;
 }
 
 pub async fn a_switchover_is_cancelled_if_the_candidate_does_not_catch_up(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;
-    let mut tally = Tally::of("the candidate of a switchover does not catch up");
-    let load = site.load().await;
-    load.acknowledged(300).await;
+    let load = site.busy().await;
     for _ in 0..rounds(1) {
         let (primary, epoch) = site.primary().await;
         let candidate = primary % 3 + 1;
@@ -118,7 +69,6 @@ pub async fn a_switchover_is_cancelled_if_the_candidate_does_not_catch_up(dialec
         load.acknowledged(50).await;
         let (code, why) = site.switchover_refused(candidate).await;
         println!("{code:?}: {why}");
-        tally.decided(code);
         assert!(
             matches!(code, HoldCode::Aborted | HoldCode::NotThatOne),
             "{why}"
@@ -126,7 +76,6 @@ pub async fn a_switchover_is_cancelled_if_the_candidate_does_not_catch_up(dialec
         let name = super::site::name(candidate);
         assert!(why.contains(name.as_str()), "{why}");
         load.acknowledged(200).await;
-        tally.gap(&load, begun);
         assert_eq!(site.primary().await, (primary, epoch));
         assert_eq!(
             load.unknown_since(begun),
@@ -142,7 +91,5 @@ pub async fn a_switchover_is_cancelled_if_the_candidate_does_not_catch_up(dialec
         load.acknowledged(200).await;
         site.whole().await;
     }
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
+    site.finish(load).await;
 }

@@ -1,31 +1,17 @@
 //! The policy of a running service changes. Its primary follows the new policy, or takes no writes.
 
-use tenure_core::{Command, LossPolicy, Policy, PrimaryPolicy};
+use tenure_core::LossPolicy;
 use testkit::failover::moment::Moment;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::writer::prepare;
 
 use super::setup::shown;
-use super::site::{Plan, Site, eventually, service};
+use super::site::{Plan, Site};
 
 const TWO: &str = "write_acks is 2, but MariaDB can wait for only one replica";
 
 impl Site {
-    async fn policy(&self, change: impl Fn(&mut PrimaryPolicy)) {
-        let resolved = eventually("the service", || self.resolved()).await;
-        let Policy::Primary(mut policy) = resolved.service.policy else {
-            panic!("it has a primary");
-        };
-        change(&mut policy);
-        self.execute(Command::UpdateService {
-            name: service(),
-            expected: resolved.service.modified,
-            policy: Policy::Primary(policy),
-        })
-        .await;
-    }
-
     /// Waits until a fact of `explain` contains `what`.
     async fn explains(&self, what: &str) -> String {
         self.until("it is explained", || async {
@@ -42,6 +28,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn more_acknowledgements_than_mariadb_waits_for_are_refused_and_that_is_explained() {
     let mut site = Site::empty(Plan::default()).await;
     site.policy(|policy| policy.write_acks = 2).await;
@@ -50,11 +37,9 @@ async fn more_acknowledgements_than_mariadb_waits_for_are_refused_and_that_is_ex
     assert_eq!(shown(&site, 1, "VARIABLES LIKE 'read_only'").await, "ON");
     site.policy(|policy| policy.write_acks = 1).await;
     site.whole().await;
-    let primary = site.primary_now().await;
-    prepare(primary, OPERATOR).await.expect("a table");
+    prepare(site.address(1), OPERATOR).await.expect("a table");
 
-    let load = site.load().await;
-    load.acknowledged(300).await;
+    let load = site.busy().await;
     let (primary, epoch) = site.primary().await;
     site.policy(|policy| policy.write_acks = 2).await;
     println!("{}", site.explains(TWO).await);
@@ -63,10 +48,8 @@ async fn more_acknowledgements_than_mariadb_waits_for_are_refused_and_that_is_ex
         (read_only == "ON").then_some(())
     })
     .await;
-    let before = Moment::now();
     site.policy(|policy| policy.write_acks = 1).await;
     load.acknowledged(200).await;
-    println!("longest gap {:.0} ms", load.longest_gap_ms(before));
     site.whole().await;
     assert_eq!(
         site.primary().await,
@@ -74,19 +57,17 @@ async fn more_acknowledgements_than_mariadb_waits_for_are_refused_and_that_is_ex
         "no replica took over"
     );
     assert!(site.waits(primary).await);
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
+    site.finish(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn a_serving_primary_switches_to_a_policy_of_no_loss() {
     let mut site = Site::empty(Plan::default()).await;
     site.policy(|policy| policy.loss = LossPolicy::Available)
         .await;
     site.serving().await;
-    let load = site.load().await;
-    load.acknowledged(300).await;
+    let load = site.busy().await;
     let (primary, epoch) = site.primary().await;
     assert!(
         !site.waits(primary).await,
@@ -99,22 +80,13 @@ async fn a_serving_primary_switches_to_a_policy_of_no_loss() {
     })
     .await;
     load.acknowledged(200).await;
-    println!("longest gap {:.0} ms", load.longest_gap_ms(before));
     assert_eq!(load.unknown_since(before), 0, "no commit fails");
     assert_eq!(load.refused_since(before), 0, "none is refused");
     site.whole().await;
     assert_eq!(site.primary().await, (primary, epoch));
 
-    site.kill(primary);
-    let (_, next) = site.serves_after(epoch).await;
-    load.acknowledged(200).await;
-    let receipt = site.receipt(next).await;
-    assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
-    site.start_store(primary);
-    site.whole().await;
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
+    site.survives_a_kill(&load).await;
+    site.finish(load).await;
 }
 
 /// A failover would not help: a new primary would lack the same replica. MySQL waits for two replicas here, MariaDB for

@@ -1,14 +1,11 @@
 //! An operator weakens the primary's wait for replicas. The agent notices, pauses writes until the
 //! wait is restored, and reports it.
 
-use tenure_core::Cause;
-use testkit::failover::moment::Moment;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 
 use super::setup::shown;
 use super::site::{Site, rounds};
-use super::tally::Tally;
 
 /// Each statement, and the agent's report on it.
 const WAYS: [(&str, &str); 4] = [
@@ -43,17 +40,15 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn a_weakened_wait_for_replicas_is_restored_and_nothing_is_lost() {
     let mut site = Site::start().await;
-    let mut tally = Tally::of("the wait for replicas is weakened, then the primary killed");
-    let load = site.load().await;
-    load.acknowledged(300).await;
+    let load = site.busy().await;
     for _ in 0..rounds(1) {
         for (statement, said) in WAYS {
             let (primary, epoch) = site.primary().await;
             let firm = site.wait_of(primary).await;
             assert_eq!(firm, ["ON", "4294967295", "ON", "AFTER_SYNC"]);
-            let before = Moment::now();
             let told = link::tell(site.address(primary), OPERATOR, &[statement]).await;
             told.expect("set");
             let facts = site
@@ -62,7 +57,6 @@ async fn a_weakened_wait_for_replicas_is_restored_and_nothing_is_lost() {
                     facts.contains(said).then_some(facts)
                 })
                 .await;
-            tally.since("said", before);
             let held =
                 format!("writes were blocked: semi-synchronous replication is not safe: {said}");
             assert!(facts.contains(&held), "{facts}");
@@ -70,23 +64,11 @@ async fn a_weakened_wait_for_replicas_is_restored_and_nothing_is_lost() {
                 (site.wait_of(primary).await == firm).then_some(())
             })
             .await;
-            tally.since("put right", before);
             load.acknowledged(50).await;
             assert_eq!(site.primary().await, (primary, epoch), "it stays primary");
-            tally.gap(&load, before);
 
-            site.kill(primary);
-            let (_, next) = site.serves_after(epoch).await;
-            load.acknowledged(200).await;
-            let receipt = site.receipt(next).await;
-            tally.moved(&receipt);
-            assert_eq!(receipt.account.cause, Cause::Exited);
-            assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
-            site.start_store(primary);
-            site.whole().await;
+            site.survives_a_kill(&load).await;
         }
     }
-    site.nothing_lost(load).await;
-    site.all_alike().await;
-    site.stop().await;
+    site.finish(load).await;
 }

@@ -6,9 +6,9 @@ use futures::StreamExt as _;
 use redis::Value;
 use tenure_core::ControlLoss;
 
-use super::looks::{ask, ask_all};
+use super::site::Load;
 use super::site::{Site, eventually};
-use super::writer::Writer;
+use super::site::{ask, ask_all};
 
 /// A short form of a reply.
 fn short(answer: Result<Value, redis::RedisError>) -> String {
@@ -26,16 +26,17 @@ async fn expect(port: u16, commands: &[&[&str]], expected: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn clients_of_a_primary_whose_lease_expired_are_told_that_nothing_was_done() {
     let mut site = Site::start().await;
     site.decide_by(|it| it.control_loss = ControlLoss::Fence)
         .await;
-    let mut writer = site.writer().await;
-    writer.outlasts(1).await;
+    let load = site.load().await;
+    load.outlasts(1).await;
     let (primary, epoch) = site.primary().await;
     let port = site.port(primary);
     ask(port, &["SET", "read", "me"]).await.expect("written");
-    let mut beside = Writer::beside(port);
+    let beside = Load::at(site.address(primary));
     beside.acknowledged(100).await;
     let blocked = tokio::spawn(async move { ask(port, &["BLPOP", "list", "0"]).await });
     let wait: [&[&str]; 2] = [&["SET", "w", "1"], &["WAIT", "9", "60000"]];
@@ -85,12 +86,10 @@ async fn clients_of_a_primary_whose_lease_expired_are_told_that_nothing_was_done
     assert_eq!(beside.count(), at_fence, "acknowledged after the fence");
 
     site.servers.start_all().await;
-    writer.acknowledged(300).await;
+    load.acknowledged(300).await;
     assert!(site.primary().await.1 >= epoch);
     site.whole().await;
-    writer.stop().await;
-    beside.stop().await;
-    assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
-    assert_eq!(site.lost(&beside).await, Vec::<u64>::new());
+    site.nothing_lost(load).await;
+    site.nothing_lost(beside).await;
     site.stop().await;
 }

@@ -7,15 +7,10 @@ use tenure_client::ops::{End, Scoped};
 use tenure_core::controller::HoldCode;
 use tenure_core::{Completeness, Epoch, LossPolicy, Note};
 use testkit::redis::link::Info;
+use testkit::store::Store as _;
 
-use super::looks::node;
-use super::site::{Plan, Site, eventually, service};
-
-/// The data survive a restart.
-const DURABLE: Plan = Plan {
-    redis: "appendonly yes",
-    first: None,
-};
+use super::site::node;
+use super::site::{DURABLE, Plan, Site, eventually, service};
 
 impl Site {
     /// Kills all stores at once. The primary dies last, so that no replica can take over.
@@ -26,7 +21,7 @@ impl Site {
             process.kill_without_waiting().expect("signalled");
         }
         for id in 1..=3 {
-            self.kill_store(id);
+            let _exited = self.store(id).kill();
         }
     }
 
@@ -61,10 +56,11 @@ impl Site {
 /// The old primary returns with every acknowledged write. But Redis forgets its history, so nothing
 /// proves that. The primary resumes once loss is allowed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn a_power_cut_of_every_copy_is_held_until_an_operator_allows_loss() {
-    let mut site = Site::of(DURABLE).await;
-    let mut writer = site.writer().await;
-    writer.acknowledged(500).await;
+    let mut site = Site::of(Plan::with(DURABLE)).await;
+    let load = site.load().await;
+    load.acknowledged(500).await;
     site.is_stored().await;
     let (primary, epoch) = site.primary().await;
     site.cut_power(primary);
@@ -77,27 +73,27 @@ async fn a_power_cut_of_every_copy_is_held_until_an_operator_allows_loss() {
     let verb = "`tenure service set redis-server loss=available`";
     assert!(hold.why().contains(verb), "{hold}");
     assert_eq!(site.assignment().await.epoch, epoch, "nobody was promoted");
-    site.allow_loss(LossPolicy::Available).await;
-    writer.acknowledged(200).await;
+    site.policy(|it| it.loss = LossPolicy::Available).await;
+    load.acknowledged(200).await;
     println!("{:?}, epoch {epoch} before", site.primary().await);
     assert_eq!(
         site.primary().await.0,
         primary,
         "the old primary has the most data"
     );
-    site.allow_loss(LossPolicy::Never).await;
+    site.policy(|it| it.loss = LossPolicy::Never).await;
     site.whole().await;
-    writer.stop().await;
-    assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
+    site.nothing_lost(load).await;
     site.stop().await;
 }
 
 /// The old primary stays down. A replica takes over once an operator accepts the loss explicitly.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
-    let mut site = Site::of(DURABLE).await;
-    let mut writer = site.writer().await;
-    writer.acknowledged(500).await;
+    let mut site = Site::of(Plan::with(DURABLE)).await;
+    let mut load = site.load().await;
+    load.acknowledged(500).await;
     let (primary, epoch) = site.primary().await;
     site.cut_power(primary);
     let others = [primary % 3 + 1, (primary + 1) % 3 + 1];
@@ -117,7 +113,7 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
     let (admin, ops) = (site.client.admin(), site.client.ops());
     let paused = ops.pause(&scope, End::Never, Note::default(), None);
     let paused = paused.await.expect("paused");
-    site.allow_loss(LossPolicy::Available).await;
+    site.policy(|it| it.loss = LossPolicy::Available).await;
     let options = FailoverOptions {
         to: Some(node(others[1])),
         accept_loss: true,
@@ -135,14 +131,14 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
         site.assignment().await.loss > unmoved,
         "the loss is counted"
     );
-    writer.acknowledged(200).await;
-    site.allow_loss(LossPolicy::Never).await;
+    load.acknowledged(200).await;
+    site.policy(|it| it.loss = LossPolicy::Never).await;
     site.start_store(primary);
     site.whole().await;
     let said = site.returned(next).await;
     println!("{said}");
     assert!(said.starts_with("diverged: all its data"), "{said}");
-    writer.acknowledged(200).await;
-    writer.stop().await;
+    load.acknowledged(200).await;
+    load.rest().await;
     site.stop().await;
 }

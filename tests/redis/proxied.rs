@@ -42,6 +42,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn a_plain_client_sees_no_refusal_and_loses_nothing() {
     let mut site = Site::start().await;
     let address = Host::LOOPBACK.free_address().expect("a port");
@@ -53,8 +54,8 @@ async fn a_plain_client_sees_no_refusal_and_loses_nothing() {
         let (old, epoch) = site.primary().await;
         site.whole().await;
         match fault {
-            "killed" => site.kill_store(old),
-            "stopped" => site.freeze_store(old, true),
+            "killed" => site.kill(old),
+            "stopped" => site.freeze(old),
             _ => {
                 let admin = site.client.admin();
                 admin
@@ -75,6 +76,7 @@ async fn a_plain_client_sees_no_refusal_and_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn a_proxy_serves_without_servers_and_reads_outlive_the_replicas() {
     let mut site = Site::start().await;
     let address = Host::LOOPBACK.free_address().expect("a port");
@@ -97,8 +99,8 @@ async fn a_proxy_serves_without_servers_and_reads_outlive_the_replicas() {
     site.socket_leads_to("role:slave").await;
 
     site.servers.start_all().await;
-    site.kill_store(2);
-    site.kill_store(3);
+    site.kill(2);
+    site.kill(3);
     site.socket_leads_to("role:master").await;
     site.stop().await;
 }

@@ -4,23 +4,23 @@ use std::time::Duration;
 
 use tenure_core::Millis;
 
-use super::looks::ask;
+use super::site::ask;
 use super::site::{Site, eventually};
 
 /// `CONFIG REWRITE` takes the fence out of the file and leaves the replicas' accounts in it, so nothing in the
 /// file keeps the replicas away from the empty primary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn a_primary_that_restarts_empty_without_its_agent_wipes_no_replica() {
     let mut site = Site::start().await;
-    let mut writer = site.writer().await;
-    writer.acknowledged(300).await;
+    let load = site.busy().await;
     let (primary, epoch) = site.primary().await;
     let replicas: Vec<u64> = (1..=3).filter(|node| *node != primary).collect();
     site.drop_agent(primary);
     ask(site.port(primary), &["CONFIG", "REWRITE"])
         .await
         .expect("rewritten");
-    site.kill_store(primary);
+    site.kill(primary);
     site.start_store(primary);
     let size = |port: u16| async move {
         let size = ask(port, &["DBSIZE"]).await.ok()?;
@@ -44,37 +44,37 @@ async fn a_primary_that_restarts_empty_without_its_agent_wipes_no_replica() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     };
     assert_ne!(successor, primary);
-    site.restart_agent(primary).await;
+    site.start_agent(primary).await;
     site.whole().await;
-    writer.acknowledged(200).await;
-    writer.stop().await;
-    assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
+    load.acknowledged(200).await;
+    site.nothing_lost(load).await;
     site.stop().await;
 }
 
 /// Only node 2 has the latest writes. `REPLICAOF NO ONE` moves them to a history that no other instance has.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn a_replica_that_was_promoted_by_hand_proves_no_failover() {
     let mut site = Site::start().await;
     let no_end = Millis(600_000);
     site.decide_by(|it| (it.replica_grace, it.agent_grace) = (no_end, no_end))
         .await;
-    let mut writer = site.writer().await;
-    writer.acknowledged(20).await;
+    let mut load = site.load().await;
+    load.acknowledged(20).await;
     site.drop_agent(3);
     let cut = ask(site.port(3), &["REPLICAOF", "127.0.0.1", "1"]).await;
     cut.expect("detached");
-    writer.acknowledged(50).await;
-    writer.stop().await;
+    load.acknowledged(50).await;
+    load.rest().await;
     site.drop_agent(1);
-    site.kill_store(1);
+    site.kill(1);
     let promoted = ask(site.port(2), &["REPLICAOF", "NO", "ONE"]).await;
     promoted.expect("promoted");
     for node in [3, 1] {
-        site.restart_agent(node).await;
+        site.start_agent(node).await;
     }
     site.held(|hold| hold.to_string().contains("db-2 (restarted"))
         .await;
-    assert_eq!(writer.missing_at(site.port(2)).await, Vec::<u64>::new());
+    assert_eq!(load.lost_at(site.address(2)).await, [].into());
     site.stop().await;
 }

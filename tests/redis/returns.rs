@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use tenure_core::Note;
 
-use super::looks::{ask, ask_all, node};
 use super::site::{Plan, Site, eventually, service};
+use super::site::{ask, ask_all, node};
 
 /// The writes that only the isolated primary has.
 const ALONE: [(&str, &str); 3] = [("cut:1", "one"), ("cut:2", "two"), ("cut:3", "three")];
@@ -16,7 +16,7 @@ impl Site {
     /// Freezes the replicas, and makes the primary acknowledge writes that no replica gets.
     async fn write_alone(&self, primary: u64, replicas: &[u64]) {
         for replica in replicas {
-            self.freeze_store(*replica, true);
+            self.freeze(*replica);
         }
         let mut commands: Vec<Vec<&str>> = vec![
             vec!["CONFIG", "SET", "min-replicas-to-write", "0"],
@@ -30,9 +30,9 @@ impl Site {
         }
     }
 
-    fn thaw(&self, nodes: &[u64]) {
+    fn thaw_all(&self, nodes: &[u64]) {
         for node in nodes {
-            self.freeze_store(*node, false);
+            self.thaw(*node);
         }
     }
 
@@ -70,16 +70,16 @@ async fn all_there(port: u16) -> bool {
 
 /// The test kills the third instance first. So the new primary can write nothing until the old primary follows it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut_off() {
     let mut site = Site::start().await;
-    let mut writer = site.writer().await;
-    writer.acknowledged(300).await;
+    let mut load = site.busy().await;
     let (first, _) = site.primary().await;
     let (second, third) = (first % 3 + 1, (first + 1) % 3 + 1);
-    site.kill_store(third);
+    site.kill(third);
     site.in_sync(&[first, second]).await;
-    writer.acknowledged(100).await;
-    writer.stop().await;
+    load.acknowledged(100).await;
+    load.rest().await;
 
     let admin = site.client.admin();
     let to = Some(node(second));
@@ -91,11 +91,11 @@ async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut
     site.in_sync(&[first, second]).await;
 
     site.write_alone(second, &[first]).await;
-    site.freeze_store(second, true);
-    site.thaw(&[first]);
+    site.freeze(second);
+    site.thaw_all(&[first]);
     let (successor, next) = site.serves_after(epoch).await;
     assert_eq!(successor, first);
-    site.thaw(&[second]);
+    site.thaw_all(&[second]);
     let said = site.returned(next).await;
     println!("{said}");
     assert!(said.starts_with("ahead: 3 changes"), "{said}");
@@ -116,17 +116,17 @@ async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut
         all_there(site.port(first)).await,
         "the saved writes can be restored"
     );
-    assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
+    site.nothing_lost(load).await;
     site.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn an_old_primary_is_behind_when_it_lost_its_memory_or_diverged_when_it_was_cut_off() {
     let mut site = Site::start().await;
-    let mut writer = site.writer().await;
-    writer.acknowledged(300).await;
+    let load = site.busy().await;
     let (first, epoch) = site.primary().await;
-    site.kill_store(first);
+    site.kill(first);
     let (_, next) = site.serves_after(epoch).await;
     site.start_store(first);
     let said = site.returned(next).await;
@@ -137,11 +137,11 @@ async fn an_old_primary_is_behind_when_it_lost_its_memory_or_diverged_when_it_wa
     let (primary, epoch) = site.primary().await;
     let others = [primary % 3 + 1, (primary + 1) % 3 + 1];
     site.write_alone(primary, &others).await;
-    site.freeze_store(primary, true);
-    site.thaw(&others);
+    site.freeze(primary);
+    site.thaw_all(&others);
     let (_, next) = site.serves_after(epoch).await;
-    writer.acknowledged(200).await;
-    site.thaw(&[primary]);
+    load.acknowledged(200).await;
+    site.thaw_all(&[primary]);
     let said = site.returned(next).await;
     println!("{said}");
     assert!(said.starts_with("diverged: "), "{said}");
@@ -154,29 +154,24 @@ async fn an_old_primary_is_behind_when_it_lost_its_memory_or_diverged_when_it_wa
         all_there(copy.port()).await,
         "the saved writes can be restored"
     );
-    writer.acknowledged(200).await;
-    writer.stop().await;
-    assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
+    load.acknowledged(200).await;
+    site.nothing_lost(load).await;
     site.stop().await;
 }
 
 /// A killed Redis forgets its history, so the agent saves all its data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn an_old_primary_that_was_killed_and_kept_its_data_has_all_of_it_saved() {
-    let mut site = Site::of(Plan {
-        redis: "appendonly yes",
-        ..Plan::default()
-    })
-    .await;
-    let mut writer = site.writer().await;
-    writer.acknowledged(300).await;
+    let mut site = Site::of(Plan::with("appendonly yes")).await;
+    let load = site.busy().await;
     let (primary, epoch) = site.primary().await;
     let others = [primary % 3 + 1, (primary + 1) % 3 + 1];
     site.write_alone(primary, &others).await;
-    site.kill_store(primary);
-    site.thaw(&others);
+    site.kill(primary);
+    site.thaw_all(&others);
     let (_, next) = site.serves_after(epoch).await;
-    writer.acknowledged(200).await;
+    load.acknowledged(200).await;
     site.start_store(primary);
     let said = site.returned(next).await;
     println!("{said}");
@@ -189,7 +184,6 @@ async fn an_old_primary_that_was_killed_and_kept_its_data_has_all_of_it_saved() 
         all_there(copy.port()).await,
         "the saved data can be restored"
     );
-    writer.stop().await;
-    assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
+    site.nothing_lost(load).await;
     site.stop().await;
 }

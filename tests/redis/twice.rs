@@ -3,29 +3,23 @@
 use tenure_core::controller::HoldCode;
 use tenure_core::{Cause, Completeness, NodeId};
 
-use super::looks::ask;
-use super::site::{Plan, Site, eventually};
-
-/// The data survive a restart.
-const DURABLE: Plan = Plan {
-    redis: "appendonly yes",
-    first: None,
-};
+use super::site::ask;
+use super::site::{DURABLE, Plan, Site, eventually};
 
 /// The third instance provably has every write, and takes over. It acknowledges nothing until a
 /// replica follows it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn the_last_of_three_takes_over_when_it_was_in_sync_and_waits_for_another() {
-    let mut site = Site::of(DURABLE).await;
-    let mut writer = site.writer().await;
-    writer.acknowledged(300).await;
+    let mut site = Site::of(Plan::with(DURABLE)).await;
+    let load = site.busy().await;
     let (first, epoch) = site.primary().await;
-    site.kill_store(first);
+    site.kill(first);
     let (second, next) = site.serves_after(epoch).await;
     let third = 6 - first - second;
     site.in_sync_at_least(&[second, third]).await;
-    writer.acknowledged(50).await;
-    site.kill_store(second);
+    load.acknowledged(50).await;
+    site.kill(second);
     let (last, latest) = site.serves_after(next).await;
     assert_eq!(last, third);
     let receipt = site.receipt(latest).await;
@@ -40,25 +34,24 @@ async fn the_last_of_three_takes_over_when_it_was_in_sync_and_waits_for_another(
     assert_eq!(refused.code(), Some("NOREPLICAS"), "{refused}");
     site.start_store(first);
     site.in_sync_at_least(&[first, third]).await;
-    writer.acknowledged(200).await;
+    load.acknowledged(200).await;
     site.start_store(second);
     site.whole().await;
-    writer.stop().await;
-    assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
+    site.nothing_lost(load).await;
     site.stop().await;
 }
 
 /// The second primary is killed as soon as it serves. The third instance may take over if it had
 /// the same position at the first failover. Otherwise the service is held.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn a_successor_that_is_killed_as_soon_as_it_serves_is_replaced_without_loss_or_held() {
-    let mut site = Site::of(DURABLE).await;
-    let mut writer = site.writer().await;
-    writer.acknowledged(300).await;
+    let mut site = Site::of(Plan::with(DURABLE)).await;
+    let load = site.busy().await;
     let (first, epoch) = site.primary().await;
-    site.kill_store(first);
+    site.kill(first);
     let (second, next) = site.serves_after(epoch).await;
-    site.kill_store(second);
+    site.kill(second);
     let third = 6 - first - second;
     let at_kill = site.assignment().await;
     let moved = eventually("a move or a hold", || async {
@@ -79,9 +72,8 @@ async fn a_successor_that_is_killed_as_soon_as_it_serves_is_replaced_without_los
         site.start_store(first);
         site.start_store(second);
         site.whole().await;
-        writer.acknowledged(200).await;
-        writer.stop().await;
-        assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
+        load.acknowledged(200).await;
+        site.nothing_lost(load).await;
     } else {
         assert_eq!(site.assignment().await.epoch, next, "nobody was promoted");
     }
@@ -91,15 +83,15 @@ async fn a_successor_that_is_killed_as_soon_as_it_serves_is_replaced_without_los
 /// An answer from one of two acknowledging replicas is not enough: either may have writes that the
 /// other lacks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn a_failover_waits_for_both_acknowledging_replicas() {
     let mut site = Site::start().await;
-    let mut writer = site.writer().await;
-    writer.acknowledged(300).await;
+    let load = site.busy().await;
     let (first, epoch) = site.primary().await;
     let away = first % 3 + 1;
-    site.freeze_store(away, true);
-    writer.acknowledged(50).await;
-    site.kill_store(first);
+    site.freeze(away);
+    load.acknowledged(50).await;
+    site.kill(first);
     let hold = site.held(|hold| hold.kind() == HoldCode::NotProven).await;
     println!("{hold}");
     assert!(
@@ -107,44 +99,42 @@ async fn a_failover_waits_for_both_acknowledging_replicas() {
         "{hold}"
     );
     assert_eq!(site.assignment().await.epoch, epoch, "nobody was promoted");
-    site.freeze_store(away, false);
+    site.thaw(away);
     let (_, next) = site.serves_after(epoch).await;
     let receipt = site.receipt(next).await;
     assert_eq!(receipt.account.cause, Cause::Exited);
     assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
     site.start_store(first);
     site.whole().await;
-    writer.acknowledged(200).await;
-    writer.stop().await;
-    assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
+    load.acknowledged(200).await;
+    site.nothing_lost(load).await;
     site.stop().await;
 }
 
 /// The first primary is back in sync before the second dies. So either remaining instance may take
 /// over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
 async fn an_old_primary_that_returned_in_time_counts_again() {
     let mut site = Site::start().await;
-    let mut writer = site.writer().await;
-    writer.acknowledged(300).await;
+    let load = site.busy().await;
     for _ in 0..2 {
         let (first, epoch) = site.primary().await;
-        site.kill_store(first);
+        site.kill(first);
         let (second, next) = site.serves_after(epoch).await;
         site.start_store(first);
         site.whole().await;
-        site.kill_store(second);
+        site.kill(second);
         let (_, latest) = site.serves_after(next).await;
         let receipt = site.receipt(latest).await;
         let Completeness::Proven { heard } = &receipt.account.completeness else {
             panic!("{receipt:?}");
         };
         assert!(heard.contains(&NodeId(first)), "{heard:?}");
-        writer.acknowledged(200).await;
+        load.acknowledged(200).await;
         site.start_store(second);
         site.whole().await;
     }
-    writer.stop().await;
-    assert_eq!(site.lost(&writer).await, Vec::<u64>::new());
+    site.nothing_lost(load).await;
     site.stop().await;
 }

@@ -2,7 +2,7 @@
 //!
 //! | to start | use |
 //! |---|---|
-//! | servers and agents inside the test's process | [`site::in_process`] |
+//! | servers inside the test's process | [`site::in_process`]; `tests/stores` adds agents and stores |
 //! | servers and agents as processes, on loopback or in network namespaces | [`site::processes`] |
 //! | the same with TLS and identities | `secure` of [`site::launcher::Launcher`], and [`site::secure`] |
 //! | the eleven nodes of the example, most of them only records | [`site::example`] |

@@ -12,31 +12,21 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts `mib` MiB. If that is not permitted, prints the reason and returns None.
+    /// Mounts `mib` MiB.
     ///
     /// # Panics
-    /// When the mount point cannot be created.
-    #[expect(clippy::print_stdout, reason = "a skipped check must be visible")]
+    /// When the mount fails. It needs root.
     #[must_use]
-    pub fn mount(at: &Path, mib: u32) -> Option<Self> {
+    pub fn mount(at: &Path, mib: u32) -> Self {
         fs::create_dir_all(at).expect("a folder to mount on");
         let options = format!("size={mib}m");
         let mut mounting = Command::new("mount");
         mounting
             .args(["-t", "tmpfs", "-o", &options, "tmpfs"])
             .arg(at);
-        match mounting.output() {
-            Ok(output) if output.status.success() => Some(Self { at: at.to_owned() }),
-            Ok(output) => {
-                let said = String::from_utf8_lossy(&output.stderr);
-                println!("SKIPPED: a small file system cannot be mounted here: {said}");
-                None
-            }
-            Err(error) => {
-                println!("SKIPPED: mount cannot be run here: {error}");
-                None
-            }
-        }
+        let output = mounting.output().expect("mount can be run");
+        assert!(output.status.success(), "{mounting:?}: {output:?}");
+        Self { at: at.to_owned() }
     }
 
     /// Fills the disk, except for `left` bytes. Returns the filler file.

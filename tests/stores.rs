@@ -1,0 +1,50 @@
+//! Servers and agents in the test's process, over loopback, with any kind of store.
+//!
+//! A scenario is written once, and the tables below run it on each store. The modules `agents`, `redis` and `mysql` have
+//! the tests that fit only one store.
+
+pub mod load;
+pub mod memory;
+pub mod operators;
+pub mod scenarios;
+pub mod site;
+
+/// Makes a test of each function, and passes it `$argument`. `$tier` is `#[ignore]` with its reason, or `#[cfg(test)]`.
+macro_rules! rows {
+    (#[$tier:meta] $argument:expr => $($module:ident::$name:ident,)*) => {$(
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        #[$tier]
+        async fn $name() {
+            $module::$name($argument).await;
+        }
+    )*};
+}
+pub(crate) use rows;
+
+/// Makes a module that runs every scenario. The first one has the tier `$first`.
+macro_rules! scenarios {
+    ($module:ident, $site:expr, #[$first:meta], #[$tier:meta]) => {
+        mod $module {
+            use super::*;
+            rows! { #[$first] $site.await =>
+                scenarios::a_killed_primary_is_replaced,
+            }
+            rows! { #[$tier] $site.await =>
+                scenarios::a_frozen_primary_is_replaced_and_acknowledges_nothing_when_it_wakes,
+                scenarios::a_switchover_under_load_fails_no_write,
+                scenarios::an_agent_that_is_back_within_its_grace_moves_nothing,
+                scenarios::a_primary_whose_agent_stays_away_is_replaced,
+                scenarios::without_servers_a_primary_serves_on_pledges,
+            }
+        }
+    };
+}
+
+use site::Site;
+use testkit::mariadb::{dialect::Dialect, server::Mariadb};
+use testkit::redis::Redis;
+
+scenarios!(in_memory, Site::<memory::Memory>::start(), #[cfg(test)], #[cfg(test)]);
+scenarios!(on_redis, Site::<Redis>::start(), #[ignore = "needs redis-server"], #[ignore = "needs redis-server"]);
+scenarios!(on_mariadb, Site::<Mariadb>::start(), #[ignore = "needs mariadbd"], #[ignore = "needs mariadbd"]);
+scenarios!(on_mysql, Site::of_store(Dialect::MySql), #[ignore = "needs mysqld"], #[ignore = "nightly; needs mysqld"]);

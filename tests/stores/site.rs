@@ -1,0 +1,585 @@
+//! A site whose servers and agents run inside the test's process. Every failure panics.
+//!
+//! A node's number is also its id in the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use tempfile::TempDir;
+use tenure_agent::{Config, Handle, Launch};
+use tenure_client::Error;
+use tenure_client::{Client, Consistency, PrimaryWatcher, Resolved};
+use tenure_core::controller::HoldCode;
+use tenure_core::controller::{Explanation, Hold};
+use tenure_core::decision::Fact;
+use tenure_core::{Assignment, Cause, Note, Policy, PrimaryPolicy, Role};
+use tenure_core::{Attributes, Automation, Command, Epoch, NodeId, NodeRef, Receipt, ServiceName};
+use testkit::failover::writer::Protocol;
+use testkit::mariadb::dialect::Dialect;
+use testkit::site::config::{AgentConfig, node_name};
+use testkit::site::in_process::Servers;
+use testkit::site::operator;
+use testkit::store::Store;
+use testkit::wait::Wait;
+use tokio::time::timeout;
+use tracing_subscriber::filter::LevelFilter;
+
+use super::load::Load;
+
+/// The numbers of all nodes.
+pub const ALL: [u64; 3] = [1, 2, 3];
+
+/// The time limit for stopping one agent or one server at the end of a test.
+const STOP_BOUND: Duration = Duration::from_secs(10);
+
+/// Refers to the node with this number by name.
+pub fn node(number: u64) -> NodeRef {
+    NodeRef::Name(node_name(number))
+}
+
+/// How often a test repeats its fault: `TENURE_STORE_ROUNDS`, or else `gate`.
+pub fn rounds(gate: u64) -> u64 {
+    testkit::seeded::number("TENURE_STORE_ROUNDS").unwrap_or(gate)
+}
+
+/// The settings of a site.
+#[derive(Default)]
+pub struct Plan {
+    /// More lines for each store's configuration file.
+    pub settings: &'static str,
+    /// More settings for each agent's driver.
+    pub agent: String,
+    /// Replaces the folder of node 1, for example with a folder on a small disk.
+    pub first: Option<PathBuf>,
+    /// The number of servers beyond the first.
+    pub more_servers: usize,
+    /// MariaDB or MySQL. Other stores ignore this.
+    pub dialect: Dialect,
+}
+
+impl Plan {
+    pub fn with(settings: &'static str) -> Self {
+        Self {
+            settings,
+            ..Self::default()
+        }
+    }
+}
+
+/// What a site and its scenarios must know of a kind of store.
+pub trait Kind: Store + Sized {
+    type Protocol: Protocol;
+    /// How writers write.
+    const PROTOCOL: Self::Protocol;
+    /// The number of writers in a [`Load`].
+    const WRITERS: usize = 1;
+    /// The time limit of each wait.
+    const WAIT: Wait = Wait::DEFAULT;
+    /// The verdicts that an old primary may get after a switchover.
+    const AFTER_SWITCHOVER: &[&str] = &["identical", "behind"];
+
+    /// Prepares a node's store with its files in `data`. `logs` is on another disk, because a test may fill the first.
+    fn prepare(plan: &Plan, logs: &Path, data: PathBuf, node: u64) -> Self;
+
+    /// Prepares the agent of this store.
+    fn launch(&self, config: Config) -> Launch {
+        Launch::new(config)
+    }
+
+    /// Creates what the writers need. This store is the primary.
+    async fn admit_writers(&self) {}
+
+    /// A summary of the writers' data, to compare instances. None while the store does not answer.
+    async fn contents(&self) -> Option<String>;
+}
+
+/// A server, three agents and the stores of one service.
+///
+/// Most tests of such a site are about the stores. Three servers would only double their processor time.
+pub struct Site<S> {
+    agents: BTreeMap<u64, Handle>,
+    /// The site's servers, which run in this process.
+    pub servers: Servers,
+    /// The store of each node.
+    pub stores: BTreeMap<u64, S>,
+    /// A client of all servers.
+    pub client: Client,
+    /// The one service.
+    pub service: ServiceName,
+    /// A change of `agent` applies to the agents that start later.
+    pub plan: Plan,
+    follow: PrimaryWatcher,
+    /// Holds all files. It is the last field, so it outlives the processes.
+    pub folder: TempDir,
+}
+
+impl<S: Kind> Site<S> {
+    pub async fn start() -> Self {
+        Self::of(Plan::default()).await
+    }
+
+    /// Starts a site that is [serving](Self::serving).
+    pub async fn of(plan: Plan) -> Self {
+        let site = Self::empty(plan).await;
+        site.serving().await;
+        site
+    }
+
+    /// Starts a site without a primary.
+    pub async fn empty(plan: Plan) -> Self {
+        let mut site = Self::unattended(plan).await;
+        site.restart_agents(&ALL).await;
+        site
+    }
+
+    /// Makes node 1 the first primary, and waits until a replica could take over.
+    pub async fn serving(&self) {
+        self.choose_first().await;
+        self.whole().await;
+        self.guarded().await;
+        self.stores[&1].admit_writers().await;
+    }
+
+    /// Starts the stores and the server, and adds the service and the nodes. Starts no agent.
+    ///
+    /// `TENURE_LOG=debug` shows more of the log.
+    pub async fn unattended(plan: Plan) -> Self {
+        let level = std::env::var("TENURE_LOG").ok();
+        let level = level.and_then(|text| text.parse().ok());
+        let _set_before = tracing_subscriber::fmt()
+            .with_max_level(level.unwrap_or(LevelFilter::WARN))
+            .with_test_writer()
+            .try_init();
+        let folder = tempfile::tempdir().expect("a folder");
+        // The stores come first, so that they boot while the server starts.
+        let mut stores = BTreeMap::new();
+        for node in ALL {
+            let first = plan.first.clone().filter(|_| node == 1);
+            let data = first.unwrap_or(folder.path().join(format!("store-{node}")));
+            let store = S::prepare(&plan, folder.path(), data, node);
+            let store = stores.entry(node).or_insert(store);
+            store.start().expect("the store starts");
+        }
+        let servers = Servers::new(1 + plan.more_servers, folder.path()).await;
+        for store in stores.values_mut() {
+            store
+                .wait_until_up(S::WAIT)
+                .await
+                .expect("the store answers");
+        }
+        let client = operator::connect(&servers.apis, S::WAIT)
+            .await
+            .expect("a client");
+        let service = ServiceName::new(S::SERVICE).expect("a valid name");
+        let follow = client.follow(service.clone()).await.expect("a watch");
+        let site = Self {
+            agents: BTreeMap::new(),
+            servers,
+            stores,
+            client,
+            service,
+            follow,
+            plan,
+            folder,
+        };
+        site.declare().await;
+        site
+    }
+
+    /// Changes the automation settings, such as a grace that the test would wait for.
+    pub async fn decide_by(&self, change: impl Fn(&mut Automation)) {
+        let admin = self.client.admin();
+        let now = admin.automation(Consistency::Linearizable).await;
+        let mut automation = now.expect("the settings");
+        change(&mut automation);
+        let set = admin.set_automation(automation.modified, automation).await;
+        set.expect("the settings are changed");
+    }
+
+    async fn declare(&self) {
+        let (name, policy) = (self.service.clone(), operator::lossless_policy());
+        self.execute(Command::AddService { name, policy }).await;
+        for node in ALL {
+            self.execute(Command::AddNode {
+                name: node_name(node),
+                zone: None,
+                labels: Attributes::default(),
+                weight: 100,
+            })
+            .await;
+        }
+    }
+
+    /// Commits a command.
+    pub async fn execute(&self, command: Command) {
+        let done = self.client.admin().execute(command).await;
+        done.expect("the command is committed");
+    }
+
+    /// The default configuration of a node's agent.
+    pub fn agent_config(&self, node: u64) -> AgentConfig {
+        AgentConfig::new(node, &self.servers.apis, self.folder.path())
+    }
+
+    /// Starts the agent of a node's store.
+    pub async fn start_agent(&mut self, node: u64) {
+        let table = self.stores[&node].agent_config(S::SERVICE) + &self.plan.agent;
+        let config = self.agent_config(node).parse(&table);
+        self.launch_agent(node, config).await;
+    }
+
+    /// Kills the agents of these nodes, and then starts them.
+    pub async fn restart_agents(&mut self, nodes: &[u64]) {
+        nodes.iter().for_each(|node| self.drop_agent(*node));
+        for node in nodes {
+            self.start_agent(*node).await;
+        }
+    }
+
+    pub fn agent(&mut self, node: u64) -> &mut Handle {
+        self.agents.get_mut(&node).expect("the agent runs")
+    }
+
+    /// Starts an agent with its own configuration. The node need not have a store.
+    pub async fn launch_agent(&mut self, node: u64, config: Config) {
+        let launch = |config| match self.stores.get(&node) {
+            Some(store) => store.launch(config),
+            None => Launch::new(config),
+        };
+        // A dropped agent may still hold the lock on its state folder.
+        let agent = S::WAIT.until("the start of an agent", async || {
+            let started = launch(config.clone()).start().await;
+            started.map_err(|error| error.to_string())
+        });
+        self.agents.insert(node, agent.await.expect("an agent"));
+    }
+
+    /// Ends an agent abruptly, like a kill.
+    pub fn drop_agent(&mut self, node: u64) {
+        drop(self.agents.remove(&node));
+    }
+
+    /// Stops an agent gracefully. Its store keeps its role.
+    pub async fn stop_agent(&mut self, node: u64) {
+        let agent = self.agents.remove(&node).expect("the agent runs");
+        agent.stop().await.expect("the agent stops");
+    }
+
+    pub fn store(&mut self, node: u64) -> &mut S {
+        self.stores.get_mut(&node).expect("a store")
+    }
+
+    pub fn address(&self, node: u64) -> SocketAddr {
+        self.stores[&node].address()
+    }
+
+    pub fn kill(&mut self, node: u64) {
+        self.store(node).kill().expect("killed");
+    }
+
+    pub fn start_store(&mut self, node: u64) {
+        self.store(node).start().expect("started");
+    }
+
+    /// Kills a store, and starts it at once.
+    pub fn restart_store(&mut self, node: u64) {
+        self.kill(node);
+        self.start_store(node);
+    }
+
+    pub fn freeze(&self, node: u64) {
+        self.stores[&node].freeze().expect("frozen");
+    }
+
+    pub fn thaw(&self, node: u64) {
+        self.stores[&node].thaw().expect("thawed");
+    }
+
+    /// Starts writers that follow the primary.
+    pub async fn load(&self) -> Load<S> {
+        Load::start(&self.client, &self.service).await
+    }
+
+    /// Starts writers, and waits until they have written for a while.
+    pub async fn busy(&self) -> Load<S> {
+        let load = self.load().await;
+        load.acknowledged(300).await;
+        load
+    }
+
+    /// Changes the service's policy.
+    pub async fn policy(&self, change: impl Fn(&mut PrimaryPolicy)) {
+        let service = self.until("the service", async || self.resolved().await);
+        let service = service.await.service;
+        let Policy::Primary(mut policy) = service.policy else {
+            panic!("it has a primary: {service:?}");
+        };
+        change(&mut policy);
+        self.execute(Command::UpdateService {
+            name: service.name,
+            expected: service.modified,
+            policy: Policy::Primary(policy),
+        })
+        .await;
+    }
+
+    pub async fn switchover(&self, to: Option<u64>) -> Result<Epoch, Error> {
+        let admin = self.client.admin();
+        let to = to.map(node);
+        let moved = admin.switchover(&self.service, to, Note::default()).await?;
+        Ok(moved.epoch)
+    }
+
+    /// Why a switchover to a node was refused, or cancelled.
+    pub async fn switchover_refused(&self, to: u64) -> (HoldCode, String) {
+        let error = self.switchover(Some(to)).await.expect_err("refused");
+        let text = error.to_string();
+        let held = error.held().unwrap_or_else(|| panic!("{text}"));
+        (held.code.expect("a known code"), text)
+    }
+
+    /// Makes node 1 the first primary.
+    pub async fn choose_first(&self) {
+        let wait = S::WAIT.every_ms(100);
+        let chosen = operator::choose_first_primary(&self.client, &self.service, wait).await;
+        chosen.expect("a first primary");
+    }
+
+    /// Waits until `check` returns a value. A timeout prints the leader's explanation.
+    pub async fn until<T>(&self, what: &str, check: impl AsyncFnMut() -> Option<T>) -> T {
+        match S::WAIT.find(check).await {
+            Some(found) => found,
+            None => self.timed_out(what).await,
+        }
+    }
+
+    async fn timed_out(&self, what: &str) -> ! {
+        let diagnosis = operator::diagnosis(&self.client, &self.service).await;
+        panic!("not within {:?}: {what}; {diagnosis}", S::WAIT.bound);
+    }
+
+    /// Waits for a serving primary. Returns its node and epoch.
+    pub async fn primary(&mut self) -> (u64, Epoch) {
+        let Ok(primary) = timeout(S::WAIT.bound, self.follow.serving()).await else {
+            self.timed_out("a serving primary").await
+        };
+        let primary = primary.expect("the watch goes on");
+        (primary.member.node.0, primary.epoch)
+    }
+
+    /// Waits for a serving primary of a later epoch. Returns its node and epoch.
+    pub async fn serves_after(&mut self, epoch: Epoch) -> (u64, Epoch) {
+        let deadline = Instant::now() + S::WAIT.bound;
+        loop {
+            if let Some(now) = self.follow.current()
+                && now.epoch > epoch
+            {
+                return (now.member.node.0, now.epoch);
+            }
+            let left = deadline.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                self.timed_out(&format!("a primary after epoch {epoch}"))
+                    .await;
+            }
+            let left = left.min(Duration::from_millis(500));
+            let _changed = timeout(left, self.follow.changed()).await;
+        }
+    }
+
+    /// Reads the service from the leader, once.
+    pub async fn resolved(&self) -> Option<Resolved> {
+        operator::resolve(&self.client, &self.service).await.ok()
+    }
+
+    pub async fn assignment(&self) -> Assignment {
+        let read = async || self.resolved().await?.assignment;
+        self.until("an assignment", read).await
+    }
+
+    /// Waits until all nodes are in sync and report their role for the current epoch.
+    /// The in-sync set alone is not enough: just after a failover it still reflects the previous epoch.
+    pub async fn whole(&self) {
+        self.until("all in sync in the current epoch", || async {
+            let resolved = self.resolved().await?;
+            let assignment = resolved.assignment.as_ref()?;
+            let (primary, epoch) = (assignment.primary?.node, assignment.epoch);
+            let fits = |node: &u64| {
+                let node = NodeId(*node);
+                let role = match node == primary {
+                    true => Role::Primary,
+                    false => Role::Replica,
+                };
+                let mut instances = resolved.instances.iter();
+                let own = instances.find(|it| it.node == node);
+                let says = own.is_some_and(|it| it.report.role == Some((role, epoch)));
+                says && assignment.in_sync.contains(&node)
+            };
+            ALL.iter().all(fits).then_some(())
+        })
+        .await;
+    }
+
+    /// Waits until exactly these nodes are in sync, and no other node is syncing.
+    pub async fn in_sync(&self, nodes: &[u64]) {
+        let wanted: BTreeSet<NodeId> = nodes.iter().copied().map(NodeId).collect();
+        self.until(&format!("exactly {nodes:?} in sync"), async || {
+            let assignment = self.resolved().await?.assignment?;
+            let alone = assignment.syncing.is_subset(&assignment.in_sync);
+            (alone && assignment.in_sync == wanted).then_some(())
+        })
+        .await;
+    }
+
+    /// Waits until at least these nodes are in sync.
+    pub async fn in_sync_at_least(&self, nodes: &[u64]) {
+        self.until(&format!("{nodes:?} in sync"), async || {
+            let assignment = self.resolved().await?.assignment?;
+            let is_in = |node: &u64| assignment.in_sync.contains(&NodeId(*node));
+            nodes.iter().all(is_in).then_some(())
+        })
+        .await;
+    }
+
+    /// The leader's explanation of the service.
+    pub async fn explained(&self) -> Explanation {
+        let explain = async || self.client.admin().explain(&self.service).await.ok();
+        S::WAIT.eventually("an explanation", explain).await.1
+    }
+
+    /// Waits until the leader holds the service for a matching reason.
+    pub async fn held(&self, wanted: impl Fn(&Hold) -> bool) -> Hold {
+        let hold = async || self.explained().await.decision.err().filter(&wanted);
+        self.until("a hold", hold).await
+    }
+
+    /// Waits until a replica could take over. The in-sync set does not show that: a new or restarted member counts
+    /// only after the leader has seen it catch up.
+    pub async fn guarded(&self) {
+        self.held(|hold| matches!(hold, Hold::Serving)).await;
+    }
+
+    /// Waits until reports from after this call show both replicas linked, and one of them could take over.
+    ///
+    /// The leader's view is older than what a test has just done. So this waits until all positions have moved twice:
+    /// the first report may have been under way already.
+    pub async fn settled(&self) {
+        let mut latest = 0;
+        for _ in 0..3 {
+            let moved = async || {
+                let explained = self.explained().await;
+                let offsets = offsets_of_whole(&explained)?;
+                let have_moved = offsets.iter().all(|offset| *offset > latest);
+                offsets.into_iter().max().filter(|_| have_moved)
+            };
+            latest = self.until("all instances move on", moved).await;
+        }
+    }
+
+    /// Waits for the receipt of the change that began `epoch`.
+    pub async fn receipt(&self, epoch: Epoch) -> Receipt {
+        let receipt = operator::receipt(&self.client, &self.service, epoch, S::WAIT).await;
+        receipt.expect("every change of primary leaves a receipt")
+    }
+
+    /// Waits until the receipt of `epoch` says how the old primary returned.
+    pub async fn returned(&self, epoch: Epoch) -> String {
+        self.until("the return of the old primary", async || {
+            Some(self.receipt(epoch).await.returned.as_ref()?.to_string())
+        })
+        .await
+    }
+
+    /// Waits for a serving primary of a later epoch. Checks the cause of the change, and that it lost nothing.
+    pub async fn moved(&mut self, epoch: Epoch, cause: Cause) -> Receipt {
+        let (_, next) = self.serves_after(epoch).await;
+        let receipt = self.receipt(next).await;
+        assert_eq!(receipt.account.cause, cause, "{receipt:?}");
+        assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
+        receipt
+    }
+
+    /// Kills the primary. Starts it again once the writers have reached its successor, and waits until all are in sync.
+    pub async fn survives_a_kill(&mut self, load: &Load<S>) {
+        let (primary, epoch) = self.primary().await;
+        self.kill(primary);
+        self.moved(epoch, Cause::Exited).await;
+        load.acknowledged(200).await;
+        self.start_store(primary);
+        self.whole().await;
+    }
+
+    /// Waits until the old primary of this receipt is in sync again. Returns how it returned.
+    pub async fn rejoined(&self, receipt: &Receipt) -> String {
+        self.whole().await;
+        self.returned(receipt.epoch).await
+    }
+
+    /// Ends the writers, and checks that the primary has every acknowledged write.
+    pub async fn nothing_lost(&mut self, load: Load<S>) {
+        let (primary, _) = self.primary().await;
+        let lost = load.lost_at(self.address(primary)).await;
+        assert_eq!(lost, BTreeSet::new());
+    }
+
+    /// Waits until all stores have the same data.
+    pub async fn all_alike(&self) {
+        self.until("the same data everywhere", async || {
+            let mut contents = BTreeSet::new();
+            for store in self.stores.values() {
+                contents.insert(store.contents().await?);
+            }
+            (contents.len() == 1).then_some(())
+        })
+        .await;
+    }
+
+    /// Checks that no acknowledged write is lost and that all stores agree. Then stops the site.
+    pub async fn finish(mut self, load: Load<S>) {
+        self.nothing_lost(load).await;
+        self.all_alike().await;
+        self.stop().await;
+    }
+
+    /// The matching files below an agent's state folder, sorted.
+    pub fn agent_files(&self, node: u64, wanted: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
+        let mut folders = vec![self.agent_config(node).state_dir];
+        let mut found = Vec::new();
+        while let Some(folder) = folders.pop() {
+            for entry in std::fs::read_dir(folder).expect("a folder") {
+                let path = entry.expect("an entry").path();
+                if path.is_dir() {
+                    folders.push(path);
+                } else if wanted(&path) {
+                    found.push(path);
+                }
+            }
+        }
+        found.sort();
+        found
+    }
+
+    /// Stops the agents, then the servers, and kills the stores.
+    pub async fn stop(self) {
+        for agent in self.agents.into_values() {
+            let _ended = timeout(STOP_BOUND, agent.stop()).await;
+        }
+        for server in self.servers.running.into_values() {
+            let _ended = timeout(STOP_BOUND, server.shutdown()).await;
+        }
+    }
+}
+
+/// The offset of each instance. None unless both replicas are linked and one of them could take over.
+fn offsets_of_whole(explained: &Explanation) -> Option<Vec<u64>> {
+    let (mut offsets, mut links) = (Vec::new(), 0);
+    for fact in &explained.facts {
+        if let Fact::Instance { offset, linked, .. } = fact {
+            offsets.push((*offset)?);
+            links += usize::from(*linked);
+        }
+    }
+    let is_guarded = matches!(explained.decision, Err(Hold::Serving));
+    (is_guarded && links == ALL.len() - 1).then_some(offsets)
+}
