@@ -191,7 +191,7 @@ fn a_name_that_points_nowhere_is_found() {
         "`text/plain`",
         "`target/release/tenure`",
         "`topology.toml`",
-        "[x](CONTRIBUTING.md#the-gate)",
+        "[x](CONTRIBUTING.md#the-tiers)",
         "# A `b`, c\n[x](#a-b-c)",
         "```sh\ncat `no/such.rs`\n```",
     ] {
