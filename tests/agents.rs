@@ -107,11 +107,8 @@ async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
         ..FailoverOptions::default()
     };
     let choose = async || admin.failover(&site.service, first.clone()).await.ok();
-    let receipt = site.until("the first primary", choose).await.receipt;
-    assert_eq!(
-        receipt.expect("it has confirmed").account.cause,
-        Cause::First
-    );
+    let epoch = site.until("the first primary", choose).await.epoch;
+    assert_eq!(site.receipt(epoch).await.account.cause, Cause::First);
     let history = admin.history(0, Consistency::Linearizable).await;
     let history = history.expect("the history");
     let mut by_leader = history
@@ -167,7 +164,8 @@ async fn a_node_that_leaves_hands_over_first() {
     let (next, _) = site.serves_after(epoch).await;
     assert_ne!(next, primary);
     site.stop_agent(primary).await;
-    assert_eq!(site.write(next).await, Outcome::Acknowledged);
+    let takes_it = async || (site.write(next).await == Outcome::Acknowledged).then_some(());
+    eventually("a replica follows the successor", takes_it).await;
     site.stop().await;
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tenure_agent::driver::{Driver, DriverError, DriverFuture, PresenceSender, PresenceWatch};
 use tenure_agent::{Config, Launch};
@@ -158,12 +158,30 @@ impl Protocol for Append {
     }
 
     async fn write(self, at: &mut SocketAddr, writer: &str, number: u64) -> Outcome {
-        let outcome = append(at, writer, number);
-        if outcome == Outcome::Unreplicated {
-            // A real store waits for its replicas. Without the wait, the writer would retry and never yield.
-            tokio::time::sleep(Duration::from_millis(100)).await;
+        let mut stores = stores();
+        let Some(primary) = stores.get(at).filter(|it| it.frozen_since.is_none()) else {
+            return Outcome::Unknown;
+        };
+        let is_permitted = |place| {
+            primary
+                .permitted
+                .as_ref()
+                .is_none_or(|it| it.contains(place))
+        };
+        let attached = stores
+            .iter()
+            .filter(|(place, it)| it.follows == Some(*at) && is_permitted(*place));
+        let replicas: Vec<SocketAddr> = attached.map(|(place, _)| *place).collect();
+        // Like Redis, a primary refuses writes until enough replicas are attached.
+        if !primary.writable || primary.paused || replicas.len() < primary.write_acks {
+            return Outcome::Refused("not now".to_owned());
         }
-        outcome
+        let mut data = primary.data.clone();
+        data.push((writer.to_owned(), number));
+        for place in replicas.into_iter().chain([*at]) {
+            stores.entry(place).or_default().data.clone_from(&data);
+        }
+        Outcome::Acknowledged
     }
 
     async fn missing(
@@ -176,31 +194,6 @@ impl Protocol for Append {
             missing.remove(number);
         }
         Ok(missing)
-    }
-}
-
-fn append(at: &SocketAddr, writer: &str, number: u64) -> Outcome {
-    let mut stores = stores();
-    let Some(primary) = stores.get_mut(at).filter(|it| it.frozen_since.is_none()) else {
-        return Outcome::Unknown;
-    };
-    if !primary.writable || primary.paused {
-        return Outcome::Refused("not now".to_owned());
-    }
-    primary.data.push((writer.to_owned(), number));
-    let (data, acks) = (primary.data.clone(), primary.write_acks);
-    let permitted = primary.permitted.clone();
-    let mut have = 0;
-    for (place, replica) in stores.iter_mut() {
-        let is_permitted = permitted.as_ref().is_none_or(|it| it.contains(place));
-        if replica.follows == Some(*at) && is_permitted {
-            replica.data.clone_from(&data);
-            have += 1;
-        }
-    }
-    match have >= acks {
-        true => Outcome::Acknowledged,
-        false => Outcome::Unreplicated,
     }
 }
 

@@ -1,6 +1,6 @@
 //! What Tenure promises for every store. Each scenario ends by reading back all acknowledged writes.
 
-use tenure_core::{Cause, Completeness, FenceProof, Millis, Note, Phase};
+use tenure_core::{Cause, Completeness, FenceProof, Millis, Phase};
 use testkit::failover::moment::Moment;
 use testkit::small_disk::SmallDisk;
 
@@ -64,14 +64,13 @@ pub async fn a_switchover_under_load_fails_no_write<S: Kind>(mut site: Site<S>) 
     let begun = Moment::now();
     for _ in 0..rounds(3) {
         let (_, epoch) = site.primary().await;
-        let admin = site.client.admin();
-        let moved = admin.switchover(&site.service, None, Note::default()).await;
-        let confirmed = moved.expect("moved").receipt.expect("it has confirmed");
-        assert!(confirmed.account.timeline.contains_key(&Phase::Confirmed));
+        site.switchover(None).await.expect("moved");
         let receipt = site.moved(epoch, Cause::Switchover).await;
         assert_eq!(receipt.account.completeness, Completeness::Equal);
         load.acknowledged(200).await;
         let said = site.rejoined(&receipt).await;
+        let timeline = site.receipt(receipt.epoch).await.account.timeline;
+        assert!(timeline.contains_key(&Phase::Confirmed), "{timeline:?}");
         let (verdict, rest) = said.split_once(": ").expect("a verdict");
         assert_eq!(rest, "it has no extra writes");
         assert!(S::AFTER_SWITCHOVER.contains(&verdict), "{said}");
