@@ -17,7 +17,7 @@ use tenure_core::{
 };
 
 /// Settings that enable the verbs for copies.
-const COPIES: &str = "copies = true\n[within]\nverify = 100";
+const COPIES: &str = "copies = true\n[within]\nverify = '100ms'";
 
 const BOUND: Duration = Duration::from_secs(20);
 
@@ -275,7 +275,7 @@ const HANGING: &str = "#!/bin/sh\ncd \"$(dirname \"$0\")\"\nsleep 600 &\n\
 
 #[tokio::test]
 async fn a_program_that_times_out_is_killed_with_its_children() {
-    let mut store = store(HANGING, "within = { measure = 300 }");
+    let mut store = store(HANGING, "within = { measure = '300ms' }");
     let said = store.fails(Action::Measure).await;
     assert!(said.contains("was not answered within 300 ms"), "{said}");
     all_gone(&store.folder.path().join("ids")).await;
@@ -317,7 +317,7 @@ async fn the_exit_of_the_named_process_is_reported() {
 async fn an_observation_is_refreshed_when_it_is_old_or_after_an_action() {
     let text = "#!/bin/sh\ncd \"$(dirname \"$0\")\"\necho x >> count\n\
                 [ \"$1\" = observe ] && echo role=writable\nexit 0\n";
-    let mut store = store(text, "observe_every = 60000");
+    let mut store = store(text, "observe_every = '1m'");
     let count = store.folder.path().join("count");
     let runs = || std::fs::read_to_string(&count).unwrap().lines().count();
     store.driver.observe().await;
