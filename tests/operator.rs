@@ -148,6 +148,30 @@ async fn a_service_is_added_changed_and_removed() {
     day(&dev, &[("service remove queue", 0), ("primary queue", 1)]);
 }
 
+#[tokio::test]
+async fn a_node_that_never_had_an_agent_becomes_primary_by_hand() {
+    let dev = Example::start(OPEN).await.unwrap();
+    day(
+        &dev,
+        &[
+            ("node add hosted-1", 0),
+            ("service add hosted kind=primary replicas=0", 0),
+            (
+                "service instance add hosted hosted-1 db.example.com:5432",
+                0,
+            ),
+            ("service manual report hosted hosted-1 healthy", 0),
+            (
+                "service manual primary hosted --to hosted-1 --expected-epoch 0",
+                0,
+            ),
+            ("service start hosted --on hosted-1", 0),
+            ("pause --cluster --reason racks", 0),
+            ("service start hosted --on hosted-1", 1),
+        ],
+    );
+}
+
 /// A joining node cannot drain, so a removal that drained it first would always fail.
 #[tokio::test]
 async fn a_joining_node_is_removed_with_its_instance_of_copies() {

@@ -93,6 +93,10 @@ pub enum Problem {
     Access(Concern),
     /// No quorum has confirmed the state of the server that answers.
     NoQuorum,
+    /// The leader's controller has not contributed to the verdict.
+    Incomplete,
+    /// The caller has no right to read the reason of this finding.
+    Withheld,
     /// A server does not answer at this address.
     NoAnswer(String),
     /// A server has an entry that lies beyond the leader's log.
@@ -138,6 +142,19 @@ pub enum Problem {
 }
 
 impl Problem {
+    /// Whether the problem quotes a receipt or an explanation. Only a caller who may read those gets to see it.
+    #[must_use]
+    pub fn needs_inspection(&self) -> bool {
+        matches!(
+            self,
+            Self::Moving(_)
+                | Self::Held(_)
+                | Self::Unguarded(_)
+                | Self::Unheard(_)
+                | Self::FailedOver { .. }
+        )
+    }
+
     /// The finding that `subject` has this problem.
     #[must_use]
     pub fn of(self, subject: Subject, severity: Severity) -> Finding {

@@ -23,7 +23,7 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
         .mode(0o600)
         .open(&new)?;
     // Root may renew the file of another user, who must still be able to read it.
-    if let Ok(old) = fs::metadata(path) {
+    if let (Ok(old), true) = (fs::metadata(path), rustix::process::geteuid().is_root()) {
         let is_for_group = old.uid() == 0 && old.mode() & 0o777 == 0o640;
         fchown(&file, Some(old.uid()), is_for_group.then_some(old.gid()))?;
         if is_for_group {

@@ -39,6 +39,16 @@ test('each role has its own rights', async () => {
   assert.deepEqual(paused.map((it) => it.actor), ['login operator from 127.0.0.1 (web)']);
 });
 
+test('a caller who may not read receipts gets the verdict without them', async () => {
+  await admin('resume', '--cluster');
+  const { primary } = await kit.until('a failover would work', async () => (await admin('explain', 'redis-server')).hold?.kind === 'nothing' && admin('primary', 'redis-server'));
+  process.kill(dev.pidOf('store', primary.node), 'SIGKILL');
+  const codes = async (role) => (await kit.request(`${base}/v1/status`, as(role))).json.findings.map((it) => it.what.code);
+  await kit.until('the reader sees the failover', async () => (await codes('reader')).includes('failed_over'));
+  const seen = await codes('service');
+  assert.deepEqual([seen.includes('withheld'), seen.includes('failed_over')], [true, false]);
+});
+
 test('only a server may name another caller', async () => {
   for (const [options, code] of [[as('service'), '7'], [{ ca }, '16']]) {
     const session = require('node:http2').connect(base, options);

@@ -61,10 +61,7 @@ impl Callers {
     pub(crate) fn of_person(servers: Vec<String>, options: Options) -> Self {
         Self {
             servers,
-            options: Options {
-                deadline: PATIENCE,
-                ..options
-            },
+            options,
             server_login: None,
             clients: Mutex::default(),
             feeds: Mutex::default(),
@@ -75,6 +72,7 @@ impl Callers {
     pub(crate) fn of_server(login: PathBuf) -> Self {
         let options = Options {
             actor: "web".to_owned(),
+            deadline: 2 * PATIENCE,
             ..Options::default()
         };
         Self {
@@ -108,8 +106,9 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    async fn connect(&self) -> Result<Client, Error> {
+    async fn connect(&self, deadline: Duration) -> Result<Client, Error> {
         let (mut servers, mut options) = (self.all.servers.clone(), self.all.options.clone());
+        options.deadline = deadline;
         if let Some(sender) = &self.sender {
             // Linux connects to this host when the address is 0.0.0.0 or [::].
             servers = vec![sender.api.to_string()];
@@ -126,7 +125,7 @@ impl Caller {
     }
 
     async fn client(&self) -> Result<&Client, Error> {
-        self.client.get_or_try_init(|| self.connect()).await
+        self.client.get_or_try_init(|| self.connect(PATIENCE)).await
     }
 
     /// Runs an operation with this caller's rights, once it has its turn.
@@ -144,7 +143,7 @@ impl Caller {
             return Ok(operation(self.client().await?.ops()).await?);
         }
         // A change registers its client. Closing a shared registration would break other changes in flight.
-        let client = self.connect().await?;
+        let client = self.connect(self.all.options.deadline).await?;
         let done = operation(client.ops()).await;
         tokio::spawn(client.close());
         lock(&self.all.feeds).values().for_each(Feed::refresh);

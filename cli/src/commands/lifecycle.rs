@@ -10,7 +10,10 @@ use clap::Args;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_client::ops::{AssignmentView, DoneView, ExplanationView, FailureKind, Ops};
-use tenure_core::{Command, Done, Kind, Lifecycle, Node, RecordKind, ServiceName, State};
+use tenure_core::{
+    Command, Done, Kind, Lifecycle, Node, RecordKind, ServiceName, State,
+    controller::{Explanation, Hold},
+};
 
 /// How many items of each service an error names.
 const NAMED: u32 = 20;
@@ -169,7 +172,10 @@ impl<'a> Changing<'a> {
             .filter_map(|name| state.assignment(name));
         progress.moved = moved.map(|now| AssignmentView::new(&state, now)).collect();
         for name in &here {
-            let (_, why) = self.ops.client().admin().explain(name).await?;
+            // The drain goes on without a reason, so a leader that cannot give one must not fail the command.
+            let why = self.ops.client().admin().explain(name).await;
+            let (decision, facts) = (Err(Hold::NotLeading), Vec::new());
+            let why = why.map_or(Explanation { decision, facts }, |(_, why)| why);
             progress.left.push(ExplanationView::new(name, why));
         }
         for name in &self.holding {
@@ -320,12 +326,16 @@ pub(super) async fn activate(args: LifecycleArgs, context: &Context) -> Result<E
 
 pub(super) async fn drain(args: DrainArgs, context: &Context) -> Result<Exit, Failure> {
     let mut it = Changing::read(args.change, context).await?;
+    let what = match it.node.lifecycle == Lifecycle::Draining {
+        true => "was draining already; nothing was changed",
+        false => "is draining",
+    };
     let done = it.drain(args.accept_loss).await?;
     let progress = match args.no_wait {
         true => it.look().await?,
         false => it.wait(|it| it.remaining().is_empty()).await?,
     };
-    it.tell("is draining", done, &progress)?;
+    it.tell(what, done, &progress)?;
     Ok(Exit::ok_if(args.no_wait || progress.remaining().is_empty()))
 }
 

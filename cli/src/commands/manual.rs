@@ -19,8 +19,8 @@ pub enum ManualCommand {
 This command does not fence the old primary, and does not prove that the new one has every write. If a service
 with agents already has a primary, Tenure rejects this command: use `tenure switchover` or `tenure failover`.
 
-Copy the expected epoch from `tenure primary SERVICE`. If another change came first, the epoch differs and
-Tenure rejects this command.
+Report the instance as healthy first. Copy the expected epoch from `tenure primary SERVICE`. If another change
+came first, the epoch differs and Tenure rejects this command.
 
 Example:
   tenure service manual primary hosted-db --to db-2 --expected-epoch 1 --reason 'new disks in db-1'")]
@@ -129,18 +129,23 @@ pub(super) async fn run(command: ManualCommand, context: &Context) -> Result<Exi
                 note: note.unwrap_or_default(),
                 attributes: Attributes::default(),
             };
-            let (member, expected) = (find_node(&state, &node)?.member(), None);
-            context
-                .execute(
-                    what,
-                    Command::ReportInstance {
-                        service,
-                        member,
-                        expected,
-                        report,
-                    },
-                )
-                .await
+            let (mut member, expected, mut commands) =
+                (find_node(&state, &node)?.member(), None, vec![]);
+            // No agent joins this node, and only a node that has joined can be primary.
+            if member.incarnation.0 == 0 {
+                commands.push(Command::JoinNode {
+                    node,
+                    last: member.incarnation,
+                });
+                member.incarnation = member.incarnation.next();
+            }
+            commands.push(Command::ReportInstance {
+                service,
+                member,
+                expected,
+                report,
+            });
+            context.execute(what, Command::Batch(commands)).await
         }
     }
 }

@@ -16,22 +16,20 @@ use tenure_core::{HistoryEntry, LogIndex, NodeRef, Revision, ServerId, Topology}
 use tenure_proto::v1;
 
 /// For a verdict, the leader waits for servers that do not answer, and for those that lag.
-const VERDICT_WITHIN: Duration = Duration::from_secs(4);
+pub(crate) const VERDICT_WITHIN: Duration = Duration::from_secs(4);
 
 impl Admin {
-    /// Returns the leader's verdict: the servers, each primary and all problems. With [`Consistency::ANY_AGE`], a server
-    /// without a quorum answers too.
+    /// Returns the leader's verdict: the servers, each primary and all problems. With [`Consistency::ANY_AGE`], any
+    /// server answers. A finding then says what its answer lacks.
     ///
     /// # Errors
     /// [`Error::Deadline`], [`Error::Unreachable`], or [`Error::Refused`] with `TooStale`. A retry is safe.
     pub async fn status(&self, consistency: Consistency) -> Result<ClusterStatus, Error> {
-        let attempt = self.shared.options.attempt.max(VERDICT_WITHIN);
-        let plan = Plan {
-            route: Route::Leader,
-            repeat: Repeat::Harmless,
-            deadline: self.shared.until(self.shared.options.deadline.max(attempt)),
-            attempt,
-        };
+        let mut plan = read_plan(&self.shared, consistency);
+        plan.attempt = plan.attempt.max(VERDICT_WITHIN);
+        if consistency == Consistency::Linearizable {
+            plan.route = Route::Leader;
+        }
         let consistency = consistency.to_wire();
         let request = v1::StatusRequest { consistency };
         cluster_status(call::ask(&self.shared, &plan, request).await?)

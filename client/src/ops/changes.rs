@@ -207,8 +207,12 @@ impl Ops {
                 )));
             }
             let mut pending = self.status().await?.findings;
-            pending.retain(|it| delays_start(it, service));
-            match pending.first() {
+            pending.retain(|it| prevents_failover(it, service));
+            // Only an operator ends a pause, so waiting would not help.
+            match pending
+                .iter()
+                .find(|it| !matches!(it.what.reason, Problem::Paused { .. }))
+            {
                 Some(first) if Instant::now() < until => waiting(first.what.to_string()),
                 Some(_) | None => {
                     let (service, primary, epoch) = (service.clone(), primary.node, now.epoch);
@@ -398,6 +402,13 @@ impl Ops {
         let is_setting = |given: &Pair| of_settings.iter().any(|it| it.0 == given.0);
         let (settings, automation): (Vec<Pair>, Vec<Pair>) =
             given.iter().cloned().partition(is_setting);
+        if expected.is_some() && !settings.is_empty() && !automation.is_empty() {
+            let why = format!(
+                "{} and {} have different revisions: change them one by one",
+                settings[0].0, automation[0].0
+            );
+            return Err(Error::Invalid(why));
+        }
         let mut commands = Vec::new();
         if !settings.is_empty() {
             let wanted = values::assign(now.settings, &settings, "the cluster")?;
@@ -467,13 +478,15 @@ fn may_pass(why: &Error) -> bool {
     why.is_retryable() || why.held().and_then(|it| it.hold).is_some_and(is_early)
 }
 
-fn delays_start(finding: &FindingView, service: &ServiceName) -> bool {
-    let what = &finding.what.reason;
-    let lasts = matches!(
-        what,
-        Problem::InstanceWarns { .. } | Problem::Paused { .. } | Problem::FailedOver { .. }
-    );
-    *what == Problem::NoQuorum || (finding.subject.reason == service.into() && !lasts)
+fn prevents_failover(finding: &FindingView, service: &ServiceName) -> bool {
+    let (what, subject) = (&finding.what.reason, &finding.subject.reason);
+    let is_own = *subject == service.into()
+        && !matches!(
+            what,
+            Problem::InstanceWarns { .. } | Problem::FailedOver { .. }
+        );
+    let is_paused = *subject == Subject::Cluster && matches!(what, Problem::Paused { .. });
+    is_own || is_paused || matches!(what, Problem::NoQuorum | Problem::Incomplete)
 }
 
 fn moved(

@@ -30,7 +30,7 @@ pub use leader::*;
 pub use records::*;
 pub use status::{DigestView, FindingView, ServerView, StatusView};
 
-use crate::{Client, Consistency, Error, Refusal, Target, access::Entry};
+use crate::{Client, Consistency, Error, Refusal, Target, access::Entry, admin::VERDICT_WITHIN};
 use std::time::Duration;
 use tenure_core::{
     Endpoint, Epoch, Filter, HistoryEntry, Node, NodeRef, Phase, Record, RecordKind, Service,
@@ -123,13 +123,14 @@ impl Ops {
         Ok(state)
     }
 
-    /// The leader's verdict on the cluster. Without a quorum one server answers, and the verdict says so.
+    /// The leader's verdict on the cluster. If no leader answers, another server does, and a finding says so.
     pub async fn status(&self) -> Result<StatusView, Error> {
         let admin = self.client.admin();
         // A server that is cut off would report a lost quorum while the others have one. So look for a leader first.
         let confirmed = timeout(LEADER_WITHIN, self.state(&[RecordKind::Settings], &[])).await;
         if matches!(confirmed, Ok(Ok(_)))
-            && let Ok(status) = admin.status(Consistency::Linearizable).await
+            && let Ok(Ok(status)) =
+                timeout(VERDICT_WITHIN, admin.status(Consistency::Linearizable)).await
         {
             return Ok(status.into());
         }

@@ -15,6 +15,10 @@ impl fmt::Display for Problem {
             Self::NoQuorum => f.write_str(
                 "no leader has a quorum: changes are impossible, and this output may be outdated",
             ),
+            Self::Incomplete => f.write_str(
+                "the leader has not answered: this output lacks its holds, forecasts and silent nodes",
+            ),
+            Self::Withheld => f.write_str("needs a look; a login with the role reader sees why"),
             Self::NoAnswer(api) => write!(f, "does not answer at {api}"),
             Self::LogDiffers {
                 server,

@@ -2936,7 +2936,7 @@ pub mod admin_client {
             self.inner.unary(req, path, codec).await
         }
         /// Returns the verdict: the leader, the servers, each primary and all problems. Only the leader answers. With a local
-        /// consistency, so does a server that no quorum has confirmed for a second; it adds the finding `no_quorum`.
+        /// consistency, any server does; it adds the finding `incomplete` or `no_quorum`.
         pub async fn status(
             &mut self,
             request: impl tonic::IntoRequest<super::StatusRequest>,
@@ -3286,7 +3286,7 @@ pub mod admin_server {
             request: tonic::Request<super::ExecuteRequest>,
         ) -> std::result::Result<tonic::Response<super::ExecuteResponse>, tonic::Status>;
         /// Returns the verdict: the leader, the servers, each primary and all problems. Only the leader answers. With a local
-        /// consistency, so does a server that no quorum has confirmed for a second; it adds the finding `no_quorum`.
+        /// consistency, any server does; it adds the finding `incomplete` or `no_quorum`.
         async fn status(
             &self,
             request: tonic::Request<super::StatusRequest>,

@@ -67,7 +67,10 @@ impl v1::admin_server::Admin for Service {
         &self,
         request: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusResponse>, Status> {
-        let verdict = self.verdicts.answer(request.into_inner().consistency);
+        let author = parse::author(&request, "")?;
+        let verdict = self
+            .verdicts
+            .answer(&author, request.into_inner().consistency);
         verdict.await.map(Response::new)
     }
 

@@ -3,11 +3,12 @@
 use crate::api::{read::Reads, refusal};
 use crate::consensus::{Consensus, PeerStatus};
 use crate::control::{Control, ControlError};
+use crate::{caller::Author, clock};
 use futures::future::join_all;
 use std::{cmp::Reverse, time::Duration};
 use tenure_core::{
-    Assignment, Finding, Kind, LogIndex, LogState, Problem, ServerId, ServiceName, Severity, State,
-    Subject, access::Concern,
+    Ask, Assignment, Finding, Kind, LogIndex, LogState, Problem, ServerId, ServiceName, Severity,
+    State, Subject, access::Concern,
 };
 use tenure_proto::v1;
 use tokio::{
@@ -30,8 +31,31 @@ pub(super) struct Verdicts {
     consensus: Consensus,
     control: Control,
     reads: Reads,
-    /// When the latest round began, and its answer.
-    latest: Mutex<Option<(Instant, Result<v1::StatusResponse, Status>)>>,
+    latest: Mutex<Latest>,
+}
+
+/// The latest round.
+#[derive(Default)]
+struct Latest {
+    began: Option<Instant>,
+    /// None if its caller went away, or if it failed.
+    verdict: Option<Verdict>,
+}
+
+#[derive(Clone)]
+struct Verdict {
+    view: View,
+    findings: Vec<Finding>,
+    /// The answer without its findings.
+    rest: v1::StatusResponse,
+}
+
+/// How much this server can know.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum View {
+    Leader,
+    Follower,
+    NoQuorum,
 }
 
 impl Verdicts {
@@ -45,61 +69,88 @@ impl Verdicts {
         }
     }
 
+    /// A caller who may not read receipts and explanations gets the same findings, but some without their reason.
     pub(super) async fn answer(
         &self,
+        author: &Author,
         consistency: Option<v1::Consistency>,
     ) -> Result<v1::StatusResponse, Status> {
         let arrived = Instant::now();
-        let may_be_old = consistency.is_some_and(|it| it.local_max_age_ms.is_some());
-        let has_quorum = !may_be_old || self.reads.age() <= QUORUM_AGE;
-        if has_quorum {
-            refusal::unless_leading(&self.consensus)?;
-        }
-        self.reads
-            .read(consistency.filter(|_| !has_quorum), |_| ())
-            .await?;
-        let mut latest = self.latest.lock().await;
-        if let Some((began, answer)) = &*latest {
-            let fits = |it: &v1::StatusResponse| (it.leader != 0) == has_quorum;
-            if *began >= arrived && answer.as_ref().map_or(has_quorum, fits) {
-                return answer.clone();
+        let view = match consistency.and_then(|it| it.local_max_age_ms) {
+            None => refusal::unless_leading(&self.consensus).map(|()| View::Leader)?,
+            Some(_) if self.reads.age() > QUORUM_AGE => View::NoQuorum,
+            Some(_) if self.consensus.leads() => View::Leader,
+            Some(_) => View::Follower,
+        };
+        let may = |state: &State| {
+            (author.by.iter()).all(|by| state.may(by, Ask::Inspect, clock::wall()).is_ok())
+        };
+        let (_, may_inspect) = self.reads.read(consistency, may).await?;
+        let Verdict { findings, rest, .. } = self.shared(view, arrived).await?;
+        let shown = |mut finding: Finding| {
+            if !may_inspect && finding.what.needs_inspection() {
+                finding.what = Problem::Withheld;
             }
-            sleep_until(*began + ROUND_EVERY).await;
-        }
-        let began = Instant::now();
-        let answer = self.round(has_quorum).await;
-        *latest = Some((began, answer.clone()));
-        answer
+            v1::Finding::from(&finding)
+        };
+        let findings = findings.into_iter().map(shown).collect();
+        Ok(v1::StatusResponse { findings, ..rest })
     }
 
-    async fn round(&self, has_quorum: bool) -> Result<v1::StatusResponse, Status> {
-        let (logs, mut findings) = self.of_servers(has_quorum).await;
-        if has_quorum {
-            let found = self.of_leader().await;
-            findings.extend(found.map_err(|why| refusal::control(&self.consensus, why))?);
-        } else {
-            findings.insert(
+    /// The verdict of a round that began after `arrived`.
+    async fn shared(&self, view: View, arrived: Instant) -> Result<Verdict, Status> {
+        let mut latest = self.latest.lock().await;
+        if let Some(began) = latest.began {
+            if let Some(verdict) = latest
+                .verdict
+                .as_ref()
+                .filter(|it| began >= arrived && it.view == view)
+            {
+                return Ok(verdict.clone());
+            }
+            sleep_until(began + ROUND_EVERY).await;
+        }
+        // The start counts before the round ends. Otherwise a caller who cancels each call would escape the pause.
+        (latest.began, latest.verdict) = (Some(Instant::now()), None);
+        Ok(latest.verdict.insert(self.round(view).await?).clone())
+    }
+
+    async fn round(&self, view: View) -> Result<Verdict, Status> {
+        let (logs, mut findings) = self.of_servers(view == View::Leader).await;
+        let incomplete = Problem::Incomplete.of(Subject::Servers, Severity::Warning);
+        match view {
+            View::Leader => match self.of_leader().await {
+                Ok(found) => findings.extend(found),
+                Err(ControlError::Overloaded | ControlError::TimedOut(_)) => {
+                    findings.push(incomplete)
+                }
+                Err(ControlError::NotLeading | ControlError::LostLead) => {
+                    return Err(refusal::control(&self.consensus, ControlError::NotLeading));
+                }
+            },
+            View::Follower => findings.push(incomplete),
+            View::NoQuorum => findings.insert(
                 0,
                 Problem::NoQuorum.of(Subject::Servers, Severity::Critical),
-            );
+            ),
         }
-        let age = if has_quorum {
-            Duration::ZERO
-        } else {
-            self.reads.age()
-        };
-        let (header, status) = self.reads.now(age, |state| self.of_state(state, findings));
-        Ok(v1::StatusResponse {
-            header: Some(header),
-            leader: if has_quorum { self.consensus.id().0 } else { 0 },
-            logs,
-            ..status
+        let (header, mut rest) = self.reads.now(self.reads.age(), |state| {
+            self.of_state(state, &mut findings)
+        });
+        (rest.header, rest.logs) = (Some(header), logs);
+        if view == View::NoQuorum {
+            rest.leader = 0;
+        }
+        Ok(Verdict {
+            view,
+            findings,
+            rest,
         })
     }
 
     /// Asks every server for its log. Only a leader's log is a measure for the others.
     async fn of_servers(&self, leads: bool) -> (Vec<v1::RaftStatusResponse>, Vec<Finding>) {
-        let (group, patience) = (self.consensus.group(), Instant::now() + LAG_PATIENCE);
+        let (group, mut first_look) = (self.consensus.group(), None);
         let (mut asked, mut silent) = (Vec::from_iter(&group.servers), Vec::new());
         loop {
             let mut logs = Vec::new();
@@ -123,7 +174,10 @@ impl Verdicts {
             let lags: Vec<Finding> = others
                 .filter_map(|it| it.finding(LogIndex(group.committed), &own))
                 .collect();
-            if lags.is_empty() || Instant::now() >= patience {
+            // A server that hangs delays the first look. That time must not count against the others.
+            if lags.is_empty()
+                || first_look.get_or_insert_with(Instant::now).elapsed() >= LAG_PATIENCE
+            {
                 return (logs, [silent, lags].concat());
             }
             sleep(ROUND_EVERY).await;
@@ -166,7 +220,7 @@ impl Verdicts {
         Ok(findings)
     }
 
-    fn of_state(&self, state: &State, mut findings: Vec<Finding>) -> v1::StatusResponse {
+    fn of_state(&self, state: &State, findings: &mut Vec<Finding>) -> v1::StatusResponse {
         findings.extend(state.findings());
         match self.consensus.access() {
             Some(access) => findings.extend(access.findings(state)),
@@ -181,9 +235,9 @@ impl Verdicts {
         v1::StatusResponse {
             cluster: self.consensus.cluster().to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            leader: group.leader.map_or(0, |id| id.0),
             term: group.term,
             servers: group.servers.into_iter().map(server_state).collect(),
-            findings: findings.iter().map(Into::into).collect(),
             primaries: assignments.map(|it| primary(state, it)).collect(),
             nodes: state.nodes().values().filter(|it| it.is_present()).count() as u64,
             services: state.services().len() as u64,
