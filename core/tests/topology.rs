@@ -205,7 +205,8 @@ fn all_can_be_removed_with_the_primaries() {
     assert!(world.state.services().is_empty());
     assert!(world.state.nodes().values().all(|node| !node.is_present()));
     let again = converge(&mut world, &wanted(), true);
-    assert_eq!(again.steps.len(), 13);
+    assert_eq!(again.steps.len(), 12);
+    assert!(matches!(&holds(&again)[..], [one] if one.contains("had a primary before")));
     let names: Vec<NodeId> = world
         .state
         .instances(&service("web"))

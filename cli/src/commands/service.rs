@@ -49,8 +49,8 @@ Example:
     /// Name the first primary of a service, and wait until a failover would work
     #[command(after_help = "\
 Tenure never picks the first primary, because only you know which instance has the data. The other instances
-become its replicas. The command waits for their agents, for at most --deadline. Exit code 1 if the service still
-lacks something then. Repeating the command is safe.
+become its replicas, and lose their own data. The command waits for their agents,
+for at most --deadline. Exit code 1 if the service still lacks something then. Repeating the command is safe.
 
 Example:
   tenure service start redis-server --on db-1")]
@@ -60,6 +60,9 @@ Example:
         /// The node with the data: its name, or its number as id:7
         #[arg(long, value_name = "NODE")]
         on: NodeRef,
+        /// Start on a node without writes, although other instances have some and will lose them
+        #[arg(long)]
+        accept_loss: bool,
     },
     /// Change the policy of a service
     #[command(after_help = help("set redis-server loss=available outage=350ms"))]
@@ -128,7 +131,11 @@ pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Ex
                 .execute(what, Command::AddService { name, policy })
                 .await
         }
-        ServiceCommand::Start { service, on } => start(&service, &on, context).await,
+        ServiceCommand::Start {
+            service,
+            on,
+            accept_loss,
+        } => start(&service, &on, accept_loss, context).await,
         ServiceCommand::Set {
             service,
             policy,
@@ -213,7 +220,12 @@ fn describe(out: Out, shown: &ServiceDetail) -> String {
     )
 }
 
-async fn start(service: &ServiceName, on: &NodeRef, context: &Context) -> Result<Exit, Failure> {
+async fn start(
+    service: &ServiceName,
+    on: &NodeRef,
+    accept_loss: bool,
+    context: &Context,
+) -> Result<Exit, Failure> {
     let mut told = String::new();
     let waiting = |why: String| {
         if why != told && !context.out.json {
@@ -221,7 +233,11 @@ async fn start(service: &ServiceName, on: &NodeRef, context: &Context) -> Result
         }
         told = why;
     };
-    let started = context.ops().await?.start(service, on, waiting).await?;
+    let started = context
+        .ops()
+        .await?
+        .start(service, on, accept_loss, waiting)
+        .await?;
     let heading = escape(&format!(
         "{service}: {} is primary, epoch {}",
         started.primary, started.epoch

@@ -175,11 +175,13 @@ impl Ops {
 
     /// Makes the instance on `node` the first primary of a service. Waits for that instance to run, and then until a
     /// failover would work, for at most the client's `change_deadline`. `waiting` hears what is still missing.
+    /// The leader holds an instance without writes while another has some, unless `accept_loss` is set.
     /// Repeating the call is safe. [`Error::Invalid`] when another node is primary already.
     pub async fn start(
         &self,
         service: &ServiceName,
         node: &NodeRef,
+        accept_loss: bool,
         mut waiting: impl FnMut(String),
     ) -> Result<StartView, Error> {
         let until = Instant::now() + self.client.shared().options.change_deadline;
@@ -188,6 +190,7 @@ impl Ops {
             let Some(primary) = now.primary else {
                 let options = FailoverOptions {
                     to: Some(node.clone()),
+                    accept_loss,
                     ..FailoverOptions::default()
                 };
                 match self.client.admin().failover(service, options).await {
@@ -213,7 +216,7 @@ impl Ops {
                 .iter()
                 .find(|it| !matches!(it.what.reason, Problem::Paused { .. }))
             {
-                Some(first) if Instant::now() < until => waiting(first.what.to_string()),
+                Some(first) if Instant::now() < until => waiting(lack(&first.what)),
                 Some(_) | None => {
                     let (service, primary, epoch) = (service.clone(), primary.node, now.epoch);
                     return Ok(StartView {
@@ -487,6 +490,14 @@ fn prevents_failover(finding: &FindingView, service: &ServiceName) -> bool {
         );
     let is_paused = *subject == Subject::Cluster && matches!(what, Problem::Paused { .. });
     is_own || is_paused || matches!(what, Problem::NoQuorum | Problem::Incomplete)
+}
+
+/// What a new service waits for. The hold of a failover would advise allowing loss, although nothing is wrong yet.
+fn lack(problem: &Worded<Problem>) -> String {
+    match matches!(problem.reason, Problem::Unguarded(_)) {
+        true => "no replica could take over yet".to_owned(),
+        false => problem.to_string(),
+    }
 }
 
 fn moved(

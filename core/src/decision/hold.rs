@@ -64,6 +64,8 @@ pub enum Hold {
     AlreadyPrimary { node: NodeName },
     /// The node named as first primary is silent, or its instance does not run.
     NotRunning { node: NodeName },
+    /// The node named as first primary reports no writes, but `other` does.
+    FirstIsEmpty { node: NodeName, other: NodeName },
     /// A switchover needs a primary that serves.
     NotServing { service: ServiceName, node: NodeName },
     /// No operator has acknowledged the failover to `epoch`. `left` is the rest of the anti-flap window.
@@ -125,6 +127,7 @@ impl Hold {
             | Self::Unfit { .. }
             | Self::AlreadyPrimary { .. }
             | Self::NotRunning { .. }
+            | Self::FirstIsEmpty { .. }
             | Self::NotServing { .. } => HoldCode::NotThatOne,
             Self::AntiFlap { .. } => HoldCode::AntiFlap,
             Self::Paused { .. } => HoldCode::Paused,

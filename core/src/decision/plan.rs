@@ -74,6 +74,8 @@ pub enum Obstacle {
     NoInstance,
     /// The preference of the instance is 0.
     NeverPrimary,
+    /// An earlier service of this name had a primary, so the data may be on another node.
+    HadPrimary,
     /// An operator has pinned the node down.
     PinnedDown { reason: Note },
     /// The topology does not name the subject, but the operator asked for no removal.

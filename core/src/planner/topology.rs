@@ -248,7 +248,11 @@ fn plan_first_primary(
     if known.is_some_and(|now| now.primary.is_some()) {
         return;
     }
-    if let Some(why) = stands_against(state, topology, name, wanted, first) {
+    // The primary may have moved since the file was written. Its replicas would copy an outdated instance.
+    let had_one = known
+        .filter(|now| now.epoch > Epoch(0))
+        .map(|_| Obstacle::HadPrimary);
+    if let Some(why) = stands_against(state, topology, name, wanted, first).or(had_one) {
         let (service, node) = (name.clone(), first.clone());
         plan.holds
             .push(PlanHold::FirstPrimary { service, node, why });
@@ -257,7 +261,7 @@ fn plan_first_primary(
     let command = Command::SetPrimary {
         service: name.clone(),
         to: NodeRef::Name(first.clone()),
-        succeeds: known.map_or(Epoch(0), |now| now.epoch),
+        succeeds: Epoch(0),
         accept_loss: false,
         reason: Note::default(),
     };

@@ -110,6 +110,11 @@ impl Display for Why<'_> {
                 }
             }
             Hold::AlreadyPrimary { node } => write!(f, "{node} is the primary"),
+            Hold::FirstIsEmpty { node, other } => write!(
+                f,
+                "{node} reports no writes, but {other} does, and would lose them: \
+                 start on the node with the data, or add --accept-loss"
+            ),
             Hold::NotRunning { node } => write!(
                 f,
                 "the agent of {node} is silent, or its instance does not run; start them and \

@@ -54,6 +54,10 @@ impl fmt::Display for Obstacle {
             Self::KindWithoutPrimary { kind } => write!(f, "a service of kind {kind} has none"),
             Self::NoInstance => write!(f, "has no instance of it"),
             Self::NeverPrimary => write!(f, "its preference there is 0, which means never"),
+            Self::HadPrimary => f.write_str(
+                "the service had a primary before, so the file may be outdated: \
+                 name the node with the data by `tenure service start`",
+            ),
             Self::PinnedDown { reason } => write!(f, "the node is pinned down ({reason})"),
             Self::RemovalNotAsked => {
                 write!(

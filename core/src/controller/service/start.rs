@@ -101,7 +101,7 @@ pub(super) fn on_request(
         } => {
             let (to, request) = (resolve(view, to)?, OpenRequest { ask, reason });
             let Some(primary) = view.assignment.primary else {
-                return first_primary(view, to, request, effects);
+                return first_primary(view, to, accept_loss, request, effects);
             };
             check_candidate(view, observed, to)?;
             let alive_at = view.primary().and_then(|known| known.alive_at(view.name));
@@ -137,6 +137,7 @@ fn check_candidate(view: &View<'_>, observed: &Observed, to: Option<NodeId>) -> 
 fn first_primary(
     view: &View<'_>,
     to: Option<NodeId>,
+    accept_loss: bool,
     request: OpenRequest,
     effects: &mut Effects,
 ) -> Result<Stage, Hold> {
@@ -146,6 +147,21 @@ fn first_primary(
         let node = view.ctx.name_of(to);
         return Err(Hold::NotRunning { node });
     };
+    // The other instances will copy the first primary. If it is empty, they lose what they have.
+    let has_writes = |node: &NodeId| {
+        let position = view
+            .status(*node)
+            .and_then(|it| it.report.position.as_ref());
+        position.is_some_and(|it| it.offset > 0)
+    };
+    let mut all = view.ctx.state.instances(view.name).map(|it| it.node);
+    if let Some(other) = all
+        .find(has_writes)
+        .filter(|_| !has_writes(&to) && !accept_loss)
+    {
+        let (node, other) = (view.ctx.name_of(to), view.ctx.name_of(other));
+        return Err(Hold::FirstIsEmpty { node, other });
+    }
     let promotion = Promotion {
         to: known.member,
         in_sync: [to].into(),

@@ -189,3 +189,25 @@ fn a_restarted_primary_fails_at_once_if_a_replica_has_more() {
         }
     }
 }
+
+#[test]
+fn an_empty_first_primary_would_wipe_the_others_and_needs_a_word() {
+    let mut scene = Scene::elected(&strict().unassigned());
+    for (node, offset) in [(1, 0), (2, 42)] {
+        let mut status = following();
+        status.report.position.as_mut().expect("a position").offset = offset;
+        scene.says(node, status);
+    }
+    let on_n1 = |accept_loss| tenure_core::controller::OperatorRequest::Failover {
+        service: crate::failover::world::service(),
+        to: Some(tenure_core::NodeId(1).into()),
+        accept_loss,
+        fenced: false,
+        reason: tenure_core::Note::default(),
+    };
+    assert!(matches!(
+        scene.ask(on_n1(false)),
+        Some(Hold::FirstIsEmpty { .. })
+    ));
+    assert_eq!(scene.ask(on_n1(true)), None);
+}
