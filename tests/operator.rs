@@ -116,10 +116,7 @@ async fn a_service_is_added_changed_and_removed() {
             ("status", 2),
             ("service instance add queue db-1 10.0.2.1:5672", 0),
             ("service instance set queue db-1 preference=7", 0),
-            (
-                "service manual report queue db-1 degraded --position a:7",
-                0,
-            ),
+            ("service manual report queue db-1 healthy --position a:7", 0),
             (
                 "service manual primary queue --to db-1 --expected-epoch 0",
                 0,
@@ -128,6 +125,11 @@ async fn a_service_is_added_changed_and_removed() {
             ("service start queue --on db-1", 0),
             ("service start queue --on db-2", 3),
             ("status", 0),
+            (
+                "service manual report queue db-1 degraded --position a:7",
+                0,
+            ),
+            ("status", 1),
             ("service instance remove queue db-1", 1),
             ("service instance add queue db-2 10.0.2.2:5672", 0),
             ("service remove queue", 1),

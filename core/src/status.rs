@@ -69,6 +69,8 @@ pub enum Problem {
     NoPrimary,
     /// The primary does not serve.
     PrimaryUnhealthy { node: NodeId, health: Health },
+    /// The primary runs, but its agent reports this trouble. Writes may fail.
+    PrimaryDegraded { node: NodeRef, why: Note },
     /// The primary's node has joined again since it was assigned.
     PrimaryRestarted { assigned: Member, now: Incarnation },
     /// Fewer replicas are in sync than the policy wants.
@@ -285,6 +287,36 @@ impl State {
         found
     }
 
+    /// What is wrong with identities, invites and authorities at the time `now`.
+    #[must_use]
+    pub fn access_findings(&self, now: Timestamp) -> Vec<Finding> {
+        let mut found = Vec::new();
+        for who in self.access.identities.keys() {
+            let concern = self
+                .identity(who, now)
+                .ok()
+                .and_then(|it| access::concern(it, now));
+            found.extend(concern.map(|it| it.about(self.subject(who))));
+        }
+        for invite in self.access.invites.values() {
+            if invite.uses > 1 && self.invite(&invite.id, now).is_ok() {
+                let (id, uses) = (invite.id.to_string(), invite.uses);
+                found.push(Concern::InviteForMany { id, uses }.about(Subject::Cluster));
+            }
+        }
+        if self
+            .access
+            .authorities
+            .iter()
+            .filter(|it| it.trusted)
+            .count()
+            > 1
+        {
+            found.push(Concern::RotationUnfinished.about(Subject::Authority));
+        }
+        found
+    }
+
     fn assess(&self, service: &Service, note: &mut impl FnMut(Severity, Problem)) {
         let healths = || self.instances(&service.name).map(|it| self.health(it));
         let failing = count(healths().filter(|health| *health == Health::Failing));
@@ -366,6 +398,10 @@ impl State {
         let health = instance.map_or(Health::Unknown, |instance| self.health(instance));
         if !health.serves() {
             note(Critical, Problem::PrimaryUnhealthy { node, health });
+        }
+        if let Some(instance) = instance.filter(|_| health == Health::Degraded) {
+            let (node, why) = (self.named(node), instance.report.note.clone());
+            note(Warning, Problem::PrimaryDegraded { node, why });
         }
         let now = self.nodes().get(&node).map(|node| node.incarnation);
         if let Some(now) = now.filter(|now| *now != assigned.incarnation) {

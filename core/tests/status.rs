@@ -84,6 +84,11 @@ fn a_service_with_a_primary() {
     let unknown = primary_is(Health::Unknown);
     assert_eq!(shown(&world.state), [unknown, lone.clone()]);
     says(&mut world, "it", 1, Health::Degraded);
+    assert!(matches!(
+        shown(&world.state)[0],
+        (Warning, Problem::PrimaryDegraded { .. })
+    ));
+    says(&mut world, "it", 1, Health::Healthy);
     assert_eq!(shown(&world.state), [lone]);
     world.must(set_in_sync("it", 1, world.at_assignment("it"), &[1, 2, 3]));
     assert_eq!(shown(&world.state), []);

@@ -80,16 +80,16 @@ fn text(out: Out, status: &StatusView) -> String {
     parts.join("\n\n")
 }
 
-/// The primaries, those that do not serve first.
+/// The primaries, those in trouble first.
 fn primaries(out: Out, status: &StatusView) -> String {
     let mut all = Vec::from_iter(&status.primaries);
-    all.sort_by_key(|it| it.serves);
+    all.sort_by_key(|it| it.health == "healthy");
     let header = [
         "service",
         "primary",
         "endpoint",
         "epoch",
-        "serves",
+        "health",
         "replicas in sync",
     ];
     let table = out.table(header, all.iter().take(PRIMARIES_SHOWN), |it| {
@@ -101,7 +101,7 @@ fn primaries(out: Out, status: &StatusView) -> String {
             // Without a quorum, this server's state may be old.
             status
                 .leader
-                .map_or("unknown", |_| if it.serves { "yes" } else { "no" })
+                .map_or("unknown", |_| it.health.as_str())
                 .to_owned(),
             it.replicas_in_sync.to_string(),
         ]

@@ -2,7 +2,7 @@
 
 use super::{Finding, Problem, Severity};
 use crate::access::{Concern, DAY, Identity, Role};
-use crate::{Millis, State, Subject, Timestamp};
+use crate::{Millis, Subject, Timestamp};
 
 /// A key of this age has missed its renewal by a month.
 const OLD_KEY_DAYS: u64 = 60;
@@ -26,36 +26,7 @@ impl Concern {
     }
 }
 
-impl State {
-    /// What is wrong with identities, invites and authorities at the time `now`.
-    #[must_use]
-    pub fn access_findings(&self, now: Timestamp) -> Vec<Finding> {
-        let mut found = Vec::new();
-        for who in self.access.identities.keys() {
-            let concern = self.identity(who, now).ok().and_then(|it| concern(it, now));
-            found.extend(concern.map(|it| it.about(self.subject(who))));
-        }
-        for invite in self.access.invites.values() {
-            if invite.uses > 1 && self.invite(&invite.id, now).is_ok() {
-                let (id, uses) = (invite.id.to_string(), invite.uses);
-                found.push(Concern::InviteForMany { id, uses }.about(Subject::Cluster));
-            }
-        }
-        if self
-            .access
-            .authorities
-            .iter()
-            .filter(|it| it.trusted)
-            .count()
-            > 1
-        {
-            found.push(Concern::RotationUnfinished.about(Subject::Authority));
-        }
-        found
-    }
-}
-
-fn concern(identity: &Identity, now: Timestamp) -> Option<Concern> {
+pub(super) fn concern(identity: &Identity, now: Timestamp) -> Option<Concern> {
     if let Some(until) = identity.until {
         let left = Millis(until.0.saturating_sub(now.0));
         let quarter = Millis(until.0.saturating_sub(identity.key.since.0) / 4);

@@ -66,6 +66,7 @@ impl fmt::Display for Problem {
             Self::PrimaryUnhealthy { node, health } => {
                 write!(f, "its primary, node {node}, is {health}")
             }
+            Self::PrimaryDegraded { node, why } => write!(f, "its primary {node} is degraded{}, so writes may fail", super::aside(why)),
             Self::PrimaryRestarted { assigned, now } => write!(
                 f,
                 "its primary, node {}, was assigned in incarnation {}, but is now in {now}",

@@ -2551,9 +2551,10 @@ pub struct PrimaryStatus {
     pub endpoint: ::prost::alloc::string::String,
     #[prost(uint64, tag = "4")]
     pub epoch: u64,
-    /// Whether the primary is healthy, and has confirmed its role in this epoch.
-    #[prost(bool, tag = "5")]
-    pub serves: bool,
+    /// The primary's latest report: starting, healthy, degraded or failing. It is unknown without a report of this
+    /// incarnation, and unconfirmed while the primary has not taken its role in this epoch.
+    #[prost(string, tag = "5")]
+    pub health: ::prost::alloc::string::String,
     /// The number of replicas that hold every acknowledged write.
     #[prost(uint32, tag = "6")]
     pub replicas_in_sync: u32,

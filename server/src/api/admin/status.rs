@@ -7,8 +7,8 @@ use crate::{caller::Author, clock};
 use futures::future::join_all;
 use std::{cmp::Reverse, time::Duration};
 use tenure_core::{
-    Ask, Assignment, Finding, Kind, LogIndex, LogState, Problem, ServerId, ServiceName, Severity,
-    State, Subject, access::Concern,
+    Ask, Assignment, Finding, Health, Kind, LogIndex, LogState, Problem, ServerId, ServiceName,
+    Severity, State, Subject, access::Concern,
 };
 use tenure_proto::v1;
 use tokio::{
@@ -250,6 +250,7 @@ impl Verdicts {
 fn primary(state: &State, now: &Assignment) -> v1::PrimaryStatus {
     let node = now.primary.map(|it| it.node);
     let instance = node.and_then(|node| state.instance(&now.service, node));
+    let health = instance.map_or(Health::Unknown, |it| state.health(it));
     let replicas = now.in_sync.iter().filter(|it| Some(**it) != node).count();
     v1::PrimaryStatus {
         service: now.service.to_string(),
@@ -260,7 +261,10 @@ fn primary(state: &State, now: &Assignment) -> v1::PrimaryStatus {
             .map(|it| it.endpoint.to_string())
             .unwrap_or_default(),
         epoch: now.epoch.0,
-        serves: state.has_serving_primary(&now.service),
+        health: match health.serves() && !state.has_serving_primary(&now.service) {
+            true => "unconfirmed".to_owned(),
+            false => health.to_string(),
+        },
         replicas_in_sync: u32::try_from(replicas).unwrap_or(u32::MAX),
     }
 }
