@@ -37,7 +37,7 @@ async fn one_search_finds_a_failover_in_the_logs_of_leader_and_agents() {
     let primary = site.replicating().await.unwrap();
     site.store(primary).kill().unwrap();
 
-    let [old, new] = [1, 2].map(|epoch| format!("service{{name=redis-server epoch={epoch}}}"));
+    let [old, new] = [1, 2].map(|epoch| format!("service{{service=redis-server epoch={epoch}}}"));
     let agents: Vec<_> = site.nodes.iter().map(|it| &it.agent).collect();
     line_with(&agents, &[&old, "process is gone"]).await;
     line_with(&[&servers[0]], &[&old, "exited"]).await;
