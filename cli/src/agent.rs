@@ -40,7 +40,10 @@ pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, Failure> {
     let file = args.config.file(Home::find().agent())?;
     let config = Config::load(&file).map_err(Failure::invalid)?;
     if args.config.check {
-        crate::output::remark(&format!("{} is valid", file.display()));
+        crate::output::remark(&format!(
+            "{}: keys and values are valid; the login and the data are read only at a start",
+            file.display()
+        ));
         return Ok(Exit::Ok);
     }
     let mut stop = signals::Stop::new(false)?;

@@ -55,6 +55,10 @@ fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
 
 /// Prints help, the version, or a usage error. Only a usage error is a failure.
 fn usage(why: &clap::Error) -> ExitCode {
+    if why.use_stderr() && std::env::args_os().any(|it| it == "--json") {
+        output::Out::new(true).failure(&Failure::invalid(why.render()));
+        return Exit::Unknown.into();
+    }
     // If neither stdout nor stderr is writable, the exit code alone reports the result.
     let _unwritable = why.print();
     if why.use_stderr() {

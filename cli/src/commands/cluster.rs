@@ -42,6 +42,8 @@ Example:
     /// Carry out the steps that bring the cluster to a topology file
     #[command(after_help = "\
 Up to 4096 steps are one change: all of them take effect, or none. More steps are applied in several changes.
+A key that the file leaves out goes back to its default. A running agent registers its instances again, with the
+endpoints of its own file: change those there.
 
 Example:
   tenure cluster apply topology.toml --yes")]

@@ -62,7 +62,10 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, Failure> {
     let file = args.config.file(Home::find().server())?;
     let config = Config::load(&file).map_err(Failure::invalid)?;
     if args.config.check {
-        output::remark(&format!("{} is valid", file.display()));
+        output::remark(&format!(
+            "{}: keys and values are valid; the login and the data are read only at a start",
+            file.display()
+        ));
         return Ok(Exit::Ok);
     }
     if let Some(why) = args.accept_folder {

@@ -54,12 +54,16 @@ pub fn pairs(value: &impl Serialize) -> Vec<Pair> {
     settable.map(pair).collect()
 }
 
-/// Refuses the first key of `given` that is not among `known`.
+/// Refuses the first key of `given` that is not among `known`, or that is given twice.
 ///
 /// # Errors
 /// [`Error::Invalid`] names the key, and lists the known ones.
 pub fn check_keys(given: &[Pair], known: &[Pair], of: &str) -> Result<(), Error> {
     let known: Vec<&str> = known.iter().map(|(key, _)| key.as_str()).collect();
+    let mut seen = std::collections::BTreeSet::new();
+    if let Some((key, _)) = given.iter().find(|(key, _)| !seen.insert(key)) {
+        return Err(Error::Invalid(format!("the key {key} is given twice")));
+    }
     let is_known = |key: &str| key.split('.').next().is_some_and(|it| known.contains(&it));
     match given.iter().find(|(key, _)| !is_known(key)) {
         Some((key, _)) => Err(Error::Invalid(format!(
@@ -255,6 +259,10 @@ mod tests {
             (
                 "kind=peers replicas=2",
                 "kind peers has no key replicas; its keys are healthy_min",
+            ),
+            (
+                "kind=primary replicas=2 replicas=1",
+                "replicas is given twice",
             ),
             ("kind=primary outage_ms=350", "has no key outage_ms"),
             ("kind=primary outage=350", "outage=350: \"350\" is no time"),
