@@ -58,6 +58,8 @@ pub(super) async fn pause(args: PauseArgs, context: &Context) -> Result<Exit, Fa
         lasting,
         expected,
     } = args;
+    // A mistyped end is reported without waiting for a server.
+    lasting.end()?.timestamp()?;
     let (of, ops) = (
         Scoped::of(of.service, of.node, of.cluster)?,
         context.ops().await?,

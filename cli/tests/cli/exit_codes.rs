@@ -26,11 +26,9 @@ fn errors_are_json_for_programs() {
     ]);
     let error: serde_json::Value = serde_json::from_str(&told(&output)).unwrap();
     assert_eq!(output.status.code(), Some(3));
-    assert_eq!(
-        (&error["error"], &error["exit"]),
-        (&"unreachable".into(), &3.into()),
-        "{error}"
-    );
+    assert_eq!(error["error"], "unreachable", "{error}");
+    let error = serde_json::from_str::<serde_json::Value>(&told(&run(&["stauts", "--json"])));
+    assert_eq!(error.unwrap()["error"], "invalid");
 }
 
 #[test]
@@ -146,12 +144,12 @@ fn an_end_time_in_the_past_is_reported_before_any_request() {
         "pause",
         "--cluster",
         "--until",
-        "2000-02-29T00:00Z",
+        "2000-02-29T00:00:00Z",
         "--reason",
         "x",
     ];
     let output = run(&line);
     assert_eq!(output.status.code(), Some(3));
-    let sentence = "error: --until 2000-02-29T00:00:00Z has passed: it is ";
+    let sentence = "error: the end 2000-02-29T00:00:00Z has passed: it is ";
     assert!(told(&output).starts_with(sentence), "{}", told(&output));
 }

@@ -36,7 +36,7 @@ fn the_files_match_the_sentinel_configuration_and_hold_no_password() {
         imported
             .notes
             .concat()
-            .contains("failover my-master --to node-10-0-0-12")
+            .contains("service start my-master --on node-10-0-0-12")
     );
     assert!(!all.contains("cret"), "{all}");
     assert!(
