@@ -143,6 +143,11 @@ fn first_primary(
 ) -> Result<Stage, Hold> {
     let service = view.name.clone();
     let to = to.ok_or(Hold::FirstNotNamed { service })?;
+    // An agent sends heartbeats before it has registered its instance. The log would reject the promotion.
+    if view.ctx.state.instance(view.name, to).is_none() {
+        let service = view.name.clone();
+        return Err(Hold::NoInstance { service, node: to });
+    }
     let Some(known) = view.heard(to).filter(|_| view.is_running(to)) else {
         let node = view.ctx.name_of(to);
         return Err(Hold::NotRunning { node });

@@ -190,6 +190,34 @@ fn a_restarted_primary_fails_at_once_if_a_replica_has_more() {
     }
 }
 
+fn start_on_n1(accept_loss: bool) -> tenure_core::controller::OperatorRequest {
+    tenure_core::controller::OperatorRequest::Failover {
+        service: crate::failover::world::service(),
+        to: Some(tenure_core::NodeId(1).into()),
+        accept_loss,
+        fenced: false,
+        reason: tenure_core::Note::default(),
+    }
+}
+
+#[test]
+fn a_first_primary_is_held_until_its_instance_is_registered() {
+    let mut scene = Scene::elected(&strict().unassigned());
+    scene.says(1, following());
+    let (service, node) = (crate::failover::world::service(), tenure_core::NodeId(1));
+    let instance = scene.bench.state.state.instance(&service, node);
+    let expected = instance.expect("the instance exists").modified;
+    scene.bench.commit(tenure_core::Command::RemoveInstance {
+        service,
+        node: node.into(),
+        expected,
+    });
+    assert!(matches!(
+        scene.ask(start_on_n1(false)),
+        Some(Hold::NoInstance { .. })
+    ));
+}
+
 #[test]
 fn an_empty_first_primary_would_wipe_the_others_and_needs_a_word() {
     let mut scene = Scene::elected(&strict().unassigned());
@@ -198,16 +226,9 @@ fn an_empty_first_primary_would_wipe_the_others_and_needs_a_word() {
         status.report.position.as_mut().expect("a position").offset = offset;
         scene.says(node, status);
     }
-    let on_n1 = |accept_loss| tenure_core::controller::OperatorRequest::Failover {
-        service: crate::failover::world::service(),
-        to: Some(tenure_core::NodeId(1).into()),
-        accept_loss,
-        fenced: false,
-        reason: tenure_core::Note::default(),
-    };
     assert!(matches!(
-        scene.ask(on_n1(false)),
+        scene.ask(start_on_n1(false)),
         Some(Hold::FirstIsEmpty { .. })
     ));
-    assert_eq!(scene.ask(on_n1(true)), None);
+    assert_eq!(scene.ask(start_on_n1(true)), None);
 }
