@@ -103,7 +103,7 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
     site.held(|hold| hold.kind() == HoldCode::NotProven).await;
     let why = site.failover_refused(true).await;
     println!("{why}");
-    assert!(why.contains("--loss available"), "{why}");
+    assert!(why.contains("loss=available"), "{why}");
     assert_eq!(site.assignment().await.epoch, epoch, "nobody was promoted");
 
     let unmoved = site.assignment().await.loss;

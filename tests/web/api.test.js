@@ -12,6 +12,7 @@ before(async () => {
 
 // Where a value differs from its schema. A field that the schema lacks is a difference too.
 function misfits(value, schema, at = '') {
+  if (typeof schema === 'boolean') return schema ? [] : [`${at}: ${JSON.stringify(value)}`];
   if (schema.$ref) return misfits(value, api.components.schemas[schema.$ref.split('/').pop()], at);
   if ('const' in schema) return value === schema.const ? [] : [`${at}: ${JSON.stringify(value)}`];
   if (schema.anyOf ?? schema.oneOf) return (schema.anyOf ?? schema.oneOf).some((one) => !misfits(value, one).length) ? [] : [`${at}: ${JSON.stringify(value)}`];

@@ -79,6 +79,7 @@ test('a revocation ends an open stream', async () => {
 });
 
 test('a stranger who may see the page may not act', async () => {
+  await admin('pause', '--cluster', '--reason', 'there must be a pause to end');
   const config = `${dev.dir}/server-3.toml`;
   fs.writeFileSync(config, `access.strangers_may_see = ["page"]\n${fs.readFileSync(config)}`);
   process.kill(dev.pidOf('server', 3), 'SIGKILL');
