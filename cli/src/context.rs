@@ -69,7 +69,7 @@ impl Context {
     pub async fn ops(&self) -> Result<Ops, Failure> {
         let connect = async || {
             let reach = Reach::find(&self.global).await?;
-            match Client::connect(reach.servers.clone(), self.options(&reach)?).await {
+            match self.connect(&reach).await? {
                 Ok(client) => Ok((client, reach)),
                 Err(why @ Error::Unreachable { .. }) if reach.login.is_none() && self.global.server.is_empty() => {
                     Err(Failure::from(why).and(&format!(
@@ -82,6 +82,20 @@ impl Context {
             }
         };
         Ok(self.connected.get_or_try_init(connect).await?.0.ops())
+    }
+
+    /// A server writes its login before it answers. A command that follows `tenure server &` would fail in between.
+    async fn connect(&self, reach: &Reach) -> Result<Result<Client, Error>, Failure> {
+        let is_named = self.global.login.is_some() || !self.global.server.is_empty();
+        let is_own = reach.login.is_some() && !is_named;
+        loop {
+            let client = Client::connect(reach.servers.clone(), self.options(reach)?).await;
+            let has_time = self.began.elapsed() + LOOK_EVERY < self.global.deadline();
+            if !(is_own && has_time && matches!(client, Err(Error::Unreachable { .. }))) {
+                return Ok(client);
+            }
+            sleep(LOOK_EVERY).await;
+        }
     }
 
     /// Sends a command, and prints that it was carried out.
