@@ -1,6 +1,7 @@
-//! Deletes data that the cluster does not need any more: earlier versions, copies that moved to other nodes
-//! while this node was away, and versions that were never reported. Readers are never sent there, so this
-//! only frees space.
+//! Deletes data that the cluster is known not to need: earlier versions, and copies that moved to other nodes while
+//! this node was away. Readers are never sent there, so this only frees space.
+//!
+//! An item or a version that the ledger does not know stays. The servers may have been restored, or set up anew.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use tenure_client::Consistency;
 use tenure_client::copies::ItemCopies;
-use tenure_client::core::copies::ItemName;
+use tenure_client::core::copies::{CopyState, ItemName};
 
 use crate::files::ListedItem;
 use crate::node::Node;
@@ -69,6 +70,7 @@ async fn tidy(node: &Node, listed: ListedItem, item: Option<&ItemCopies>) -> Res
             let settled = node.on_disk(move |files| files.settle(&listed.item, earlier));
             settled.await.map(|()| false)
         }
+        None if !is_elsewhere(listed.latest, item) => Ok(false),
         None => {
             let removed =
                 node.on_disk(move |files| files.remove_unless_kept(&listed.item, listed.mark));
@@ -76,4 +78,36 @@ async fn tidy(node: &Node, listed: ListedItem, item: Option<&ItemCopies>) -> Res
         }
     };
     done.map_err(|why| why.to_string())
+}
+
+/// Whether the ledger shows a fresh copy of this version, or of a later one.
+fn is_elsewhere(version: u64, item: Option<&ItemCopies>) -> bool {
+    item.is_some_and(|item| {
+        version <= item.version
+            && item
+                .copies
+                .iter()
+                .any(|copy| copy.state == CopyState::InSync)
+    })
+}
+
+#[test]
+fn what_the_ledger_does_not_know_stays() {
+    let item = |version, state| ItemCopies {
+        name: ItemName::new("a").unwrap(),
+        version,
+        checksum: None,
+        size: 0,
+        wanted: 1,
+        counted: 1,
+        copies: vec![tenure_client::copies::CopyOf {
+            node: tenure_client::core::NodeId(2),
+            state,
+            lost: false,
+        }],
+    };
+    assert!(is_elsewhere(5, Some(&item(5, CopyState::InSync))));
+    assert!(!is_elsewhere(5, None));
+    assert!(!is_elsewhere(5, Some(&item(4, CopyState::InSync))));
+    assert!(!is_elsewhere(5, Some(&item(5, CopyState::Stale))));
 }
