@@ -116,8 +116,14 @@ impl View<'_> {
         }
         routes.groups.retain(|group| !group.is_empty());
         if routes.groups.is_empty() {
-            // No instance serves, but perhaps only the agents have failed. Keep the open connections, because a reset
-            // would gain nothing.
+            // No instance is known to serve, but perhaps only the agents have failed. So try all that take load, and
+            // keep the open connections.
+            let node = |it: &Instance| self.records.get(&Key::Node(it.node)).and_then(node_of);
+            let all = self
+                .instances()
+                .filter(|it| role == Role::Peer && node(it).is_some_and(|it| self.takes_load(it)));
+            let all: Vec<Endpoint> = all.map(|it| it.endpoint.clone()).collect();
+            routes.groups.extend((!all.is_empty()).then_some(all));
             routes.kept = self.instances().map(|it| it.endpoint.clone()).collect();
         }
         routes

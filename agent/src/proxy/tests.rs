@@ -223,4 +223,21 @@ fn the_nearest_healthy_peers_come_first_and_take_turns() {
     assert_eq!(order(1), ["h:4", "h:3", "h:2", "h:1"]);
     let kept = Vec::from_iter(routes.kept.iter().map(Endpoint::as_str));
     assert_eq!(kept, ["h:1", "h:2", "h:3", "h:4", "h:6"]);
+
+    for record in records.values_mut() {
+        if let Record::Instance(instance) = record {
+            Arc::make_mut(instance).report.health = Health::Unknown;
+        }
+    }
+    let view = routes::View {
+        records: &records,
+        service,
+    };
+    let routes = view.routes(Role::Peer, &NodeName::new("n4").unwrap());
+    let tried = Vec::from_iter(routes.targets(0).map(Endpoint::as_str));
+    assert_eq!(
+        tried,
+        ["h:1", "h:2", "h:3", "h:4", "h:5"],
+        "none is known to serve"
+    );
 }
