@@ -190,6 +190,7 @@ impl LogStore {
 
     async fn save(&mut self, vote: Vote) -> Result<(), LogError> {
         let (done, durable) = oneshot::channel();
+        self.shared.cast_vote(vote);
         self.send(Op::Vote(vote, done))?;
         durable.await.map_err(|_| LogError::Closed)??;
         self.shared.set_vote(vote);

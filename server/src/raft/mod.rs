@@ -16,6 +16,7 @@
 //! | `leadership` | the current leader, as plain values |
 //! | `read_index` | confirms that this server leads, for linearizable reads |
 
+mod backoff;
 mod connection;
 mod dial;
 mod ends;

@@ -82,6 +82,7 @@ enum Purpose {
 }
 
 /// openraft's client for one server.
+#[derive(Clone)]
 pub(crate) struct PeerClient {
     own: ServerId,
     links: Arc<Links>,
@@ -139,6 +140,22 @@ impl PeerClient {
         wire::vote_response(answer).map_err(|error| malformed(&error))
     }
 
+    /// Lets a voter store its vote while this server stores its own. The Raft core asks only afterwards, and waits
+    /// only an election timeout. A slow disk needs longer. Only the answer to the Raft core's own request counts.
+    async fn ask_early(self, rpc: VoteRequest<TypeConfig>, within: Duration) {
+        // This server must be the candidate by now. A leader that hears of a vote for itself in a later term neither
+        // leads nor steps down.
+        let (log, until) = (self.links.peers.rollback.log(), Instant::now() + within);
+        while log.vote_cast() != Some(rpc.vote) {
+            if Instant::now() > until {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        let body = Ask::Vote(wire::vote_request_to_wire(&rpc));
+        let _ = self.ask_vote(body, super::backoff::PAUSE_MAX).await;
+    }
+
     async fn heartbeat(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
@@ -170,6 +187,7 @@ impl NetVote<TypeConfig> for PeerClient {
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
         self.check_quiet(&rpc)?;
+        self.links.peers.voted(rpc.vote.leader_id.term);
         let body = Ask::Vote(wire::vote_request_to_wire(&rpc));
         self.ask_vote(body, option.hard_ttl()).await
     }
@@ -180,8 +198,14 @@ impl NetVote<TypeConfig> for PeerClient {
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
         self.check_quiet(&rpc)?;
+        let waits = self.links.peers.check_backoff();
+        waits.map_err(|why| self.error(LinkError::Unreachable(why), RPCTypes::Vote))?;
         let body = Ask::PreVote(wire::vote_request_to_wire(&rpc));
-        self.ask_vote(body, option.hard_ttl()).await
+        let answer = self.ask_vote(body, option.hard_ttl()).await?;
+        if answer.vote_granted && self.links.peers.has_failed_election() {
+            tokio::spawn(self.clone().ask_early(rpc, option.hard_ttl()));
+        }
+        Ok(answer)
     }
 }
 

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Raft;
+use super::backoff::Backoff;
 use super::refusal::Refusal;
 use super::rollback::RollbackGuard;
 use super::wire::{folder_id_to_wire, parse_folder_id};
@@ -52,6 +53,7 @@ pub(crate) struct Peers {
     seen: Mutex<BTreeMap<u64, u128>>,
     /// When the latest append or heartbeat of a leader arrived.
     pub(super) led_at: Mutex<Instant>,
+    backoff: Backoff,
     /// Counts links that came up.
     ups: watch::Sender<u64>,
     /// Until this moment the server neither votes nor asks for votes.
@@ -88,6 +90,7 @@ impl Peers {
         Peers {
             configured,
             asked: AtomicBool::new(false),
+            backoff: Backoff::new(rollback.log().clone(), quiet),
             rollback,
             cluster,
             id,
@@ -136,6 +139,24 @@ impl Peers {
     /// Whether this server has just started, and neither votes nor asks for votes.
     pub(super) fn is_quiet(&self) -> bool {
         Instant::now() < self.quiet_until || !self.asked.load(Ordering::Relaxed)
+    }
+
+    /// Notes that this server has voted in a term, for itself or for another.
+    pub(super) fn voted(&self, term: u64) {
+        self.backoff.voted(term, *lock(&self.led_at));
+    }
+
+    /// Whether this server has voted since it last heard a leader.
+    pub(super) fn has_failed_election(&self) -> bool {
+        self.backoff.has_voted_since(*lock(&self.led_at))
+    }
+
+    /// Refuses a pre-vote while the latest election may still succeed.
+    pub(super) fn check_backoff(&self) -> Result<(), String> {
+        match self.backoff.is_waiting(*lock(&self.led_at)) {
+            true => Err("it waits for the end of the latest election".to_owned()),
+            false => Ok(()),
+        }
     }
 
     /// Notes that every other server was asked for the position that it has seen of this one.

@@ -31,6 +31,10 @@ pub(crate) struct RollbackGuard {
 }
 
 impl RollbackGuard {
+    pub(super) fn log(&self) -> &LogReader {
+        &self.log
+    }
+
     pub(crate) fn new(folder_id: u128, log: LogReader, past: FolderHistory) -> RollbackGuard {
         let others = past.others();
         RollbackGuard {

@@ -327,11 +327,16 @@ impl Service {
                 if !request.leadership_transfer {
                     self.check_quiet()?;
                 }
+                let term = request.vote.leader_id.term;
                 let response = self.raft.vote(request).await.map_err(told)?;
+                if response.vote_granted {
+                    self.peers.voted(term);
+                }
                 Ok(Answer::Vote(wire::vote_response_to_wire(&response)))
             }
             Ask::PreVote(request) => {
                 self.check_quiet()?;
+                self.peers.check_backoff()?;
                 let request = wire::vote_request(request).map_err(|error| error.to_string())?;
                 let response = self.raft.pre_vote(request).await.map_err(told)?;
                 Ok(Answer::Vote(wire::vote_response_to_wire(&response)))

@@ -42,6 +42,21 @@ impl LogReader {
         self.shared.sync_p99()
     }
 
+    /// The shortest time that one of the latest three batches took to become durable. 0 before the third batch.
+    pub fn sync_least(&self) -> std::time::Duration {
+        self.shared.sync_least()
+    }
+
+    /// The latest vote that was handed to the log since it was opened. It may not be durable yet.
+    pub fn vote_cast(&self) -> Option<Vote> {
+        self.shared.vote_cast()
+    }
+
+    /// The folder of the log's files.
+    pub fn dir(&self) -> &std::path::Path {
+        self.shared.dir()
+    }
+
     /// The size of the log's files, in bytes.
     pub fn file_bytes(&self) -> u64 {
         self.shared.file_bytes()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
@@ -37,6 +37,8 @@ struct Memory {
     index: Index,
     files: BTreeMap<u32, Arc<dyn DiskFile>>,
     vote: Option<Vote>,
+    /// The latest vote that was handed to the log, whether it is durable or not.
+    vote_cast: Option<Vote>,
     committed: Option<LogId>,
     /// A committed position that is not written yet, and how many operations must be written before it.
     committed_waits: Option<(u64, Option<LogId>)>,
@@ -70,6 +72,7 @@ impl Shared {
         durable: u64,
     ) -> Shared {
         let memory = Memory {
+            vote_cast: None,
             index,
             files,
             vote,
@@ -100,6 +103,16 @@ impl Shared {
     /// The last vote that is durable.
     pub fn vote(&self) -> Option<Vote> {
         self.memory().vote
+    }
+
+    /// The latest vote that was handed to the log since it was opened.
+    pub fn vote_cast(&self) -> Option<Vote> {
+        self.memory().vote_cast
+    }
+
+    /// Notes a vote that is about to be written.
+    pub fn cast_vote(&self, vote: Vote) {
+        self.memory().vote_cast = Some(vote);
     }
 
     /// Notes a vote that is durable.
@@ -159,6 +172,19 @@ impl Shared {
         all.get(all.len() * 99 / 100)
             .copied()
             .map(Duration::from_micros)
+    }
+
+    /// The shortest time that one of the latest three batches took to become durable. A single slow sync does not show.
+    pub fn sync_least(&self) -> Duration {
+        let [next, ..] = self.batches.load(Ordering::Relaxed).to_le_bytes();
+        let took =
+            |back| self.latest_syncs[usize::from(next.wrapping_sub(back))].load(Ordering::Relaxed);
+        Duration::from_micros((1..=3).map(took).min().unwrap_or(0))
+    }
+
+    /// The folder of the log's files.
+    pub fn dir(&self) -> &Path {
+        &self.dir
     }
 
     /// The size of all files of the log.
