@@ -45,13 +45,29 @@ groups:
           description: Each failover waits for the log. Give the data folder a disk of its own.
 
       # A service in epoch 0 is still being set up.
-      - alert: TenureServiceWithoutPrimary
-        expr: max by (cluster, service) (tenure_service_has_primary and tenure_service_epoch > 0) == 0
+      - alert: TenureServiceDown
+        expr: max by (cluster, service) (tenure_service_status == 2 unless on (cluster, service) tenure_service_epoch == 0)
         for: 10s
         labels: { severity: critical }
         annotations:
-          summary: Service {{ $labels.service }} has no primary that serves.
-          description: See `tenure explain {{ $labels.service }}`.
+          summary: Service {{ $labels.service }} does not serve.
+          description: See `tenure status`.
+
+      - alert: TenureServiceUnknown
+        expr: max by (cluster, service) (tenure_service_status == 3)
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: No recent evidence shows that {{ $labels.service }} serves.
+          description: See `tenure status`.
+
+      - alert: TenureDiskTrouble
+        expr: max by (cluster, subject, code) (tenure_findings{code=~"disk_low|disk_full|folder_lost"})
+        for: 10s
+        labels: { severity: critical }
+        annotations:
+          summary: The disk of {{ $labels.subject }} needs care ({{ $labels.code }}).
+          description: See `tenure status`.
 
       - alert: TenureServiceHeld
         expr: max by (cluster, service, reason) (tenure_service_held{reason!~"watching|no_primary"}) == 1
@@ -66,7 +82,7 @@ groups:
         expr: |
           max by (cluster, service) (
             tenure_service_failover_ready
-            and tenure_service_has_primary == 1
+            and tenure_service_status < 2
             and tenure_service_replicas_wanted > 0
             unless ignoring (reason) tenure_service_failover_blocked{reason="paused"}
           ) == 0

@@ -6,6 +6,7 @@ mod machines;
 mod pages;
 mod raw;
 mod serving;
+mod slips;
 mod streams;
 mod table;
 mod thieves;

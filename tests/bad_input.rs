@@ -9,6 +9,7 @@ mod garbage;
 mod image;
 mod peers;
 mod requests;
+mod secrets;
 mod strangers;
 mod wire;
 

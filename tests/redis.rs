@@ -11,3 +11,4 @@ mod site;
 mod stuck;
 mod switching;
 mod twice;
+mod verdicts;

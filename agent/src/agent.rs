@@ -168,7 +168,8 @@ impl Startup {
         let mut unique = [0; 2];
         getrandom::fill(&mut unique).map_err(Error::system)?;
         let session = (clock::now().0 << 16) | u64::from(u16::from_le_bytes(unique));
-        let start = start(&membership, session, advertised, services.clone(), kept);
+        let mut start = start(&membership, session, advertised, services.clone(), kept);
+        start.epochs.clone_from(&file.epochs);
         let initial = start.kept.clone().unwrap_or_default();
         let heartbeat = start.heartbeat;
         let machine = Agent::new(start, clock::now());
@@ -324,6 +325,7 @@ fn start(
         agent,
         services,
         kept: kept.or_else(|| is_new.then(PersistentState::default)),
+        epochs: BTreeMap::new(),
         heartbeat: Automation::default().fast_heartbeat,
         lease,
     }

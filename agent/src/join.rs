@@ -105,7 +105,7 @@ fn explain(config: &Config, error: JoinError) -> Error {
             };
             Error::NotThisNode(format!(
                 "this was node {id}, {}, of cluster {}, and {what}. To join as a new node of that name, \
-                 remove {}",
+                 remove {} and the file `kept` beside it",
                 config.node,
                 config.cluster,
                 config.state_dir.join("identity").display()

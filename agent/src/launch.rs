@@ -1,10 +1,10 @@
 //! Starts an agent, and controls a running one.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use tenure_core::{Member, ServiceName};
+use tenure_core::{Endpoint, Member, ServiceName};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
@@ -58,6 +58,7 @@ impl Launch {
     /// [`Error`] if the folder or an address cannot be used, or if a driver is missing. A retry is safe, and
     /// helps once the cause is gone.
     pub async fn start(mut self) -> Result<Handle, Error> {
+        self.check_endpoints()?;
         let drivers = self.drivers()?;
         let folder = Folder::open(self.config.state_dir())?;
         let (control, controls) = mpsc::channel(4);
@@ -103,6 +104,37 @@ impl Launch {
             Err(_) => Err(match handle.ended().await {
                 Err(error) => error,
                 Ok(()) => Error::System("the agent ended during its start".to_owned()),
+            }),
+        }
+    }
+
+    /// Refuses a loopback endpoint in a cluster of several machines. Every other agent would take its own store for this
+    /// one, and make that store follow itself.
+    fn check_endpoints(&self) -> Result<(), Error> {
+        let ip = |it: &Endpoint| it.as_str().parse::<SocketAddr>().ok().map(|it| it.ip());
+        let is_elsewhere =
+            |it: &&Endpoint| ip(it).is_some_and(|ip| UdpSocket::bind((ip, 0)).is_err());
+        let is_loopback = |it: &Endpoint| {
+            it.as_str().starts_with("localhost:")
+                || ip(it).is_some_and(|it| it.is_loopback() || it.is_unspecified())
+        };
+        let Some(service) = self
+            .config
+            .services
+            .iter()
+            .find(|it| is_loopback(&it.endpoint))
+        else {
+            return Ok(());
+        };
+        match self.config.servers.iter().find(is_elsewhere) {
+            None => Ok(()),
+            Some(server) => Err(Error::Driver {
+                service: service.name.clone(),
+                why: format!(
+                    "other machines cannot reach its endpoint {}, and the server at {server} is on another machine: \
+                     give this machine's own address",
+                    service.endpoint
+                ),
             }),
         }
     }

@@ -43,6 +43,7 @@ impl From<Severity> for Exit {
         match severity {
             Severity::Ok => Self::Ok,
             Severity::Warning => Self::Warning,
+            Severity::Unknown => Self::Unknown,
             Severity::Critical => Self::Critical,
         }
     }

@@ -3,35 +3,40 @@
 use crate::exit::Failure;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Receives SIGINT and SIGTERM, and optionally SIGHUP. No signal is missed after [`Stop::new`].
+/// Receives SIGINT, SIGTERM and SIGHUP. No signal is missed after [`Stop::new`].
 pub struct Stop {
     interrupt: Signal,
     terminate: Signal,
-    hangup: Option<Signal>,
+    hangup: Signal,
+    stops_at_hangup: bool,
 }
 
 impl Stop {
-    /// Handles the signals, which by default would end the process at once. Servers and agents do not handle
-    /// SIGHUP, because a program such as `nohup` may have set it to be ignored.
+    /// Handles the signals, which by default would end the process at once. A server or an agent must outlive SIGHUP,
+    /// which a closed terminal or a rotation of logs sends.
     ///
     /// # Errors
     /// When the system refuses; a retry cannot help.
-    pub fn new(with_hangup: bool) -> Result<Self, Failure> {
+    pub fn new(stops_at_hangup: bool) -> Result<Self, Failure> {
         Ok(Self {
             interrupt: take(SignalKind::interrupt())?,
             terminate: take(SignalKind::terminate())?,
-            hangup: with_hangup
-                .then(|| take(SignalKind::hangup()))
-                .transpose()?,
+            hangup: take(SignalKind::hangup())?,
+            stops_at_hangup,
         })
     }
 
     /// Waits for the next signal and returns its name.
     pub async fn next(&mut self) -> &'static str {
-        tokio::select! {
-            _ = self.interrupt.recv() => "SIGINT",
-            _ = self.terminate.recv() => "SIGTERM",
-            () = hangup(self.hangup.as_mut()) => "SIGHUP",
+        loop {
+            tokio::select! {
+                _ = self.interrupt.recv() => return "SIGINT",
+                _ = self.terminate.recv() => return "SIGTERM",
+                Some(()) = self.hangup.recv() => match self.stops_at_hangup {
+                    true => return "SIGHUP",
+                    false => tracing::info!("SIGHUP changes nothing: the configuration is read only at a start"),
+                },
+            }
         }
     }
 }
@@ -57,13 +62,4 @@ impl Upgrade {
 
 fn take(kind: SignalKind) -> Result<Signal, Failure> {
     signal(kind).map_err(|why| Failure::local(format!("cannot handle signals: {why}")))
-}
-
-async fn hangup(signal: Option<&mut Signal>) {
-    match signal {
-        Some(signal) => {
-            signal.recv().await;
-        }
-        None => std::future::pending().await,
-    }
 }

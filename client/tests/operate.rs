@@ -64,6 +64,7 @@ fn receipt(service: &str, epoch: u64) -> Receipt {
         },
         stamp: Timestamp(5),
         acknowledged: false,
+        amended: false,
         returned: None,
     }
 }

@@ -53,6 +53,7 @@ fn beat(sequence: u64) -> Heartbeat {
         linked: false,
         data_intact: true,
         stalled: Millis(0),
+        writes: tenure_core::Writes::Unknown,
         sees_primary: None,
         surveyed: None,
         returned: None,
@@ -81,6 +82,7 @@ fn grant(server: ServerId, number: u64) -> Grant {
         drift_permille: 10,
         control_loss: ControlLoss::Pledge,
         pledge_max: Millis(0),
+        lifecycle: tenure_core::Lifecycle::Active,
         directives: vec![],
     }
 }

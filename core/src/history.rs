@@ -86,6 +86,25 @@ pub enum HistoryEvent {
     #[n(21)] Acknowledged { #[n(0)] service: ServiceName, #[n(1)] epoch: Epoch },
 }
 
+impl HistoryEvent {
+    /// Whether an admin changed who may do what. Owners renew their keys at will, so a renewal does not count.
+    #[must_use]
+    pub fn is_about_access(&self) -> bool {
+        matches!(
+            self,
+            Self::Invited { .. }
+                | Self::Enrolled(_)
+                | Self::Revoked(_)
+                | Self::RightsSet { .. }
+                | Self::RotationFinished
+                | Self::Added(Subject::Authority)
+                | Self::Changed(Subject::Authority)
+                | Self::Admitted { .. }
+                | Self::Retired(_)
+        )
+    }
+}
+
 impl From<Unknown> for HistoryEvent {
     fn from(unknown: Unknown) -> Self {
         Self::Unknown(unknown)

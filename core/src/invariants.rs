@@ -192,7 +192,13 @@ fn bounds(state: &State, found: &mut Found) {
     let settings = &state.settings;
     let queued =
         u32::from(!state.deliveries.is_empty()).saturating_mul(crate::limits::HOOK_QUEUE_MAX);
-    let fits = within(state.history.len(), settings.history_max.max(queued));
+    let routine = state
+        .history
+        .values()
+        .filter(|it| !it.what.is_about_access())
+        .count();
+    let fits = within(routine, settings.history_max.max(queued))
+        && state.history.len().saturating_sub(routine) <= crate::limits::ACCESS_HISTORY_MAX;
     found.check(11, fits, || "history".to_owned());
     found.check(
         11,

@@ -95,11 +95,11 @@ pub use server::{ServerRecord, ServerStatus};
 pub use service::Service;
 pub use session::{
     Directive, Grant, Heartbeat, InstanceStatus, PledgeRequest, Pledger, Presence, PrimaryState,
-    Rejoin, Returned, Surveyed, Wanted,
+    Rejoin, Returned, Surveyed, Wanted, Writes,
 };
 pub use settings::Settings;
 pub use state::State;
-pub use status::{Finding, LogState, Problem, Severity};
+pub use status::{Disk, Finding, LogState, Problem, Severity};
 pub use subject::Subject;
 pub use text::{Attributes, Endpoint, Note, TextError};
 pub use time::{Millis, Moment, Period, PeriodError, Timestamp};

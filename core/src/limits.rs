@@ -36,6 +36,8 @@ pub const CLIENT_TEXT_BYTES_MAX: usize = 24 * 1024;
 pub const DELIVERIES_MAX: usize = 64;
 /// Most entries that the history keeps for a hook: one change of primary for every possible service.
 pub const HOOK_QUEUE_MAX: u32 = 10_000;
+/// Most entries about access that the history keeps, beside its other entries.
+pub const ACCESS_HISTORY_MAX: usize = 10_000;
 /// Most pauses at a time.
 pub const PAUSES_MAX: usize = 10_000;
 /// Most receipts kept for one service; the oldest go first.

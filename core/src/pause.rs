@@ -35,7 +35,7 @@ pub struct Pause {
     /// What the pause covers.
     #[n(0)] pub scope: Scope,
     /// When the pause ends. None if it lasts until an operator removes it. The leader proposes the
-    /// removal when its own clock has passed this time, because `apply` compares no clocks.
+    /// removal when this time has come, because `apply` compares no clocks.
     #[n(1)] pub until: Option<Timestamp>,
     /// The operator's reason for the pause.
     #[n(2)] pub reason: Note,

@@ -46,6 +46,18 @@ pub enum LossPolicy {
     #[n(2)] Available,
 }
 
+impl LossPolicy {
+    /// Whether a new primary may lack this much of position. None means that the loss is unknown.
+    #[must_use]
+    pub fn allows(self, lacks: Option<u64>) -> bool {
+        match self {
+            Self::Never => false,
+            Self::Bounded(most) => lacks.is_some_and(|lacks| lacks <= most),
+            Self::Available => true,
+        }
+    }
+}
+
 impl fmt::Display for LossPolicy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -114,7 +114,7 @@ pub enum Completeness {
     },
     /// The new primary lacks a bounded part of what the old primary last reported.
     #[n(3)] Bounded {
-        /// The most that the new primary lacks, in units of position: bytes or transactions.
+        /// What the new primary lacks of that report, in units of position: bytes or transactions.
         #[n(0)] lacks: u64,
     },
     /// Nothing is proven.
@@ -238,4 +238,26 @@ pub struct Receipt {
     #[n(6)] pub acknowledged: bool,
     /// What became of the old primary when it returned. None until then.
     #[n(7)] pub returned: Option<Returned>,
+    /// Whether the old primary returned with extra writes, and no operator has acknowledged the receipt since.
+    #[cbor(skip_if = "is_false")]
+    #[n(8)] pub amended: bool,
+}
+
+/// A receipt that was never amended keeps the bytes that it had before that field existed.
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "the derive passes a reference"
+)]
+fn is_false(flag: &bool) -> bool {
+    !flag
+}
+
+impl Receipt {
+    /// Whether an operator has yet to acknowledge something: a failover, a possible loss, or writes that came back.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        let account = &self.account;
+        let is_notable = account.cause.is_failover() || !account.completeness.is_lossless();
+        self.amended || (is_notable && !self.acknowledged)
+    }
 }

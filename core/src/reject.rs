@@ -103,6 +103,10 @@ codes! {
     NodeIsHeard = 36;
     /// The caller may not do this; the detail says why.
     NotAllowed = 37;
+    /// Another instance has this endpoint.
+    EndpointInUse = 38;
+    /// The change would stop the writes of a primary that serves.
+    StopsWrites = 39;
 }
 
 /// Why a committed command changed nothing, with the values that disagree.

@@ -5,8 +5,8 @@
 //! the log.
 
 use crate::{
-    ControlLoss, CopyOrder, Endpoint, Epoch, HolderStatus, Incarnation, Member, Millis, NodeId,
-    Note, Position, Report, Role, ServerId, ServiceName,
+    ControlLoss, CopyOrder, Endpoint, Epoch, HolderStatus, Incarnation, Lifecycle, Member, Millis,
+    NodeId, Note, Position, Report, Role, ServerId, ServiceName,
 };
 use minicbor::{Decode, Encode};
 use schemars::JsonSchema;
@@ -61,6 +61,8 @@ pub struct InstanceStatus {
     pub data_intact: bool,
     /// As primary: how long a real write has made no progress. 0 while writes make progress.
     pub stalled: Millis,
+    /// As primary: the result of the latest test write, if it is recent.
+    pub writes: Writes,
     /// As replica, if the leader asks for it: whether the primary answers.
     pub sees_primary: Option<bool>,
     /// The answer to the latest survey.
@@ -84,12 +86,25 @@ pub enum Presence {
     Unknown,
 }
 
+/// Whether a primary takes writes, by a real write that its agent has just tried.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, JsonSchema, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Writes {
+    /// There is no recent evidence. For example, the driver makes no test write, or the store refuses its login.
+    #[default]
+    Unknown,
+    /// The write was confirmed, by as many replicas as the policy demands.
+    Confirmed,
+    /// The write was refused, or is not confirmed.
+    Failing,
+}
+
 /// Whether a member may be taking the writes of one service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum PrimaryState {
-    /// The member takes no writes. In this epoch or an earlier one, only a grant that answers this heartbeat or a later
-    /// one can change that.
+    /// The member takes no writes. Only a grant that answers this heartbeat or a later one can change that. The epoch
+    /// is the latest one that the agent has heard of.
     Idle(Epoch),
     /// The member may be taking writes in this epoch.
     Primary(Epoch),
@@ -98,6 +113,13 @@ pub enum PrimaryState {
 }
 
 impl PrimaryState {
+    /// An epoch that the member has seen. It proves that a leader has committed this epoch.
+    #[must_use]
+    pub fn epoch(self) -> Epoch {
+        let (Self::Idle(epoch) | Self::Primary(epoch) | Self::Quiesced(epoch)) = self;
+        epoch
+    }
+
     /// The epoch in which the member may be taking writes, if any.
     #[must_use]
     pub fn writes_in(self) -> Option<Epoch> {
@@ -129,6 +151,14 @@ pub struct Returned {
     #[n(1)] pub rejoin: Rejoin,
     /// Where the writes that only the former primary had were saved, or why they were not saved.
     #[n(2)] pub tail: Note,
+}
+
+impl Returned {
+    /// Whether the former primary had writes that its successor lacks.
+    #[must_use]
+    pub fn has_extra_writes(&self) -> bool {
+        matches!(self.rejoin, Rejoin::Ahead | Rejoin::Diverged)
+    }
 }
 
 /// How the history of a former primary compares with that of its successor.
@@ -173,6 +203,8 @@ pub struct Grant {
     pub control_loss: ControlLoss,
     /// The longest pledge that the member may give. A primary's lease may be longer than the member's own.
     pub pledge_max: Millis,
+    /// The lifecycle of the member's node. The agent passes it on to load balancers.
+    pub lifecycle: Lifecycle,
     /// What each instance should be. If the grant has a lease, the agent forgets the directive of every
     /// other instance: the service or the instance was removed.
     pub directives: Vec<Directive>,

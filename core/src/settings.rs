@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Settings {
-    /// How many entries of history are kept; 1 to 100,000.
+    /// How many entries of history are kept, beside those about access; 1 to 100,000.
     #[n(0)] pub history_max: u32,
     /// How many clients' registrations are kept; 16 to 1,000,000. Beyond that, the least recently active
     /// one is dropped, and its client must register again.

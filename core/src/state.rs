@@ -49,6 +49,10 @@ pub(crate) struct Derived {
     pub(crate) node_names: BTreeMap<NodeName, NodeId>,
     pub(crate) services_on: BTreeMap<NodeId, BTreeSet<ServiceName>>,
     pub(crate) instance_count: usize,
+    /// The instances at each endpoint.
+    pub(crate) endpoints: BTreeMap<crate::Endpoint, BTreeSet<(ServiceName, NodeId)>>,
+    /// The entries of the history that are not about access.
+    pub(crate) routine_history: BTreeSet<Revision>,
     pub(crate) clients_by_activity: BTreeSet<(LogIndex, ClientId)>,
 }
 
@@ -229,7 +233,12 @@ impl State {
             }
             Record::Instance(instance) => self.put_instance(instance),
             Record::Pin(pin) => drop(self.pins.insert(pin.node, pin)),
-            Record::History(entry) => drop(self.history.insert(entry.revision, entry)),
+            Record::History(entry) => {
+                if !entry.what.is_about_access() {
+                    self.derived.routine_history.insert(entry.revision);
+                }
+                self.history.insert(entry.revision, entry);
+            }
             Record::Delivery(one) => drop(self.deliveries.insert(one.hook.clone(), one)),
             Record::Client(client) => self.put_client(client),
             Record::Automation(automation) => self.automation = automation,
@@ -255,7 +264,10 @@ impl State {
             Key::Assignment(name) => drop(self.assignments.remove(name)),
             Key::Instance(service, node) => self.delete_instance(service, *node),
             Key::Pin(node) => drop(self.pins.remove(node)),
-            Key::History(revision) => drop(self.history.remove(revision)),
+            Key::History(revision) => {
+                self.derived.routine_history.remove(revision);
+                self.history.remove(revision);
+            }
             Key::Delivery(hook) => drop(self.deliveries.remove(hook)),
             Key::Client(id) => self.delete_client(*id),
             Key::Automation => self.automation = Arc::default(),
@@ -360,6 +372,14 @@ impl State {
 
     fn put_instance(&mut self, instance: Arc<Instance>) {
         let (service, node) = (instance.service.clone(), instance.node);
+        if self
+            .instance(&service, node)
+            .is_none_or(|it| it.endpoint != instance.endpoint)
+        {
+            self.forget_endpoint(&service, node);
+            let there = self.derived.endpoints.entry(instance.endpoint.clone());
+            there.or_default().insert((service.clone(), node));
+        }
         let of_service = self.instances.entry(service.clone()).or_default();
         if of_service.insert(node, instance).is_none() {
             self.derived.instance_count = self.derived.instance_count.saturating_add(1);
@@ -369,7 +389,19 @@ impl State {
         }
     }
 
+    fn forget_endpoint(&mut self, service: &ServiceName, node: NodeId) {
+        let Some(endpoint) = self.instance(service, node).map(|it| it.endpoint.clone()) else {
+            return;
+        };
+        let there = self.derived.endpoints.entry(endpoint.clone()).or_default();
+        there.remove(&(service.clone(), node));
+        if there.is_empty() {
+            self.derived.endpoints.remove(&endpoint);
+        }
+    }
+
     fn delete_instance(&mut self, service: &ServiceName, node: NodeId) {
+        self.forget_endpoint(service, node);
         let Some(of_service) = self.instances.get_mut(service) else {
             return;
         };

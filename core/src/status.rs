@@ -2,18 +2,19 @@
 //!
 //! | evidence | judged by |
 //! |---|---|
-//! | the replicated state | [`State::findings`] |
-//! | what the leader hears and intends | [`Controller::finding`](crate::controller::Controller::finding), [`Hearing::findings`](crate::controller::Hearing::findings) |
-//! | the logs of the servers | [`LogState::finding`] |
+//! | the heartbeats of a service's agents | [`Controller::findings`](crate::controller::Controller::findings) |
+//! | which nodes the leader hears | [`Hearing::findings`](crate::controller::Hearing::findings) |
+//! | the logs and the disks of the servers | [`LogState::finding`], [`Disk::findings`], [`State::server_findings`] |
+//! | what operators have decided | [`State::findings`] |
 //!
 //! The leader puts these together for `Admin.Status`. Every other surface shows that answer.
 
 mod access;
 
 use crate::{
-    Cause, Completeness, Epoch, Health, Incarnation, Instance, Lifecycle, LogIndex, Member, NodeId,
-    NodeName, NodeRef, Note, Policy, PrimaryPolicy, Role, ServerId, Service, ServiceName, State,
-    Subject, Timestamp,
+    Cause, Completeness, Epoch, Health, HookName, Instance, Lifecycle, LogIndex, Millis, NodeId,
+    NodeName, NodeRef, Note, PinKind, Role, ServerId, ServerStatus, ServiceName, State, Subject,
+    Timestamp,
     access::Concern,
     decision::{Activity, Hold, NodeTrouble},
     wording::Unknown,
@@ -23,7 +24,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// How bad a finding is, in the order of monitoring plug-ins: 0, 1, 2.
+/// How bad a finding is, the mildest first.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema, Deserialize,
 )]
@@ -33,8 +34,29 @@ pub enum Severity {
     Ok,
     /// An operator should look at it.
     Warning,
+    /// The evidence is old or missing. An outage cannot be ruled out.
+    Unknown,
     /// An operator must act.
     Critical,
+}
+
+impl Severity {
+    /// The severity of the worst finding.
+    pub fn worst<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Self {
+        let all = findings.into_iter().map(|it| it.severity);
+        all.max().unwrap_or(Self::Ok)
+    }
+
+    /// The exit code that monitoring plug-ins use for this severity.
+    #[must_use]
+    pub fn code(self) -> u8 {
+        match self {
+            Self::Ok => 0,
+            Self::Warning => 1,
+            Self::Critical => 2,
+            Self::Unknown => 3,
+        }
+    }
 }
 
 impl fmt::Display for Severity {
@@ -42,6 +64,7 @@ impl fmt::Display for Severity {
         f.pad(match self {
             Self::Ok => "OK",
             Self::Warning => "WARNING",
+            Self::Unknown => "UNKNOWN",
             Self::Critical => "CRITICAL",
         })
     }
@@ -67,13 +90,15 @@ pub enum Problem {
     Unknown(Unknown),
     /// The service has no primary.
     NoPrimary,
-    /// The primary does not serve.
-    PrimaryUnhealthy { node: NodeId, health: Health },
-    /// The primary runs, but its agent reports this trouble. Writes may fail.
-    PrimaryDegraded { node: NodeRef, why: Note },
-    /// The primary's node has joined again since it was assigned.
-    PrimaryRestarted { assigned: Member, now: Incarnation },
-    /// Fewer replicas are in sync than the policy wants.
+    /// The primary takes no writes. `why` quotes its agent.
+    WritesFail { node: NodeName, why: Note },
+    /// No recent test write shows whether the primary takes writes. `why` quotes its agent.
+    WritesUnknown { node: NodeName, why: Note },
+    /// No agent has ever reported the primary.
+    Unwatched { node: NodeName },
+    /// Fewer instances than needed are seen to serve. No agent reports `unknown` others.
+    TooFewReport { have: u32, unknown: u32, need: u32 },
+    /// Fewer replicas are in sync and linked than the policy wants.
     TooFewReplicas { have: u32, need: u32 },
     /// Fewer peers serve than the policy needs.
     TooFewPeers { have: u32, need: u32 },
@@ -85,8 +110,34 @@ pub enum Problem {
     ItemsUnreadable(u64),
     /// This many items have fewer fresh copies than the policy wants.
     ItemsLackCopies(u64),
-    /// This many instances are failing.
-    InstancesFailing(u32),
+    /// This many items may have their only fresh copies on holders that do not serve.
+    ItemsInDoubt(u64),
+    /// An instance is degraded or failing. `why` quotes its agent.
+    InstanceUnhealthy {
+        node: NodeName,
+        health: Health,
+        why: Note,
+    },
+    /// The replica that would take over must first apply this much of the primary's writes.
+    SuccessorLags { node: NodeName, lag: Millis },
+    /// An agent has replaced data that only its instance had. `tail` says where it saved them.
+    DataReplaced { node: NodeName, tail: Note },
+    /// A server cannot find its data folder, for this reason.
+    FolderLost(String),
+    /// This many more troubles of instances are not listed.
+    MoreInstances(u32),
+    /// A disk has little space left, in bytes.
+    DiskLow { free: u64, total: u64 },
+    /// A server's disk has only its reserve left, in bytes.
+    DiskFull { free: u64, total: u64 },
+    /// Each of a server's latest syncs took at least this long.
+    DiskSlow(Millis),
+    /// With this many voters, the loss of one would end the quorum.
+    TooFewVoters(u32),
+    /// A server was admitted, but has not joined the group at this address.
+    NotJoined(String),
+    /// The latest attempt of a hook failed.
+    HookFails { hook: HookName, why: Note },
     /// An instance reports this text in its attribute `warning`.
     InstanceWarns { node: NodeName, warning: String },
     /// The node drains or is under maintenance, for the operator's reason.
@@ -136,6 +187,13 @@ pub enum Problem {
         cause: Cause,
         completeness: Completeness,
     },
+    /// The primary before `epoch` has come back with writes that its successor lacks. `tail` quotes its agent.
+    WritesLost {
+        service: ServiceName,
+        node: NodeRef,
+        epoch: Epoch,
+        tail: Note,
+    },
     /// An operator has paused automation.
     Paused {
         until: Option<Timestamp>,
@@ -154,6 +212,8 @@ impl Problem {
                 | Self::Unguarded(_)
                 | Self::Unheard(_)
                 | Self::FailedOver { .. }
+                | Self::WritesLost { .. }
+                | Self::HookFails { .. }
         )
     }
 
@@ -222,6 +282,42 @@ impl LogState {
     }
 }
 
+/// The disk of a server's data folder.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Disk {
+    /// The bytes that the server can still write.
+    pub free: u64,
+    /// The size of the file system, in bytes.
+    pub total: u64,
+    /// The shortest of the latest three syncs.
+    pub sync: Millis,
+}
+
+impl Disk {
+    /// An election needs several syncs, and a leader's lease lasts only 130 ms by default.
+    const SLOW: Millis = Millis(80);
+
+    /// Whether only the reserve is left: a tenth of the disk, and at most 256 MiB. The server keeps it for checkpoints,
+    /// failovers, and the commands that end the trouble.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.free < (self.total / 10).min(256 << 20)
+    }
+
+    /// What is wrong with the disk. It is low with less than a fifth free, and less than 2 GiB.
+    pub fn findings(&self, server: ServerId) -> impl Iterator<Item = Finding> + use<> {
+        let Self { free, total, sync } = *self;
+        let space = if self.is_full() {
+            Some((Problem::DiskFull { free, total }, Critical))
+        } else {
+            (free < (total / 5).min(2 << 30)).then_some((Problem::DiskLow { free, total }, Warning))
+        };
+        let slow = (sync >= Self::SLOW).then_some((Problem::DiskSlow(sync), Warning));
+        let all = space.into_iter().chain(slow);
+        all.map(move |(what, severity)| what.of(Subject::Server(server), severity))
+    }
+}
+
 impl From<Unknown> for Problem {
     fn from(unknown: Unknown) -> Self {
         Self::Unknown(unknown)
@@ -238,36 +334,47 @@ impl State {
         }
     }
 
-    /// Whether a service's primary serves. Where agents manage the service, the primary must also have
-    /// confirmed its role in the present epoch.
+    /// The health of an instance that no agent reports now. An old report may still show that it fails, but never that
+    /// it serves.
+    pub(crate) fn unheard_health(&self, service: &ServiceName, node: NodeId) -> Health {
+        let instance = self
+            .instance(service, node)
+            .filter(|it| it.report.role.is_none());
+        let fails = instance.is_some_and(|it| self.health(it) == Health::Failing);
+        if fails {
+            Health::Failing
+        } else {
+            Health::Unknown
+        }
+    }
+
+    /// Whether balancers may send new requests to a node.
     #[must_use]
-    pub fn has_serving_primary(&self, service: &ServiceName) -> bool {
+    pub fn takes_load(&self, node: NodeId) -> bool {
+        let is_down = self
+            .pins()
+            .get(&node)
+            .is_some_and(|it| it.kind == PinKind::Down);
+        let node = self.nodes().get(&node);
+        node.is_some_and(|it| it.lifecycle == Lifecycle::Active && it.weight > 0) && !is_down
+    }
+
+    /// Whether the log says that a service's primary has taken its role in the present epoch. That does not prove that
+    /// it takes writes.
+    #[must_use]
+    pub fn has_confirmed_primary(&self, service: &ServiceName) -> bool {
         self.assignment(service).is_some_and(|assignment| {
-            let primary = assignment.primary;
-            let instance = primary.and_then(|it| self.instance(service, it.node));
-            instance.is_some_and(|it| {
-                let confirmed = it.report.role == Some((Role::Primary, assignment.epoch));
-                self.health(it).serves() && (confirmed || !self.is_kept_by_agents(service))
-            })
+            let instance = assignment
+                .primary
+                .and_then(|it| self.instance(service, it.node));
+            instance.is_some_and(|it| it.report.role == Some((Role::Primary, assignment.epoch)))
         })
     }
 
-    /// Everything that is wrong with the services and nodes, most severe first.
+    /// The pauses, and the nodes that operators have taken out of service.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         let mut found = Vec::new();
-        for service in self.services().values() {
-            let mut note = |severity, what| {
-                found.push(Finding {
-                    severity,
-                    subject: (&service.name).into(),
-                    what,
-                });
-            };
-            self.assess(service, &mut note);
-            self.warnings(service, &mut note);
-            self.unacknowledged(&service.name, &mut note);
-        }
         for pause in self.pauses().values() {
             let (until, reason) = (pause.until, pause.reason.clone());
             let subject = Subject::of_scope(self, &pause.scope);
@@ -283,8 +390,25 @@ impl State {
                 });
             }
         }
-        found.sort_by(|a, b| b.severity.cmp(&a.severity).then(a.subject.cmp(&b.subject)));
         found
+    }
+
+    /// Compares the admitted servers with the group, whose members are given with whether they vote.
+    #[must_use]
+    pub fn server_findings(&self, group: &[(ServerId, bool)]) -> Vec<Finding> {
+        let admitted = self
+            .servers()
+            .values()
+            .filter(|it| it.status == ServerStatus::Admitted);
+        let absent = admitted.filter(|it| group.iter().all(|(id, _)| *id != it.id));
+        let absent = absent
+            .map(|it| Problem::NotJoined(it.raft.to_string()).of(Subject::Server(it.id), Warning));
+        let voters = count(group.iter().filter(|(_, votes)| *votes));
+        // Until agents guard a primary, no failover depends on the quorum.
+        let is_needed = || self.assignments.keys().any(|it| self.is_kept_by_agents(it));
+        let few = (voters < 3 && is_needed())
+            .then(|| Problem::TooFewVoters(voters).of(Subject::Servers, Warning));
+        absent.chain(few).collect()
     }
 
     /// What is wrong with identities, invites and authorities at the time `now`.
@@ -317,104 +441,39 @@ impl State {
         found
     }
 
-    fn assess(&self, service: &Service, note: &mut impl FnMut(Severity, Problem)) {
-        let healths = || self.instances(&service.name).map(|it| self.health(it));
-        let failing = count(healths().filter(|health| *health == Health::Failing));
-        if failing > 0 {
-            note(Warning, Problem::InstancesFailing(failing));
-        }
-        if let Some(items) = self.ledger(&service.name).map(|it| it.summary()) {
-            match (items.by_usable.get(&0), items.under_replicated) {
-                (Some(unreadable @ 1..), _) => {
-                    note(Critical, Problem::ItemsUnreadable(*unreadable))
-                }
-                (_, lacking @ 1..) => note(Warning, Problem::ItemsLackCopies(lacking)),
-                (_, 0) => {}
-            }
-        }
-        let have = count(healths().filter(|health| health.serves()));
-        match &service.policy {
-            Policy::Primary(policy) => self.assess_primary(&service.name, policy, note),
-            Policy::Peers(policy) if have < policy.healthy_min => {
-                let need = policy.healthy_min;
-                note(Critical, Problem::TooFewPeers { have, need });
-            }
-            Policy::Copies(policy) if have < policy.write_min => {
-                let need = policy.write_min;
-                note(Critical, Problem::TooFewHoldersToWrite { have, need });
-            }
-            Policy::Copies(policy) if have < policy.copies => {
-                let need = policy.copies;
-                note(Warning, Problem::TooFewHolders { have, need });
-            }
-            Policy::Peers(_) | Policy::Copies(_) => {}
-        }
-    }
-
-    /// Adds the warnings that instances report in their attribute `warning`.
-    fn warnings(&self, service: &Service, note: &mut impl FnMut(Severity, Problem)) {
-        for instance in self.instances(&service.name) {
-            let node = self.nodes().get(&instance.node);
-            // A warning from an earlier incarnation of the node does not count.
-            let node = node.filter(|node| node.incarnation == instance.reported_in);
-            let warning = instance.report.attributes.get("warning");
-            if let Some((node, warning)) = node.zip(warning) {
-                let (node, warning) = (node.name.clone(), warning.to_owned());
-                note(Warning, Problem::InstanceWarns { node, warning });
-            }
-        }
-    }
-
-    /// Adds the latest failover of a service, unless an operator has acknowledged it.
-    fn unacknowledged(&self, service: &ServiceName, note: &mut impl FnMut(Severity, Problem)) {
-        let latest = self
-            .receipts(service)
-            .rfind(|it| it.account.cause.is_failover());
-        if let Some(receipt) = latest.filter(|it| !it.acknowledged) {
-            let what = Problem::FailedOver {
+    /// The latest failover of a service and each return with lost writes, unless an operator has acknowledged them.
+    pub(crate) fn unacknowledged(&self, service: &ServiceName) -> impl Iterator<Item = Finding> {
+        let mut all = self.receipts(service);
+        let latest = all
+            .rfind(|it| it.account.cause.is_failover() || !it.account.completeness.is_lossless());
+        let moved = latest
+            .filter(|it| !it.acknowledged)
+            .map(|it| Problem::FailedOver {
                 service: service.clone(),
-                to: self.named(receipt.to.node),
-                epoch: receipt.epoch,
-                at: receipt.stamp,
-                cause: receipt.account.cause,
-                completeness: receipt.account.completeness.clone(),
-            };
-            note(Warning, what);
-        }
-    }
-
-    fn assess_primary(
-        &self,
-        name: &ServiceName,
-        policy: &PrimaryPolicy,
-        note: &mut impl FnMut(Severity, Problem),
-    ) {
-        let assignment = self.assignment(name);
-        let Some((assignment, assigned)) = assignment.and_then(|it| Some((it, it.primary?))) else {
-            return note(Critical, Problem::NoPrimary);
-        };
-        let node = assigned.node;
-        let instance = self.instance(name, node);
-        let health = instance.map_or(Health::Unknown, |instance| self.health(instance));
-        if !health.serves() {
-            note(Critical, Problem::PrimaryUnhealthy { node, health });
-        }
-        if let Some(instance) = instance.filter(|_| health == Health::Degraded) {
-            let (node, why) = (self.named(node), instance.report.note.clone());
-            note(Warning, Problem::PrimaryDegraded { node, why });
-        }
-        let now = self.nodes().get(&node).map(|node| node.incarnation);
-        if let Some(now) = now.filter(|now| *now != assigned.incarnation) {
-            note(Warning, Problem::PrimaryRestarted { assigned, now });
-        }
-        let have = count(assignment.in_sync.iter().filter(|it| **it != node));
-        let need = policy.replicas;
-        if have < need {
-            note(Warning, Problem::TooFewReplicas { have, need });
-        }
+                to: self.named(it.to.node),
+                epoch: it.epoch,
+                at: it.stamp,
+                cause: it.account.cause,
+                completeness: it.account.completeness.clone(),
+            });
+        let lost = self
+            .receipts(service)
+            .filter(|it| it.amended)
+            .filter_map(|it| {
+                Some(Problem::WritesLost {
+                    service: service.clone(),
+                    node: self.named(it.from?.node),
+                    epoch: it.epoch,
+                    tail: it.returned.as_ref()?.tail.clone(),
+                })
+            });
+        moved
+            .into_iter()
+            .chain(lost)
+            .map(|it| it.of(service.into(), Warning))
     }
 }
 
-fn count(all: impl Iterator) -> u32 {
+pub(crate) fn count(all: impl Iterator) -> u32 {
     u32::try_from(all.count()).unwrap_or(u32::MAX)
 }

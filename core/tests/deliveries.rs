@@ -63,3 +63,24 @@ fn the_hook_that_is_furthest_behind_makes_room_for_a_new_one() {
     assert!(world.state.delivery(&hook("removed")).is_none());
     assert!(world.state.delivery(&hook("hook-0")).is_some());
 }
+
+#[test]
+fn routine_changes_push_no_entry_about_access_out() {
+    let mut state = State::default();
+    let endpoint = |text| tenure_core::Endpoint::new(text).expect("an endpoint");
+    let (id, raft, api) = (tenure_core::ServerId(1), endpoint("a:1"), endpoint("a:2"));
+    apply(&mut state, Command::AdmitServer { id, raft, api });
+    for number in 0..1_100 {
+        apply(&mut state, add_node(&format!("node-{number}")));
+    }
+    assert_eq!(state.history().len(), 1_001);
+    assert!(
+        state
+            .history()
+            .values()
+            .next()
+            .expect("an entry")
+            .what
+            .is_about_access()
+    );
+}

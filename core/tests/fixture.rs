@@ -266,6 +266,11 @@ pub fn endpoint(port: u64) -> Endpoint {
     Endpoint::new(&format!("10.0.0.1:{port}")).expect("a valid endpoint")
 }
 
+/// Each instance has an endpoint of its own.
+pub fn endpoint_of(service: &str, node: impl std::fmt::Display) -> Endpoint {
+    Endpoint::new(&format!("{service}.n{node}:1")).expect("a valid endpoint")
+}
+
 pub fn labels(pairs: &[(&str, &str)]) -> Attributes {
     let own = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
     let pairs: BTreeMap<String, String> = pairs.iter().map(own).collect();
@@ -343,7 +348,7 @@ pub fn add_instance(name: &str, node: u64, preference: u32) -> Command {
     Command::AddInstance {
         service: service(name),
         node: id(node),
-        endpoint: endpoint(1_000 + node),
+        endpoint: endpoint_of(name, node),
         preference,
     }
 }

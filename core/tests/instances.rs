@@ -12,7 +12,7 @@ fn update(name: &str, node: NodeRef, expected: Revision, preference: u32) -> Com
         service: service(name),
         node,
         expected,
-        endpoint: endpoint(1_001),
+        endpoint: endpoint_of(name, 1),
         preference,
     }
 }

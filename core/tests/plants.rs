@@ -255,6 +255,7 @@ fn receipt(epoch: u64, from: Option<u64>, fence: FenceProof, completeness: Compl
         account: account(Cause::Exited, fence, completeness),
         stamp: Timestamp(1),
         acknowledged: false,
+        amended: false,
         returned: None,
     }))
 }

@@ -18,19 +18,19 @@ fn node() -> TopologyNode {
     }
 }
 
-fn instance(preference: u32) -> TopologyInstance {
+fn instance(service: &str, node: &str, preference: u32) -> TopologyInstance {
     TopologyInstance {
-        endpoint: endpoint(1_000),
+        endpoint: endpoint_of(service, node),
         preference,
     }
 }
 
-fn wanted_service(kind: Kind, on: &[&str], first: Option<&str>) -> TopologyService {
+fn wanted_service(of: &str, kind: Kind, on: &[&str], first: Option<&str>) -> TopologyService {
     TopologyService {
         policy: Policy::default_for(kind),
         instances: on
             .iter()
-            .map(|name| (node_name(name), instance(100)))
+            .map(|name| (node_name(name), instance(of, name, 100)))
             .collect(),
         first_primary: first.map(node_name),
     }
@@ -43,13 +43,16 @@ fn wanted() -> Topology {
         services: [
             (
                 service("sql"),
-                wanted_service(Kind::Primary, &["a", "b"], Some("a")),
+                wanted_service("sql", Kind::Primary, &["a", "b"], Some("a")),
             ),
             (
                 service("web"),
-                wanted_service(Kind::Peers, &["a", "b", "c"], None),
+                wanted_service("web", Kind::Peers, &["a", "b", "c"], None),
             ),
-            (service("git"), wanted_service(Kind::Copies, &["c"], None)),
+            (
+                service("git"),
+                wanted_service("git", Kind::Copies, &["c"], None),
+            ),
         ]
         .into(),
     }
@@ -130,7 +133,8 @@ fn only_what_differs_is_changed() {
     other.nodes.get_mut(&node_name("b")).unwrap().weight = 7;
     let sql = other.services.get_mut(&service("sql")).unwrap();
     sql.policy = bounded();
-    sql.instances.insert(node_name("b"), instance(50));
+    sql.instances
+        .insert(node_name("b"), instance("sql", "b", 50));
     sql.first_primary = Some(node_name("b"));
     let plan = converge(&mut world, &other, false);
     assert_eq!(
@@ -220,6 +224,24 @@ fn all_can_be_removed_with_the_primaries() {
 }
 
 #[test]
+fn a_service_whose_agents_run_its_primary_is_not_removed() {
+    let mut world = set_up();
+    let primary = world.state.assignment(&service("sql")).unwrap().primary;
+    let serving = tenure_core::Report {
+        role: Some((tenure_core::Role::Primary, tenure_core::Epoch(1))),
+        ..Default::default()
+    };
+    world.must(report("sql", primary.unwrap(), None, serving));
+    let plan = converge(&mut world, &Topology::default(), true);
+    assert!(
+        holds(&plan)
+            .iter()
+            .any(|it| it.contains("an agent runs it"))
+    );
+    assert!(world.state.has_confirmed_primary(&service("sql")));
+}
+
+#[test]
 fn an_active_node_must_be_drained_before_its_removal() {
     let mut world = set_up();
     world.must(join(3, 0));
@@ -264,7 +286,7 @@ fn a_node_that_only_a_service_names_stays() {
 fn a_service_does_not_change_its_kind() {
     let mut world = set_up();
     let mut odd = wanted();
-    let other = wanted_service(Kind::Primary, &["a", "b", "c"], Some("a"));
+    let other = wanted_service("other", Kind::Primary, &["a", "b", "c"], Some("a"));
     odd.services.insert(service("web"), other);
     let plan = converge(&mut world, &odd, true);
     assert_eq!(
@@ -281,7 +303,7 @@ fn instances_that_cannot_be_placed_are_held() {
     let mut world = set_up();
     world.must(set_lifecycle(2, world.at_node(2), Lifecycle::Maintenance));
     let mut more = wanted();
-    let new = wanted_service(Kind::Peers, &["a", "b", "x"], None);
+    let new = wanted_service("new", Kind::Peers, &["a", "b", "x"], None);
     more.services.insert(service("new"), new);
     let plan = converge(&mut world, &more, false);
     assert_eq!(steps(&plan), ["add service new (peers)", "add new on a"]);
@@ -299,7 +321,7 @@ fn instances_that_cannot_be_placed_are_held() {
 fn an_invalid_first_primary_is_held() {
     let only = |first: &str, preference: u32, kind: Kind| {
         let mut topology = wanted();
-        let mut db = wanted_service(kind, &["a", "b"], Some(first));
+        let mut db = wanted_service("db", kind, &["a", "b"], Some(first));
         let others = db.instances.values_mut();
         others.for_each(|instance| instance.preference = preference);
         topology.services.insert(service("db"), db);
@@ -307,7 +329,7 @@ fn an_invalid_first_primary_is_held() {
     };
     let mut draining = set_up();
     draining.must(join(1, 0));
-    let placed = wanted_service(Kind::Primary, &["a", "b"], None);
+    let placed = wanted_service("db", Kind::Primary, &["a", "b"], None);
     let before = Topology {
         services: [(service("db"), placed)].into(),
         ..wanted()

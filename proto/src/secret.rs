@@ -32,6 +32,48 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     read().map_err(|error| named(path, &error))
 }
 
+/// Describes a mistake in a file that may hold secrets: the line, its key, and the parser's `message` without values.
+/// `at` is the byte offset of the mistake in `text`.
+///
+/// The parser's own description quotes the line. Errors go to the journal, which more people read than the file.
+#[must_use]
+pub fn mistake(text: &str, at: Option<usize>, message: &str) -> String {
+    let message = without_values(message);
+    let Some(before) = at.and_then(|at| text.get(..at)) else {
+        return message;
+    };
+    let number = before.matches('\n').count();
+    let key = text
+        .lines()
+        .nth(number)
+        .and_then(|line| line.split_once(" =").or(line.split_once('=')));
+    let is_key = |key: &&str| {
+        !key.is_empty()
+            && key
+                .chars()
+                .all(|it| it.is_ascii_lowercase() || "._".contains(it))
+    };
+    match key.map(|(key, _)| key.trim()).filter(is_key) {
+        Some(key) => format!("line {}, key {key}: {message}", number + 1),
+        None => format!("line {}: {message}", number + 1),
+    }
+}
+
+/// Takes the values out of a message of serde, such as `invalid type: string "x", expected u64`.
+#[must_use]
+pub fn without_values(message: &str) -> String {
+    let message = message.trim_end().replace('\n', " ");
+    let quotes = ["invalid type: ", "invalid value: ", "unknown variant "];
+    let quoting = quotes.iter().find_map(|it| message.find(it));
+    let value = quoting.and_then(|from| Some(from + message[from..].find(['"', '`'])?));
+    match value.zip(message.rfind(", expected")) {
+        Some((from, to)) if from < to => {
+            format!("{}{}", message[..from].trim_end(), &message[to..])
+        }
+        Some(_) | None => message,
+    }
+}
+
 /// Replaces a file with [`crate::durable::write`].
 ///
 /// # Errors

@@ -31,6 +31,7 @@ const CLOCKS_APART_MAX: Millis = Millis(5_000);
 /// The keys, connected callers and audit log of a secure server.
 pub(crate) struct Access {
     pub(crate) keyring: Keyring,
+    pub(crate) budgets: crate::api::budget::Budgets,
     pub(crate) audit: Audit,
     pub(crate) strangers_may_see: Vec<Surface>,
     /// The connections to the API.
@@ -56,6 +57,7 @@ impl Access {
     ) -> Arc<Access> {
         Arc::new(Access {
             keyring,
+            budgets: Default::default(),
             audit: Audit::default(),
             strangers_may_see,
             api: Connections::new(strangers, API_PER_KEY),

@@ -132,7 +132,11 @@ impl Config {
     pub fn parse(path: &Path, text: &str) -> Result<Config, ConfigError> {
         let file: file::File = toml::from_str(text).map_err(|error| ConfigError::Syntax {
             path: path.to_owned(),
-            why: error.to_string(),
+            why: tenure_proto::secret::mistake(
+                text,
+                error.span().map(|it| it.start),
+                error.message(),
+            ),
         })?;
         check::check(path, file)
     }
@@ -165,6 +169,12 @@ impl Config {
         let own = addresses.filter_map(|it| Some(it.rsplit_once(':')?.0.to_owned()));
         let own = own.chain([format!("{}.tenure", self.cluster)]);
         own.chain(self.page_hosts.iter().cloned()).collect()
+    }
+
+    /// The file that shows that this server's keys have belonged to a cluster. None for an open server.
+    pub(crate) fn formed_file(&self) -> Option<PathBuf> {
+        self.is_secure()
+            .then(|| self.login_file().with_file_name("formed"))
     }
 
     /// Where the data is kept.

@@ -28,6 +28,7 @@ mod membership;
 mod own;
 mod read;
 mod relocation;
+pub(crate) mod space;
 mod write;
 
 pub use group::{GroupStatus, PeerStatus, ServerRole};
@@ -53,6 +54,7 @@ pub(crate) struct Inner {
     raft: Raft,
     reader: StateReader,
     meters: Arc<Meters>,
+    space: space::Space,
     links: Arc<Links>,
     /// Consensus has its own runtime, so that load on the API cannot delay it.
     runtime: Handle,
@@ -88,6 +90,7 @@ impl Consensus {
                 cluster,
                 raft,
                 reader,
+                space: space::Space::new(meters.log().clone()),
                 meters,
                 links,
                 runtime,
@@ -272,6 +275,11 @@ impl Consensus {
     /// The reason why there is no new checkpoint, as a sentence. A retry is safe.
     pub async fn checkpoint(&self) -> Result<LogIndex, String> {
         checkpoint::write(self).await
+    }
+
+    /// The disk of this server's data folder. The error says why the folder cannot be found.
+    pub(crate) fn disk(&self) -> Result<tenure_core::Disk, String> {
+        self.0.space.disk()
     }
 
     pub(crate) fn meters(&self) -> &Arc<Meters> {

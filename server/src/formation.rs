@@ -2,12 +2,15 @@
 //! order.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
-use tenure_storage::types::ServerAddr;
+use tenure_proto::secret;
+use tenure_storage::{types::ServerAddr, work};
 use tokio::time::sleep;
 
 use crate::error::Peer;
@@ -15,6 +18,50 @@ use crate::raft::{Hello, Links, Raft};
 
 /// Pause between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// Runs [`form`], but never for a second time with the same keys.
+///
+/// A server that lists only itself has nobody to ask. After the loss of its log, it would found a second cluster with
+/// the same name and authority. So it leaves the file `mark` beside its keys once it has a log.
+///
+/// # Errors
+/// The reason why this server must not take part, and what to do.
+pub(crate) async fn form_once(
+    own: u64,
+    folder_id: u128,
+    servers: &[Peer],
+    raft: &Raft,
+    links: &Arc<Links>,
+    mark: Option<PathBuf>,
+) -> Result<(), String> {
+    let Some(mark) = mark.filter(|_| !servers.is_empty()) else {
+        return form(own, folder_id, servers, raft, links).await;
+    };
+    if mark.exists() {
+        return match raft.is_initialized().await {
+            Ok(false) => Err(format!(
+                "server {own} has lost its log: {} shows that it belonged to a cluster, and it founds no second one. \
+                 Put its data folder back. If that is lost, run `tenure raft remove {own}` at the others, and join with \
+                 an empty folder. If no other server is left, remove that file to begin an empty cluster",
+                mark.display()
+            )),
+            Ok(true) | Err(_) => Ok(()),
+        };
+    }
+    form(own, folder_id, servers, raft, links).await?;
+    // The Raft core answers before its first entry is durable.
+    let mut metrics = raft.data_metrics();
+    while metrics.borrow_and_update().last_applied.is_none() {
+        if metrics.changed().await.is_err() {
+            return Ok(());
+        }
+    }
+    let written = work::blocking(move || secret::write(&mark, b"")).await;
+    if let Ok(Err(why)) = written {
+        tracing::warn!(server = own, %why, "cannot note that the cluster is formed");
+    }
+    Ok(())
+}
 
 /// Forms the cluster, unless this server or another one already belongs to a cluster.
 ///
@@ -26,7 +73,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 ///
 /// # Errors
 /// The reason why this server must not take part, and what to do.
-pub(crate) async fn form(
+async fn form(
     own: u64,
     folder_id: u128,
     servers: &[Peer],

@@ -145,9 +145,7 @@ impl Sender {
         };
         let sent = timeout(hook.timeout, attempt).await;
         let sent = sent.unwrap_or_else(|_| Err(format!("timed out after {:?}", hook.timeout)));
-        self.consensus
-            .meters()
-            .hook_attempt(&hook.name, sent.is_ok());
+        self.consensus.meters().hook_attempt(&hook.name, &sent);
         sent
     }
 

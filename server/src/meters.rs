@@ -53,6 +53,7 @@ struct Rare {
     steps: BTreeMap<Phase, Histogram>,
     /// The numbers of failed and of successful attempts, for each hook.
     hooks: BTreeMap<HookName, [u64; 2]>,
+    hook_errors: BTreeMap<HookName, String>,
 }
 
 /// Counts as one watcher until it is dropped.
@@ -143,13 +144,27 @@ impl Meters {
         }
     }
 
-    pub(crate) fn hook_attempt(&self, hook: &HookName, delivered: bool) {
-        lock(&self.rare).hooks.entry(hook.clone()).or_default()[usize::from(delivered)] += 1;
+    pub(crate) fn hook_attempt(&self, hook: &HookName, sent: &Result<(), String>) {
+        let mut rare = lock(&self.rare);
+        rare.hooks.entry(hook.clone()).or_default()[usize::from(sent.is_ok())] += 1;
+        match sent {
+            Ok(()) => rare.hook_errors.remove(hook),
+            Err(why) => rare.hook_errors.insert(hook.clone(), why.clone()),
+        };
     }
 
     /// The hooks in this server's configuration.
     pub(crate) fn hooks(&self) -> Vec<HookName> {
         lock(&self.rare).hooks.keys().cloned().collect()
+    }
+
+    pub(crate) fn log(&self) -> &LogReader {
+        &self.log
+    }
+
+    /// The hooks whose latest attempt failed, each with the error.
+    pub(crate) fn failing_hooks(&self) -> BTreeMap<HookName, String> {
+        lock(&self.rare).hook_errors.clone()
     }
 
     /// See [`LogReader::sync_p99`].

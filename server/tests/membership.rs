@@ -284,3 +284,25 @@ async fn servers_that_all_moved_find_each_other_by_their_configuration() {
     }
     cluster.stop_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removal_that_would_end_the_quorum_is_refused() {
+    let mut cluster = Cluster::patient(3).await;
+    let leader = cluster.leader().await;
+    let (dead, living) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.stop(dead).await;
+    for wrong in [leader, living] {
+        let refused = eventually("an answer", || async {
+            let removed = cluster
+                .consensus(leader)
+                .remove_server(ServerId(wrong))
+                .await;
+            (removed != Err(MembershipError::Busy)).then_some(removed)
+        });
+        let why = refused.await.expect_err("refused").to_string();
+        assert!(why.contains(&format!("Server {dead} does not")), "{why}");
+    }
+    remove(&cluster, dead).await;
+    cluster.write("still-works").await;
+    cluster.stop_all().await;
+}

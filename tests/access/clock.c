@@ -11,3 +11,9 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     }
     return result;
 }
+
+// Makes each sync take SYNC_MS milliseconds longer.
+int fdatasync(int file) {
+    usleep(1000 * atoi(getenv("SYNC_MS")));
+    return syscall(SYS_fdatasync, file);
+}

@@ -16,6 +16,8 @@ pub struct Machine {
     pub daemon: Option<Process>,
     /// How many seconds its wall clock is ahead.
     pub ahead: i64,
+    /// How many milliseconds its disk adds to each sync.
+    pub sync_ms: u32,
     pub dir: TempDir,
 }
 
@@ -24,6 +26,7 @@ impl Machine {
         Self {
             daemon: None,
             ahead: 0,
+            sync_ms: 0,
             dir: tempfile::tempdir().expect("a folder"),
         }
     }
@@ -47,7 +50,7 @@ impl Machine {
             "-i".to_owned(),
             format!("TENURE_DIR={}", self.dir.path().display()),
         ];
-        if self.ahead != 0 {
+        if self.ahead != 0 || self.sync_ms != 0 {
             let library = self.dir.path().join("clock.so");
             if !library.exists() {
                 let source = concat!(env!("CARGO_MANIFEST_DIR"), "/access/clock.c");
@@ -58,6 +61,7 @@ impl Machine {
                 assert!(built.expect("a C compiler").success());
             }
             words.push(format!("CLOCK_AHEAD={}", self.ahead));
+            words.push(format!("SYNC_MS={}", self.sync_ms));
             words.push(format!("LD_PRELOAD={}", library.display()));
         }
         words.push(tenure().display().to_string());

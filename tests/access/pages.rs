@@ -107,7 +107,7 @@ async fn follow(page: &str, hosts: &[Host], network: &str) -> String {
         )
         .await;
     let screen = shells[0].read("screen");
-    says(&screen, "nothing acknowledged was lost");
+    says(&screen, "no write that replicas had confirmed was lost");
     screen
 }
 

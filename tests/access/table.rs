@@ -34,6 +34,7 @@ fn methods() -> Vec<String> {
         "grpc.health.v1.Health/Check".to_owned(),
         "grpc.health.v1.Health/Watch".to_owned(),
         "grpc.reflection.v1.ServerReflection/ServerReflectionInfo".to_owned(),
+        "grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo".to_owned(),
     ];
     for package in ["tenure.v1", "tenure.raft.v1"] {
         let folder = format!(

@@ -34,7 +34,11 @@ const WRONG: [(&str, &str, &[&str]); 23] = [
         "server = \"one\"",
         &["server", "line 2", "expected u64"],
     ),
-    ("server = 1", "server = -1", &["line 2", "-1"]),
+    (
+        "server = 1",
+        "server = -1",
+        &["line 2, key server", "expected u64"],
+    ),
     (
         "server = 1",
         "server = 0",
@@ -58,7 +62,7 @@ const WRONG: [(&str, &str, &[&str]); 23] = [
     (
         "heartbeat = '30ms'",
         "heartbeat = 30",
-        &["heartbeat = 30", "a time in quotes"],
+        &["key heartbeat", "a time in quotes"],
     ),
     (
         "heartbeat = '30ms'",

@@ -1,9 +1,11 @@
 //! A disk that has no room left: a small file system for one server's data.
 
-use tenure_core::Key;
+use tenure_client::Error;
+use tenure_core::{Attributes, Command, Key, Problem};
 use testkit::cluster::registers::Register;
 use testkit::cluster::{Cluster, Options, SETTLE_BOUND, until};
 use testkit::small_disk::SmallDisk;
+use testkit::wait::eventually;
 use testkit::watches::content::{add_nodes, list, patient};
 use testkit::watches::picture::Picture;
 use testkit::watches::writers::Writers;
@@ -130,4 +132,59 @@ async fn check(
     acknowledged
         .check(&Picture::of(records, revision))
         .expect("every acknowledged write is there");
+}
+
+/// The Raft core would keep 70,000 entries, whatever their size.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root for mounts"]
+async fn large_entries_fill_no_disk_and_the_reserve_is_kept() {
+    let options = Options {
+        servers: 1,
+        ..Options::default()
+    };
+    let mut cluster = Cluster::prepare(options).expect("a server");
+    let disk = SmallDisk::mount(cluster.servers()[0].data(), 128);
+    cluster.launch(0).expect("started");
+    cluster.wait_for_leader().await.expect("a leader");
+    let client = patient(&cluster.endpoints()).await.expect("a client");
+    let labels = (0..8)
+        .map(|key| (format!("k{key}"), "x".repeat(1_000)))
+        .collect();
+    let add = Command::AddNode {
+        name: "a".parse().expect("a name"),
+        zone: None,
+        labels: Attributes::new(labels).expect("small"),
+        weight: 1,
+    };
+    for _ in 0..160 {
+        let twice = client
+            .admin()
+            .execute(Command::Batch(vec![add.clone(); 120]))
+            .await;
+        assert!(matches!(twice, Err(Error::Rejected(_))), "{twice:?}");
+    }
+
+    let filler = disk.fill(8 << 20);
+    let is_full = async || {
+        let status = client.ops().status().await.ok()?;
+        status
+            .findings
+            .iter()
+            .any(|it| matches!(it.what.reason, Problem::DiskFull { .. }))
+            .then_some(())
+    };
+    eventually("the finding", is_full).await;
+    let refused = cluster
+        .calls(0)
+        .execute(&add, None)
+        .await
+        .expect_err("refused");
+    assert!(refused.to_string().contains("make room"), "{refused}");
+    std::fs::remove_file(filler).expect("removed");
+    client
+        .admin()
+        .execute(add)
+        .await
+        .expect("there is room again");
+    cluster.stop().await.expect("a clean end");
 }

@@ -100,9 +100,9 @@ tests:
   - name: a primary is missing, but not from a new service
     interval: 15s
     input_series:
-      - { series: 'tenure_service_has_primary{service="db"}', values: 1 0 1 0x8 }
+      - { series: 'tenure_service_status{service="db"}', values: 0 2 0 2x8 }
       - { series: 'tenure_service_epoch{service="db"}', values: 1x12 }
-      - { series: 'tenure_service_has_primary{service="new"}', values: 0x12 }
+      - { series: 'tenure_service_status{service="new"}', values: 2x12 }
       - { series: 'tenure_service_epoch{service="new"}', values: 0x12 }
       - { series: 'tenure_service_held{service="new", reason="no_primary"}', values: 1x12 }
       - { series: 'tenure_service_held{service="db", reason="not_proven"}', values: _ _ _ 1x8 }
@@ -112,24 +112,38 @@ tests:
       - expr: *firing
         eval_time: 60s
         exp_samples:
-          - { labels: '{alertname="TenureServiceWithoutPrimary", service="db"}', value: 1 }
+          - { labels: '{alertname="TenureServiceDown", service="db"}', value: 1 }
       - expr: *firing
         eval_time: 75s
         exp_samples:
-          - { labels: '{alertname="TenureServiceWithoutPrimary", service="db"}', value: 1 }
+          - { labels: '{alertname="TenureServiceDown", service="db"}', value: 1 }
           - { labels: '{alertname="TenureServiceHeld", service="db", reason="not_proven"}', value: 1 }
+
+  - name: the verdict lacks evidence, and a disk fills up
+    interval: 15s
+    input_series:
+      - { series: 'tenure_service_status{service="db"}', values: 3x8 }
+      - { series: 'tenure_findings{level="warning", subject="server 2", code="disk_low"}', values: 1x8 }
+      - { series: 'tenure_findings{level="warning", subject="server 3", code="behind"}', values: 1x8 }
+      - *up
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 75s
+        exp_samples:
+          - { labels: '{alertname="TenureServiceUnknown", service="db"}', value: 1 }
+          - { labels: '{alertname="TenureDiskTrouble", subject="server 2", code="disk_low"}', value: 1 }
 
   - name: a failover would fail, and that is no choice
     interval: 15s
     input_series:
       - { series: 'tenure_service_failover_ready{service="db"}', values: 1x3 0x16 }
-      - { series: 'tenure_service_has_primary{service="db"}', values: 1x20 }
+      - { series: 'tenure_service_status{service="db"}', values: 1x20 }
       - { series: 'tenure_service_replicas_wanted{service="db"}', values: 2x20 }
       - { series: 'tenure_service_failover_ready{service="alone"}', values: 0x20 }
-      - { series: 'tenure_service_has_primary{service="alone"}', values: 1x20 }
+      - { series: 'tenure_service_status{service="alone"}', values: 1x20 }
       - { series: 'tenure_service_replicas_wanted{service="alone"}', values: 0x20 }
       - { series: 'tenure_service_failover_ready{service="paused"}', values: 0x20 }
-      - { series: 'tenure_service_has_primary{service="paused"}', values: 1x20 }
+      - { series: 'tenure_service_status{service="paused"}', values: 1x20 }
       - { series: 'tenure_service_replicas_wanted{service="paused"}', values: 2x20 }
       - { series: 'tenure_service_failover_blocked{service="paused", reason="paused"}', values: 1x20 }
       - *up

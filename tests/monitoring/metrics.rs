@@ -131,7 +131,7 @@ async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
     let [first, ..] = site.whole().await;
     let healthy = [
         "service_failover_ready{S} = 1",
-        "service_has_primary{S} = 1",
+        "service_status{S} = 0",
         r#"service_replicas{S,state="in_sync"} = 2"#,
         r#"node_up{node="db-2"} = 1"#,
         r#"items{service="blobs"} = 1"#,
@@ -165,14 +165,14 @@ async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
         .await;
     }
     let unguarded = [
-        "service_has_primary{S} = 1",
+        "service_status{S} = 1",
         "service_failover_ready{S} = 0",
         r#"service_failover_blocked{S,reason="no_candidate"} = 1"#,
     ];
     scrapes.push(shows(server, &unguarded).await);
     site.redis.store(primary).kill().expect("killed");
     let held = [
-        "service_has_primary{S} = 0",
+        "service_status{S} = 2",
         r#"service_held{S,reason="no_candidate"} = 1"#,
     ];
     scrapes.push(shows(server, &held).await);

@@ -157,7 +157,7 @@ impl Trial {
         }
         self.fires(&["FailoverWouldFail"]).await;
         self.site.redis.store(primary).kill().expect("killed");
-        self.fires(&["ServiceWithoutPrimary", "ServiceHeld"]).await;
+        self.fires(&["ServiceDown", "ServiceHeld"]).await;
         for query in queries() {
             self.finds(&format!("last_over_time(({query})[10m:1s])"))
                 .await;
@@ -168,7 +168,7 @@ impl Trial {
             .start()
             .expect("started");
         self.fires(&["WritesMaybeLost"]).await;
-        self.ends("ServiceWithoutPrimary|ServiceHeld").await;
+        self.ends("ServiceDown|ServiceHeld").await;
     }
 
     /// Runs one routine action. Every 18th action restarts a server, so at most three restarts happen in 15 minutes.
@@ -226,6 +226,7 @@ async fn each_alert_fires_on_its_fault() {
             "HookStuck",
             "NodeSilent",
             "CopiesInDanger",
+            "ServiceUnknown",
         ])
         .await;
     trial.chat.answer(200);
@@ -238,6 +239,11 @@ async fn each_alert_fires_on_its_fault() {
     }
     trial.break_the_service().await;
     trial.ends("AutomationPaused|HookStuck|NodeSilent").await;
+
+    let log = trial.site.cluster.servers()[0].data().join("log");
+    fs::rename(&log, log.with_extension("away")).expect("moved");
+    trial.fires(&["DiskTrouble"]).await;
+    fs::rename(log.with_extension("away"), &log).expect("moved back");
 
     for _ in 0..4 {
         trial.run("raft transfer").await;

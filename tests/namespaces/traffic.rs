@@ -10,6 +10,7 @@ use testkit::failover::moment::Moment;
 use testkit::failover::trace::Trace;
 use testkit::failover::writer::Protocol as _;
 use testkit::failover::writers::Writers;
+use testkit::oracle::Oracle;
 use testkit::redis::writer::Set;
 
 use super::trial::{SERVERS, Trial, WAIT};
@@ -19,15 +20,17 @@ pub const NO_GAP_MS: f64 = 500.0;
 const WRITE: Set = Set::replicated(100);
 const PACE: Duration = Duration::from_millis(2);
 
-/// A writer on the hub that follows the primary.
-pub struct Traffic(Writers);
+/// A writer on the hub that follows the primary, and the oracle that compares the verdict with it.
+pub struct Traffic(Writers, Option<Oracle>);
 
 impl Traffic {
     /// Starts the writer and waits for its first writes.
     pub async fn start(trial: &Trial, service: &ServiceName) -> Self {
         let follower = Follower::of(&trial.client, service).await.expect("follows");
         let name = format!("far-{service}");
-        let traffic = Self(Writers::start(WRITE, follower, [name], PACE).resting());
+        let writers = Writers::start(WRITE, follower, [name], PACE).resting();
+        let oracle = Oracle::start(&trial.client, service, writers.counts());
+        let traffic = Self(writers, Some(oracle));
         traffic.acknowledged(100).await;
         traffic
     }
@@ -51,6 +54,7 @@ impl Traffic {
 
     /// Ends the writer, and checks that the primary has every acknowledged write.
     pub async fn stop(mut self, trial: &Trial, service: &ServiceName) -> Trace {
+        self.1 = None;
         let (name, trace) = self.0.stop().await.remove(0);
         let (primary, _) = trial.settled(service).await;
         let missing = Set::missing(trial.address(primary, service), &name, &trace.numbers()).await;
@@ -71,7 +75,10 @@ impl Beside {
     pub async fn start(trial: &Trial, node: usize, service: &ServiceName) -> Self {
         let host = &trial.network.hosts[SERVERS + node];
         let (address, name) = (trial.address(node, service), format!("near-{service}"));
-        let traffic = Traffic(Writers::pinned(WRITE, host, address, name, PACE).resting());
+        let traffic = Traffic(
+            Writers::pinned(WRITE, host, address, name, PACE).resting(),
+            None,
+        );
         traffic.acknowledged(51).await;
         Self(traffic)
     }

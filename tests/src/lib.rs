@@ -18,6 +18,7 @@ pub mod failover;
 pub mod flood;
 pub mod linearizability;
 pub mod mariadb;
+pub mod oracle;
 pub mod power_loss;
 pub mod process;
 pub mod redis;

@@ -192,6 +192,14 @@ impl Process {
         self.signal("stop", Signal::TERM)
     }
 
+    /// Sends SIGHUP, as a terminal that closes and a rotation of logs do.
+    ///
+    /// # Errors
+    /// The system refused the signal.
+    pub fn hang_up(&self) -> Result<(), ProcessError> {
+        self.signal("hang up", Signal::HUP)
+    }
+
     /// Sends SIGSTOP. The sockets of the process stay open.
     ///
     /// # Errors

@@ -13,19 +13,22 @@ use testkit::failover::moment::Moment;
 use testkit::failover::trace::Trace;
 use testkit::failover::writer::Protocol as _;
 use testkit::failover::writers::Writers;
+use testkit::oracle::Oracle;
 
 use super::site::{Kind, rounds};
 
 const PACE: Duration = Duration::from_millis(1);
 
 /// Running writers. Dropping this ends them.
-pub struct Load<S>(Writers, PhantomData<S>);
+pub struct Load<S>(Writers, PhantomData<S>, Option<Oracle>);
 
 impl<S: Kind> Load<S> {
-    /// Starts writers that follow the primary.
+    /// Starts writers that follow the primary, and an oracle that compares the verdict with them.
     pub async fn start(client: &Client, service: &ServiceName) -> Self {
         let follower = Follower::of(client, service).await.expect("follows");
-        Self::of(follower)
+        let mut load = Self::of(follower);
+        load.2 = Some(Oracle::start(client, service, load.0.counts()));
+        load
     }
 
     /// Starts writers that never leave one server.
@@ -43,6 +46,7 @@ impl<S: Kind> Load<S> {
         Self(
             if is_long { writers } else { writers.resting() },
             PhantomData,
+            None,
         )
     }
 
@@ -93,11 +97,13 @@ impl<S: Kind> Load<S> {
 
     /// Ends the writers.
     pub async fn rest(&mut self) {
+        self.2 = None;
         self.0.stop().await;
     }
 
     /// Ends the writers. Returns the acknowledged writes that `primary` lacks.
     pub async fn lost_at(mut self, primary: SocketAddr) -> BTreeSet<(String, u64)> {
+        self.2 = None;
         let mut lost = BTreeSet::new();
         for (name, trace) in self.0.stop().await {
             let numbers = trace.numbers();

@@ -9,7 +9,7 @@ use std::time::Instant;
 use tenure_agent::driver::{Driver, DriverError, DriverFuture, PresenceSender, PresenceWatch};
 use tenure_agent::{Config, Launch};
 use tenure_core::agent::{Action, ActionResult, Observation, Observed};
-use tenure_core::{Endpoint, Health, Millis, Note, Position, Presence, Rejoin};
+use tenure_core::{Endpoint, Health, Millis, Note, Position, Presence, Rejoin, Writes};
 use testkit::failover::{network::Host, trace::Outcome, writer::Protocol};
 use testkit::process::ProcessError;
 use testkit::site::config;
@@ -145,6 +145,24 @@ fn answers(stores: &Stores, at: SocketAddr) -> bool {
     stores.get(&at).is_some_and(|it| it.frozen_since.is_none())
 }
 
+/// The replicas that would get a write of this store. None if it takes no write now.
+fn attached(stores: &Stores, at: SocketAddr) -> Option<Vec<SocketAddr>> {
+    let primary = stores.get(&at).filter(|it| it.frozen_since.is_none())?;
+    let is_permitted = |place| {
+        primary
+            .permitted
+            .as_ref()
+            .is_none_or(|it| it.contains(place))
+    };
+    let follow = stores
+        .iter()
+        .filter(|(place, it)| it.follows == Some(at) && is_permitted(*place));
+    let replicas: Vec<SocketAddr> = follow.map(|(place, _)| *place).collect();
+    // Like Redis, a primary refuses writes until enough replicas are attached.
+    (primary.writable && !primary.paused && replicas.len() >= primary.write_acks)
+        .then_some(replicas)
+}
+
 /// Appends a write to the primary and to its attached replicas.
 #[derive(Clone, Copy)]
 pub struct Append;
@@ -162,20 +180,9 @@ impl Protocol for Append {
         let Some(primary) = stores.get(at).filter(|it| it.frozen_since.is_none()) else {
             return Outcome::Unknown;
         };
-        let is_permitted = |place| {
-            primary
-                .permitted
-                .as_ref()
-                .is_none_or(|it| it.contains(place))
-        };
-        let attached = stores
-            .iter()
-            .filter(|(place, it)| it.follows == Some(*at) && is_permitted(*place));
-        let replicas: Vec<SocketAddr> = attached.map(|(place, _)| *place).collect();
-        // Like Redis, a primary refuses writes until enough replicas are attached.
-        if !primary.writable || primary.paused || replicas.len() < primary.write_acks {
+        let Some(replicas) = attached(&stores, *at) else {
             return Outcome::Refused("not now".to_owned());
-        }
+        };
         let mut data = primary.data.clone();
         data.push((writer.to_owned(), number));
         for place in replicas.into_iter().chain([*at]) {
@@ -229,6 +236,10 @@ impl Driver for Memory {
                 role,
                 position: position(store),
                 stalled: Millis(stalled as u64),
+                writes: match attached(&stores, self.at) {
+                    Some(_) => Writes::Confirmed,
+                    None => Writes::Failing,
+                },
                 ..Observation::nothing()
             }
         })

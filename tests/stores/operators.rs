@@ -1,15 +1,16 @@
 //! Routine operator actions, chosen by a seed, against real stores under load.
 //!
 //! After each action, every replica must be in sync again. The primary may move only if the action justifies it.
-//! At the end, no acknowledged write may be missing.
+//! At the end, no acknowledged write may be missing. The oracle of the load compares the verdict all the time.
 
 use std::fmt::Debug;
 use std::time::Duration;
 
+use tenure_core::{Command, Note, Policy, PrimaryPolicy, Scope, ServerId, Severity};
 use testkit::power_loss::chance::Chance;
 use testkit::seeded::Seeded;
 
-use super::site::{ALL, Kind, Site};
+use super::site::{ALL, Kind, Site, node};
 
 /// What an operator does to one kind of store.
 pub trait Act<S: Kind>: Debug + Copy + 'static {
@@ -39,7 +40,103 @@ enum Any<A> {
     Switchover,
     /// The primary's process is killed and started.
     KillPrimary,
+    /// Both replicas are frozen, until the verdict says that writes fail.
+    FreezeReplicas,
+    /// The primary is killed during a pause, and the pause ends once the verdict says that writes fail.
+    KillWhilePaused,
+    /// One wrong argument. The cluster must refuse it.
+    Slip(Slip),
     Own(A),
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Slip {
+    PastedEndpoint,
+    TooManyAcks,
+    RemovePrimary,
+    RemoveService,
+    SwitchoverToItself,
+    RemoveServer,
+}
+
+impl Slip {
+    const ALL: [Self; 6] = [
+        Self::PastedEndpoint,
+        Self::TooManyAcks,
+        Self::RemovePrimary,
+        Self::RemoveService,
+        Self::SwitchoverToItself,
+        Self::RemoveServer,
+    ];
+
+    async fn is_refused<S: Kind>(self, site: &Site<S>, primary: u64, replica: u64) -> bool {
+        let now = site
+            .until("the service", async || site.resolved().await)
+            .await;
+        let instance = |of| {
+            now.instances
+                .iter()
+                .find(|it| it.node.0 == of)
+                .expect("an instance")
+        };
+        let (name, expected, admin) = (
+            site.service.clone(),
+            now.service.modified,
+            site.client.admin(),
+        );
+        let command = match (self, now.service.policy) {
+            (Self::SwitchoverToItself, _) => return site.switchover(Some(primary)).await.is_err(),
+            (Self::RemoveServer, _) => return admin.remove_server(ServerId(1)).await.is_err(),
+            (Self::PastedEndpoint, _) => Command::UpdateInstance {
+                service: name,
+                node: node(replica),
+                expected: instance(replica).modified,
+                endpoint: instance(primary).endpoint.clone(),
+                preference: 100,
+            },
+            (Self::TooManyAcks, Policy::Primary(policy)) => {
+                let policy = Policy::Primary(PrimaryPolicy {
+                    replicas: 11,
+                    write_acks: 11,
+                    ..policy
+                });
+                Command::UpdateService {
+                    name,
+                    expected,
+                    policy,
+                }
+            }
+            (Self::RemovePrimary, _) => Command::RemoveInstance {
+                service: name,
+                node: node(primary),
+                expected: instance(primary).modified,
+            },
+            (Self::RemoveService | Self::TooManyAcks, _) => {
+                Command::RemoveService { name, expected }
+            }
+        };
+        admin.execute(command).await.is_err()
+    }
+}
+
+async fn kill_while_paused<S: Kind>(site: &mut Site<S>, primary: u64) {
+    let (scope, reason) = (Scope::Cluster, Note::default());
+    let pause = Command::SetPause {
+        scope: scope.clone(),
+        expected: None,
+        until: None,
+        reason,
+    };
+    let expected = site
+        .client
+        .admin()
+        .execute(pause)
+        .await
+        .expect("paused")
+        .revision;
+    site.restart_store(primary);
+    site.judged(Severity::Critical).await;
+    site.execute(Command::RemovePause { scope, expected }).await;
 }
 
 /// Carries out `in_gate` actions, or as many as the environment says. `repeat` is the command that repeats a run.
@@ -49,7 +146,14 @@ pub async fn run<S: Kind, A: Act<S>>(mut site: Site<S>, in_gate: u32, repeat: &'
     let run = Seeded::from_env("TENURE_OPERATORS", in_gate, repeat);
     let mut chance = Chance::new(run.seed);
     let mut acts = vec![RestartReplica, RestartAgent, RestartAgents, RestartServers];
-    acts.extend([ShortFreeze, Switchover, KillPrimary]);
+    acts.extend([
+        ShortFreeze,
+        Switchover,
+        KillPrimary,
+        FreezeReplicas,
+        KillWhilePaused,
+    ]);
+    acts.extend(self::Slip::ALL.map(Slip));
     acts.extend(A::ALL.iter().copied().map(Own));
     let load = site.busy().await;
     for step in 1..=run.steps {
@@ -72,13 +176,21 @@ pub async fn run<S: Kind, A: Act<S>>(mut site: Site<S>, in_gate: u32, repeat: &'
             }
             Switchover => assert!(site.switchover(None).await.expect("moved") > epoch),
             KillPrimary => site.restart_store(primary),
+            FreezeReplicas => {
+                let replicas = || ALL.into_iter().filter(|it| *it != primary);
+                replicas().for_each(|it| site.freeze(it));
+                site.judged(Severity::Critical).await;
+                replicas().for_each(|it| site.thaw(it));
+            }
+            KillWhilePaused => kill_while_paused(&mut site, primary).await,
+            Slip(slip) => assert!(slip.is_refused(&site, primary, replica).await, "{slip:?}"),
             Own(own) => own.carry_out(&mut site, primary, replica).await,
         }
         load.acknowledged(100).await;
         site.whole().await;
         let (primary, now) = site.primary().await;
-        let may_move =
-            matches!(act, Switchover | KillPrimary) || matches!(act, Own(it) if it.may_move());
+        let may_move = matches!(act, Switchover | KillPrimary | KillWhilePaused)
+            || matches!(act, Own(it) if it.may_move());
         assert!(
             may_move || now == epoch,
             "{act:?} moved the primary: {:?}",

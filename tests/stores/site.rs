@@ -14,7 +14,7 @@ use tenure_client::{Client, Consistency, PrimaryWatcher, Resolved};
 use tenure_core::controller::HoldCode;
 use tenure_core::controller::{Explanation, Hold};
 use tenure_core::decision::Fact;
-use tenure_core::{Assignment, Cause, Note, Policy, PrimaryPolicy, Role};
+use tenure_core::{Assignment, Cause, Note, Policy, PrimaryPolicy, Role, Severity};
 use tenure_core::{Attributes, Automation, Command, Epoch, NodeId, NodeRef, Receipt, ServiceName};
 use testkit::failover::writer::Protocol;
 use testkit::mariadb::dialect::Dialect;
@@ -452,6 +452,16 @@ impl<S: Kind> Site<S> {
     pub async fn held(&self, wanted: impl Fn(&Hold) -> bool) -> Hold {
         let hold = async || self.explained().await.decision.err().filter(&wanted);
         self.until("a hold", hold).await
+    }
+
+    /// Waits until the verdict on the service has this severity. Returns its findings as sentences.
+    pub async fn judged(&self, wanted: Severity) -> String {
+        let judged = async || {
+            let found = self.client.admin().findings(&self.service).await.ok()?;
+            let sentences = found.iter().map(|it| format!("{}\n", it.what)).collect();
+            (Severity::worst(&found) == wanted).then_some(sentences)
+        };
+        self.until(&format!("the verdict {wanted}"), judged).await
     }
 
     /// Waits until a replica could take over. The in-sync set does not show that: a new or restarted member counts

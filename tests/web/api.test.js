@@ -85,7 +85,9 @@ test('answers and errors are those of --json', async () => {
 test('gRPC, the command line and HTTP give one verdict', async () => {
   const codes = ({ findings }) => findings.map((it) => it.what.code);
   const [http, command] = [(await kit.request(`${base}/v1/status`)).json, await dev.ask('status')];
-  assert.deepEqual([http.status, codes(http)], ['warning', ['paused']]);
+  // Only Redis has agents in the example.
+  assert.deepEqual([http.status, codes(http).includes('paused')], ['unknown', true]);
+  assert.deepEqual(http.primaries.map((it) => it.writes), ['unknown', 'confirmed']);
   assert.deepEqual([command.findings, command.primaries], [http.findings, http.primaries]);
   const session = require('node:http2').connect(`http://${dev.servers[http.leader - 1]}`);
   const call = session.request({ ':method': 'POST', ':path': '/tenure.v1.Admin/Status', 'content-type': 'application/grpc' });

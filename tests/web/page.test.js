@@ -4,6 +4,9 @@ const { createHash } = require('node:crypto');
 const { after, before, test } = require('node:test');
 const kit = require('./kit.js');
 
+// Only Redis has agents in the example.
+const UNSEEN = 'Not all services are known to work';
+
 let dev, ui, browser, page, old, now;
 before(async () => {
   browser = await kit.browser();
@@ -28,19 +31,20 @@ async function closeWhenDone() {
 test('the example looks alive, and a failover appears', async () => {
   old = (await dev.settled()).primary.node;
   await page.goto(dev.follower);
-  await sees('heading', 'All is well');
+  await sees('heading', UNSEEN);
   await sees('row', 'git-server', '240 items');
   process.kill(dev.pidOf('store', old), 'SIGKILL');
-  await sees('heading', 'redis-server failed over');
+  await sees('row', 'redis-server', 'serves, epoch 2');
   now = (await dev.ask('primary', 'redis-server')).primary.node;
 });
 
 test('who is primary, and since when?', () => sees('row', 'redis-server', new RegExp(`${now}serves, epoch 2(just now|\\d+ s ago).*\\d\\d:\\d\\d`)));
 
 test('why did it move, and was anything lost?', async () => {
+  await press('link', 'redis-server');
   await press('link', 'Review and acknowledge');
   await sees('group', 'Why', `The process on ${old} exited`);
-  await sees('group', 'Data', 'Nothing lost');
+  await sees('group', 'Data', 'No confirmed write lost');
   await sees('region', 'Timeline', /Last sign of life.*Fenced.*Confirmed/);
 });
 
@@ -58,8 +62,8 @@ test('what happens if the new primary dies now, before and after an acknowledgem
 test('every view has an address, and fits a phone', async () => {
   await page.setViewportSize({ width: 360, height: 740 });
   for (const [path, heading] of Object.entries({
-    '/': 'All is well', '/service/redis-server': 'redis-server', '/service/git-server': 'git-server', '/change/redis-server/2': 'The primary moved',
-    '/nodes': '11 nodes', '/nodes/storage-1': 'storage-1', '/servers': '1 of 1 up', '/copies': 'Every item has its copies', '/history': 'History',
+    '/': UNSEEN, '/service/redis-server': 'redis-server', '/service/git-server': 'git-server', '/change/redis-server/2': 'The primary moved',
+    '/nodes': '11 nodes', '/nodes/storage-1': 'storage-1', '/servers': '1 of 1 up', '/copies': 'Not every item is known to be readable', '/history': 'History',
   })) {
     await page.goto(dev.follower + path);
     await sees('heading', heading);
@@ -97,7 +101,7 @@ test('a pause names its author, and ends', async () => {
   await press('button', 'Resume automation…');
   await press('button', 'Resume');
   await closeWhenDone();
-  await sees('heading', 'All is well');
+  await sees('heading', UNSEEN);
 });
 
 test('a dialog that opens in the moment when another closes stays open', async () => {
@@ -117,7 +121,7 @@ test('the console shows no error', () => assert.deepEqual(browser.errors, []));
 
 test('a page that is cut off goes grey, says its age, and recovers', async () => {
   process.kill(dev.pidOf('server', 1), 'SIGSTOP');
-  const grey = page.locator('body:has(main.old)').filter({ hasText: /\d s old/, hasNotText: 'All is well' });
+  const grey = page.locator('body:has(main.old)').filter({ hasText: /\d s old/, hasNotText: UNSEEN });
   await grey.waitFor().finally(() => process.kill(dev.pidOf('server', 1), 'SIGCONT'));
   await page.locator('main:not(.old)').waitFor();
 });

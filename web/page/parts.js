@@ -7,6 +7,7 @@ import * as say from './words.js';
 const CIRCLE = 'M10 2a8 8 0 1 0 0 16 8 8 0 0 0 0-16z';
 const SHAPES = {
   ok: `${CIRCLE}M6.5 10.3l2.4 2.4 4.6-5`,
+  unknown: 'M6.5 7a3.5 3.5 0 1 1 5.2 3c-1.1.7-1.7 1.3-1.7 2.6M10 16.2v.1',
   warning: 'M10 2.5l8.3 14.5H1.7zM10 8v3.7M10 14.3v.1',
   critical: 'M6.7 2h6.6L18 6.7v6.6L13.3 18H6.7L2 13.3V6.7zM7.3 7.3l5.4 5.4M12.7 7.3l-5.4 5.4',
   moving: `${CIRCLE}M6.3 10h7.4M10.7 7l3 3-3 3`,
@@ -137,10 +138,6 @@ export function grouped(items, keyOf) {
 }
 
 function finding({ code, values: it, sentence: text }) {
-  if (code === 'primary_unhealthy') {
-    const name = all('node').find((one) => one.id === it.node)?.name;
-    return html`its primary ${node(name)} ${it.health === 'unknown' ? 'does not report' : `is ${it.health}`}`;
-  }
   if (code === 'paused') return `automation is paused ${say.until(it.until)}: ${it.reason}`;
   if (code !== 'failed_over') return sentence(text);
   const mayLack = it.completeness === 'unknown' || it.completeness.bounded;
@@ -171,17 +168,20 @@ export function standing(name) {
   const overview = isUnknown || (now && known.epoch !== now.epoch) ? null : known;
   const primary = now?.primary?.node;
   const replicas = now?.in_sync.filter((it) => it !== primary) ?? [];
-  const isMoving = !isUnknown && (!overview || (overview.serves === false && Date.now() - overview.since_ms < 2000));
-  const state = !primary ? ['critical', 'no primary'] : isUnknown ? ['neutral', 'state unknown']
-    : isMoving ? ['moving', 'taking over'] : overview.serves ? ['ok', 'serves'] : ['critical', 'does not serve'];
-  return { now, overview, primary, replicas, state, forecast: overview?.serves ? overview.forecast : null };
+  const isMoving = !isUnknown && (!overview || (!overview.confirmed && Date.now() - overview.since_ms < 2000));
+  const verdict = say.worst(findings().filter((it) => it.subject.code === 'service' && it.subject.values === name));
+  const isBlind = !status() || get('failed', 'status') || findings().some((it) => ['incomplete', 'no_quorum'].includes(it.what.code));
+  const state = !primary ? ['critical', 'no primary'] : isUnknown || isBlind ? ['neutral', 'state unknown']
+    : isMoving ? ['moving', 'taking over'] : verdict === 'critical' ? ['critical', 'does not serve']
+    : verdict === 'unknown' ? ['unknown', 'not known to serve'] : ['ok', 'serves'];
+  return { now, overview, primary, replicas, state, forecast: state[0] === 'ok' ? overview.forecast : null };
 }
 
 // Whether a failover would work now: a level, a short answer, and its reason.
 export function readiness({ overview, forecast, state }) {
   if (overview && !overview.has_agents) return ['neutral', 'By hand only', 'no agent runs this service'];
   if (state[0] === 'critical') return ['critical', 'Down already', 'no primary serves now'];
-  if (!forecast) return ['neutral', 'Not known', state[0] === 'moving' ? 'the primary is moving' : 'the leader has not answered'];
+  if (!forecast) return ['neutral', 'Not known', state[0] === 'moving' ? 'the primary is moving' : state[0] === 'unknown' ? 'no recent write is confirmed' : 'the leader has not answered'];
   if (forecast.takes_over) return ['ok', `${forecast.takes_over} takes over`, `after ${say.outage(forecast)} without writes`];
   const { code, values, sentence: text } = forecast.hold;
   const why = code === 'anti_flap' ? `until the last one is acknowledged, or for ${say.length(values.left)}` : sentence(text);
@@ -195,6 +195,6 @@ export const Changes = ({ receipts, named }) => html`
       html`<a href="/change/${it.service}/${it.epoch}"><b>${it.from ?? 'nobody'} → ${it.to}</b></a><small>${named && `${it.service}, `}epoch ${it.epoch}</small>`,
       when(it.stamp_ms),
       html`${say.cause(it)}${say.isFailover(it) && html`<small>${it.acknowledged ? 'acknowledged' : 'not acknowledged yet'}</small>`}`,
-      html`<${Mark} level=${it.completeness.lossless ? 'ok' : 'critical'}>${say.loss(it)}<//>`,
+      html`<${Mark} level=${say.lossLevel(it)}>${say.loss(it)}<//>`,
       !it.from ? null : it.timeline.confirmed_ms === null ? 'not confirmed' : say.length(it.timeline.confirmed_ms),
     ]} />`;

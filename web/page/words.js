@@ -27,7 +27,7 @@ export function bytes(n) {
 // One word for a shell.
 export const quoted = (text) => (/^[\w.:,/-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
 
-const RANKS = ['critical', 'warning', 'moving'];
+const RANKS = ['critical', 'unknown', 'warning', 'moving'];
 export const rank = (level) => (RANKS.includes(level) ? RANKS.indexOf(level) : RANKS.length);
 export const worst = (findings) => RANKS.find((level) => findings.some((it) => it.severity === level)) ?? 'ok';
 export const healthLevel = (health) => ({ healthy: 'ok', starting: 'moving', failing: 'critical' })[health] ?? 'warning';
@@ -54,13 +54,18 @@ export const fence = ({ fence, from }) => ({
   operator: `An operator vouched that ${from} takes no writes.`,
 })[fence.proof] ?? fence.proof;
 
-export const loss = ({ completeness }) => (completeness.lossless ? 'Nothing lost' : 'Writes may be lost');
+const cameBack = ({ returned }) => ['ahead', 'diverged'].includes(returned?.rejoin);
+export const lossLevel = (it) => (!it.completeness.lossless ? 'critical' : cameBack(it) ? 'warning' : 'ok');
+export const loss = (it) => (!it.completeness.lossless ? 'Writes may be lost' : cameBack(it) ? 'Unconfirmed writes were lost'
+  : it.other_writes ? 'No confirmed write lost' : 'Nothing lost');
 
-export const proof = ({ completeness, from, to }) => ({
+const covered = ({ completeness, from, to }) => ({
   first: 'Nothing was written before.',
   equal: `${to} had every write of ${from} when it took over.`,
-  proven: `${to} has every acknowledged write. The positions of ${completeness.heard?.join(', ')} prove it.`,
-  bounded: `${to} was at most ${number(completeness.lacks)} bytes or transactions behind the last report of ${from}.`,
+  proven: `${to} has every write that replicas had confirmed. The positions of ${completeness.heard?.join(', ')} prove it.`,
+  bounded: `${to} was ${number(completeness.lacks)} bytes or transactions behind the last report of ${from}.`,
 })[completeness.proof] ?? `Nothing proves that ${to} has every acknowledged write. Check the data.`;
+
+export const proof = (it) => `${covered(it)}${it.other_writes ? ` But ${it.other_writes}.` : ''}`;
 
 export const outage = (forecast) => `${[forecast.outage_least_ms, forecast.outage_most_ms].map((ms) => (ms / 1000).toFixed(1)).join(' to ')} s`;

@@ -147,7 +147,7 @@ impl Overview<'_> {
             "instances": state.instances(name).count(),
             "healthy": healthy.count(),
             "epoch": now.map(|now| now.epoch),
-            "serves": now.map(|_| state.has_serving_primary(name)),
+            "confirmed": now.map(|_| state.has_confirmed_primary(name)),
             "has_agents": state.is_kept_by_agents(name),
             "since_ms": began.map(|it| it.stamp),
         });

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure_core::agent::{Observation, Observed};
-use tenure_core::{Epoch, Millis, Moment, Presence, ServiceName};
+use tenure_core::{Epoch, Lifecycle, Millis, Moment, Presence, ServiceName};
 
 use crate::shared_state::{Inner, TimedObservation};
 
@@ -34,6 +34,8 @@ impl Check {
 pub(super) struct Answer {
     pub(super) status: u16,
     pub(super) line: String,
+    /// Whether the instance is refused only because its node takes no load. Its open connections may finish.
+    pub(super) is_draining: bool,
 }
 
 impl Answer {
@@ -41,6 +43,7 @@ impl Answer {
         Self {
             status: 200,
             line: line.into(),
+            is_draining: false,
         }
     }
 
@@ -48,6 +51,7 @@ impl Answer {
         Self {
             status: 503,
             line: line.into(),
+            is_draining: false,
         }
     }
 
@@ -55,6 +59,7 @@ impl Answer {
         Self {
             status: 404,
             line: line.into(),
+            is_draining: false,
         }
     }
 }
@@ -81,6 +86,15 @@ pub(super) fn answer(
     };
     if let Err(why) = usable(seen, now, pace) {
         return Answer::no(format!("{name}: {why}"));
+    }
+    // A primary is moved off its node first. Until then it must stay reachable.
+    if let Some(stage @ (Lifecycle::Draining | Lifecycle::Maintenance)) = inner.machine.lifecycle()
+        && check != Check::Primary
+    {
+        return Answer {
+            is_draining: true,
+            ..Answer::no(format!("{name}: the lifecycle of this node is {stage}"))
+        };
     }
     let role = seen.observation.role;
     match check {

@@ -129,8 +129,10 @@ async fn agent_check(mut stream: TcpStream, context: &CheckContext) {
     }
     let path = format!("/{}", line.trim().replacen(' ', "/", 1));
     // Answer `maint`, not `down`. Otherwise each healthy replica would set off alerts for failed servers.
-    let answer = match context.check(&path).status {
+    let answer = context.check(&path);
+    let answer = match answer.status {
         200 => "ready up\n",
+        503 if answer.is_draining => "drain\n",
         503 => "maint\n",
         _ if path == "/ping" => "pong\n",
         _ => "maint #send primary, replica or peer, and a service of this node\n",
@@ -164,13 +166,16 @@ async fn respond<B>(
     if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method()) {
         return plain(&Answer {
             status: 405,
-            line: "only GET, HEAD and OPTIONS".to_owned(),
+            ..Answer::no("only GET, HEAD and OPTIONS")
         });
     }
     if path == "/metrics" {
         if !context.shows(Page::Metrics, caller) {
-            let line = "ask over loopback, or add \"metrics\" to strangers_may_see".to_owned();
-            return plain(&Answer { status: 403, line });
+            let line = "ask over loopback, or add \"metrics\" to strangers_may_see";
+            return plain(&Answer {
+                status: 403,
+                ..Answer::no(line)
+            });
         }
         return match metrics::scrape(context).await {
             Some(text) => response(200, metrics::CONTENT_TYPE, text.into()),

@@ -58,6 +58,7 @@ fn shared(observations: &[(&str, Observation)], at: Moment) -> Arc<SharedState> 
         agent: None,
         services: services.clone(),
         kept: Some(kept),
+        epochs: Default::default(),
         heartbeat: Millis(100),
         lease: Millis(1_000),
     };
@@ -291,5 +292,52 @@ async fn the_agent_check_answers_one_line() {
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await.unwrap();
         assert!(answer.starts_with(expected), "{line:?}: {answer}");
+    }
+}
+
+#[tokio::test]
+async fn a_drain_and_a_maintenance_reach_http_and_haproxy() {
+    use tenure_core::{ControlLoss, Grant, Lifecycle, ServerId};
+    let observations = [
+        ("b", follows(true)),
+        ("d", seen(Observed::Peer, Health::Healthy, "")),
+    ];
+    let table = [
+        (Lifecycle::Draining, 503, "drain\n"),
+        (Lifecycle::Maintenance, 503, "drain\n"),
+        (Lifecycle::Active, 200, "ready up\n"),
+    ];
+    for (lifecycle, status, word) in table {
+        let shared = shared(&observations, clock::now());
+        let grant = Grant {
+            server: ServerId(1),
+            term: 1,
+            number: 1,
+            member: member(),
+            session: 1,
+            answers: 1,
+            lease: Millis(0),
+            heartbeat: Millis(100),
+            drift_permille: 0,
+            control_loss: ControlLoss::Pledge,
+            pledge_max: Millis(0),
+            lifecycle,
+            directives: Vec::new(),
+        };
+        shared
+            .lock()
+            .handle(clock::now(), vec![Input::Granted(grant)], &mut Vec::new());
+        let context = context(Some(shared));
+        assert_eq!(
+            ["/replica/b", "/peer/d"].map(|it| context.check(it).status),
+            [status; 2]
+        );
+        let (listener, at) = listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let serving = tokio::spawn(serve(listener, Protocol::Line, context));
+        let (mut stream, mut answer) = (TcpStream::connect(at).await.unwrap(), String::new());
+        stream.write_all(b"peer d\n").await.unwrap();
+        stream.read_to_string(&mut answer).await.unwrap();
+        assert_eq!(answer, word);
+        serving.abort();
     }
 }

@@ -169,7 +169,11 @@ impl Config {
     pub fn parse(path: &Path, text: &str) -> Result<Config, ConfigError> {
         let file: file::File = toml::from_str(text).map_err(|error| ConfigError::Syntax {
             path: path.to_owned(),
-            why: error.to_string(),
+            why: tenure_proto::secret::mistake(
+                text,
+                error.span().map(|it| it.start),
+                error.message(),
+            ),
         })?;
         check::check(path, file)
     }

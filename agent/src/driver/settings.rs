@@ -8,12 +8,10 @@ use tenure_core::Period;
 
 use super::ConfigError;
 
-/// Reads the settings from a table. The error names the key and the value that are wrong.
+/// Reads the settings from a table. The error names the key that is wrong. Its value may be a password.
 pub(super) fn typed<T: DeserializeOwned>(settings: toml::Table) -> Result<T, ConfigError> {
-    T::deserialize(settings).map_err(|error| {
-        let said = error.to_string();
-        ConfigError(said.trim_end().replace('\n', " "))
-    })
+    T::deserialize(settings)
+        .map_err(|error| ConfigError(tenure_proto::secret::without_values(&error.to_string())))
 }
 
 /// Checks that a time is from `least` to `most` milliseconds.

@@ -77,6 +77,7 @@ impl TaskContext {
             health: Health::Failing,
             role: Observed::Nothing,
             stalled: Millis(0),
+            writes: tenure_core::Writes::Unknown,
             note: Note::new("its process has exited").unwrap_or_default(),
             ..self.seen.clone()
         };

@@ -5,16 +5,17 @@
 //! during a write, the other slot still holds a complete record. That older record is then the right one,
 //! because nothing that depends on a record happens before it is written.
 //!
-//! The agent does not sync the file. The page cache outlives the process, and after a reboot the state is not
-//! valid any more.
+//! No save waits for a sync: the page cache outlives the process. After a reboot only the epochs are still valid. So a
+//! new epoch is synced, beside the saves.
 
+use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate};
-use tenure_core::NodeId;
-use tenure_core::agent::PersistentState;
+use tenure_core::agent::{PersistentService, PersistentState};
+use tenure_core::{Epoch, NodeId, ServiceName};
 
 use super::envelope::{self, Kind, Unsealed};
 use super::record::{PLEDGERS_MAX, Record};
@@ -45,6 +46,8 @@ pub(crate) struct StateFile {
     node: NodeId,
     /// The sequence number of the next record.
     sequence: u64,
+    /// The epochs of the latest record, also if it is from an earlier boot.
+    pub(crate) epochs: BTreeMap<ServiceName, Epoch>,
 }
 
 impl StateFile {
@@ -66,9 +69,14 @@ impl StateFile {
         };
         let sequence = latest.as_ref().map_or(0, |stored| stored.sequence) + 1;
         let known = latest.as_ref().map_or(0, |stored| stored.services.len());
-        let kept = latest
-            .filter(|stored| stored.boot == boot && stored.node == node)
-            .map(Record::into_state);
+        let own = latest.filter(|stored| stored.node == node);
+        let is_this_boot = own.as_ref().is_some_and(|stored| stored.boot == boot);
+        let kept = own.map(Record::into_state);
+        let epochs = kept
+            .as_ref()
+            .map(PersistentState::epochs)
+            .unwrap_or_default();
+        let kept = kept.filter(|_| is_this_boot);
         let count = u64::try_from(services.max(known)).unwrap_or(u64::MAX);
         let bytes = count.saturating_mul(SERVICE_BYTES) + REST_BYTES;
         let place = bytes.next_multiple_of(PAGE);
@@ -81,6 +89,7 @@ impl StateFile {
             boot: boot.to_owned(),
             node,
             sequence,
+            epochs,
         };
         Ok((file, kept))
     }
@@ -97,6 +106,16 @@ impl StateFile {
         Ok(bytes)
     }
 
+    /// A sync on this thread would delay the promotion that waits for the next save. If the sync fails, the kernel
+    /// still writes the page later, and the other agents know the epoch too.
+    fn sync_later(&self) {
+        if let Ok(file) = self.file.try_clone()
+            && !tenure_proto::net::is_simulated()
+        {
+            let _detached = std::thread::Builder::new().spawn(move || file.sync_data());
+        }
+    }
+
     /// Writes a record over the older of the two.
     ///
     /// # Errors
@@ -107,6 +126,13 @@ impl StateFile {
         let written = self.file.write_all_at(&bytes, at);
         written.map_err(|why| StateError::disk("write", &self.path, why))?;
         self.sequence += 1;
+        let is_new = |(name, it): (&ServiceName, &PersistentService)| {
+            self.epochs.get(name) != Some(&it.epoch)
+        };
+        if kept.services.iter().any(is_new) {
+            self.epochs = kept.epochs();
+            self.sync_later();
+        }
         Ok(())
     }
 }
@@ -192,6 +218,17 @@ mod tests {
         StateFile::open(folder, "boot", NodeId(3), services).unwrap()
     }
 
+    #[test]
+    fn only_the_epochs_outlast_a_reboot() {
+        let place = tempfile::tempdir().unwrap();
+        let folder = Folder::open(place.path()).unwrap();
+        open(&folder, 1).0.write(&kept(4, &["a"])).unwrap();
+        let (file, state) = StateFile::open(&folder, "next boot", NodeId(3), 1).unwrap();
+        assert_eq!((file.epochs, state), (kept(4, &["a"]).epochs(), None));
+        let (other_node, _) = StateFile::open(&folder, "next boot", NodeId(4), 1).unwrap();
+        assert!(other_node.epochs.is_empty());
+    }
+
     /// State with pledgers and rules.
     fn kept_by_rules() -> PersistentState {
         let rules = PersistentRules {
@@ -200,6 +237,7 @@ mod tests {
             drift_permille: 10,
             control_loss: ControlLoss::Pledge,
             pledge_max: Millis(0),
+            lifecycle: None,
         };
         let there = Endpoint::new("b:7").unwrap();
         let whom = [(NodeId(2), there)].into();
@@ -250,7 +288,7 @@ mod tests {
         let body = format!(
             "{{\"sequence\":1,\"boot\":\"boot\",\"node\":3,{SERVICES},\
              \"pledgers\":{{\"a\":{{\"2\":\"b:7\"}}}},\"rules\":{{\"lease\":1000,\"heartbeat\":100,\
-             \"drift_permille\":10,\"control_loss\":\"pledge\",\"pledge_max\":0}}}}"
+             \"drift_permille\":10,\"control_loss\":\"pledge\",\"pledge_max\":0,\"lifecycle\":null}}}}"
         );
         assert_eq!(place[..10].escape_ascii().to_string(), "TENUREAK\\x02\\x00");
         assert_eq!(

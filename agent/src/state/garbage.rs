@@ -58,6 +58,7 @@ fn kept() -> impl Strategy<Value = PersistentState> {
             heartbeat: Millis(heartbeat),
             drift_permille,
             pledge_max: Millis(1_000),
+            lifecycle: None,
             control_loss: if pledge {
                 ControlLoss::Pledge
             } else {

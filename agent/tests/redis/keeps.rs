@@ -195,6 +195,42 @@ async fn replicas_that_were_attached_by_hand_stay_attached() {
     }
 }
 
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_second_agent_leaves_a_managed_instance_alone() {
+    let (server, other) = (Server::start(), Server::start());
+    let mut owner = driver(&server, PLAIN);
+    lead(owner.as_mut(), 1, &[]).await;
+    owner.observe().await;
+    let mut stranger = driver(
+        &other,
+        &format!("{PLAIN}\nendpoint = '{}'", server.endpoint()),
+    );
+    let seen = stranger.observe().await;
+    assert!(seen.note.as_str().contains("another agent"), "{seen:?}");
+    assert!(stranger.act(following(1, &other)).await.is_err());
+    assert_eq!(owner.observe().await.role, Observed::Writable);
+}
+
+/// The agent's open connections go on working. A failover needs new ones.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_password_that_the_agent_lacks_is_named() {
+    let server = Server::start();
+    let mut agent = driver(&server, PLAIN);
+    lead(agent.as_mut(), 1, &[]).await;
+    assert!(
+        server
+            .client()
+            .ask(&["ACL", "SETUSER", "default", "resetpass", ">new"])
+            .is("OK")
+    );
+    see(agent.as_mut(), "the password", |seen| {
+        seen.attributes.get("unfit") == Some("rights")
+    })
+    .await;
+}
+
 /// Otherwise the missing command would show only during a failover.
 #[tokio::test]
 #[ignore = "needs redis-server"]

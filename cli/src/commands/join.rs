@@ -10,7 +10,7 @@ use serde_json::json;
 use std::{
     fs,
     io::Write,
-    net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket},
+    net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
@@ -82,6 +82,7 @@ pub(super) fn init(args: &InitArgs, context: &Context) -> Result<Exit, Failure> 
     if home.server().exists() || config.login_file().exists() {
         return Err(has_server(&home));
     }
+    check_free(&[raft, api])?;
     // An interrupted run may have left the key.
     if !config.authority_keys_file().exists() {
         tenure_server::new_authority(&config.authority_keys_file()).map_err(Failure::local)?;
@@ -136,6 +137,7 @@ impl Joining<'_> {
             };
         }
         let (raft, api) = addresses(self.address()?, self.args.port.unwrap_or(API_PORT));
+        check_free(&[raft, api])?;
         let endpoint = |it: SocketAddr| Endpoint::new(&it.to_string()).map_err(Failure::invalid);
         // An interrupted run may have left the identity.
         let login = if path.exists() {
@@ -198,6 +200,9 @@ impl Joining<'_> {
             None => Place::Node(host_name()?),
         };
         let pledges = SocketAddr::new(self.address()?, self.args.port.unwrap_or(PLEDGE_PORT));
+        if is_agent && config.is_none() {
+            check_free(&[SocketAddr::new(pledges.ip(), 0)])?;
+        }
         let Enrolled { login, name } = self.enrol(place, &path).await?;
         let cluster = login.cluster();
         if is_agent && config.is_none() {
@@ -293,6 +298,18 @@ fn tell(context: &Context, who: &str, file: &Path, next: Option<&str>) -> Result
         None => format!("this is {who} already ({file}); the invite was not used, see --again"),
     })?;
     Ok(Exit::Ok)
+}
+
+/// Refuses an address at which this machine cannot listen. The cluster would record it, and use up the invite.
+fn check_free(addresses: &[SocketAddr]) -> Result<(), Failure> {
+    addresses.iter().try_for_each(|address| {
+        TcpListener::bind(address).map(drop).map_err(|why| {
+            Failure::invalid(format!(
+                "this machine cannot listen at {address}: {why}; give one of its own addresses with --address, and a \
+                 free --port"
+            ))
+        })
+    })
 }
 
 /// The Raft and API addresses of a server.

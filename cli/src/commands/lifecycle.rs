@@ -207,7 +207,7 @@ impl<'a> Changing<'a> {
                 let kind = it
                     .hold
                     .as_ref()
-                    .filter(|it| !it.hold.reason.is_serving())?
+                    .filter(|it| !it.hold.reason.is_steady())?
                     .kind;
                 Some((
                     (it.service.clone(), Some(kind)),

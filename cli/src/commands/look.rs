@@ -4,16 +4,16 @@ use super::Context;
 use crate::{
     args::OfNode,
     exit::{Exit, Failure},
-    output::{Out, dash, escape, lines},
+    output::{Out, dash, escape, lines, remark},
 };
 use clap::{Args, Subcommand};
-use tenure_client::ops::ForecastView;
-use tenure_core::ServiceName;
+use tenure_client::ops::{FindingView, ForecastView};
+use tenure_core::{Problem, ServiceName, Severity};
 
 /// The service to look up.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exit code 2 when the service has no primary.\n\nExample:\n  tenure primary redis-server"
+    after_help = "Exit code 0 when the primary has just confirmed a write, 2 when it takes none or there is no primary, 3 when\nthat is unknown.\n\nExample:\n  tenure primary redis-server"
 )]
 pub struct PrimaryArgs {
     /// Name of the service
@@ -21,9 +21,10 @@ pub struct PrimaryArgs {
 }
 
 pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit, Failure> {
-    let now = context.ops().await?.primary(&args.service).await?;
+    let judged = context.ops().await?.primary(&args.service).await?;
+    let now = &judged.answer;
     // The endpoint comes first, because scripts cut it out.
-    context.out.show(&now, || match &now.primary {
+    context.out.show(&judged, || match &now.primary {
         Some(it) => escape(&format!(
             "{} epoch {} node {}",
             dash(it.endpoint.as_ref()),
@@ -32,14 +33,27 @@ pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit
         )),
         None => format!("{} has no primary (epoch {})", now.service, now.epoch),
     })?;
-    Ok(now.primary.map_or(Exit::Critical, |_| Exit::Ok))
+    let doubts = judged
+        .findings
+        .iter()
+        .filter(|it| it.severity > Severity::Warning);
+    for it in doubts.filter(|_| now.primary.is_some()) {
+        remark(&escape(&format!(
+            "{}: {} {}",
+            it.severity, it.subject, it.what
+        )));
+    }
+    Ok(match judged.status {
+        Severity::Ok | Severity::Warning => Exit::Ok,
+        doubtful @ (Severity::Unknown | Severity::Critical) => doubtful.into(),
+    })
 }
 
 /// The service to explain.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The first line is the leader's decision; each line after it is one fact. Exit code 0 when all is well or a
-change is in progress, 1 when the leader holds a change or no other instance could replace the primary.
+The first line is the leader's decision. The findings of `tenure status` on this service follow, and then one fact
+a line. The exit code is the verdict on this service: 0 OK, 1 warning, 2 it does not serve, 3 unknown.
 
 Example:
   tenure explain redis-server")]
@@ -49,13 +63,26 @@ pub struct ExplainArgs {
 }
 
 pub(super) async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit, Failure> {
-    let why = context.ops().await?.explain(&args.service).await?;
+    let judged = context.ops().await?.explain(&args.service).await?;
+    let why = &judged.answer;
     let heading = format!("{}: {}", why.service, why.sentence());
+    // These findings would repeat the first line.
+    let is_new = |it: &&FindingView| {
+        !matches!(
+            it.what.reason,
+            Problem::Held(_) | Problem::Moving(_) | Problem::Unguarded(_)
+        )
+    };
+    let findings = judged
+        .findings
+        .iter()
+        .filter(is_new)
+        .map(|it| format!("  {}: {}", it.severity, it.what));
     let facts = why.facts.iter().map(|fact| format!("  {fact}"));
-    context
-        .out
-        .show(&why, || lines([heading].into_iter().chain(facts)))?;
-    Ok(why.severity().into())
+    context.out.show(&judged, || {
+        lines([heading].into_iter().chain(findings).chain(facts))
+    })?;
+    Ok(judged.status.into())
 }
 
 /// What `what-if` assumes to have happened.
@@ -71,8 +98,8 @@ pub enum WhatIfCommand {
 pub enum NodeEvent {
     /// Assume that the node is lost now: show which node would take over each primary, and how soon
     #[command(after_help = "\
-This command changes nothing. Exit code 0 when another node would take over every primary, 1 when the leader
-would hold a failover.
+This command changes nothing. Exit code 0 when another node would take over every primary, 1 when a service
+would stop taking writes.
 
 Example:
   tenure what-if node lost db-1")]

@@ -158,7 +158,7 @@ async fn in_sync(
 ) -> Result<Exit, Failure> {
     let ops = context.ops().await?;
     let (now, state) = (
-        ops.primary(&service).await?,
+        ops.primary(&service).await?.answer,
         ops.service_state(&service).await?,
     );
     let in_sync = nodes

@@ -74,15 +74,16 @@ pub(super) fn body(view: &ReceiptView) -> String {
         .completeness
         .heard
         .as_ref()
-        .map(|it| format!(" ({})", it.join(", ")));
+        .map(|it| format!(": the most advanced of {} took over", it.join(", ")));
     let mut lines = vec![
         ("fence", account.fence.to_string()),
         (
             "data",
             format!("{}{}", account.completeness, heard.unwrap_or_default()),
         ),
-        ("timeline", timeline(&view.record)),
     ];
+    lines.extend(view.other_writes.clone().map(|it| ("", it)));
+    lines.push(("timeline", timeline(&view.record)));
     let considered = account
         .considered
         .iter()
@@ -111,7 +112,7 @@ pub(super) fn body(view: &ReceiptView) -> String {
         };
         lines.push(("old primary", text));
     }
-    if account.cause.is_failover() {
+    if account.cause.is_failover() || view.record.is_open() {
         let text = match view.acknowledged {
             true => "yes".to_owned(),
             false => format!("no; run `tenure service ack {}`", view.service),
@@ -263,6 +264,7 @@ mod tests {
             },
             stamp: Timestamp(951_782_399_999),
             acknowledged: false,
+            amended: false,
             returned: None,
         }
     }
@@ -272,7 +274,8 @@ mod tests {
         let wanted = "\
 redis-server, epoch 5: db-2, in place of db-1; node lost (2000-02-28T23:59:59Z)
   fence         its lease ran out (1010 ms silent)
-  data          nothing acknowledged was lost: most advanced of 2 heard from (db-2, db-3)
+  data          no write that replicas had confirmed was lost: the most advanced of db-2, db-3 took over
+                writes that only the old primary had answered may be lost, and no bound is known
   timeline      detected 1004 ms, fenced 1010 ms, surveyed 1013 ms, committed 1016 ms, confirmed 1024 ms, after the last sign of life
   candidates    db-2 at 8f3a:1234: chosen
                 db-3 at 8f3a:1200: 34 behind

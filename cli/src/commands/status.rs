@@ -15,8 +15,8 @@ const PRIMARIES_SHOWN: usize = 20;
 /// The options of `status`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Exit code 0 when all is well, 1 for a warning, 2 when an operator must act, 3 when no server answers. For a
-service without a working primary, the output says what the leader does, or why it does nothing. Pauses and
+Exit code 0 when all is well, 1 for a warning, 2 when an operator must act, 3 when the evidence is old or missing,
+or no server answers. A primary counts as serving only if its agent's latest test write was confirmed. Pauses and
 unacknowledged failovers are warnings.
 
 Example:
@@ -83,13 +83,13 @@ fn text(out: Out, status: &StatusView) -> String {
 /// The primaries, those in trouble first.
 fn primaries(out: Out, status: &StatusView) -> String {
     let mut all = Vec::from_iter(&status.primaries);
-    all.sort_by_key(|it| it.health == "healthy");
+    all.sort_by_key(|it| it.writes == "confirmed");
     let header = [
         "service",
         "primary",
         "endpoint",
         "epoch",
-        "health",
+        "writes",
         "replicas in sync",
     ];
     let table = out.table(header, all.iter().take(PRIMARIES_SHOWN), |it| {
@@ -98,11 +98,7 @@ fn primaries(out: Out, status: &StatusView) -> String {
             dash(it.node.as_ref()),
             dash(it.endpoint.as_ref()),
             it.epoch.to_string(),
-            // Without a quorum, this server's state may be old.
-            status
-                .leader
-                .map_or("unknown", |_| it.health.as_str())
-                .to_owned(),
+            it.writes.clone(),
             it.replicas_in_sync.to_string(),
         ]
     });

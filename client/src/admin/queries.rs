@@ -12,7 +12,9 @@ use crate::{
     servers::Server,
 };
 use std::{sync::Arc, time::Duration};
-use tenure_core::{HistoryEntry, LogIndex, NodeRef, Revision, ServerId, Topology};
+use tenure_core::{
+    Finding, HistoryEntry, LogIndex, NodeRef, Revision, ServerId, ServiceName, Topology,
+};
 use tenure_proto::v1;
 
 /// For a verdict, the leader waits for servers that do not answer, and for those that lag.
@@ -31,8 +33,29 @@ impl Admin {
             plan.route = Route::Leader;
         }
         let consistency = consistency.to_wire();
-        let request = v1::StatusRequest { consistency };
+        let request = v1::StatusRequest {
+            consistency,
+            service: String::new(),
+        };
         cluster_status(call::ask(&self.shared, &plan, request).await?)
+    }
+
+    /// Returns the part of that verdict that is about one service, the worst finding first. The leader asks no other
+    /// server for it.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with `NotFound` for an unknown service; otherwise as for [`Admin::status`].
+    pub async fn findings(&self, service: &ServiceName) -> Result<Vec<Finding>, Error> {
+        let mut plan = read_plan(&self.shared, Consistency::Linearizable);
+        plan.route = Route::Leader;
+        let request = v1::StatusRequest {
+            consistency: None,
+            service: service.to_string(),
+        };
+        all_parsed(
+            "findings",
+            call::ask(&self.shared, &plan, request).await?.findings,
+        )
     }
 
     /// Returns the commands that bring the cluster to a topology. Carry them out in order with

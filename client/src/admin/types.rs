@@ -64,8 +64,8 @@ pub struct PrimaryStatus {
     pub endpoint: Option<String>,
     /// The current epoch of the service.
     pub epoch: u64,
-    /// The primary's latest report: unknown, starting, unconfirmed, healthy, degraded or failing.
-    pub health: String,
+    /// Whether the primary takes writes: confirmed, failing, unknown, or moving during a switchover.
+    pub writes: String,
     /// The number of replicas that hold every acknowledged write.
     pub replicas_in_sync: u32,
 }
@@ -185,7 +185,7 @@ fn primary_status(wire: v1::PrimaryStatus) -> PrimaryStatus {
         node: Some(wire.node).filter(|it| !it.is_empty()),
         endpoint: Some(wire.endpoint).filter(|it| !it.is_empty()),
         epoch: wire.epoch,
-        health: wire.health,
+        writes: wire.writes,
         replicas_in_sync: wire.replicas_in_sync,
     }
 }

@@ -14,8 +14,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tenure_core::{
-    Command, Created, Done, Epoch, NodeId, NodeRef, Note, Period, Plan, Problem, RecordKind,
-    Revision, Scope, ServiceName, State, Subject, Timestamp, Topology,
+    Command, Created, Done, Epoch, Health, NodeId, NodeRef, Note, Period, Plan, Problem,
+    RecordKind, Revision, Scope, ServiceName, State, Subject, Timestamp, Topology,
     decision::{Hold, PlanHold, PlanStep},
     limits::{BATCH_COMMANDS_MAX, RECEIPTS_PER_SERVICE_MAX},
     wording::{self, Worded},
@@ -186,7 +186,7 @@ impl Ops {
     ) -> Result<StartView, Error> {
         let until = Instant::now() + self.client.shared().options.change_deadline;
         loop {
-            let now = self.primary(service).await?;
+            let now = self.assignment(service).await?;
             let Some(primary) = now.primary else {
                 let options = FailoverOptions {
                     to: Some(node.clone()),
@@ -210,12 +210,21 @@ impl Ops {
                 )));
             }
             let mut pending = self.status().await?.findings;
-            pending.retain(|it| prevents_failover(it, service));
-            // Only an operator ends a pause, so waiting would not help.
-            match pending
-                .iter()
-                .find(|it| !matches!(it.what.reason, Problem::Paused { .. }))
-            {
+            // An operator reports the health of a primary that will never have an agent.
+            let state = self.service_state(service).await?;
+            let instance = state.instance(service, primary.node_id);
+            let is_reported = instance.is_some_and(|it| it.report.health != Health::Unknown);
+            let is_manual = |it: &Problem| is_reported && matches!(it, Problem::Unwatched { .. });
+            pending.retain(|it| prevents_failover(it, service) && !is_manual(&it.what.reason));
+            // Only an operator ends a pause, adds a spare replica, or checks replaced data. Waiting would not help.
+            match pending.iter().find(|it| {
+                !matches!(
+                    it.what.reason,
+                    Problem::Paused { .. }
+                        | Problem::Unguarded(Hold::TooFewLeft { .. })
+                        | Problem::DataReplaced { .. }
+                )
+            }) {
                 Some(first) if Instant::now() < until => waiting(lack(&first.what)),
                 Some(_) | None => {
                     let (service, primary, epoch) = (service.clone(), primary.node, now.epoch);
@@ -256,7 +265,7 @@ impl Ops {
         service: &ServiceName,
         options: FailoverOptions,
     ) -> Result<MovedView, Error> {
-        if self.primary(service).await?.primary.is_none() {
+        if self.assignment(service).await?.primary.is_none() {
             return Err(Error::Invalid(format!(
                 "{service} has no primary to replace; `tenure service start {service} --on NODE` names the first"
             )));
@@ -283,10 +292,7 @@ impl Ops {
         let receipts = self
             .receipts(Some(service), RECEIPTS_PER_SERVICE_MAX as u32)
             .await?;
-        let open = receipts
-            .iter()
-            .rev()
-            .filter(|it| it.record.account.cause.is_failover() && !it.acknowledged);
+        let open = receipts.iter().rev().filter(|it| it.record.is_open());
         let epochs: Vec<Epoch> = open
             .map(|it| it.epoch)
             .filter(|it| up_to.is_none_or(|last| *it <= last))
@@ -473,6 +479,10 @@ fn may_pass(why: &Error) -> bool {
             Hold::NoSuchNode { .. }
                 | Hold::NoInstance { .. }
                 | Hold::NotRunning { .. }
+                | Hold::FirstIsUnhealthy {
+                    health: tenure_core::Health::Starting,
+                    ..
+                }
                 | Hold::Busy { .. }
                 | Hold::NoQuorum
                 | Hold::NotLeading
@@ -486,7 +496,7 @@ fn prevents_failover(finding: &FindingView, service: &ServiceName) -> bool {
     let is_own = *subject == service.into()
         && !matches!(
             what,
-            Problem::InstanceWarns { .. } | Problem::FailedOver { .. }
+            Problem::InstanceWarns { .. } | Problem::FailedOver { .. } | Problem::WritesLost { .. }
         );
     let is_paused = *subject == Subject::Cluster && matches!(what, Problem::Paused { .. });
     is_own || is_paused || matches!(what, Problem::NoQuorum | Problem::Incomplete)

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tenure_core::{
     Completeness, Epoch, FenceProof, Millis, NodeId, Phase, Position, Receipt, Returned,
-    ServiceName, Severity, State, Timestamp,
+    ServiceName, State, Timestamp,
     controller::{Explanation, Forecast},
     decision::{Activity, Evidence, Fact, Hold, HoldCode, PassedOver},
     wording::{self, Worded},
@@ -61,15 +61,6 @@ impl ExplanationView {
         let held = self.hold.as_ref().map(|it| wording::held(&it.hold.reason));
         held.or(self.decision.as_ref().map(ToString::to_string))
             .unwrap_or_default()
-    }
-
-    /// A warning when the leader holds a change, or when no other instance could replace the primary.
-    #[must_use]
-    pub fn severity(&self) -> Severity {
-        match &self.hold {
-            Some(hold) if hold.kind != HoldCode::Nothing => Severity::Warning,
-            Some(_) | None => Severity::Ok,
-        }
     }
 }
 
@@ -135,7 +126,10 @@ pub struct ReceiptView {
     pub timeline: TimelineView,
     /// The leader's wall clock.
     pub stamp_ms: Timestamp,
+    /// Whether an operator has acknowledged the change, and the writes that the old primary came back with.
     pub acknowledged: bool,
+    /// What became of the writes that `completeness` does not cover. Null if it covers all.
+    pub other_writes: Option<String>,
     /// How the old primary returned; null until it has returned.
     pub returned: Option<ReturnedView>,
     /// The receipt as the cluster holders it.
@@ -155,13 +149,13 @@ pub struct FenceView {
 /// The proof of how complete the new primary's data are.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct CompletenessView {
-    /// Whether no acknowledged write can be missing.
+    /// Whether no write that replicas had confirmed can be missing.
     pub lossless: bool,
     /// first, equal, proven, bounded or unknown.
     pub proof: &'static str,
     /// Only with proven: the nodes that had reported their position.
     pub heard: Option<Vec<String>>,
-    /// Only with bounded: the new primary's position is behind by at most this much.
+    /// Only with bounded: how far the new primary is behind the last report of the old one.
     pub lacks: Option<u64>,
 }
 
@@ -226,7 +220,8 @@ impl ReceiptView {
                 confirmed_ms: at(Phase::Confirmed),
             },
             stamp_ms: record.stamp,
-            acknowledged: record.acknowledged,
+            acknowledged: record.acknowledged && !record.amended,
+            other_writes: record.other_writes(),
             returned: (record.returned.clone()).map(|returned| ReturnedView {
                 sentence: returned.to_string(),
                 returned,

@@ -28,7 +28,7 @@ pub use copies::{CopiesView, CopyView, DryRunView, ItemView, ItemsView, Location
 pub use failure::{Failure, FailureKind};
 pub use leader::*;
 pub use records::*;
-pub use status::{DigestView, FindingView, ServerView, StatusView};
+pub use status::{DigestView, FindingView, Judged, ServerView, StatusView};
 
 use crate::{Client, Consistency, Error, Refusal, Target, access::Entry, admin::VERDICT_WITHIN};
 use std::time::Duration;
@@ -152,8 +152,16 @@ impl Ops {
         futures::future::try_join_all(servers.into_iter().map(|it| ask(it.api))).await
     }
 
-    /// The assignment of a service. `NotFound` also for a kind of service that has no primary.
-    pub async fn primary(&self, service: &ServiceName) -> Result<AssignmentView, Error> {
+    /// The assignment of a service, and whether its primary serves. `NotFound` also for a kind of service that has no primary.
+    pub async fn primary(&self, service: &ServiceName) -> Result<Judged<AssignmentView>, Error> {
+        let now = self.assignment(service).await?;
+        Ok(Judged::new(
+            now,
+            self.client.admin().findings(service).await?,
+        ))
+    }
+
+    async fn assignment(&self, service: &ServiceName) -> Result<AssignmentView, Error> {
         let state = self.service_state(service).await?;
         let kind = find_service(&state, service)?.kind();
         let now = state.assignment(service);
@@ -163,10 +171,15 @@ impl Ops {
     }
 
     /// What the leader does about a service, or why it does nothing.
-    pub async fn explain(&self, service: &ServiceName) -> Result<ExplanationView, Error> {
+    pub async fn explain(&self, service: &ServiceName) -> Result<Judged<ExplanationView>, Error> {
         self.service_state(service).await?;
-        let (_, explained) = self.client.admin().explain(service).await?;
-        Ok(ExplanationView::new(service, explained))
+        let admin = self.client.admin();
+        let ((_, explained), findings) =
+            tokio::try_join!(admin.explain(service), admin.findings(service))?;
+        Ok(Judged::new(
+            ExplanationView::new(service, explained),
+            findings,
+        ))
     }
 
     /// What the leader would decide for each primary on a node, if that node were lost now.

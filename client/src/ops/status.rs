@@ -29,6 +29,28 @@ pub struct StatusView {
     pub instances: u64,
 }
 
+/// An answer about one service, with the leader's verdict on that service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "Judged{T}")]
+pub struct Judged<T> {
+    #[serde(flatten)]
+    pub answer: T,
+    /// The severity of the worst finding. The service serves if this is ok or warning.
+    pub status: Severity,
+    /// The problems of the service, the worst first.
+    pub findings: Vec<FindingView>,
+}
+
+impl<T> Judged<T> {
+    pub(super) fn new(answer: T, findings: Vec<Finding>) -> Self {
+        Self {
+            answer,
+            status: Severity::worst(&findings),
+            findings: findings.into_iter().map(Into::into).collect(),
+        }
+    }
+}
+
 /// A problem.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct FindingView {

@@ -45,7 +45,14 @@ enum Instance {
 /// [`Error::Invalid`] names the file, the place of the first mistake, and what is allowed there.
 pub fn parse(file: &str, text: &str) -> Result<Topology, Error> {
     let wrong = |why: String| Error::Invalid(format!("{file}: {}", why.trim_end()));
-    let File { nodes, services } = toml::from_str(text).map_err(|why| wrong(why.to_string()))?;
+    let File { nodes, services } = toml::from_str(text).map_err(|why: toml::de::Error| {
+        // The file may be another one that was named by mistake, with passwords in it.
+        wrong(tenure_proto::secret::mistake(
+            text,
+            why.span().map(|it| it.start),
+            why.message(),
+        ))
+    })?;
     if let Some((name, node)) = nodes.iter().find(|(_, it)| it.weight > WEIGHT_MAX) {
         let weight = node.weight;
         return Err(wrong(format!(
@@ -135,14 +142,14 @@ mod tests {
         let table = [
             (
                 "servers = 1",
-                "servers = 1",
+                "line 1, key servers",
                 "expected `nodes` or `services`",
             ),
             ("[nodes.a]\nzone = \n", "line 2", "quoted"),
-            ("[nodes.Db]", "[nodes.Db]", "use a-z, 0-9 and '-'"),
+            ("[nodes.Db]", "line 1", "use a-z, 0-9 and '-'"),
             (
                 "[nodes.a]\nzon = 'a'",
-                "zon = 'a'",
+                "line 2, key zon",
                 "`zone`, `labels`, `weight`",
             ),
             ("[nodes.a]\nweight = 100001", "nodes.a", "from 0 to 100000"),
@@ -154,7 +161,7 @@ mod tests {
             ),
             (
                 "[services.s]\nkind = 'peers'\ninstances.a = 'h'",
-                "instances.a = 'h'",
+                "line 3, key instances.a",
                 "HOST:PORT",
             ),
             (

@@ -3,6 +3,7 @@
 
 use crate::{
     Attributes, Endpoint, Epoch, Health, Millis, NodeId, Note, Position, Presence, Rejoin, Role,
+    Writes,
 };
 use std::collections::BTreeMap;
 
@@ -117,6 +118,8 @@ pub struct Observation {
     pub position: Option<Position>,
     /// As primary: how long a real write has made no progress. 0 while writes make progress.
     pub stalled: Millis,
+    /// As primary: the result of the latest test write. Without one, the verdict on the service is unknown.
+    pub writes: Writes,
     /// A remark, such as the error that makes the instance fail.
     pub note: Note,
     /// Small facts for clients that resolve the service, such as the version or the load.
@@ -134,6 +137,7 @@ impl Observation {
             role: Observed::Nothing,
             position: None,
             stalled: Millis(0),
+            writes: Writes::Unknown,
             note: Note::default(),
             attributes: Attributes::default(),
         }
@@ -158,6 +162,7 @@ impl Observation {
             role,
             position,
             stalled: Millis(0),
+            writes: Writes::Unknown,
             note: why,
             attributes: Attributes::default(),
         }

@@ -2,7 +2,7 @@
 //! instances that it concerns, not on all instances of the node.
 
 use super::{Agent, Input, Output, PersistentRules, instance::Instance};
-use crate::{Heartbeat, InstanceStatus, Millis, Moment, ServiceName};
+use crate::{Epoch, Heartbeat, InstanceStatus, Millis, Moment, PrimaryState, ServiceName};
 use std::collections::{BTreeMap, BTreeSet, btree_map::RangeMut};
 
 /// How many sent heartbeats the agent remembers. A grant that answers an older one extends no lease.
@@ -116,6 +116,7 @@ impl Agent {
             drift_permille: self.drift_permille,
             control_loss: self.control_loss,
             pledge_max: self.pledge_max,
+            lifecycle: self.lifecycle,
         });
         let mut changed = std::mem::replace(&mut self.kept.rules, rules) != rules;
         for (service, instance) in within(&mut self.instances, scope) {
@@ -146,6 +147,10 @@ fn essence(status: &InstanceStatus) -> InstanceStatus {
     essence.report.note = crate::Note::default();
     essence.report.attributes = crate::Attributes::default();
     essence.stalled = Millis(u64::from(status.stalled > Millis(0)));
+    essence.writes = crate::Writes::Unknown;
+    if let PrimaryState::Idle(epoch) = &mut essence.primary_state {
+        *epoch = Epoch(0);
+    }
     essence.holder = status.holder.as_ref().map(crate::HolderStatus::essence);
     if let Some(surveyed) = &mut essence.surveyed {
         surveyed.pledged = Millis(0);

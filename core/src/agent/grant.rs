@@ -35,6 +35,7 @@ impl Agent {
         self.heartbeat = grant.heartbeat;
         self.drift_permille = grant.drift_permille;
         self.control_loss = grant.control_loss;
+        self.lifecycle = Some(grant.lifecycle);
         if grant.lease > Millis(0) {
             self.lease = grant.lease;
             self.pledge_max = grant.pledge_max;

@@ -28,6 +28,10 @@ pub(super) struct Instance {
     /// What the latest grant wants of the instance.
     pub(super) directive: Option<Directive>,
     pub(super) seen: Observation,
+    /// Since when a promoted instance has been seen as a replica. Somebody else has told it to follow.
+    pub(super) strayed_at: Option<Moment>,
+    /// When the driver made that observation.
+    pub(super) seen_at: Moment,
     pub(super) primary_state: PrimaryState,
     /// The number of the latest heartbeat that reports the instance as idle. That heartbeat may not be sent yet. A
     /// grant that answers an earlier heartbeat is void: the leader may have promoted another instance since.
@@ -100,6 +104,8 @@ impl Instance {
             epoch: kept.epoch,
             directive: None,
             seen: Observation::nothing(),
+            strayed_at: None,
+            seen_at: Moment(0),
             primary_state: match kept.writes_in {
                 Some(epoch) => PrimaryState::Primary(epoch),
                 None => PrimaryState::Idle(kept.epoch),

@@ -2,8 +2,8 @@
 
 use super::{Action, ActionResult, Observation};
 use crate::{
-    ControlLoss, CopyOrder, Endpoint, Epoch, Grant, Heartbeat, HolderStatus, Member, Millis,
-    Moment, NodeId, PledgeRequest, ServiceName,
+    ControlLoss, CopyOrder, Endpoint, Epoch, Grant, Heartbeat, HolderStatus, Lifecycle, Member,
+    Millis, Moment, NodeId, PledgeRequest, ServiceName,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -121,6 +121,15 @@ pub struct PersistentState {
     pub rules: Option<PersistentRules>,
 }
 
+impl PersistentState {
+    /// The latest epoch of each service. This part stays valid after a reboot.
+    #[must_use]
+    pub fn epochs(&self) -> BTreeMap<ServiceName, Epoch> {
+        let all = self.services.iter();
+        all.map(|(name, it)| (name.clone(), it.epoch)).collect()
+    }
+}
+
 /// The rules of the latest grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PersistentRules {
@@ -135,6 +144,9 @@ pub struct PersistentRules {
     /// The longest pledge that the agent may give.
     #[serde(default)]
     pub pledge_max: Millis,
+    /// The lifecycle of the node. Without it, a restart of the agent would end a drain at the load balancers.
+    #[serde(default)]
+    pub lifecycle: Option<Lifecycle>,
 }
 
 /// The state of one service that outlives the agent's process.
@@ -181,6 +193,9 @@ pub struct Start {
     pub services: Vec<ServiceName>,
     /// The state that an earlier agent process saved since the machine booted. None if there is none.
     pub kept: Option<PersistentState>,
+    /// The latest epoch of each service that an agent of this node heard of in an earlier boot. Without it, servers
+    /// that were set back could give an epoch out twice.
+    pub epochs: BTreeMap<ServiceName, Epoch>,
     /// The interval between heartbeats until a leader sets one.
     pub heartbeat: Millis,
     /// The longest lease that this member can have had before the machine booted.

@@ -21,7 +21,8 @@ pub use io::{Input, Output, PersistentRules, PersistentService, PersistentState,
 pub use standing::Standing;
 
 use crate::{
-    ControlLoss, Epoch, InstanceStatus, Millis, Moment, PledgeRequest, ServiceName, lease,
+    ControlLoss, Epoch, InstanceStatus, Lifecycle, Millis, Moment, PledgeRequest, ServiceName,
+    lease,
 };
 use changes::{Due, within};
 use instance::Instance;
@@ -50,6 +51,7 @@ pub struct Agent {
     drift_permille: u32,
     control_loss: ControlLoss,
     pledge_max: Millis,
+    lifecycle: Option<Lifecycle>,
     /// Whether a leader set these rules, for this agent process or for an earlier one.
     is_ruled: bool,
     leaving: bool,
@@ -72,7 +74,11 @@ impl Agent {
             None => now.after(lease::cautious(start.lease, 100)),
         };
         let instance = |service: &ServiceName| {
-            let known = kept.services.get(service).copied().unwrap_or_default();
+            let booted = || PersistentService {
+                epoch: start.epochs.get(service).copied().unwrap_or_default(),
+                ..PersistentService::default()
+            };
+            let known = kept.services.get(service).copied().unwrap_or_else(booted);
             let mut instance = Instance::new(known);
             // The saved pledgers are complete. The leader counts a new member only after this agent has
             // reported the grant that names it. The agent saves the grant before it reports it.
@@ -86,6 +92,7 @@ impl Agent {
             drift_permille: 0,
             control_loss: ControlLoss::Pledge,
             pledge_max: start.lease,
+            lifecycle: None,
         });
         Self {
             instances: start.services.iter().map(instance).collect(),
@@ -101,6 +108,7 @@ impl Agent {
             drift_permille: rules.drift_permille,
             control_loss: rules.control_loss,
             pledge_max: rules.pledge_max,
+            lifecycle: rules.lifecycle,
             is_ruled: kept.rules.is_some(),
             kept,
             leaving: false,
@@ -160,7 +168,7 @@ impl Agent {
     fn take(&mut self, now: Moment, input: Input, done: &mut Vec<Output>) {
         match input {
             Input::Granted(grant) => self.granted(grant, done),
-            Input::Observed { service, seen } => self.observed(&service, seen),
+            Input::Observed { service, seen } => self.observed(now, &service, seen),
             Input::Stored { service, holder } => {
                 if let Some(instance) = self.instances.get_mut(&service) {
                     instance.holder = Some(holder);
@@ -204,12 +212,18 @@ impl Agent {
         self.instances.get(service)?.primary_by(now)
     }
 
-    fn observed(&mut self, service: &ServiceName, seen: crate::agent::Observation) {
+    /// The lifecycle of the node, by the latest grant. None before the first grant in this boot.
+    #[must_use]
+    pub fn lifecycle(&self) -> Option<Lifecycle> {
+        self.lifecycle
+    }
+
+    fn observed(&mut self, now: Moment, service: &ServiceName, seen: crate::agent::Observation) {
         let next = self.sequence;
         let Some(instance) = self.instances.get_mut(service) else {
             return;
         };
-        instance.see(seen, next);
+        instance.see(now, seen, next);
     }
 
     /// Whether the instance pledges to refuse promotion.

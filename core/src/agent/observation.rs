@@ -3,12 +3,15 @@
 use super::{Observation, Observed, instance::Instance};
 use crate::{
     Epoch, Health, InstanceStatus, Millis, Moment, Presence, PrimaryState, Report, Role,
-    ServiceName, Surveyed,
+    ServiceName, Surveyed, Writes,
 };
+
+/// A driver that hangs makes no new observation. So the test write of an older one counts as unknown.
+const WRITES_FRESH: Millis = Millis(2_000);
 
 impl Instance {
     /// Handles an observation of the driver. `next` is the number of the next heartbeat.
-    pub(super) fn see(&mut self, seen: Observation, next: u64) {
+    pub(super) fn see(&mut self, now: Moment, seen: Observation, next: u64) {
         let other = seen.run != 0 && self.run != 0 && seen.run != self.run;
         if seen.run != 0 {
             self.run = seen.run;
@@ -25,13 +28,17 @@ impl Instance {
         if self.is_fallen_back(seen.role) {
             self.promoted = None;
         }
+        let is_promoted =
+            self.promoted.is_some() && self.promoted == self.primary_state.writes_in();
+        let has_strayed = is_promoted && matches!(seen.role, Observed::Following { .. });
+        self.strayed_at = has_strayed.then(|| self.strayed_at.unwrap_or(now));
         // A linked replica that is still starting lacks writes that it has lost. A new leader would not know that.
         let is_linked = self.follows.is_some() && seen.role == Observed::Following { linked: true };
         if is_linked && seen.health != Health::Starting {
             self.data_intact = true;
         }
         self.unseen = false;
-        self.seen = seen;
+        (self.seen, self.seen_at) = (seen, now);
     }
 
     /// Whether the instance should take writes as primary but refuses them. An earlier agent process may
@@ -79,11 +86,30 @@ impl Instance {
                 self.seen.presence
             },
             data_intact: self.data_intact,
-            primary_state: self.primary_state,
+            primary_state: match self.primary_state {
+                PrimaryState::Idle(_) => PrimaryState::Idle(self.epoch),
+                state @ (PrimaryState::Primary(_) | PrimaryState::Quiesced(_)) => state,
+            },
             permits: self.reported_permits(),
             linked: self.follows.is_some()
                 && self.seen.role == Observed::Following { linked: true },
-            stalled: self.seen.stalled,
+            // Such a primary may have lost its data, so the agent does not promote it again. The leader replaces it.
+            stalled: self
+                .strayed_at
+                .map_or(self.seen.stalled, |at| now.since(at)),
+            writes: match self.seen.role {
+                _ if now.since(self.seen_at) >= WRITES_FRESH => Writes::Unknown,
+                Observed::Fenced | Observed::Following { .. }
+                    if self.seen.presence == Presence::Running =>
+                {
+                    Writes::Failing
+                }
+                Observed::Nothing
+                | Observed::Writable
+                | Observed::Fenced
+                | Observed::Following { .. }
+                | Observed::Peer => self.seen.writes,
+            },
             sees_primary: self.sees_primary,
             surveyed,
             returned: self.returned.clone(),

@@ -2,7 +2,7 @@
 
 use super::Verdict;
 use crate::change::Change;
-use crate::limits::{DELIVERIES_MAX, HOOK_QUEUE_MAX};
+use crate::limits::{ACCESS_HISTORY_MAX, DELIVERIES_MAX, HOOK_QUEUE_MAX};
 use crate::{Delivery, HookName, Key, Record, Revision, State};
 use std::sync::Arc;
 
@@ -28,19 +28,36 @@ pub(super) fn note(change: &mut Change<'_>, hook: &HookName, upto: Revision) -> 
 
 /// Drops the oldest entries of the history over its limit. A mass failover can fill the history before a hook has sent
 /// anything. So the higher limit `HOOK_QUEUE_MAX` applies to entries that a hook still needs.
+///
+/// Any node can fill the history with its own changes. So entries about access have a limit of their own.
 pub(super) fn trim_history(state: &mut State, hidden: &mut Vec<Key>) {
     let max = usize::try_from(state.settings.history_max).unwrap_or(usize::MAX);
-    while state.history.len() > max
-        && let Some(&oldest) = state.history.keys().next()
+    while let routine = &state.derived.routine_history
+        && routine.len() > max
+        && let Some(&oldest) = routine.first()
     {
-        for behind in state.deliveries.values_mut().filter(|it| it.upto < oldest) {
-            if state.history.len() <= HOOK_QUEUE_MAX as usize {
-                return;
-            }
-            Arc::make_mut(behind).dropped = behind.dropped.saturating_add(1);
-            hidden.push(Key::Delivery(behind.hook.clone()));
+        let is_needed = state.deliveries.values().any(|it| it.upto < oldest);
+        if is_needed && routine.len() <= HOOK_QUEUE_MAX as usize {
+            break;
         }
-        state.history.remove(&oldest);
-        hidden.push(Key::History(oldest));
+        forget(state, oldest, hidden);
     }
+    if state
+        .history
+        .len()
+        .saturating_sub(state.derived.routine_history.len())
+        > ACCESS_HISTORY_MAX
+        && let Some(oldest) = state.history.values().find(|it| it.what.is_about_access())
+    {
+        forget(state, oldest.revision, hidden);
+    }
+}
+
+fn forget(state: &mut State, entry: Revision, hidden: &mut Vec<Key>) {
+    for behind in state.deliveries.values_mut().filter(|it| it.upto < entry) {
+        Arc::make_mut(behind).dropped = behind.dropped.saturating_add(1);
+        hidden.push(Key::Delivery(behind.hook.clone()));
+    }
+    state.delete(&Key::History(entry));
+    hidden.push(Key::History(entry));
 }

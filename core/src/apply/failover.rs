@@ -57,6 +57,7 @@ pub(super) fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) 
         }),
         Command::NoteReturn { service, returned } => {
             on_receipt(change, service, returned.epoch, |receipt| {
+                receipt.amended |= receipt.returned.is_none() && returned.has_extra_writes();
                 receipt.returned = Some(returned.clone());
             })
         }
@@ -99,8 +100,11 @@ fn promote(
             .values(to.incarnation.0, node.incarnation.0));
     }
     let candidate = instance(change, name, node.id)?;
-    may_be_primary(change, &node, &candidate)?;
-    if now.primary == Some(to) {
+    // A restarted primary goes on in a new epoch, whose receipt records the loss.
+    let goes_on = account.fence == FenceProof::Exited && !account.completeness.is_lossless();
+    if now.primary != Some(to) {
+        may_be_primary(change, &node, &candidate)?;
+    } else if !goes_on {
         return Err(Reject::new(
             RejectCode::AlreadyPrimary,
             Subject::instance(name, &node.name),
@@ -132,6 +136,7 @@ fn promote(
         stamp,
         acknowledged: false,
         returned: None,
+        amended: false,
     })));
     drop_oldest(change, name);
     Ok(Some(Created::Epoch(epoch)))
@@ -187,12 +192,7 @@ fn check_complete(
 }
 
 fn allow(loss: LossPolicy, lacks: Option<u64>, now: &Assignment, to: NodeId) -> Result<(), Reject> {
-    let allowed = match (loss, lacks) {
-        (LossPolicy::Never, _) | (LossPolicy::Bounded(_), None) => false,
-        (LossPolicy::Bounded(most), Some(lacks)) => lacks <= most,
-        (LossPolicy::Available, _) => true,
-    };
-    if allowed {
+    if loss.allows(lacks) {
         return Ok(());
     }
     let subject = Subject::instance(&now.service, to);
@@ -274,7 +274,7 @@ fn acknowledge(change: &mut Change<'_>, name: &ServiceName, epoch: Epoch) -> Ver
     let is_new = change
         .state
         .receipt(name, epoch)
-        .is_some_and(|it| !it.acknowledged);
+        .is_some_and(|it| !it.acknowledged || it.amended);
     if let Some(now) = change.state.assignment(name).filter(|_| is_new) {
         let next = Assignment {
             modified: change.revision,
@@ -282,7 +282,9 @@ fn acknowledge(change: &mut Change<'_>, name: &ServiceName, epoch: Epoch) -> Ver
         };
         change.put(Record::Assignment(Arc::new(next)));
     }
-    on_receipt(change, name, epoch, |receipt| receipt.acknowledged = true)
+    on_receipt(change, name, epoch, |receipt| {
+        (receipt.acknowledged, receipt.amended) = (true, false)
+    })
 }
 
 fn on_receipt(

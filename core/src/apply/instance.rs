@@ -2,9 +2,9 @@
 
 use super::{Verdict, known_service, node, present_node, unchanged, within_limit};
 use crate::{
-    Assignment, Command, Detail, Endpoint, Incarnation, Instance, Key, Member, NodeId, NodeRef,
-    Record, Reject, RejectCode, Report, Revision, ServiceName, Subject, change::Change,
-    copies::HOLDERS_MAX, limits::INSTANCES_MAX,
+    Assignment, Command, Detail, Endpoint, Incarnation, Instance, Key, Kind, Member, Node, NodeId,
+    NodeRef, Record, Reject, RejectCode, Report, Revision, ServiceName, State, Subject,
+    change::Change, copies::HOLDERS_MAX, limits::INSTANCES_MAX,
 };
 use std::sync::Arc;
 
@@ -61,6 +61,7 @@ fn add(
             Subject::instance(name, &node.name),
         ));
     }
+    check_endpoint(change.state, name, &node, endpoint)?;
     within_limit(
         Subject::Instances,
         change.state.instance_count(),
@@ -95,6 +96,9 @@ fn update(
     let node = present_node(change.state, wanted)?;
     let now = instance(change, name, node.id)?;
     unchanged(&Subject::instance(name, node.id), expected, now.modified)?;
+    if *endpoint != now.endpoint {
+        check_endpoint(change.state, name, &node, endpoint)?;
+    }
     let next = Instance {
         endpoint: endpoint.clone(),
         preference,
@@ -102,6 +106,41 @@ fn update(
     };
     put_if_other(change, &now, next);
     Ok(None)
+}
+
+/// Promise 11: an agent acts on the store at its endpoint. Two agents at one store would fence it, or make it follow
+/// itself. Two holders at one endpoint would count one copy twice. Agents only watch peers, so those may share one.
+fn check_endpoint(
+    state: &State,
+    name: &ServiceName,
+    node: &Node,
+    endpoint: &Endpoint,
+) -> Result<(), Reject> {
+    let kind = |service: &ServiceName| state.services().get(service).map(|it| it.kind());
+    let clashes = |(service, _): &&(ServiceName, NodeId)| match kind(name) {
+        Some(Kind::Primary) => kind(service) == Some(Kind::Primary),
+        Some(Kind::Copies) => service == name,
+        Some(Kind::Peers) | None => false,
+    };
+    let there = state
+        .derived
+        .endpoints
+        .get(endpoint)
+        .filter(|_| kind(name) != Some(Kind::Peers));
+    match there.into_iter().flatten().find(clashes) {
+        None => Ok(()),
+        Some((service, owner)) => {
+            let (endpoint, owner) = (
+                endpoint.clone(),
+                Subject::instance(service, state.named(*owner)),
+            );
+            let reject = Reject::new(
+                RejectCode::EndpointInUse,
+                Subject::instance(name, &node.name),
+            );
+            Err(reject.detail(Detail::EndpointOf { endpoint, owner }))
+        }
+    }
 }
 
 fn remove(

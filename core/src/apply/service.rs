@@ -2,8 +2,9 @@
 
 use super::{Verdict, copies, known_service, unchanged, within_limit};
 use crate::{
-    Assignment, Command, Detail, Key, Kind, NodeId, Policy, Record, Reject, RejectCode, Revision,
-    Scope, Service, ServiceName, Subject, change::Change, limits::SERVICES_MAX,
+    Assignment, Command, Detail, Key, Kind, LossPolicy, NodeId, Policy, Record, Reject, RejectCode,
+    Revision, Role, Scope, Service, ServiceName, Subject, change::Change, limits::SERVICES_MAX,
+    status::count,
 };
 use std::sync::Arc;
 
@@ -71,6 +72,7 @@ fn update(
     }
     check(name, &policy)?;
     if policy != now.policy {
+        check_acks(change, name, &now.policy, &policy)?;
         if acks_of(&policy) > acks_of(&now.policy) {
             restate_members(change, name);
         }
@@ -82,6 +84,28 @@ fn update(
         change.put(Record::Service(Arc::new(next)));
     }
     Ok(None)
+}
+
+/// Rejects a policy whose writes need more replicas than before, and more than follow a primary that serves.
+fn check_acks(
+    change: &Change<'_>,
+    name: &ServiceName,
+    now: &Policy,
+    next: &Policy,
+) -> Result<(), Reject> {
+    let needed = |policy: &Policy| match policy {
+        Policy::Primary(it) if it.loss == LossPolicy::Never => it.write_acks,
+        Policy::Primary(_) | Policy::Peers(_) | Policy::Copies(_) => 0,
+    };
+    let instances = change.state.instances(name);
+    let have = count(instances.filter(|it| matches!(it.report.role, Some((Role::Replica, _)))));
+    let need = needed(next);
+    if need > needed(now).max(have) && change.state.has_confirmed_primary(name) {
+        return Err(
+            Reject::new(RejectCode::StopsWrites, name).detail(Detail::AcksNeeded { need, have })
+        );
+    }
+    Ok(())
 }
 
 fn acks_of(policy: &Policy) -> u32 {

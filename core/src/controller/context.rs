@@ -104,19 +104,15 @@ impl<'a> Context<'a> {
         self.state.nodes().get(&node)?.zone.clone()
     }
 
-    /// The operator's reason, if automation is paused for a scope now.
+    /// The operator's reason, if automation is paused for a scope. The wall clock may jump, so a pause lasts until the
+    /// log removes it. So does a pin.
     pub fn paused(&self, scope: &Scope) -> Option<&'a Note> {
-        let pause = self.state.pauses().get(scope)?;
-        self.lasts(pause.until).then_some(&pause.reason)
+        Some(&self.state.pauses().get(scope)?.reason)
     }
 
     /// The operator's reason, if a node has a pin of this kind now.
     pub fn pinned(&self, node: NodeId, kind: PinKind) -> Option<&'a Note> {
         let pin = self.state.pins().get(&node)?;
-        (pin.kind == kind && self.lasts(pin.until)).then_some(&pin.reason)
-    }
-
-    fn lasts(&self, until: Option<Timestamp>) -> bool {
-        until.is_none_or(|until| until > self.wall)
+        (pin.kind == kind).then_some(&pin.reason)
     }
 }

@@ -150,7 +150,7 @@ pub struct Explanation {
 pub struct Forecast {
     /// The service that the forecast is for.
     pub service: ServiceName,
-    /// The node that would take over, or why none would.
+    /// The node that would take over, or why the service would take no writes.
     pub decision: Result<NodeId, Hold>,
     /// The facts behind the decision.
     pub facts: Vec<Fact>,

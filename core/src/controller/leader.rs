@@ -9,8 +9,8 @@ use super::{
     service::{ServiceState, View},
 };
 use crate::{
-    Directive, Epoch, Grant, Heartbeat, Member, Millis, Moment, NodeId, Outcome, ServerId,
-    ServiceName, Wanted, decision::Hold,
+    Directive, Epoch, Grant, Heartbeat, Lifecycle, Member, Millis, Moment, NodeId, Outcome,
+    ServerId, ServiceName, Wanted, decision::Hold,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -270,7 +270,7 @@ impl LeaderState {
         session: u64,
         answers: u64,
     ) -> Grant {
-        let automation = ctx.automation();
+        let (automation, node) = (ctx.automation(), ctx.state.nodes().get(&member.node));
         Grant {
             server: ctx.site.server,
             term: self.cluster.term,
@@ -283,6 +283,7 @@ impl LeaderState {
             drift_permille: automation.drift_permille,
             control_loss: automation.control_loss,
             pledge_max: automation.fast_lease,
+            lifecycle: node.map_or(Lifecycle::Removed, |it| it.lifecycle),
             directives: Vec::new(),
         }
     }

@@ -13,12 +13,14 @@
 //! | `service` | one service's leases, membership, failover and switchover | `cluster` |
 //! | `copies` | one service's repairs, moves and verification | `cluster` |
 //! | `reports` | which reports of instances are on their way into the log | `cluster` |
+//! | `findings` | nothing; it gives the verdict on a service | `cluster` |
 //! | `effects` | all outputs, and the proposals without an outcome | |
 
 mod cluster;
 mod context;
 mod copies;
 mod effects;
+mod findings;
 mod io;
 mod leader;
 mod reports;
@@ -61,8 +63,7 @@ impl Controller {
 
     /// Handles one input, and appends to `out` what the driver must do about it, in order.
     ///
-    /// `now` is the server's own clock. `wall` is the wall clock, by which pauses, pins and the anti-flap
-    /// window end.
+    /// `now` is the server's own clock. `wall` is the wall clock, by which the anti-flap window ends.
     pub fn handle(
         &mut self,
         now: Moment,
@@ -183,21 +184,24 @@ impl Controller {
         }))
     }
 
-    /// What the leader finds wrong with a service's primary. Also None when this server does not lead.
+    /// The verdict on a service of any kind: whether it serves now, and whether it would survive the next fault.
+    /// None when this server does not lead, or when the service does not exist.
     #[must_use]
-    pub fn finding(
+    pub fn findings(
         &self,
         now: Moment,
         wall: Timestamp,
         state: &State,
         service: &ServiceName,
-    ) -> Option<crate::Finding> {
-        let ctx = self.context(now, wall, state);
-        read(self.leader.as_ref()?, ctx, service, ServiceState::finding)?
+    ) -> Option<Vec<crate::Finding>> {
+        let (ctx, leader) = (self.context(now, wall, state), self.leader.as_ref()?);
+        let mut found = read(leader, ctx, service, ServiceState::findings).unwrap_or_default();
+        found.extend(findings::Heard::of(ctx, &leader.cluster, service)?.findings());
+        Some(found)
     }
 
-    /// Forecasts the decision for each service whose primary would be lost with a node. The function that
-    /// decides on real failovers also makes the forecast. None when this server does not lead.
+    /// Forecasts the decision for each service that would lose its primary with a node, or a replica that its writes
+    /// need. The function that decides on real failovers also makes the forecast. None when this server does not lead.
     #[must_use]
     pub fn what_if_lost(
         &self,
@@ -208,10 +212,7 @@ impl Controller {
     ) -> Option<Vec<Forecast>> {
         let ctx = self.context(now, wall, state);
         let leader = self.leader.as_ref()?;
-        let forecast = |service| {
-            let primary = state.assignment(service)?.primary?;
-            (primary.node == node).then(|| read(leader, ctx, service, ServiceState::forecast))?
-        };
+        let forecast = |service| read(leader, ctx, service, |it, view| it.forecast(view, node))?;
         Some(state.services_on(node).filter_map(forecast).collect())
     }
 
@@ -327,7 +328,7 @@ fn read<T>(
     leader: &LeaderState,
     ctx: Context<'_>,
     service: &ServiceName,
-    question: fn(&ServiceState, &View<'_>) -> T,
+    question: impl FnOnce(&ServiceState, &View<'_>) -> T,
 ) -> Option<T> {
     let view = View::of(ctx, &leader.cluster, service)?;
     let state = leader.services.get(service);

@@ -41,6 +41,8 @@ pub enum Evidence {
     #[n(11)] DoesNotAnswer { #[n(0)] replicas: Vec<NodeName> },
     /// The primary still answers these replicas.
     #[n(12)] Answers { #[n(0)] replicas: Vec<NodeName> },
+    /// The new primary has every write that the old one took, except perhaps those of its last `within`.
+    #[n(13)] Covered { #[n(0)] node: NodeName, #[n(1)] within: Millis },
 }
 
 impl From<Unknown> for Evidence {

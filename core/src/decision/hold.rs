@@ -2,7 +2,7 @@
 
 use super::{Activity, PassedOver, SwitchoverStep};
 use crate::{
-    Epoch, LossPolicy, Millis, NodeId, NodeName, NodeRef, Note, Reject, Scope, ServiceName,
+    Epoch, Health, LossPolicy, Millis, NodeId, NodeName, NodeRef, Note, Reject, Scope, ServiceName,
     wording::Unknown,
 };
 use schemars::JsonSchema;
@@ -29,6 +29,20 @@ pub enum Hold {
     FirstNotNamed { service: ServiceName },
     /// The primary has not started to serve yet.
     RoleNotTaken,
+    /// The primary has its role, but takes no writes. Another primary would not help, or not yet. `why` quotes its agent.
+    WritesFail { node: NodeName, why: Note },
+    /// The primary has its role, but no recent test write is confirmed. `why` quotes its agent.
+    WritesUnknown { node: NodeName, why: Note },
+    /// The successor `node` would refuse writes, by its agent's note.
+    SuccessorFails { node: NodeName, why: Note },
+    /// Clients that the primary lets in may be refused by `node`.
+    LoginsDiffer { node: NodeName, primary: NodeName },
+    /// Without `node`, only `left` replicas would follow the primary. It needs `need` to confirm a write.
+    TooFewLeft { node: NodeName, left: u32, need: u32 },
+    /// The agent of `node` has heard of a later epoch than the log has. So the log lacks decisions.
+    LaterEpoch { node: NodeName, heard: Epoch, own: Epoch },
+    /// The agent of `node` has heard of a later term than this leader's, and ignores its grants.
+    LaterTerm { node: NodeName, heard: u64, own: u64 },
     /// The agent's heartbeats leave this service out.
     NotReported { service: ServiceName, node: NodeName },
     /// The primary is starting.
@@ -64,6 +78,8 @@ pub enum Hold {
     AlreadyPrimary { node: NodeName },
     /// The node named as first primary is silent, or its instance does not run.
     NotRunning { node: NodeName },
+    /// The instance named as first primary does not serve. `why` quotes its agent.
+    FirstIsUnhealthy { node: NodeName, health: Health, why: Note },
     /// The node named as first primary reports no writes, but `other` does.
     FirstIsEmpty { node: NodeName, other: NodeName },
     /// A switchover needs a primary that serves.
@@ -93,10 +109,14 @@ pub enum Hold {
 }
 
 impl Hold {
-    /// Whether the leader does nothing because the primary serves.
+    /// Whether the leader does nothing because it sees no reason to move the primary.
     #[must_use]
-    pub fn is_serving(&self) -> bool {
-        matches!(self.kind(), HoldCode::Nothing | HoldCode::Unguarded)
+    pub fn is_steady(&self) -> bool {
+        use HoldCode::{Nothing, Unguarded, WritesFail, WritesUnknown};
+        matches!(
+            self.kind(),
+            Nothing | Unguarded | WritesFail | WritesUnknown
+        )
     }
 
     /// The kind of reason. Most programs need no more than this.
@@ -106,6 +126,12 @@ impl Hold {
             Self::Unknown { kind, .. } => *kind,
             Self::NotProven { storm: true, .. } => HoldCode::Storm,
             Self::Serving => HoldCode::Nothing,
+            Self::WritesFail { .. } => HoldCode::WritesFail,
+            Self::WritesUnknown { .. } => HoldCode::WritesUnknown,
+            Self::TooFewLeft { .. } | Self::SuccessorFails { .. } | Self::LoginsDiffer { .. } => {
+                HoldCode::WritesWouldStop
+            }
+            Self::LaterEpoch { .. } | Self::LaterTerm { .. } => HoldCode::LogIsOld,
             Self::Unguarded { .. } => HoldCode::Unguarded,
             Self::NotThatKind { .. } => HoldCode::NotThatKind,
             Self::NoPrimary { .. } | Self::NoPrimaryToMove { .. } | Self::FirstNotNamed { .. } => {
@@ -128,6 +154,7 @@ impl Hold {
             | Self::AlreadyPrimary { .. }
             | Self::NotRunning { .. }
             | Self::FirstIsEmpty { .. }
+            | Self::FirstIsUnhealthy { .. }
             | Self::NotServing { .. } => HoldCode::NotThatOne,
             Self::AntiFlap { .. } => HoldCode::AntiFlap,
             Self::Paused { .. } => HoldCode::Paused,
@@ -224,6 +251,14 @@ pub enum HoldCode {
     NotCommitted = 18,
     /// The primary serves. If it were lost now, no other instance could take over.
     Unguarded = 19,
+    /// The primary has its role, but takes no writes.
+    WritesFail = 20,
+    /// The primary has its role, but no recent test write is confirmed.
+    WritesUnknown = 21,
+    /// After the fault, the service would take no writes.
+    WritesWouldStop = 22,
+    /// An agent has heard of later decisions than the log has.
+    LogIsOld = 23,
 }
 
 impl HoldCode {
@@ -248,6 +283,10 @@ impl HoldCode {
         Self::AgentGrace,
         Self::NotCommitted,
         Self::Unguarded,
+        Self::WritesFail,
+        Self::WritesUnknown,
+        Self::WritesWouldStop,
+        Self::LogIsOld,
     ];
 
     /// The code's number in the protocol.

@@ -82,6 +82,8 @@ pub enum Obstacle {
     RemovalNotAsked,
     /// The instance is the primary.
     IsPrimary,
+    /// An agent runs the instance, or the primary of the service.
+    AgentRuns,
     /// The instance holds copies.
     HasCopies { copies: u64 },
     /// The service has items, or copies of removed items.

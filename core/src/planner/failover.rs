@@ -164,12 +164,7 @@ fn lossy(
     let last = last.filter(|last| Some(&last.history) == history);
     let bound = last.zip(offset(chosen, history));
     let lacks = bound.map(|(last, offset)| last.offset.saturating_sub(offset));
-    let allowed = match (input.policy.loss, lacks) {
-        (LossPolicy::Never, _) | (LossPolicy::Bounded(_), None) => false,
-        (LossPolicy::Bounded(most), Some(lacks)) => lacks <= most,
-        (LossPolicy::Available, _) => true,
-    };
-    if allowed && !input.lossless {
+    if input.policy.loss.allows(lacks) && !input.lossless {
         return Ok(
             lacks.map_or(Completeness::Unknown, |lacks| Completeness::Bounded {
                 lacks,

@@ -1,8 +1,8 @@
 //! Details of rejects: the facts beyond code and subject.
 
 use crate::{
-    FenceProof, Kind, Lifecycle, LossPolicy, Millis, NodeId, Note, PinKind, PolicyError, Revision,
-    ServiceName, access::Denied, copies::ItemName, limits::NOTE_BYTES_MAX,
+    Endpoint, FenceProof, Kind, Lifecycle, LossPolicy, Millis, NodeId, Note, PinKind, PolicyError,
+    Revision, ServiceName, Subject, access::Denied, copies::ItemName, limits::NOTE_BYTES_MAX,
 };
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -77,6 +77,10 @@ pub enum Detail {
     #[n(30)] LeaderIsNew(#[n(0)] Millis),
     /// The rule of access that forbids the command.
     #[n(31)] Denied(#[n(0)] Denied),
+    /// The instance that has the endpoint.
+    #[n(32)] EndpointOf { #[n(0)] endpoint: Endpoint, #[n(1)] owner: Subject },
+    /// A write would need more replicas than follow the primary.
+    #[n(33)] AcksNeeded { #[n(0)] need: u32, #[n(1)] have: u32 },
 }
 
 impl Detail {

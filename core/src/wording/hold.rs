@@ -1,6 +1,6 @@
 //! The messages that tell an operator why the leader does not act.
 
-use super::join;
+use super::{aside, join};
 use crate::decision::{Excluded, Gap, Hold, HoldCode, Missing, PassedOver, SwitchoverStep};
 use crate::{LossPolicy, NodeName, ServiceName};
 use std::fmt::{self, Display, Formatter};
@@ -26,7 +26,50 @@ impl Display for Why<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self.0 {
             Hold::Unknown { reason, .. } => reason.fmt(f),
-            Hold::Serving => write!(f, "the primary is heard and serves"),
+            Hold::Serving => write!(f, "the primary has just confirmed a write"),
+            Hold::WritesFail { node, why } => {
+                write!(
+                    f,
+                    "{node} keeps its role, but does not confirm its agent's write{}",
+                    aside(why)
+                )
+            }
+            Hold::WritesUnknown { node, why } => {
+                write!(
+                    f,
+                    "the agent of {node} reports no recent test write{}",
+                    aside(why)
+                )
+            }
+            Hold::SuccessorFails { node, why } => {
+                write!(f, "{node} would take over, and refuse writes{}", aside(why))
+            }
+            Hold::LoginsDiffer { node, primary } => write!(
+                f,
+                "{node} may refuse the clients of {primary}; give both the same users, passwords and protected-mode"
+            ),
+            Hold::TooFewLeft { node, left, need } => write!(
+                f,
+                "without {node}, {left} replica(s) would follow the primary, and a write needs {need}; bring a \
+                 replica back, or add one"
+            ),
+            Hold::LaterEpoch { node, heard, own } => write!(
+                f,
+                "{node} has seen epoch {heard}, but the log ends at epoch {own}; a promotion could overwrite newer \
+                 data, so put the servers' latest data folders back (docs/servers.md)"
+            ),
+            Hold::LaterTerm { node, heard, own } => write!(
+                f,
+                "{node} has heard a leader of term {heard}, and ignores this one of term {own}; put the servers' \
+                 latest data folders back, or else restart that agent (docs/servers.md)"
+            ),
+            Hold::FirstIsUnhealthy { node, health, why } => {
+                write!(
+                    f,
+                    "{node} is {health}{}; repair it, or start on another node",
+                    aside(why)
+                )
+            }
             Hold::Unguarded { hold } => unguarded(hold, f),
             Hold::NotThatKind { service } => {
                 write!(f, "{service} does not exist, or its kind has no primary")
@@ -169,15 +212,33 @@ fn unguarded(hold: &Hold, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     write!(f, "{hold}")
 }
 
-/// What an operator can do if no other instance will complete the proof.
+/// What an operator can do. Allowing loss is the advice only if no instance can complete the proof any more.
 fn advice(service: &ServiceName, gap: &Gap, loss: LossPolicy) -> String {
     let first = "check the data before you";
-    if matches!(gap, Gap::HistoriesDiffer { .. }) {
-        "compare them, and choose with a policy that allows loss".to_owned()
-    } else if loss == LossPolicy::Never {
-        format!("{first} allow loss with `tenure service set {service} loss=available`")
-    } else {
-        format!("{first} use `tenure failover {service} --accept-loss`")
+    match gap {
+        Gap::TooFewHeard { missing, .. } | Gap::NoneInSyncHeard { missing }
+            if missing.iter().any(|it| !it.restarted) =>
+        {
+            "bring the missing instances and their agents back; docs/operating.md says what to do if they are gone \
+             for good"
+                .to_owned()
+        }
+        Gap::AheadButUnfit { node, .. } => format!("let {node} take over"),
+        Gap::HistoriesDiffer { .. } => "compare them, and choose with a policy that allows loss".to_owned(),
+        Gap::NoWriteAcks
+        | Gap::TooFewHeard { .. }
+        | Gap::OnlyPrimaryInSync
+        | Gap::NoneInSyncHeard { .. }
+        | Gap::HistoryLost { .. }
+        | Gap::Restarted { .. } => match loss {
+            // `failover` cannot name the restarted primary itself.
+            LossPolicy::Bounded(_) | LossPolicy::Available if !matches!(gap, Gap::Restarted { .. }) => {
+                format!("{first} use `tenure failover {service} --accept-loss`")
+            }
+            LossPolicy::Never | LossPolicy::Bounded(_) | LossPolicy::Available => {
+                format!("{first} allow loss with `tenure service set {service} loss=available`")
+            }
+        },
     }
 }
 
@@ -277,7 +338,11 @@ impl Display for HoldCode {
             Self::NotLeading => "this server does not lead",
             Self::AgentGrace => "the agent may come back",
             Self::NotCommitted => "not committed",
-            Self::Unguarded => "the primary serves, but no other instance could take over",
+            Self::Unguarded => "the primary serves, but would not be replaced",
+            Self::WritesFail => "writes fail",
+            Self::WritesUnknown => "not known to take writes",
+            Self::WritesWouldStop => "writes would stop",
+            Self::LogIsOld => "the servers were set back",
         })
     }
 }

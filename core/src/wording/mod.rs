@@ -105,10 +105,10 @@ pub fn until(end: Option<crate::Timestamp>) -> String {
     )
 }
 
-/// A hold as the second half of a sentence about its service. A primary that serves does not count as held.
+/// A hold as the second half of a sentence about its service. A primary that keeps its role does not count as held.
 #[must_use]
 pub fn held(hold: &crate::decision::Hold) -> String {
-    if hold.is_serving() {
+    if hold.is_steady() {
         hold.to_string()
     } else {
         format!("held: {hold}")

@@ -65,6 +65,7 @@ impl fmt::Display for Obstacle {
                     "not in the topology; kept, because removal was not requested"
                 )
             }
+            Self::AgentRuns => write!(f, "an agent runs it; stop that agent first"),
             Self::IsPrimary => write!(f, "it is the primary; make another one primary first"),
             Self::HasCopies { copies } => {
                 write!(f, "it holds {copies} copies; drain its node first")

@@ -2,7 +2,9 @@
 
 use super::{aside, join};
 use crate::decision::{Evidence, PassedOver};
-use crate::{Account, Cause, Completeness, Considered, FenceProof, Phase, Rejoin, Returned};
+use crate::{
+    Account, Cause, Completeness, Considered, FenceProof, Phase, Receipt, Rejoin, Returned,
+};
 use std::fmt::{self, Display, Formatter};
 
 impl Display for Evidence {
@@ -55,6 +57,12 @@ impl Display for Evidence {
                 "{node} was silent for {silent}, at this leader and at a majority of the \
                  servers"
             ),
+            Self::Covered { node, within } => {
+                write!(
+                    f,
+                    "the new primary has all that {node} took before its last {within}"
+                )
+            }
             Self::DoesNotAnswer { replicas } => {
                 write!(f, "its instance does not answer {}", join(replicas, ", "))
             }
@@ -74,6 +82,44 @@ impl Account {
             None if self.completeness == Completeness::Equal => "chosen: it caught up".to_owned(),
             None => "chosen".to_owned(),
         }
+    }
+}
+
+impl Receipt {
+    /// Says what became of the writes that the proof of completeness does not cover. None if it covers all.
+    #[must_use]
+    pub fn other_writes(&self) -> Option<String> {
+        let account = &self.account;
+        let within = account.evidence.iter().find_map(|it| {
+            let Evidence::Covered { within, .. } = it else {
+                return None;
+            };
+            Some(within)
+        });
+        let what = "writes that only the old primary had answered";
+        Some(match (&self.returned, within) {
+            (Some(returned), _) if returned.has_extra_writes() => {
+                format!(
+                    "the old primary came back with writes that its successor lacks{}",
+                    aside(&returned.tail)
+                )
+            }
+            _ if matches!(
+                account.completeness,
+                Completeness::First | Completeness::Equal
+            ) =>
+            {
+                return None;
+            }
+            _ if account.cause == Cause::AgentLost => {
+                format!("nothing fenced the old primary: {what} are lost, until its agent stops it")
+            }
+            (_, Some(within)) if matches!(account.fence, FenceProof::LeaseOver { .. }) => format!(
+                "{what} may be lost: those of its last {within}, and later ones if it outlived its agent"
+            ),
+            (_, Some(within)) => format!("{what} may be lost: those of its last {within}"),
+            (_, None) => format!("{what} may be lost, and no bound is known"),
+        })
     }
 }
 
@@ -140,13 +186,12 @@ impl Display for Completeness {
         match self {
             Self::First => write!(f, "nothing was written before"),
             Self::Equal => write!(f, "nothing lost: equal to the paused primary"),
-            Self::Proven { heard } => write!(
+            Self::Proven { .. } => write!(f, "no write that replicas had confirmed was lost"),
+            Self::Bounded { lacks } => write!(
                 f,
-                "nothing acknowledged was lost: most advanced of {} heard from",
-                heard.len()
+                "confirmed writes may be lost: {lacks} of position behind the old primary's last report"
             ),
-            Self::Bounded { lacks } => write!(f, "at most {lacks} of position lost"),
-            Self::Unknown => write!(f, "the loss is unknown"),
+            Self::Unknown => write!(f, "confirmed writes may be lost: the loss is unknown"),
         }
     }
 }

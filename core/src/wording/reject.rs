@@ -65,6 +65,8 @@ fn predicate(code: RejectCode) -> &'static str {
         RejectCode::NotACopiesService => "is not a service that stores copies of items",
         RejectCode::NodeIsHeard => "has a running agent already",
         RejectCode::NotAllowed => "is refused",
+        RejectCode::EndpointInUse => "has the endpoint of another instance",
+        RejectCode::StopsWrites => "would take no more writes",
     }
 }
 
@@ -94,12 +96,29 @@ fn advice(reject: &Reject) -> &'static str {
     }
 }
 
+#[expect(
+    clippy::too_many_lines,
+    reason = "a table with one row for each detail"
+)]
 impl fmt::Display for Detail {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Lifecycle(Lifecycle::Removed) => write!(f, "it was removed"),
             Self::Setting(error) => error.fmt(f),
             Self::Denied(why) => why.fmt(f),
+            Self::EndpointOf { endpoint, owner } => {
+                write!(
+                    f,
+                    "{endpoint} belongs to {owner}; give each instance the address of its own store"
+                )
+            }
+            Self::AcksNeeded { need, have } => {
+                write!(
+                    f,
+                    "a write would need {need} replica(s), but {have} follow; add replicas first"
+                )
+            }
+
             Self::Lifecycle(now) => write!(f, "it is {now}"),
             Self::Transition { from, to } => {
                 write!(f, "it is {from}, and this command cannot make it {to}")

@@ -1,5 +1,6 @@
 //! The messages of findings. Each continues a sentence that starts with the service or node.
 
+use super::aside;
 use crate::{Problem, decision::HoldCode};
 use std::fmt;
 
@@ -15,9 +16,9 @@ impl fmt::Display for Problem {
             Self::NoQuorum => f.write_str(
                 "no leader has a quorum: changes are impossible, and this output may be outdated",
             ),
-            Self::Incomplete => f.write_str(
-                "the leader has not answered: this output lacks its holds, forecasts and silent nodes",
-            ),
+            Self::Incomplete => {
+                f.write_str("the leader has not answered: nothing shows whether the services work")
+            }
             Self::Withheld => f.write_str("needs a look; a login with the role reader sees why"),
             Self::NoAnswer(api) => write!(f, "does not answer at {api}"),
             Self::LogDiffers {
@@ -63,20 +64,80 @@ impl fmt::Display for Problem {
                 write!(f, "automation is paused {}: {reason}", super::until(*until))
             }
             Self::NoPrimary => write!(f, "has no primary"),
-            Self::PrimaryUnhealthy { node, health } => {
-                write!(f, "its primary, node {node}, is {health}")
+            Self::WritesFail { node, why } => {
+                write!(f, "its primary {node} takes no writes{}", aside(why))
             }
-            Self::PrimaryDegraded { node, why } => write!(f, "its primary {node} is degraded{}, so writes may fail", super::aside(why)),
-            Self::PrimaryRestarted { assigned, now } => write!(
+            Self::WritesUnknown { node, why } => write!(
                 f,
-                "its primary, node {}, was assigned in incarnation {}, but is now in {now}",
-                assigned.node, assigned.incarnation
+                "no recent write at its primary {node} is confirmed{}; check its agent",
+                aside(why)
             ),
+            Self::Unwatched { node } => write!(
+                f,
+                "no agent watches its primary {node}, so nothing shows that it takes writes; start an agent there"
+            ),
+            Self::TooFewReport {
+                have,
+                unknown,
+                need,
+            } => write!(
+                f,
+                "{have} healthy instance(s) of {need} needed, and no agent reports {unknown} more; start their agents"
+            ),
+            Self::WritesLost {
+                service,
+                node,
+                epoch,
+                tail,
+            } => write!(
+                f,
+                "{node} came back with writes that the primary of epoch {epoch} lacks{}; check them, then run \
+                 `tenure service ack {service}`",
+                aside(tail)
+            ),
+            Self::DiskLow { free, total } => {
+                write!(
+                    f,
+                    "its disk has {} of {} MiB free; make room",
+                    free >> 20,
+                    total >> 20
+                )
+            }
+            Self::DiskFull { free, total } => write!(
+                f,
+                "its disk has {} of {} MiB free: as leader it refuses changes, except failovers, removals and \
+                 revocations; make room",
+                free >> 20,
+                total >> 20
+            ),
+            Self::DiskSlow(sync) => write!(
+                f,
+                "its disk takes {sync} or more for a sync, which delays elections and failovers; give its data \
+                 folder a faster disk"
+            ),
+            Self::TooFewVoters(voters) => write!(
+                f,
+                "only {voters} vote(s): the loss of one server would stop all failovers; add servers up to three"
+            ),
+            Self::NotJoined(raft) => write!(
+                f,
+                "was admitted at {raft}, but has not joined; start it, or remove it with `tenure raft remove`"
+            ),
+            Self::HookFails { hook, why } => {
+                write!(
+                    f,
+                    "its hook {hook} fails{}; events wait until the receiver works",
+                    aside(why)
+                )
+            }
             Self::TooFewReplicas { have, need } => {
-                write!(f, "{have} replica(s) in sync of {need} wanted")
+                write!(f, "{have} replica(s) in sync and linked of {need} wanted")
             }
             Self::TooFewPeers { have, need } => {
-                write!(f, "{have} healthy peer(s) of {need} needed")
+                write!(
+                    f,
+                    "{have} healthy peer(s) take load, of {need} needed; start or activate one"
+                )
             }
             Self::TooFewHoldersToWrite { have, need } => {
                 write!(f, "{have} healthy holder(s), a write needs {need}")
@@ -86,7 +147,33 @@ impl fmt::Display for Problem {
             }
             Self::ItemsUnreadable(count) => write!(f, "{count} item(s) without a readable copy"),
             Self::ItemsLackCopies(count) => write!(f, "{count} item(s) with too few copies"),
-            Self::InstancesFailing(count) => write!(f, "{count} instance(s) failing"),
+            Self::ItemsInDoubt(count) => write!(
+                f,
+                "up to {count} item(s) may have their only fresh copies on holders that do not serve; start those holders"
+            ),
+            Self::InstanceUnhealthy { node, health, why } => {
+                write!(f, "{node} is {health}{}", aside(why))
+            }
+            Self::SuccessorLags { node, lag } => write!(
+                f,
+                "a failover would wait for {node}, which applies writes {lag} late; let it catch up"
+            ),
+            Self::DataReplaced { node, tail } => write!(
+                f,
+                "{node} had data that its primary lacks, and is a copy of the primary now{}; check them, then \
+                 restart its agent",
+                aside(tail)
+            ),
+            Self::FolderLost(why) => write!(
+                f,
+                "its data folder is gone ({why}), so it cannot start again; replace this server before you stop another"
+            ),
+            Self::MoreInstances(count) => {
+                write!(
+                    f,
+                    "{count} more trouble(s) of instances; `tenure service show` lists them"
+                )
+            }
             Self::InstanceWarns { node, warning } => write!(f, "{node}: {warning}"),
             Self::NotActive { lifecycle, reason } => match reason.as_str() {
                 "" => write!(f, "is {}", super::stage(*lifecycle)),

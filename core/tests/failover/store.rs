@@ -3,9 +3,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use tenure_core::{
-    Epoch, Health, Millis, Moment, NodeId, Note, Position, Presence, Rejoin,
+    Attributes, Epoch, Health, Millis, Moment, NodeId, Note, Position, Presence, Rejoin, Writes,
     agent::{Action, ActionResult, Observation, Observed},
 };
+
+/// How long a test write waits for replicas.
+const WAITS_FOR: Millis = Millis(100);
 
 /// The state of a store's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +43,9 @@ pub struct Store {
     pub permits: Option<Vec<NodeId>>,
     /// How much each replica has acknowledged.
     pub acks: BTreeMap<u64, usize>,
+    /// When each replica acknowledged last, and how many replicas a test write waits for.
+    pub acked_at: BTreeMap<u64, Moment>,
+    pub acks_needed: usize,
     /// Writes whose clients wait, with their places in the log.
     pub pending: VecDeque<(u64, usize)>,
     /// The `run` that the agent observed last.
@@ -47,6 +53,7 @@ pub struct Store {
     /// Whether this is a peer, which has no data.
     pub is_peer: bool,
     pub health: Health,
+    pub attributes: Attributes,
     /// The agent's last observation, while the store refuses the agent's login.
     pub unseen: Option<Observation>,
 }
@@ -70,10 +77,13 @@ impl Store {
             jammed_since: Moment(0),
             permits: None,
             acks: BTreeMap::new(),
+            acked_at: BTreeMap::new(),
+            acks_needed: 0,
             pending: VecDeque::new(),
             shown: 0,
             is_peer: false,
             health: Health::Healthy,
+            attributes: Attributes::default(),
             unseen: None,
         }
     }
@@ -124,6 +134,7 @@ impl Store {
         seen.presence = Presence::Running;
         seen.run = self.run;
         seen.health = self.health;
+        seen.attributes = self.attributes.clone();
         if self.is_peer {
             seen.role = Observed::Peer;
             return seen;
@@ -136,6 +147,14 @@ impl Store {
         } else {
             let linked = self.linked;
             Observed::Following { linked }
+        };
+        let recent = self
+            .acked_at
+            .values()
+            .filter(|at| now.since(**at) < WAITS_FOR);
+        seen.writes = match self.takes_writes(now) && recent.count() >= self.acks_needed {
+            true => Writes::Confirmed,
+            false => Writes::Failing,
         };
         if self.jammed {
             seen.stalled = now.since(self.jammed_since).max(Millis(1));
@@ -209,7 +228,12 @@ impl Store {
         }
         let at = Some(self.position());
         Some(Ok(match what {
-            Action::Promote { epoch, .. } => {
+            Action::Promote {
+                epoch,
+                write_acks,
+                strict,
+            } => {
+                self.acks_needed = if *strict { *write_acks as usize } else { 0 };
                 self.promote(*epoch, next);
                 ActionResult::Done
             }

@@ -151,10 +151,12 @@ impl Counts {
         let missing: Vec<_> = missing.collect();
         assert!(missing.is_empty(), "never happened: {missing:?}");
         // The walk cannot cause two rejects. `NodeIsHeard` needs a leader that hears agents. `NotAllowed` needs a
-        // caller; `access/` tests that.
+        // caller; `access/` tests that. It reaches `StopsWrites` too rarely; `scenarios/verdicts.rs` tests that.
         let met = |code: &&RejectCode| {
-            matches!(code, RejectCode::NodeIsHeard | RejectCode::NotAllowed)
-                || self.rejects.contains_key(code)
+            matches!(
+                code,
+                RejectCode::NodeIsHeard | RejectCode::NotAllowed | RejectCode::StopsWrites
+            ) || self.rejects.contains_key(code)
         };
         let missing: Vec<_> = RejectCode::ALL.iter().filter(|code| !met(code)).collect();
         assert!(missing.is_empty(), "never rejected with: {missing:?}");

@@ -258,7 +258,7 @@ impl Generator<'_> {
     }
 
     fn port(&mut self) -> Endpoint {
-        endpoint(1 + self.dice.below(2))
+        endpoint(1 + self.dice.below(60))
     }
 
     fn instance(&mut self) -> Command {

@@ -69,7 +69,16 @@ impl Walk {
         broken.extend(invariants::check_copies_step(&before, &self.state, lossy));
         assert!(broken.is_empty(), "{label}: {broken:?}");
         claims::check(&before, &self.state, &envelope, &applied, &label);
-        assert_eq!(self.mirror.apply(index, &envelope), applied, "{label}");
+        // A state that was restored may list its hidden keys in another order.
+        let sorted = |mut it: tenure_core::Applied| {
+            it.hidden.sort();
+            it
+        };
+        assert_eq!(
+            sorted(self.mirror.apply(index, &envelope)),
+            sorted(applied.clone()),
+            "{label}"
+        );
         self.write(&applied);
         let rows = self.state.records().map(|record| (record.key(), record));
         assert!(self.rows == rows.collect(), "{label}: the rows differ");

@@ -40,11 +40,12 @@ fn service_of(dice: &mut Dice, name: &str) -> (ServiceName, TopologyService) {
         first_primary: dice.percent(60).then(|| any_node(dice)),
     };
     for _ in 0..dice.below(4) {
+        let node = any_node(dice);
         let instance = TopologyInstance {
-            endpoint: endpoint(1 + dice.below(2)),
+            endpoint: endpoint_of(name, format!("{node}-{}", dice.below(2))),
             preference: dice.pick([0, 50, 100]).expect("not empty"),
         };
-        wanted.instances.insert(any_node(dice), instance);
+        wanted.instances.insert(node, instance);
     }
     (service(name), wanted)
 }

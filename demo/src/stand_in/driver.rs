@@ -7,7 +7,7 @@ use std::{
 };
 use tenure_agent::driver::{Driver, DriverError, DriverFuture, PresenceSender, PresenceWatch};
 use tenure_client::core::{
-    Endpoint, Health, Millis, Note, Position, Presence, Rejoin,
+    Endpoint, Health, Millis, Note, Position, Presence, Rejoin, Writes,
     agent::{Action, ActionResult, Observation, Observed},
 };
 use tokio::{task::JoinHandle, time::sleep};
@@ -100,9 +100,23 @@ impl StandIn {
             },
             position: self.last.position.clone(),
             stalled: Millis(if is_stalled { stalled } else { 0 }),
+            writes: if health == Health::Healthy {
+                self.probe().await
+            } else {
+                Writes::Unknown
+            },
             note: Note::new(&note).unwrap_or_default(),
             ..Observation::nothing()
         }
+    }
+
+    /// Asks whether a write would be taken. A real key would show as a lost write after each failover.
+    async fn probe(&mut self) -> Writes {
+        if self.last.role != Observed::Writable {
+            return Writes::Unknown;
+        }
+        let asked = ask(&mut self.watching, &self.address, "TEST").await;
+        asked.map_or(Writes::Failing, |_| Writes::Confirmed)
     }
 
     async fn carry_out(&mut self, action: Action) -> Result<ActionResult, DriverError> {

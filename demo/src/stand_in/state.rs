@@ -60,14 +60,20 @@ pub struct State {
 }
 
 impl State {
-    /// A write of a client. The error is the answer to the client.
-    pub fn set(&mut self, key: &str, value: &str) -> Result<u64, &'static str> {
+    /// Whether a write would be taken now. The error is the answer to the client.
+    fn admit(&self) -> Result<(), &'static str> {
         if self.role != Role::Primary {
             return Err("READONLY this instance takes no writes");
         }
         if self.attached.len() < self.least {
             return Err("NOREPLICAS too few replicas are attached");
         }
+        Ok(())
+    }
+
+    /// A write of a client. The error is the answer to the client.
+    pub fn set(&mut self, key: &str, value: &str) -> Result<u64, &'static str> {
+        self.admit()?;
         if self.values.len() >= KEYS_MAX && !self.values.contains_key(key) {
             return Err("FULL there is no room for another key");
         }
@@ -104,6 +110,7 @@ impl State {
     pub fn obey(&mut self, words: &[&str]) -> Result<(), String> {
         match words {
             ["STATE"] => {}
+            ["TEST"] => self.admit()?,
             ["PROMOTE", epoch, least] => {
                 let (epoch, least) = (number(epoch)?, number(least)?);
                 if self.role != Role::Primary || self.epoch != epoch {

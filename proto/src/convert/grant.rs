@@ -6,7 +6,7 @@ use super::{
     automation::control_loss,
     cluster::server_id,
     field,
-    node::node_id,
+    node::{lifecycle, node_id},
     orders::orders,
 };
 use crate::{ParseError, v1};
@@ -35,6 +35,7 @@ impl TryFrom<v1::Grant> for Grant {
             drift_permille: wire.drift_permille,
             control_loss: control_loss("control_loss", wire.control_loss)?,
             pledge_max: Millis(wire.pledge_max_ms),
+            lifecycle: lifecycle("lifecycle", wire.lifecycle)?,
             directives,
         })
     }
@@ -54,6 +55,7 @@ impl From<&Grant> for v1::Grant {
             drift_permille: grant.drift_permille,
             control_loss: v1::ControlLoss::from(grant.control_loss).into(),
             pledge_max_ms: grant.pledge_max.0,
+            lifecycle: v1::Lifecycle::from(grant.lifecycle).into(),
             directives: grant.directives.iter().map(Into::into).collect(),
         }
     }

@@ -4,6 +4,7 @@ use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use tenure_core::{
     Epoch, Heartbeat, InstanceStatus, Millis, Presence, PrimaryState, Rejoin, Returned, Surveyed,
+    Writes,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
 };
 
@@ -97,6 +98,11 @@ impl TryFrom<v1::InstanceStatus> for InstanceStatus {
             linked: wire.linked,
             data_intact: wire.data_intact,
             stalled: Millis(wire.stalled_ms),
+            writes: match field::known("writes", wire.writes)? {
+                v1::Writes::Unknown => Writes::Unknown,
+                v1::Writes::Confirmed => Writes::Confirmed,
+                v1::Writes::Failing => Writes::Failing,
+            },
             sees_primary: wire.sees_primary,
             surveyed: field::optional("surveyed", wire.surveyed)?,
             returned: field::optional("returned", wire.returned)?,
@@ -116,6 +122,11 @@ impl From<&InstanceStatus> for v1::InstanceStatus {
             linked: status.linked,
             data_intact: status.data_intact,
             stalled_ms: status.stalled.0,
+            writes: i32::from(match status.writes {
+                Writes::Unknown => v1::Writes::Unknown,
+                Writes::Confirmed => v1::Writes::Confirmed,
+                Writes::Failing => v1::Writes::Failing,
+            }),
             sees_primary: status.sees_primary,
             surveyed: status.surveyed.as_ref().map(Into::into),
             returned: status.returned.as_ref().map(Into::into),

@@ -70,15 +70,15 @@ mod tests {
                 message("no_primary", "", "has no primary"),
             ),
             (
-                Problem::InstancesFailing(2),
-                message("instances_failing", "2", "2 instance(s) failing"),
+                Problem::ItemsLackCopies(2),
+                message("items_lack_copies", "2", "2 item(s) with too few copies"),
             ),
             (
-                Problem::TooFewPeers { have: 1, need: 2 },
+                Problem::TooFewHolders { have: 1, need: 2 },
                 message(
-                    "too_few_peers",
+                    "too_few_holders",
                     r#"{"have":1,"need":2}"#,
-                    "1 healthy peer(s) of 2 needed",
+                    "1 healthy holder(s) for 2 copies",
                 ),
             ),
         ];
@@ -92,7 +92,10 @@ mod tests {
     fn an_unreadable_reason_keeps_its_sentence() {
         for (code, values) in [
             ("on_the_moon", r#"{"km":384400}"#),
-            ("primary_unhealthy", r#"{"node":1,"health":"sleepy"}"#),
+            (
+                "instance_unhealthy",
+                r#"{"node":"a","health":"sleepy","why":""}"#,
+            ),
             ("too_few_peers", "{"),
             ("", ""),
         ] {

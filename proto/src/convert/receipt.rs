@@ -193,6 +193,7 @@ impl TryFrom<v1::Receipt> for Receipt {
             },
             stamp: Timestamp(wire.stamp_ms),
             acknowledged: wire.acknowledged,
+            amended: wire.amended,
             returned: field::optional("returned", wire.returned)?,
         })
     }
@@ -214,6 +215,7 @@ impl From<&Receipt> for v1::Receipt {
             timeline: Some(timeline_to_wire(&account.timeline)),
             stamp_ms: receipt.stamp.0,
             acknowledged: receipt.acknowledged,
+            amended: receipt.amended,
             returned: receipt.returned.as_ref().map(Into::into),
         }
     }

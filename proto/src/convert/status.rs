@@ -9,6 +9,7 @@ impl From<Severity> for v1::Severity {
         match severity {
             Severity::Ok => Self::Ok,
             Severity::Warning => Self::Warning,
+            Severity::Unknown => Self::Unknown,
             Severity::Critical => Self::Critical,
         }
     }
@@ -21,6 +22,7 @@ impl TryFrom<v1::Finding> for Finding {
         let severity = match field::known("severity", wire.severity)? {
             v1::Severity::Ok => Severity::Ok,
             v1::Severity::Warning => Severity::Warning,
+            v1::Severity::Unknown => Severity::Unknown,
             v1::Severity::Critical => Severity::Critical,
         };
         Ok(Self {

@@ -370,6 +370,9 @@ pub struct Receipt {
     /// How the old primary returned. Absent until then.
     #[prost(message, optional, tag = "13")]
     pub returned: ::core::option::Option<Returned>,
+    /// The old primary returned with extra writes, and no operator has acknowledged the receipt since.
+    #[prost(bool, tag = "14")]
+    pub amended: bool,
 }
 /// Nested message and enum types in `Receipt`.
 pub mod receipt {
@@ -2494,10 +2497,13 @@ pub struct Batch {
     #[prost(message, repeated, tag = "1")]
     pub commands: ::prost::alloc::vec::Vec<Command>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusRequest {
     #[prost(message, optional, tag = "1")]
     pub consistency: ::core::option::Option<Consistency>,
+    /// If set, the leader answers with the findings and the primary of this service alone. It asks no other server.
+    #[prost(string, tag = "2")]
+    pub service: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Finding {
@@ -2551,10 +2557,9 @@ pub struct PrimaryStatus {
     pub endpoint: ::prost::alloc::string::String,
     #[prost(uint64, tag = "4")]
     pub epoch: u64,
-    /// The primary's latest report: starting, healthy, degraded or failing. It is unknown without a report of this
-    /// incarnation, and unconfirmed while the primary has not taken its role in this epoch.
+    /// Whether the primary takes writes: confirmed, failing, unknown, or moving during a switchover.
     #[prost(string, tag = "5")]
-    pub health: ::prost::alloc::string::String,
+    pub writes: ::prost::alloc::string::String,
     /// The number of replicas that hold every acknowledged write.
     #[prost(uint32, tag = "6")]
     pub replicas_in_sync: u32,
@@ -2703,6 +2708,17 @@ pub struct RaftStatusResponse {
     pub sync_p99_us: ::core::option::Option<u64>,
     #[prost(string, tag = "15")]
     pub cluster: ::prost::alloc::string::String,
+    /// The space on the disk of the data folder.
+    #[prost(uint64, tag = "16")]
+    pub free_bytes: u64,
+    #[prost(uint64, tag = "17")]
+    pub total_bytes: u64,
+    /// The shortest of the latest three syncs of the log.
+    #[prost(uint64, tag = "18")]
+    pub sync_ms: u64,
+    /// Why the server cannot find its data folder. Empty if it can.
+    #[prost(string, tag = "19")]
+    pub folder_lost: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddServerRequest {
@@ -2800,6 +2816,8 @@ pub enum Severity {
     Ok = 0,
     Warning = 1,
     Critical = 2,
+    /// The evidence is old or missing. This ranks between a warning and critical.
+    Unknown = 3,
 }
 impl Severity {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2811,6 +2829,7 @@ impl Severity {
             Self::Ok => "SEVERITY_OK",
             Self::Warning => "SEVERITY_WARNING",
             Self::Critical => "SEVERITY_CRITICAL",
+            Self::Unknown => "SEVERITY_UNKNOWN",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2819,6 +2838,7 @@ impl Severity {
             "SEVERITY_OK" => Some(Self::Ok),
             "SEVERITY_WARNING" => Some(Self::Warning),
             "SEVERITY_CRITICAL" => Some(Self::Critical),
+            "SEVERITY_UNKNOWN" => Some(Self::Unknown),
             _ => None,
         }
     }
@@ -4269,7 +4289,7 @@ pub struct PrimaryState {
 pub mod primary_state {
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Kind {
-        /// The instance takes no writes in this epoch or an earlier one.
+        /// The instance takes no writes. This is the latest epoch that its agent has heard of.
         #[prost(uint64, tag = "1")]
         Idle(u64),
         /// The instance may take writes in this epoch.
@@ -4313,6 +4333,9 @@ pub struct InstanceStatus {
     /// Only for a holder of copies of items.
     #[prost(message, optional, tag = "12")]
     pub holder: ::core::option::Option<HolderStatus>,
+    /// Only for a primary.
+    #[prost(enumeration = "Writes", tag = "13")]
+    pub writes: i32,
 }
 /// The report of a holder of copies about itself and its orders.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4414,6 +4437,9 @@ pub struct Grant {
     /// The longest pledge that the member may give, if that is longer than its own lease.
     #[prost(uint64, tag = "12")]
     pub pledge_max_ms: u64,
+    /// The lifecycle of the member's node.
+    #[prost(enumeration = "Lifecycle", tag = "13")]
+    pub lifecycle: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Directive {
@@ -4555,6 +4581,37 @@ impl Presence {
             "PRESENCE_RUNNING" => Some(Self::Running),
             "PRESENCE_EXITED" => Some(Self::Exited),
             "PRESENCE_UNKNOWN" => Some(Self::Unknown),
+            _ => None,
+        }
+    }
+}
+/// The result of the latest test write at a primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Writes {
+    Unknown = 0,
+    /// Confirmed, by as many replicas as the policy demands.
+    Confirmed = 1,
+    Failing = 2,
+}
+impl Writes {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unknown => "WRITES_UNKNOWN",
+            Self::Confirmed => "WRITES_CONFIRMED",
+            Self::Failing => "WRITES_FAILING",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "WRITES_UNKNOWN" => Some(Self::Unknown),
+            "WRITES_CONFIRMED" => Some(Self::Confirmed),
+            "WRITES_FAILING" => Some(Self::Failing),
             _ => None,
         }
     }

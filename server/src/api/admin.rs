@@ -10,6 +10,8 @@ use tonic::{Request, Response, Status};
 mod operate;
 mod status;
 
+pub(super) use status::Verdicts;
+
 /// Entries of history in an answer: the default and the maximum.
 const HISTORY_DEFAULT: usize = 100;
 const HISTORY_MAX: usize = 10_000;
@@ -18,13 +20,18 @@ pub(super) struct Service {
     consensus: Consensus,
     control: Control,
     reads: Reads,
-    verdicts: status::Verdicts,
+    verdicts: std::sync::Arc<Verdicts>,
 }
 
 impl Service {
-    pub(super) fn new(consensus: Consensus, control: Control, reads: Reads) -> Self {
+    pub(super) fn new(
+        consensus: Consensus,
+        control: Control,
+        reads: Reads,
+        verdicts: std::sync::Arc<Verdicts>,
+    ) -> Self {
         Self {
-            verdicts: status::Verdicts::new(consensus.clone(), control.clone(), reads.clone()),
+            verdicts,
             consensus,
             control,
             reads,
@@ -68,9 +75,7 @@ impl v1::admin_server::Admin for Service {
         request: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusResponse>, Status> {
         let author = parse::author(&request, "")?;
-        let verdict = self
-            .verdicts
-            .answer(&author, request.into_inner().consistency);
+        let verdict = self.verdicts.answer(&author, request.into_inner());
         verdict.await.map(Response::new)
     }
 

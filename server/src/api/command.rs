@@ -3,7 +3,7 @@
 use super::refusal;
 use crate::{caller::Author, clock, consensus::Consensus};
 use tenure_core::{
-    Ask, Command, Done, Envelope, Outcome, RequestId, ServiceName, copies::CopiesCommand,
+    Ask, Command, Done, Envelope, Outcome, Problem, RequestId, ServiceName, copies::CopiesCommand,
 };
 use tenure_storage::format::encode_command;
 use tenure_storage::types::Payload;
@@ -53,6 +53,42 @@ pub(super) fn permit(
     ))
 }
 
+/// Keeps the reserve of a full disk for failovers, and for the commands that end the trouble. A server whose disk runs
+/// out stops, and cannot start again.
+fn check_space(consensus: &Consensus, command: &Command) -> Result<(), Status> {
+    let Some(disk) = consensus
+        .disk()
+        .ok()
+        .filter(|it| it.is_full() && consensus.leads())
+    else {
+        return Ok(());
+    };
+    let helps = matches!(
+        command,
+        Command::Access(_)
+            | Command::OpenClient
+            | Command::JoinNode { .. }
+            | Command::Acknowledge { .. }
+            | Command::RemoveNode { .. }
+            | Command::RemoveService { .. }
+            | Command::RemoveInstance { .. }
+            | Command::RemovePin { .. }
+            | Command::RemovePause { .. }
+    );
+    let (id, what) = (
+        consensus.id(),
+        Problem::DiskFull {
+            free: disk.free,
+            total: disk.total,
+        },
+    );
+    if helps {
+        Ok(())
+    } else {
+        Err(refusal::overloaded(format!("server {id}: {what}")))
+    }
+}
+
 /// Commits a command. `field` is the field of the request that has its content.
 pub(super) async fn commit(
     consensus: &Consensus,
@@ -62,6 +98,7 @@ pub(super) async fn commit(
     command: Command,
 ) -> Result<Outcome, Status> {
     permit(consensus, author, &command)?;
+    check_space(consensus, &command)?;
     let payload = encode_command(&Envelope {
         by: author.by.clone(),
         request,
@@ -74,6 +111,15 @@ pub(super) async fn commit(
         return Err(refusal::invalid(format!(
             "{field}: needs {bytes} bytes, and the limit for one log entry is {ENTRY_BYTES_MAX}; \
              send it in parts"
+        )));
+    }
+    if let Some((by, access)) = author.by.as_ref().zip(consensus.access())
+        && consensus.leads()
+        && !access.budgets.take(by, payload.len())
+    {
+        let most = super::budget::BYTES_PER_S >> 20;
+        return Err(refusal::overloaded(format!(
+            "{by} has written more than {most} MiB a second; slow down"
         )));
     }
     let outcome = consensus.propose(Payload(payload)).await;

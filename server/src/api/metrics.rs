@@ -18,6 +18,7 @@ use tenure_storage::work;
 use tokio::sync::Mutex;
 use tonic::{Code, Status};
 
+use super::admin::Verdicts;
 use super::gate::Gate;
 use super::read::Reads;
 use crate::caller::Caller;
@@ -42,6 +43,7 @@ pub(super) fn route(
     consensus: &Consensus,
     reads: &Reads,
     control: &Control,
+    verdicts: &Arc<Verdicts>,
     hub: &Arc<HeartbeatHub>,
 ) -> MethodRouter {
     tokio::spawn(count_leaders(consensus.clone()));
@@ -50,7 +52,7 @@ pub(super) fn route(
         consensus: consensus.clone(),
         reads: reads.clone(),
         hub: hub.clone(),
-        view: leader::View::new(consensus.clone(), control.clone()),
+        view: leader::View::new(consensus.clone(), control.clone(), verdicts.clone()),
     }));
     let gate = Gate::new(consensus.clone(), reads.clone());
     get(move |request: Request| async move {

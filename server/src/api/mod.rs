@@ -3,6 +3,7 @@
 
 mod access;
 mod admin;
+pub(crate) mod budget;
 mod calls;
 mod command;
 mod copies;
@@ -52,7 +53,12 @@ pub async fn routes(
         reads: reads.clone(),
     });
     let directory = directory::Directory::new(consensus.clone(), reads.clone());
-    let scrape = metrics::route(&consensus, &reads, &control, &hub);
+    let verdicts = Arc::new(admin::Verdicts::new(
+        consensus.clone(),
+        control.clone(),
+        reads.clone(),
+    ));
+    let scrape = metrics::route(&consensus, &reads, &control, &verdicts, &hub);
     let count = axum::middleware::from_fn_with_state(consensus.meters().clone(), metrics::count);
     let discovery = Arc::new(discovery::Service::new(consensus.clone(), reads.clone()));
     let copies = copies::Service::new(
@@ -66,6 +72,7 @@ pub async fn routes(
         consensus.clone(),
         control,
         reads.clone(),
+        verdicts,
     ));
     let calls = CallsServer::new(calls::Service {
         consensus: consensus.clone(),
@@ -82,10 +89,6 @@ pub async fn routes(
     health
         .set_serving::<SessionServer<session::Service>>()
         .await;
-    let reflection = tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(DESCRIPTORS)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-        .build_v1()?;
     let grpc = Routes::new(
         DiscoveryServer::from_arc(discovery).max_decoding_message_size(REQUEST_BYTES_MAX),
     )
@@ -96,8 +99,22 @@ pub async fn routes(
     .add_service(access.max_decoding_message_size(access::REQUEST_BYTES_MAX))
     .add_service(health_service.max_decoding_message_size(1 << 10))
     .add_service(calls.max_decoding_message_size(CALL_BYTES_MAX))
-    .add_service(reflection);
+    .add_service(reflection().build_v1()?)
+    // Python's client, and many older ones, speak only this version.
+    .add_service(reflection().build_v1alpha()?);
     let routes = http::beside(gate.around(grpc), consensus, reads, web);
     let routes = routes.into_axum_router().route("/metrics", scrape);
     Ok((routes.layer(count).into(), directory))
+}
+
+/// Describes the services of this port. The descriptors also have `Pledge`, which only agents serve.
+fn reflection() -> tonic_reflection::server::Builder<'static> {
+    let own = ["Access", "Admin", "Calls", "Copies", "Discovery", "Session"];
+    let all = tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(DESCRIPTORS)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+        .with_service_name("grpc.health.v1.Health");
+    own.into_iter().fold(all, |all, name| {
+        all.with_service_name(format!("tenure.v1.{name}"))
+    })
 }

@@ -5,12 +5,14 @@
 //! - It removes expired pins and pauses.
 //! - It raises the feature level once every server understands the new commands.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use tenure_core::{Command, Endpoint, NodeRef, ServerId, ServerStatus, Settings, State, Timestamp};
-use tokio::time::timeout;
+use tenure_core::{
+    Command, Endpoint, NodeRef, Revision, ServerId, ServerStatus, Settings, State, Timestamp,
+};
+use tokio::time::{Instant, timeout};
 
 use super::{Consensus, SHORT, group, membership, own};
 use crate::clock;
@@ -19,11 +21,46 @@ use crate::error::MembershipError;
 /// How often the leader checks pins and pauses, and retries what failed before.
 const EVERY: Duration = Duration::from_secs(1);
 
+/// When each pause and pin ends, by a clock that does not jump. A jump of the wall clock would end a pause early, and
+/// allow the failover that the operator has forbidden. Followers keep this too, because one of them may lead then.
+struct Ends {
+    /// Both clocks at the previous look. A record that is new now was set after that.
+    looked: (Timestamp, Instant),
+    /// The end of each record, by its revision and its `until`. None if that is too far away for the clock.
+    known: BTreeMap<(Revision, Timestamp), Option<Instant>>,
+}
+
+impl Ends {
+    fn new(wall: Timestamp) -> Self {
+        let (looked, known) = ((wall, Instant::now()), BTreeMap::new());
+        Self { looked, known }
+    }
+
+    fn look(&mut self, state: &State, wall: Timestamp) {
+        let (then, at) = std::mem::replace(&mut self.looked, (wall, Instant::now()));
+        let pins = state.pins().values().map(|it| (it.modified, it.until));
+        let pauses = state.pauses().values().map(|it| (it.modified, it.until));
+        let limited = pins
+            .chain(pauses)
+            .filter_map(|(set, until)| Some((set, until?)));
+        let end = |key: (Revision, Timestamp)| {
+            let new = || at.checked_add(Duration::from_millis(key.1.0.saturating_sub(then.0)));
+            (key, self.known.get(&key).copied().unwrap_or_else(new))
+        };
+        self.known = limited.map(end).collect();
+    }
+
+    fn is_over(&self, set: Revision, until: Option<Timestamp>) -> bool {
+        let end = until.and_then(|until| *self.known.get(&(set, until))?);
+        end.is_some_and(|end| end <= Instant::now())
+    }
+}
+
 /// Runs until consensus stops.
 pub(crate) async fn run(consensus: Consensus) {
     let mut changes = consensus.raft().server_metrics();
     let mut links_up = consensus.links().peers.ups();
-    let mut told_retired = false;
+    let (mut told_retired, mut ends) = (false, Ends::new(clock::wall()));
     loop {
         let leads = {
             let metrics = changes.borrow_and_update();
@@ -33,8 +70,11 @@ pub(crate) async fn run(consensus: Consensus) {
         if consensus.is_shutting_down() {
             return;
         }
+        consensus
+            .reader()
+            .read_aside(|state| ends.look(state, clock::wall()));
         if leads {
-            if let Err(error) = lead(&consensus).await {
+            if let Err(error) = lead(&consensus, &ends).await {
                 tracing::debug!(server = %consensus.id(), %error, "a background task of the leader failed; retrying");
             }
         } else if !told_retired && is_retired(&consensus) {
@@ -64,7 +104,7 @@ fn is_retired(consensus: &Consensus) -> bool {
 }
 
 /// Runs every duty once, on a state that has everything that earlier leaders committed.
-async fn lead(consensus: &Consensus) -> Result<(), MembershipError> {
+async fn lead(consensus: &Consensus, ends: &Ends) -> Result<(), MembershipError> {
     let index = match consensus.read_index().await {
         Ok(index) => index,
         // This server does not lead any more, or not yet.
@@ -77,10 +117,9 @@ async fn lead(consensus: &Consensus) -> Result<(), MembershipError> {
         return Ok(());
     }
     let servers = group::status(consensus.raft()).servers;
-    let now = clock::wall();
     let due = consensus
         .reader()
-        .read_aside(|state| commands(consensus, state, &servers, now));
+        .read_aside(|state| commands(consensus, state, &servers, ends));
     for command in due {
         // Each command names the fact that it was decided on. A reject means that the fact has changed.
         match own::commit(consensus, command).await {
@@ -97,7 +136,7 @@ fn commands(
     consensus: &Consensus,
     state: &State,
     servers: &[group::PeerStatus],
-    now: Timestamp,
+    ends: &Ends,
 ) -> Vec<Command> {
     let mut due = Vec::new();
     for known in servers {
@@ -119,15 +158,18 @@ fn commands(
             }
         }
     }
-    let expired = |until: &Option<Timestamp>| until.is_some_and(|until| until <= now);
-    for pin in state.pins().values().filter(|pin| expired(&pin.until)) {
+    for pin in state
+        .pins()
+        .values()
+        .filter(|pin| ends.is_over(pin.modified, pin.until))
+    {
         due.push(Command::RemovePin {
             node: NodeRef::Id(pin.node),
             expected: pin.modified,
         });
     }
     let pauses = state.pauses().values();
-    for pause in pauses.filter(|pause| expired(&pause.until)) {
+    for pause in pauses.filter(|pause| ends.is_over(pause.modified, pause.until)) {
         due.push(Command::RemovePause {
             scope: pause.scope.clone(),
             expected: pause.modified,
@@ -201,6 +243,30 @@ async fn finish_changes(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_lasts_its_time_whatever_the_wall_clock_does() {
+        const HOUR: u64 = 3_600_000;
+        for jumped in [0, 7 * HOUR] {
+            let (mut state, mut ends) = (State::default(), Ends::new(Timestamp(5 * HOUR)));
+            let (until, modified) = (Some(Timestamp(6 * HOUR)), Revision(7));
+            let (scope, reason) = (tenure_core::Scope::Cluster, tenure_core::Note::default());
+            state.put(tenure_core::Record::Pause(
+                tenure_core::Pause {
+                    scope,
+                    until,
+                    reason,
+                    modified,
+                }
+                .into(),
+            ));
+            for is_over in [false, true] {
+                tokio::time::advance(Duration::from_millis(HOUR / 2)).await;
+                ends.look(&state, Timestamp(jumped));
+                assert_eq!(ends.is_over(modified, until), is_over);
+            }
+        }
+    }
     use crate::error::Peer;
 
     const NEWEST: u32 = Settings::FEATURE_LEVEL_SUPPORTED;

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures::future::join_all;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
@@ -23,6 +24,9 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(15);
 /// The same limit for a reachable learner: it may be receiving a snapshot, and the leader sees no progress of
 /// that.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// How long a voter may take to show that it lives.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 type Change = ChangeMembers<u64, ServerAddr>;
 
@@ -169,6 +173,9 @@ pub(super) async fn remove(consensus: &Consensus, id: ServerId) -> Result<(), Me
             "server {id} is the only voter: add another one first"
         )));
     }
+    if known.is_some_and(|known| known.voter) {
+        check_quorum_without(consensus, &status.servers, id).await?;
+    }
     if let Some(known) = known {
         remember(consensus, &known.peer).await?;
     }
@@ -184,6 +191,36 @@ pub(super) async fn remove(consensus: &Consensus, id: ServerId) -> Result<(), Me
         return Err(ProposeError::NotLeader { leader }.into());
     }
     leave(consensus, id).await
+}
+
+/// Promise 11: refuses a removal that leaves no majority that answers. Without a quorum no later change could undo it.
+async fn check_quorum_without(
+    consensus: &Consensus,
+    servers: &[group::PeerStatus],
+    id: ServerId,
+) -> Result<(), MembershipError> {
+    let stay = servers.iter().filter(|it| it.voter && it.peer.id != id);
+    // An open connection proves nothing, because a frozen server keeps it. So ask each server now.
+    let is_silent = async |peer: &Peer| {
+        let asked = timeout(
+            ANSWER_WITHIN,
+            consensus.links().hello(peer.id.0, &peer.raft),
+        );
+        let answers =
+            peer.id == consensus.id() || asked.await.is_ok_and(|it| it.is_ok_and(|it| it.formed));
+        (!answers).then(|| peer.id.to_string())
+    };
+    let asked = join_all(stay.map(|it| is_silent(&it.peer))).await;
+    let (voters, silent) = (asked.len(), Vec::from_iter(asked.into_iter().flatten()));
+    if (voters - silent.len()) * 2 > voters {
+        return Ok(());
+    }
+    Err(MembershipError::Invalid(format!(
+        "removing server {id} would end the quorum: {} of the {voters} other voters would answer. Server {} does not: \
+         start or remove that one first",
+        voters - silent.len(),
+        silent.join(", ")
+    )))
 }
 
 /// Makes sure that the state has a record of the server. The leader adds these records shortly after the

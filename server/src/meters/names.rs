@@ -53,8 +53,6 @@ pub(crate) const LIFECYCLE: Metric = Metric("node_lifecycle", &["node", "lifecyc
     "1 for the present lifecycle of a node.");
 pub(crate) const PAUSED: Metric = Metric("paused", &["scope", "name"],
     "1 while automation is paused for the cluster, a service or a node.");
-pub(crate) const HAS_PRIMARY: Metric = Metric("service_has_primary", &["service"],
-    "1 if the primary has confirmed its role and serves.");
 pub(crate) const EPOCH: Metric = Metric("service_epoch", &["service"],
     "The epoch; one more at each change of primary.");
 pub(crate) const LOSS: Metric = Metric("service_loss", &["service"],
@@ -87,6 +85,12 @@ pub(crate) const SPACE: Metric = Metric("node_space_bytes", &["service", "node",
     "The free and the used space that a holder of copies last reported.");
 
 // The leader's view. Only the leader exports these.
+pub(crate) const STATUS: Metric = Metric("status", &[],
+    "The verdict of `tenure status`, as its exit code: 0 OK, 1 warning, 2 critical, 3 unknown.");
+pub(crate) const SERVICE_STATUS: Metric = Metric("service_status", &["service"],
+    "The same for one service. With 0 or 1 it serves, with 2 it does not.");
+pub(crate) const FINDINGS: Metric = Metric("findings", &["level", "subject", "code"],
+    "The findings of that verdict.");
 pub(crate) const PEER_LAG: Metric = Metric("raft_peer_lag_entries", &["peer"],
     "Log entries that a server still lacks.");
 pub(crate) const NODE_UP: Metric = Metric("node_up", &["node"],

@@ -15,7 +15,7 @@ use super::StartError;
 use super::limiter::{Limit, limited};
 use super::threads::Threads;
 use crate::config::Config;
-use crate::consensus::{Consensus, duties};
+use crate::consensus::{Consensus, duties, space};
 use crate::control::Control;
 use crate::error::Peer;
 use crate::formation;
@@ -98,6 +98,7 @@ pub(super) async fn assemble(
         tokio::runtime::Handle::current(),
     );
     tokio::spawn(duties::run(consensus.clone()));
+    tokio::spawn(space::keep(consensus.clone()));
     let leadership = consensus.leadership();
     tokio::spawn(relay(raft.clone(), links.clone(), hub.clone(), leadership));
     // Followers refuse to vote for this long after each append of a leader.
@@ -106,8 +107,9 @@ pub(super) async fn assemble(
     let (control, task) = Control::start(&consensus, &hub, raft_lease, &control_thread.handle());
     tokio::spawn(watch_control(task, end.clone()));
     tokio::spawn(async move {
+        let mark = config.formed_file();
         let servers = with_own(config.servers, &own);
-        if let Err(why) = formation::form(id, folder_id, &servers, &raft, &links).await {
+        if let Err(why) = formation::form_once(id, folder_id, &servers, &raft, &links, mark).await {
             tracing::error!(server = id, "{why}");
             end.send_replace(Some(Err(why)));
         }

@@ -168,6 +168,7 @@ pub fn receipt() -> impl Strategy<Value = Receipt> {
             account,
             stamp: Timestamp(stamp),
             acknowledged,
+            amended: returned.is_some(),
             returned,
         },
     )

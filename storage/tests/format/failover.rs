@@ -254,6 +254,7 @@ pub fn receipts() -> Vec<Receipt> {
             account,
             stamp: Timestamp(1_790_000_000_123),
             acknowledged: epoch % 2 == 0,
+            amended: !first,
             returned: (!first).then(|| Returned {
                 epoch: Epoch(epoch),
                 rejoin: Rejoin::Identical,

@@ -58,8 +58,8 @@ fn site() -> Vec<Command> {
         });
         all.push(Command::AddInstance {
             service: service(),
+            endpoint: tenure_core::Endpoint::new(&format!("{named}:80")).expect("endpoint"),
             node: named,
-            endpoint: tenure_core::Endpoint::new("10.0.0.1:80").expect("endpoint"),
             preference: 100,
         });
     }

@@ -65,8 +65,8 @@ fn a_world() -> Vec<Command> {
         });
         all.push(Command::AddInstance {
             service: redis(),
+            endpoint: Endpoint::new(&format!("{node}:6379")).expect("endpoint"),
             node,
-            endpoint: Endpoint::new("10.0.0.1:6379").expect("endpoint"),
             preference: 100,
         });
     }

@@ -149,7 +149,7 @@ mod tests {
         let add_instance = |node| Command::AddInstance {
             service: service.clone(),
             node: NodeRef::Id(NodeId(node)),
-            endpoint: Endpoint::new("10.0.0.1:1").expect("host:port"),
+            endpoint: Endpoint::new(&format!("10.0.0.{node}:1")).expect("host:port"),
             preference: 100,
         };
         let promote = Command::SetPrimary {

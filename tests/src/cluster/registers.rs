@@ -178,7 +178,7 @@ impl Cluster {
         service: &ServiceName,
         node: NodeId,
     ) -> Result<(), ClusterError> {
-        let endpoint = Endpoint::new("10.0.0.1:80").expect("host:port");
+        let endpoint = Endpoint::new(&format!("{service}.n{node}:80")).expect("host:port");
         let command = Command::AddInstance {
             service: service.clone(),
             node: NodeRef::Id(node),

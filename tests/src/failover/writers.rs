@@ -115,6 +115,12 @@ impl Writers {
         *self.count.borrow()
     }
 
+    /// Subscribes to that number.
+    #[must_use]
+    pub fn counts(&self) -> watch::Receiver<u64> {
+        self.count.subscribe()
+    }
+
     /// Waits for `more` acknowledged writes.
     pub async fn acknowledged(&self, more: u64, bound: Duration) -> Result<(), Error> {
         let wanted = self.count() + more;

@@ -16,6 +16,7 @@ mod links;
 mod load;
 mod network;
 mod nodes;
+mod oracle;
 mod place;
 mod run;
 mod seeds;

@@ -27,7 +27,7 @@ mod inflict;
 use inflict::GoingOn;
 
 /// The hosts on which clients run.
-const CLIENTS: [&str; 3] = ["c1", "c2", "library"];
+const CLIENTS: [&str; 4] = ["c1", "c2", "library", "oracle"];
 /// The interval between two steps of the stores.
 const DATA: u128 = 5;
 /// The time limit for forming the cluster and taking the first writes, without faults.
@@ -175,6 +175,8 @@ impl<'a> Run<'a> {
                 Ok(())
             });
         }
+        let oracle = crate::oracle::compare(self.stores.clone(), self.told.clone());
+        self.sim.client(CLIENTS[3], oracle);
         let (told, nodes) = (self.told.clone(), self.nodes.clone());
         self.sim.client(CLIENTS[2], async move {
             let records = library::use_it(told, pause * 3).await?;

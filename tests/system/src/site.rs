@@ -285,6 +285,7 @@ impl Site {
             return;
         }
         primary.acks.insert(id(node).0, replica.log.len());
+        primary.acked_at.insert(id(node).0, now());
         if primary.log.len() > replica.log.len() {
             let have = replica.log.len();
             replica.log.extend_from_slice(&primary.log[have..]);

@@ -55,7 +55,7 @@ function Receipt({ it, epochs }) {
     </div>
     <div class="tiles">
       <${Tile} label="Why" value=${say.cause(it)}>${say.isFailover(it) ? 'Tenure failed over by itself.' : entry?.reason}<//>
-      <${Tile} label="Data" level=${it.completeness.lossless ? 'ok' : 'critical'} value=${say.loss(it)}>${say.proof(it)}<//>
+      <${Tile} label="Data" level=${say.lossLevel(it)} value=${say.loss(it)}>${say.proof(it)}<//>
       <${Tile} label="Without writes" value=${outage === null ? 'Not confirmed' : say.length(outage)}>
         ${outage === null ? `No confirmation of ${it.to} is on record.` : `Until ${it.to} served. Clients may need longer to reconnect.`}
       <//>

@@ -1,7 +1,7 @@
 // The services that keep copies: endangered items first, then the repair, then the room on each node.
 import { html } from '../vendor/preact.js';
 import { useRead } from '../live.js';
-import { Answer, Commands, Head, Mark, Section, Table, node, useFirst } from '../parts.js';
+import { Answer, Commands, Head, Mark, Section, Table, findings, node, useFirst } from '../parts.js';
 import * as say from '../words.js';
 
 const WAITS = {
@@ -64,10 +64,11 @@ function Services({ list, name }) {
   if (!list.length) return html`<${Head} above="Copies" title="No service keeps copies" />`;
   const sum = (of) => list.reduce((total, it) => total + (of(it) ?? 0), 0);
   const [unreadable, lacking] = [sum((it) => it.by_fresh_copies[0]), sum((it) => it.under_replicated)];
-  const title = unreadable ? `${say.count(unreadable, 'item has', 'items have')} no readable copy`
+  const isInDoubt = !unreadable && findings().some((it) => it.what.code === 'items_in_doubt' && (!name || it.subject.values === name));
+  const title = isInDoubt ? 'Not every item is known to be readable' : unreadable ? `${say.count(unreadable, 'item has', 'items have')} no readable copy`
     : lacking ? `${say.count(lacking, 'item lacks', 'items lack')} copies` : 'Every item has its copies';
   return html`
-    <${Head} above=${name ? html`<a href="/copies">Copies</a> · ${name}` : 'Copies'} level=${levelOf(shown[0])} title=${title}>
+    <${Head} above=${name ? html`<a href="/copies">Copies</a> · ${name}` : 'Copies'} level=${isInDoubt ? 'unknown' : levelOf(shown[0])} title=${title}>
       ${say.count(sum((it) => it.items), 'item')} in ${say.count(list.length, 'service')}, ${say.bytes(sum((it) => it.bytes))}.
     <//>
     ${shown.map((it) => html`<${OfService} key=${it.service} it=${it} />`)}${more}

@@ -17,6 +17,7 @@ function verdict(found, services) {
   if (moving) return ['moving', `${moving.primary} is taking over ${moving.name}`];
   if (!status() || services.some((it) => !it.overview)) return ['neutral', 'Asking the leader…'];
   if (say.worst(found) === 'critical') return ['critical', 'Somebody must act'];
+  if (say.worst(found) === 'unknown') return ['unknown', 'Not all services are known to work'];
   if (moved.length) return ['warning', moved.length > 1 ? `${moved.length} services failed over, and serve again` : `${moved[0].subject.values} failed over, and serves again`];
   return found.length ? ['warning', `All services work, with ${say.count(found.length, 'warning')}`] : ['ok', 'All is well'];
 }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use tenure_core::agent::{Observation, Observed};
 use tenure_core::copies::Checksum;
-use tenure_core::{Attributes, Health, Millis, Note, Position, Presence, Rejoin, StoredCopy};
+use tenure_core::{
+    Attributes, Health, Millis, Note, Position, Presence, Rejoin, StoredCopy, Writes,
+};
 
 use super::super::{Capacity, DriverError};
 
@@ -239,6 +241,11 @@ impl Answer {
             role: self.role(presence)?,
             position: self.position()?,
             stalled: Millis(self.number("stalled_ms")?.unwrap_or(0)),
+            writes: match self.number::<u64>("stalled_ms")? {
+                None => Writes::Unknown,
+                Some(0) => Writes::Confirmed,
+                Some(_) => Writes::Failing,
+            },
             note: Note::truncated(self.get("note").unwrap_or_default()),
             attributes: self.attributes()?,
         };

@@ -43,7 +43,8 @@
 //! * `health` = `healthy` (the default while it runs), `starting`, `degraded` or `failing`;
 //! * `linked` = `yes` or `no`, while following;
 //! * a position;
-//! * `stalled_ms`: how long no real write has made progress;
+//! * `stalled_ms`: how long no real write has made progress. 0 says that one was just confirmed. Without this key,
+//!   the verdict on a primary is unknown;
 //! * `run`: a text that changes whenever acknowledged writes may be lost. A replica must then answer `starting` until
 //!   it has them again;
 //! * `pid`: the instance's process on this machine, whose exit the agent then notices at once;
@@ -263,6 +264,7 @@ fn unanswered(error: &DriverError) -> Observation {
         role: Observed::Nothing,
         position: None,
         stalled: Millis(0),
+        writes: tenure_core::Writes::Unknown,
         note: Note::truncated(&error.to_string()),
         attributes: Attributes::default(),
     }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use tenure_core::Presence;
 use tenure_core::agent::{Action, ActionResult, Observation};
 
-use super::super::store::{by_address, warn};
+use super::super::store::{MARK, by_address, warn};
+use super::connection::ask;
 use super::{DriverError, Mysql};
 
 /// How long a server may be silent while its process is busy. One long statement does not silence a
@@ -32,7 +33,36 @@ impl Mysql {
             self.keep_room().await;
             warn(&mut seen, self.connector.room().said());
         }
+        if seen.presence == Presence::Running {
+            self.check_readiness().await;
+            self.supervisor.readiness.report(&mut seen);
+        }
         seen
+    }
+
+    async fn check_readiness(&mut self) {
+        if !self.supervisor.readiness.begin() {
+            return;
+        }
+        let (within, is_managed) = (self.settings.answer_within, self.supervisor.managed);
+        let text = match is_managed {
+            true => {
+                format!("SELECT IF(IS_FREE_LOCK('{MARK}'), GET_LOCK('{MARK}', 0), 1) AS marked")
+            }
+            false => format!("SELECT IS_FREE_LOCK('{MARK}') = 0 AS taken"),
+        };
+        if let Ok(answers) = ask(&mut self.watching, &self.connector, &text, within).await {
+            self.supervisor.readiness.is_taken =
+                answers.iter().flatten().any(|row| row.is_on("taken"));
+        }
+        match self.connector.conn().await {
+            Ok(conn) => {
+                self.supervisor.readiness.unfit = None;
+                // The server logs a connection that ends without a goodbye.
+                let _ = tokio::time::timeout(within, conn.disconnect()).await;
+            }
+            Err(trouble) => self.supervisor.readiness.not_connected(&trouble),
+        }
     }
 
     async fn keep_room(&mut self) {
@@ -49,6 +79,7 @@ impl Mysql {
     }
 
     pub(super) async fn perform(&mut self, action: Action) -> Result<ActionResult, DriverError> {
+        self.supervisor.readiness.allows()?;
         let action = match self.settings.tls {
             // The certificate may contain the name and not the address.
             Some(_) => action,

@@ -73,6 +73,7 @@ impl Mysql {
             role,
             position: self.last_position(),
             stalled: verdict.stalled,
+            writes: verdict.writes,
             note: Note::truncated(&trouble.join("; ")),
             attributes,
         }

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_the_key_and_the_value() {
+    fn an_error_names_the_key() {
         let table = [
             ("", "password_file is not set"),
             ("port = 1", "unknown field `port`, expected one of"),
@@ -195,7 +195,7 @@ mod tests {
             ),
             (
                 "password = 'a'\non_diverged = 'merge'",
-                "unknown variant `merge`, expected `save-and-resync` or `hold`",
+                "unknown variant, expected `save-and-resync` or `hold`",
             ),
             ("password = 'a'\nstart = []", "start = [] names no program"),
             (

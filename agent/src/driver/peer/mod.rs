@@ -122,6 +122,7 @@ impl Peer {
             role: Observed::Peer,
             position: None,
             stalled: Millis(0),
+            writes: tenure_core::Writes::Unknown,
             note: Note::truncated(self.latest.failure.as_deref().unwrap_or_default()),
             attributes: Attributes::new(load.into_iter().collect()).unwrap_or_default(),
         }

@@ -153,7 +153,7 @@ mod tests {
     use tenure_core::ServiceName;
 
     #[test]
-    fn an_error_names_the_key_and_the_value() {
+    fn an_error_names_the_key() {
         let instance = InstanceAt {
             service: ServiceName::new("web").unwrap(),
             endpoint: Endpoint::new("10.0.0.1:80").unwrap(),
@@ -163,7 +163,7 @@ mod tests {
             ("", "missing field `check`"),
             (
                 "check = 'ping'",
-                "unknown variant `ping`, expected one of `http`, `tcp`, `command`",
+                "unknown variant, expected one of `http`, `tcp`, `command`",
             ),
             (
                 "check = 'tcp'\npath = '/'",

@@ -52,10 +52,13 @@ impl Redis {
             self.keep_room().await;
             warn(&mut seen, self.room.said());
         }
+        self.check_readiness().await;
+        self.supervisor.readiness.report(&mut seen);
         seen
     }
 
     pub(super) async fn perform(&mut self, action: Action) -> Result<ActionResult, DriverError> {
+        self.supervisor.readiness.allows()?;
         let within = self.settings.connect_within;
         let action = match self.settings.tls.is_some() {
             // With TLS, the host name stays: the certificate may contain the name and not the address.

@@ -47,6 +47,7 @@ mod observe;
 mod old_clients;
 mod permit;
 mod probe;
+mod readiness;
 mod received;
 mod resync_wait;
 mod roles;
@@ -56,7 +57,7 @@ mod stream;
 mod tail;
 mod upkeep;
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicU32};
 
 use redis::Pipeline;
 use tenure_core::agent::{Action, ActionResult, Observation};
@@ -123,6 +124,8 @@ pub(super) struct Redis {
     connections_at: Option<Instant>,
     /// As primary: how many replicas a write needs.
     acks: Option<u32>,
+    /// The same number for the probe, which runs in its own task.
+    probe_acks: Arc<AtomicU32>,
     followed: Option<Followed>,
     /// The primary of an attach that has not returned. Redis may have carried it out.
     attaching: Option<Followed>,
@@ -152,13 +155,14 @@ impl Redis {
         let SavedReceived { followed, received } =
             received_file.latest().cloned().unwrap_or_default();
         let connector = Connector::new(&settings);
+        let probe_acks = Arc::new(AtomicU32::new(acks.unwrap_or(0)));
         let mut supervisor = Supervisor::new(
             settings.endpoint.clone(),
             settings.connect_within,
             settings.process.clone(),
             LastSeen::new(&instance.folder, &instance.service, last_seen::PATIENCE),
             connector.clone(),
-            KeyWriter::new(connector.clone(), &instance.service),
+            KeyWriter::new(connector.clone(), &instance.service, probe_acks.clone()),
         );
         supervisor.managed = run.is_some();
         Ok(Self {
@@ -183,6 +187,7 @@ impl Redis {
             permits: None,
             connections_at: None,
             acks,
+            probe_acks,
             followed,
             attaching: None,
             verdict: Verdict::default(),

@@ -11,7 +11,7 @@ use super::super::pid::{LocalProcess, has_run_for};
 use super::answer::Answers;
 use super::config_file::Restart;
 use super::fence::FENCE_WORDS;
-use super::info::{Persistence, Process, Replication, is_memory_full};
+use super::info::{Persistence, Process, Replication, is_memory_full, keys};
 use super::roles::replication;
 use super::saved_role::AssignedRole;
 use super::settings::OnRestart;
@@ -23,6 +23,7 @@ const WORDS: &[&str] = &[
     "INFO replication",
     "INFO persistence",
     "INFO memory",
+    "INFO keyspace",
     "CONFIG GET",
 ];
 
@@ -37,18 +38,20 @@ struct Status {
     replication: Replication,
     persistence: Persistence,
     memory_full: bool,
+    keys: u64,
     kept: LiveSettings,
     fenced: bool,
 }
 
 impl Status {
     fn read(answers: &Answers) -> Result<Self, DriverError> {
-        let kept = LiveSettings::read(answers, 4)?;
+        let kept = LiveSettings::read(answers, 5)?;
         Ok(Self {
             process: Process::read(&answers.text(0)?),
             replication: replication(answers, 1)?,
             persistence: Persistence::read(&answers.text(2)?),
             memory_full: is_memory_full(&answers.text(3)?),
+            keys: keys(&answers.text(4)?),
             fenced: kept.acks() == FENCED,
             kept,
         })
@@ -73,7 +76,7 @@ impl Redis {
     pub(super) async fn look(&mut self) -> Observation {
         self.supervisor.tasks();
         let mut pipe = Pipeline::new();
-        for section in ["server", "replication", "persistence", "memory"] {
+        for section in ["server", "replication", "persistence", "memory", "keyspace"] {
             pipe.cmd("INFO").arg(section);
         }
         LiveSettings::add_asking(&mut pipe);
@@ -228,10 +231,15 @@ impl Redis {
         };
         let mut attributes = BTreeMap::from([("version", seen.process.version.clone())]);
         attributes.extend(restart.as_ref().map(|it| ("restart", it.name().to_owned())));
+        // A Redis that never had a replica stays at offset 0, whatever it holds. So the leader needs this to refuse an
+        // empty first primary.
+        attributes
+            .extend((!self.supervisor.managed).then(|| ("empty", (seen.keys == 0).to_string())));
         // Report a high load if Redis would refuse writes, so that the leader promotes another replica. Among equally
         // complete and preferred replicas, the leader chooses the lowest load.
         let refuses = seen.persistence.failing || seen.memory_full;
         attributes.extend(refuses.then(|| ("load", "100".to_owned())));
+        attributes.extend(refuses.then(|| ("unfit", "writes".to_owned())));
         let warning = restart.and_then(|restart| self.warning(restart, &seen.process.file));
         attributes.extend(warning.clone().map(|warning| (WARNING, warning)));
         let remarks = self.upkeep.repairs(Instant::now()).into_iter();
@@ -245,6 +253,7 @@ impl Redis {
             role: seen.role(self.assigned),
             position: seen.replication.position(self.was_primary()),
             stalled: verdict.stalled,
+            writes: verdict.writes,
             note: Note::truncated(&said.join("; ")),
             attributes: Attributes::new(attributes.collect()).unwrap_or_default(),
         }

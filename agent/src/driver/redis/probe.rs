@@ -1,16 +1,22 @@
 //! The probe's write to Redis: a key of its own.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use redis::Value;
 use tenure_core::{Epoch, ServiceName};
 
-use super::super::store::{Outcome, Writer};
+use super::super::error::millis;
+use super::super::store::{CONFIRMED_WITHIN, Outcome, Writer};
 use super::answer::refusal;
 use super::connection::{Connection, Connector, StoreError, TOO_MANY};
 
 /// The prefix of every probe key.
 pub(super) const KEY_PREFIX: &str = "tenure:probe:";
+
+/// Redis checks the timeout of `WAIT` only ten times a second.
+const ANSWER_SPARE: Duration = Duration::from_millis(300);
 
 /// Writes the probe's key.
 #[derive(Clone)]
@@ -18,14 +24,17 @@ pub(super) struct KeyWriter {
     connector: Connector,
     key: String,
     count: u64,
+    /// How many replicas must confirm a write. The driver sets it at each promotion.
+    acks: Arc<AtomicU32>,
 }
 
 impl KeyWriter {
-    pub(super) fn new(connector: Connector, service: &ServiceName) -> Self {
+    pub(super) fn new(connector: Connector, service: &ServiceName, acks: Arc<AtomicU32>) -> Self {
         Self {
             connector,
             key: format!("{KEY_PREFIX}{service}"),
             count: 0,
+            acks,
         }
     }
 }
@@ -50,11 +59,33 @@ impl Writer for KeyWriter {
                 let trouble = self.connector.explained(trouble).await;
                 let said = format!("a write is not answered: {trouble}");
                 let outcome = match matches!(trouble, StoreError::Denied(_)) {
-                    true => Outcome::HeldBack(said),
+                    true => Outcome::Untested(said),
                     false => Outcome::Stuck(said),
                 };
                 (outcome, None)
             }
+        }
+    }
+
+    /// Redis answers a write before any replica has it. So only `WAIT` shows whether they confirm.
+    async fn confirm(&mut self, conn: &mut Connection) -> Outcome {
+        let acks = self.acks.load(Relaxed);
+        if acks == 0 {
+            return Outcome::Written;
+        }
+        let mut pipe = redis::Pipeline::new();
+        pipe.cmd("WAIT").arg(acks).arg(millis(CONFIRMED_WITHIN).0);
+        let answers = conn.ask(&pipe, CONFIRMED_WITHIN + ANSWER_SPARE).await;
+        match answers.as_deref() {
+            Ok([Value::Int(have)]) if *have >= acks.into() => Outcome::Written,
+            Ok([Value::Int(have)]) => {
+                Outcome::HeldBack(format!("{have} of {acks} replica(s) confirm a write"))
+            }
+            Ok([Value::ServerError(error)]) => {
+                Outcome::Untested(format!("WAIT is refused: {}", refusal(error)))
+            }
+            Ok(_) => Outcome::Untested("the answer to WAIT is no number".to_owned()),
+            Err(trouble) => Outcome::Untested(format!("WAIT is not answered: {trouble}")),
         }
     }
 
@@ -68,18 +99,18 @@ impl Writer for KeyWriter {
 }
 
 /// Classifies the answer to a write. `Stuck` is only for faults that a failover would fix. A limit that all
-/// instances share, or a missing right, is `HeldBack`.
+/// instances share is `HeldBack`, and a missing right is `Untested`.
 fn classify(answer: Option<&Value>) -> Outcome {
     let Some(Value::ServerError(error)) = answer else {
         return Outcome::Written;
     };
     let said = refusal(error);
     match error.code() {
-        _ if said.contains(TOO_MANY) => Outcome::HeldBack(said),
+        _ if said.contains(TOO_MANY) => Outcome::Untested(said),
         "NOREPLICAS" => Outcome::HeldBack(format!("too few replicas acknowledge: {said}")),
-        "READONLY" | "LOADING" => Outcome::HeldBack(said),
+        "READONLY" | "LOADING" | "OOM" => Outcome::HeldBack(said),
         "MISCONF" => Outcome::Stuck(format!("writes are refused after a disk error: {said}")),
         "BUSY" => Outcome::Stuck(format!("a script blocks all other commands: {said}")),
-        _ => Outcome::HeldBack(format!("the probe's write is refused: {said}")),
+        _ => Outcome::Untested(format!("the probe's write is refused: {said}")),
     }
 }

@@ -61,6 +61,8 @@ impl Redis {
         }
         self.epoch = epoch;
         self.acks = Some(acks);
+        self.probe_acks
+            .store(acks, std::sync::atomic::Ordering::Relaxed);
         self.supervisor.fence_due = false;
         self.supervisor.quiesced_until = None;
         self.supervisor.probe().turn(Some(epoch));

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use prometheus_client::metrics::histogram::Histogram;
-use tenure_core::{Epoch, Millis, buckets};
+use tenure_core::{Epoch, Millis, Writes, buckets};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -25,12 +25,17 @@ const OVERDUE_AFTER: Duration = Duration::from_millis(250);
 /// cannot ask a store that hangs.
 const SEEN_FOR: Duration = Duration::from_secs(2);
 
+/// A write that is not confirmed within this time counts as failing in the verdict. It need not be a stall.
+pub(in super::super) const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
+
 /// The result of the latest write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in super::super) enum Outcome {
     Written,
-    /// The store refused the write, but the store is not at fault.
+    /// The store refused the write, and refuses those of clients too. Another primary would do no better.
     HeldBack(String),
+    /// The store refused the probe itself. That shows nothing about the writes of clients.
+    Untested(String),
     /// No write makes progress. The text says why.
     Stuck(String),
 }
@@ -69,6 +74,11 @@ pub(in super::super) trait Writer: Send + 'static {
         epoch: Epoch,
     ) -> impl Future<Output = (Outcome, Option<Self::Connection>)> + Send;
 
+    /// Waits until the replicas that the policy demands have the write. Most stores do that before they answer it.
+    fn confirm(&mut self, _conn: &mut Self::Connection) -> impl Future<Output = Outcome> + Send {
+        async { Outcome::Written }
+    }
+
     /// Whether the connection is still open, as far as is known without asking.
     fn is_open(conn: &Self::Connection) -> bool;
 
@@ -81,6 +91,8 @@ struct Progress {
     /// When a write last made progress, or writing began.
     since: Instant,
     outcome: Outcome,
+    /// What the latest write that ended has shown. Forgiving a stall does not change this.
+    writes: Writes,
     /// When the current write was sent.
     sent: Option<Instant>,
     /// The connection of the current write.
@@ -94,9 +106,17 @@ impl Progress {
         Self {
             since: Instant::now(),
             outcome: Outcome::Written,
+            writes: Writes::Unknown,
             sent: None,
             connection: None,
             waits: None,
+        }
+    }
+
+    fn end_write(&mut self, outcome: &Outcome) {
+        (self.sent, self.connection, self.waits) = (None, None, None);
+        if !matches!(outcome, Outcome::Stuck(_)) {
+            self.since = Instant::now();
         }
     }
 
@@ -113,7 +133,13 @@ impl Progress {
         let waited = self.sent.map_or(Duration::ZERO, |sent| sent.elapsed());
         let overdue = waited > patience;
         let stalled = self.since.elapsed();
+        let writes = if waited > CONFIRMED_WITHIN {
+            Writes::Failing
+        } else {
+            self.writes
+        };
         let status = |stalled, why: &str| ProbeStatus {
+            writes,
             stalled: millis(stalled),
             why: Some(why.to_owned()),
         };
@@ -131,14 +157,19 @@ impl Progress {
                 status(stalled.saturating_sub(wait.excused), &wait.why)
             }
             (Outcome::Stuck(why), _) => status(stalled, why),
-            (Outcome::Written | Outcome::HeldBack(_), Some((wait, _))) if overdue => {
+            (Outcome::Written | Outcome::HeldBack(_) | Outcome::Untested(_), Some((wait, _)))
+                if overdue =>
+            {
                 status(stalled, &wait.why)
             }
-            (Outcome::Written | Outcome::HeldBack(_), None) if overdue => {
+            (Outcome::Written | Outcome::HeldBack(_) | Outcome::Untested(_), None) if overdue => {
                 status(stalled, &format!("{write} is not answered"))
             }
-            (Outcome::HeldBack(why), _) => status(Duration::ZERO, why),
-            (Outcome::Written, _) => ProbeStatus::default(),
+            (Outcome::HeldBack(why) | Outcome::Untested(why), _) => status(Duration::ZERO, why),
+            (Outcome::Written, _) => ProbeStatus {
+                writes,
+                ..ProbeStatus::default()
+            },
         }
     }
 }
@@ -146,6 +177,7 @@ impl Progress {
 /// The probe's result: whether writes are stalled, and why.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(in super::super) struct ProbeStatus {
+    pub(in super::super) writes: Writes,
     /// How long no write has made progress.
     pub(in super::super) stalled: Millis,
     /// The reason for the stall, or why the store refuses the probe's writes.
@@ -201,6 +233,7 @@ impl Probe {
             }
             if mode.is_none() {
                 self.forgive();
+                lock(&self.progress).writes = Writes::Unknown;
             }
             *mode = epoch;
             true
@@ -307,17 +340,22 @@ impl<W: Writer> Task<W> {
             }
             // The store refused the probe, not the clients. Their writes may work.
             Err(trouble @ StoreError::Denied(_)) => {
-                Outcome::HeldBack(format!("{} cannot be sent: {trouble}", W::WRITE))
+                Outcome::Untested(format!("{} cannot be sent: {trouble}", W::WRITE))
             }
             Err(trouble) => Outcome::Stuck(format!("{} cannot be sent: {trouble}", W::WRITE)),
         };
+        // Replicas that do not confirm are no fault of the primary. So that wait must not count as a stall.
+        lock(&self.progress).end_write(&outcome);
+        let outcome = match (outcome, &mut self.conn) {
+            (Outcome::Written, Some(conn)) => self.writer.confirm(conn).await,
+            (outcome, _) => outcome,
+        };
         let mut progress = lock(&self.progress);
-        progress.sent = None;
-        progress.connection = None;
-        progress.waits = None;
-        if !matches!(outcome, Outcome::Stuck(_)) {
-            progress.since = Instant::now();
-        }
+        progress.writes = match outcome {
+            Outcome::Written => Writes::Confirmed,
+            Outcome::HeldBack(_) | Outcome::Stuck(_) => Writes::Failing,
+            Outcome::Untested(_) => Writes::Unknown,
+        };
         progress.outcome = outcome;
     }
 }

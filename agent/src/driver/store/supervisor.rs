@@ -48,6 +48,7 @@ pub(in super::super) struct Supervisor {
     last_seen: LastSeen,
     /// Whether the agent has ever sent this instance a command. The driver changes no instance before that.
     pub(in super::super) managed: bool,
+    pub(in super::super) readiness: super::Readiness,
     /// The instance was restarted and is not fenced yet.
     pub(in super::super) fence_due: bool,
     pub(in super::super) quiesced_until: Option<Instant>,
@@ -79,6 +80,7 @@ impl Supervisor {
             settings,
             last_seen,
             managed: false,
+            readiness: super::Readiness::default(),
             fence_due: false,
             quiesced_until: None,
             writable: false,

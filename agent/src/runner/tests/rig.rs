@@ -105,6 +105,7 @@ fn start(kept: &PersistentState) -> Start {
         agent: None,
         services: vec![service()],
         kept: Some(kept.clone()),
+        epochs: Default::default(),
         heartbeat: Millis(50),
         lease: Millis(1_000),
     }
@@ -250,6 +251,7 @@ impl Rig {
             drift_permille: 10,
             control_loss: self.control_loss,
             pledge_max: Millis(0),
+            lifecycle: tenure_core::Lifecycle::Active,
             directives: vec![directive],
         };
         self.grants.send(grant).unwrap();

@@ -1,6 +1,6 @@
 //! Directives: what each instance of a service should be. Nothing here changes any state.
 
-use super::{ServiceState, Stage, View, verdict};
+use super::{ServiceState, Stage, View, restraint, verdict};
 use crate::{
     Cause, Directive, Epoch, LossPolicy, Member, Millis, NodeId, Pledger, Presence, Role,
     ServiceName, Wanted, decision::SwitchoverStep,
@@ -42,7 +42,12 @@ impl ServiceState {
         // A leader without a quorum must not stop a working primary. Its grants carry no lease, so the
         // primary serves only until its lease ends.
         let contested = view.may_grant() && self.observed.leases.others(member, view.now);
-        if contested || verdict::must_not_resume(view, &self.observed) {
+        // The primary of an old epoch must not start again. One that serves is not stopped on another agent's word.
+        let is_idle = view
+            .primary_status()
+            .is_none_or(|it| it.primary_state.writes_in().is_none());
+        let is_outdated = is_idle && restraint::later_epoch(view).is_err();
+        if contested || is_outdated || verdict::must_not_resume(view, &self.observed) {
             return standby;
         }
         Directive {

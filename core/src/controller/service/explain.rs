@@ -2,18 +2,24 @@
 
 use super::{
     RETRY_AFTER, ServiceState, Stage, View, candidates,
-    failover::Failover,
+    failover::{Failover, choose_automatically},
     observed::Observed,
-    restraint,
+    restraint, serving,
     verdict::{self, Verdict},
 };
-use crate::controller::{Explanation, Forecast, ServiceForecast, cluster::TAKEOVER};
-use crate::decision::{Activity, Fact, Hold, Pledge};
-use crate::{Finding, Problem, Severity};
-use crate::{Millis, NodeId, planner::failover::choose};
+use crate::controller::{
+    Explanation, Forecast, ServiceForecast,
+    cluster::{MemberState, TAKEOVER},
+};
+use crate::decision::{Activity, Fact, Hold, PassedOver, Pledge, SwitchoverStep};
+use crate::{Cause, Finding, Problem, Severity, Writes, status::count};
+use crate::{Millis, NodeId};
 
 /// Time for a commit and a promotion, at best and at worst. A forecast adds it to the outage.
 const COMMIT: (Millis, Millis) = (Millis(2), Millis(50));
+
+/// A successor that applies writes this late is a finding.
+const LAG_MAX: Millis = Millis(3_000);
 
 impl ServiceState {
     pub fn explain(&self, view: &View<'_>) -> Explanation {
@@ -23,29 +29,72 @@ impl ServiceState {
         }
     }
 
-    /// Says why no primary serves, or why none could take over from the one that does.
-    pub fn finding(&self, view: &View<'_>) -> Option<Finding> {
-        let (state, subject) = (view.ctx.state, view.name.into());
-        if !state.has_serving_primary(view.name) {
-            return Some(
-                match self.activity(view).map_or_else(|| self.intent(view), Ok) {
-                    Ok(doing) => Problem::Moving(doing).of(subject, Severity::Warning),
-                    // The log lags behind the leader, which has already heard that the primary serves.
-                    Err(hold) if hold.is_serving() => {
-                        Problem::Held(hold).of(subject, Severity::Warning)
-                    }
-                    Err(hold) => Problem::Held(hold).of(subject, Severity::Critical),
-                },
-            );
+    /// Says whether the primary takes writes, what the leader does if not, and whether it would be replaced.
+    pub fn findings(&self, view: &View<'_>) -> Vec<Finding> {
+        let of = |what: Problem, severity| what.of(view.name.into(), severity);
+        let doing = || self.activity(view).map_or_else(|| self.intent(view), Ok);
+        let doing = |severity| match doing() {
+            Ok(doing) => Some(of(Problem::Moving(doing), severity)),
+            Err(hold) => (!hold.is_steady()).then(|| of(Problem::Held(hold), severity)),
+        };
+        let Some(primary) = view.primary_node() else {
+            let none = of(Problem::NoPrimary, Severity::Critical);
+            return [none]
+                .into_iter()
+                .chain(doing(Severity::Critical))
+                .collect();
+        };
+        let (node, (writes, why)) = (view.ctx.name_of(primary), serving::writes(view, primary));
+        let is_watched = view.primary().is_some() || view.ctx.state.is_kept_by_agents(view.name);
+        let (what, severity) = match writes {
+            Writes::Confirmed => {
+                return self
+                    .weaknesses(view)
+                    .map(|it| of(it, Severity::Warning))
+                    .collect();
+            }
+            _ if self.is_handing_over() => return Vec::from_iter(doing(Severity::Warning)),
+            Writes::Failing => (Problem::WritesFail { node, why }, Severity::Critical),
+            Writes::Unknown if is_watched => {
+                (Problem::WritesUnknown { node, why }, Severity::Unknown)
+            }
+            Writes::Unknown => (Problem::Unwatched { node }, Severity::Unknown),
+        };
+        let mut found = vec![of(what, severity)];
+        if is_watched {
+            found.extend(doing(severity));
+            found.extend(too_few_replicas(view).map(|it| of(it, Severity::Warning)));
         }
-        // Only an operator moves a primary without agents.
-        if view.policy.replicas == 0 || !state.is_kept_by_agents(view.name) {
-            return None;
+        found
+    }
+
+    /// Whether a planned switchover holds the writes back. It does so for a second at most.
+    fn is_handing_over(&self) -> bool {
+        let Stage::Switchover(switchover) = &self.stage else {
+            return false;
+        };
+        switchover.change.cause != Cause::Stuck && switchover.step() != SwitchoverStep::Approach
+    }
+
+    /// Why a service that takes writes might not survive the next fault.
+    fn weaknesses(&self, view: &View<'_>) -> impl Iterator<Item = Problem> {
+        let unguarded = self.unguarded(view).map(Problem::Unguarded);
+        let lags = self.successor(view).ok().and_then(|to| {
+            let (node, lag) = (view.ctx.name_of(to), lag(view, to));
+            (lag >= LAG_MAX).then_some(Problem::SuccessorLags { node, lag })
+        });
+        unguarded
+            .into_iter()
+            .chain(lags)
+            .chain(too_few_replicas(view))
+    }
+
+    /// The hold that the loss of the primary would end in. A policy without replicas asks for no failover.
+    fn unguarded(&self, view: &View<'_>) -> Option<Hold> {
+        match view.policy.replicas {
+            0 => restraint::log_is_current(view).err(),
+            _ => self.successor(view).err(),
         }
-        // A pause and an unacknowledged failover have their own findings.
-        let is_told = |hold: &Hold| matches!(hold, Hold::AntiFlap { .. } | Hold::Paused { .. });
-        let hold = self.successor(view).err().filter(|hold| !is_told(hold))?;
-        Some(Problem::Unguarded(hold).of(subject, Severity::Warning))
     }
 
     /// The change of primary that is under way.
@@ -63,46 +112,63 @@ impl ServiceState {
 
     /// What a steady service is about to do, or why it does nothing.
     fn intent(&self, view: &View<'_>) -> Result<Activity, Hold> {
-        if view.assignment.primary.is_none() {
+        let Some(primary) = view.primary_node() else {
+            restraint::log_is_current(view)?;
             let service = view.name.clone();
             return Err(Hold::NoPrimary { service });
-        }
+        };
         let held = self.held.as_ref().map(|(hold, _)| hold.clone());
         match verdict::judge(view, &self.observed) {
             Verdict::Failed(verdict::Failed { cause, .. }) => {
                 restraint::check(view)?;
                 held.map_or(Ok(Activity::FailoverDue { cause }), Err)
             }
-            Verdict::Watching(hold) | Verdict::AgentGrace(hold) => Err(hold),
-            Verdict::Fine => Err(held.unwrap_or_else(|| self.readiness(view))),
+            Verdict::Watching(hold) | Verdict::AgentGrace(hold) => {
+                restraint::log_is_current(view).and(Err(hold))
+            }
+            Verdict::Fine => Err(held.unwrap_or_else(|| self.readiness(view, primary))),
         }
     }
 
     /// Says whether another instance could take over. Without this, an operator reads that all is well until
     /// the primary dies.
-    fn readiness(&self, view: &View<'_>) -> Hold {
+    fn readiness(&self, view: &View<'_>, primary: NodeId) -> Hold {
         let status = view.primary_status();
         if status.is_none_or(|status| status.primary_state.writes_in().is_none()) {
             return Hold::RoleNotTaken;
         }
-        match self.successor(view).map_err(Box::new) {
-            Err(hold) if view.policy.replicas > 0 => Hold::Unguarded { hold },
-            Ok(_) | Err(_) => Hold::Serving,
+        let node = view.ctx.name_of(primary);
+        match serving::writes(view, primary) {
+            (Writes::Failing, why) => Hold::WritesFail { node, why },
+            (Writes::Unknown, why) => Hold::WritesUnknown { node, why },
+            (Writes::Confirmed, _) => {
+                let unguarded = self.unguarded(view).map(Box::new);
+                unguarded.map_or(Hold::Serving, |hold| Hold::Unguarded { hold })
+            }
         }
     }
 
-    pub fn forecast(&self, view: &View<'_>) -> Forecast {
-        let decision = self.successor(view);
+    /// What the loss of a node would do to the service. None if the service would go on as it is.
+    pub fn forecast(&self, view: &View<'_>, lost: NodeId) -> Option<Forecast> {
+        let decision = match view.primary_node()? == lost {
+            true => self.successor(view),
+            false => Err(has_spare(view, lost)
+                .err()
+                .filter(|_| view.is_linked(lost))?),
+        };
         let (lease, automation) = (view.primary_lease(), view.ctx.automation());
         let (_, heartbeat) = view.intervals();
         let least = lease.minus(heartbeat).plus(COMMIT.0);
         let most = lease.plus(heartbeat).plus(automation.survey).plus(COMMIT.1);
-        Forecast {
+        let most = decision
+            .as_ref()
+            .map_or(most, |to| most.plus(lag(view, *to)));
+        Some(Forecast {
             service: view.name.clone(),
             outage_ms: decision.is_ok().then_some((least.0, most.0)),
             decision,
             facts: facts(view, &self.observed),
-        }
+        })
     }
 
     pub fn service_forecast(&self, view: &View<'_>) -> ServiceForecast {
@@ -120,7 +186,7 @@ impl ServiceState {
         };
         ServiceForecast {
             successor: self.successor(view),
-            held: held.filter(|hold| !matches!(hold, Hold::Serving | Hold::Unguarded { .. })),
+            held: held.filter(|hold| !hold.is_steady()),
             behind: view.others().filter_map(behind).collect(),
         }
     }
@@ -135,6 +201,20 @@ impl ServiceState {
         let positions = input.candidates.iter().filter_map(|it| it.position.clone());
         let most = positions.max_by_key(|it| it.offset);
         for candidate in &mut input.candidates {
+            // An agent that cannot detach its instance would not answer the survey.
+            let report = view.status(candidate.node).map(|it| &it.report);
+            if let Some(report) = report.filter(|it| it.attributes.get("unfit") == Some("rights")) {
+                candidate.answered = false;
+                candidate.unfit.get_or_insert(PassedOver::Unhealthy {
+                    health: report.health,
+                });
+            }
+            // Nor would one that no grant reaches.
+            let hears = |it: &MemberState| view.now.since(it.hears_at) < view.ctx.primary_lease();
+            if !view.heard(candidate.node).is_none_or(hears) {
+                candidate.answered = false;
+                candidate.unfit.get_or_insert(PassedOver::Silent);
+            }
             if view.is_linked(candidate.node) {
                 candidate.position.clone_from(&most);
             } else {
@@ -143,8 +223,69 @@ impl ServiceState {
                 candidate.data_intact = false;
             }
         }
-        Ok(choose(&input)?.to)
+        // Only an instance in sync can end the pledges that a silent primary may live on.
+        let in_sync = &view.assignment.in_sync;
+        let ends_pledges =
+            (input.candidates.iter()).any(|it| it.answered && in_sync.contains(&it.node));
+        let to = choose_automatically(view, input)?.to;
+        let primary = view.primary_node().unwrap_or(to);
+        if !ends_pledges {
+            let (service, node) = (view.name.clone(), view.ctx.name_of(primary));
+            return Err(Hold::MayLiveOnPledges { service, node });
+        }
+        has_spare(view, primary)?;
+        would_serve(view, primary, to)?;
+        Ok(to)
     }
+}
+
+/// Whether enough replicas would be left to confirm writes without one node. The loss of the primary costs a replica
+/// too, because one replica takes its place.
+fn has_spare(view: &View<'_>, lost: NodeId) -> Result<(), Hold> {
+    let left = count(view.others().filter(|it| view.is_linked(*it))).saturating_sub(1);
+    let need = u32::try_from(serving::acks_needed(view)).unwrap_or(u32::MAX);
+    let node = view.ctx.name_of(lost);
+    if left < need {
+        Err(Hold::TooFewLeft { node, left, need })
+    } else {
+        Ok(())
+    }
+}
+
+/// Whether the clients of the primary could write at its successor.
+fn would_serve(view: &View<'_>, primary: NodeId, to: NodeId) -> Result<(), Hold> {
+    let attribute = |node, key| view.status(node)?.report.attributes.get(key);
+    if let Some(status) = view.status(to).filter(|_| attribute(to, "unfit").is_some()) {
+        let (node, why) = (view.ctx.name_of(to), status.report.note.clone());
+        return Err(Hold::SuccessorFails { node, why });
+    }
+    // The survey may find any replica to be the most advanced one.
+    let own = attribute(primary, "logins");
+    let differs = |node: &NodeId| {
+        let may_lead = view.instance(*node).is_some_and(|it| it.preference > 0);
+        may_lead
+            && own
+                .zip(attribute(*node, "logins"))
+                .is_some_and(|(own, other)| own != other)
+    };
+    view.others().find(differs).map_or(Ok(()), |node| {
+        let (node, primary) = (view.ctx.name_of(node), view.ctx.name_of(primary));
+        Err(Hold::LoginsDiffer { node, primary })
+    })
+}
+
+/// How late a replica applies what it has received. It takes no writes before it has applied all.
+fn lag(view: &View<'_>, node: NodeId) -> Millis {
+    let seconds = view
+        .status(node)
+        .and_then(|it| it.report.attributes.get("lag_seconds")?.parse().ok());
+    Millis(seconds.unwrap_or(0_u64).saturating_mul(1_000))
+}
+
+fn too_few_replicas(view: &View<'_>) -> Option<Problem> {
+    let follows = |node: &NodeId| view.assignment.in_sync.contains(node) && view.is_linked(*node);
+    let (have, need) = (count(view.others().filter(follows)), view.policy.replicas);
+    (have < need).then_some(Problem::TooFewReplicas { have, need })
 }
 
 fn failover_activity(view: &View<'_>, failover: &Failover) -> Activity {

@@ -53,6 +53,10 @@ impl Failover {
         if view.assignment.primary != Some(self.change.primary) {
             return Err(Hold::FailoverOvertaken);
         }
+        // A restarted primary that goes on needs no survey. A hold here would leave its receipt unconfirmed.
+        if self.change.is_proposed() {
+            return Ok(());
+        }
         self.change.mark(Phase::Detected, self.since);
         self.fence = self.fence.or_else(|| self.fence_proof(view, observed));
         let Some(fence) = self.fence else {
@@ -80,7 +84,7 @@ impl Failover {
         }
         let decision = self.decide(view, observed, survey)?;
         if decision.completeness.is_lossless() || !self.may_be_storm(view) {
-            self.promote(view, fence, decision, effects);
+            self.promote(view, observed, fence, decision, effects);
         }
         Ok(())
     }
@@ -118,6 +122,10 @@ impl Failover {
         let mut input = candidates::input(view, observed, Some(survey.id), automatic);
         input.only = self.only;
         input.lossless = self.lossless;
+        // A primary that was not fenced may go on taking writes. So its last report bounds nothing.
+        if !self.is_stopped(view) {
+            input.last = None;
+        }
         if self.change.cause == Cause::NodeLost {
             input.avoid = view.ctx.zone_of(self.change.primary.node);
         }
@@ -126,6 +134,34 @@ impl Failover {
         } else {
             choose(&input)
         }
+    }
+
+    /// Whether the old primary has stopped, as far as the leader knows. Without its agent, nothing stops one that
+    /// still answers.
+    fn is_stopped(&self, view: &View<'_>) -> bool {
+        let is_seen = matches!(self.fence, Some(FenceProof::Confirmed | FenceProof::Exited));
+        let is_agent_gone = view.status(self.change.primary.node).is_none();
+        is_seen || self.vouched || (self.change.cause == Cause::NodeLost && is_agent_gone)
+    }
+
+    /// Bounds in time the writes that only the old primary may have. None if it was not seen to stop.
+    fn covered(
+        &self,
+        view: &View<'_>,
+        observed: &Observed,
+        fence: FenceProof,
+        decision: &FailoverDecision,
+    ) -> Option<Evidence> {
+        let chosen = decision
+            .considered
+            .iter()
+            .find(|it| it.node == decision.to)?;
+        let since = observed.covered_at(view, chosen.position.as_ref()?)?;
+        // The agent read the position before the leader heard of it. A lease is the longest such delay that counts.
+        let within = view.now.since(since).plus(view.primary_lease());
+        let node = view.ctx.name_of(self.change.primary.node);
+        (self.is_stopped(view) && fence != FenceProof::Operator)
+            .then_some(Evidence::Covered { node, within })
     }
 
     /// Whether the leader cannot rule out a storm yet. Other nodes may have been lost at the same moment,
@@ -141,6 +177,7 @@ impl Failover {
     fn promote(
         &mut self,
         view: &View<'_>,
+        observed: &Observed,
         fence: FenceProof,
         decision: FailoverDecision,
         effects: &mut Effects,
@@ -148,6 +185,7 @@ impl Failover {
         let Some(to) = view.ctx.member(decision.to) else {
             return;
         };
+        let covered = self.covered(view, observed, fence, &decision);
         let behind = |node: &NodeId| view.is_running(*node) && !decision.equals.contains(node);
         let promotion = Promotion {
             to,
@@ -155,7 +193,7 @@ impl Failover {
             in_sync: decision.equals,
             fence,
             completeness: decision.completeness,
-            evidence: self.evidence.clone(),
+            evidence: self.evidence.iter().cloned().chain(covered).collect(),
             considered: decision.considered,
         };
         self.change.propose(view, promotion, effects);

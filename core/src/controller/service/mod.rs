@@ -19,6 +19,7 @@ mod leases;
 mod membership;
 mod observed;
 mod restraint;
+mod serving;
 mod start;
 mod switchover;
 mod verdict;

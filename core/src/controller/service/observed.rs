@@ -2,13 +2,18 @@
 
 use super::{View, leases::OutstandingLeases};
 use crate::{Cause, Epoch, Member, Moment, NodeId, Phase, Position, PrimaryState, Role};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+
+/// How many offsets of the primary the leader remembers. They span 4 s of heartbeats or more.
+const TRAIL_MAX: usize = 40;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Observed {
     pub leases: OutstandingLeases,
     /// The primary's last known position, and the epoch in which it was primary.
     last: Option<(Epoch, Position)>,
+    /// The latest offsets of that position, each with the moment when the leader first heard it.
+    trail: VecDeque<(u64, Moment)>,
     /// Since when the primary has been heard but has taken no writes.
     pub idle_since: Option<Moment>,
     /// Restarted members that may lack writes which they had acknowledged. The value is the latest grant
@@ -70,7 +75,26 @@ impl Observed {
             && status.report.role == Some((Role::Primary, epoch))
             && let Some(position) = &status.report.position
         {
-            self.last = Some((epoch, position.clone()));
+            match &mut self.last {
+                Some((of, last)) if *of == epoch && last.history == position.history => {
+                    last.offset = position.offset;
+                }
+                Some(_) | None => {
+                    self.last = Some((epoch, position.clone()));
+                    self.trail.clear();
+                }
+            }
+            if self
+                .trail
+                .back()
+                .is_none_or(|(offset, _)| *offset < position.offset)
+            {
+                if self.trail.len() == TRAIL_MAX {
+                    self.trail.pop_front();
+                }
+                let heard_at = view.primary().map_or(view.now, |it| it.heard_at);
+                self.trail.push_back((position.offset, heard_at));
+            }
         }
     }
 
@@ -88,6 +112,15 @@ impl Observed {
         self.restarted.clear();
     }
 
+    /// The latest moment at which the leader heard of a position of the primary that `has` covers. None if that is
+    /// longer ago than the leader remembers.
+    pub fn covered_at(&self, view: &View<'_>, has: &Position) -> Option<Moment> {
+        self.primary_position(view)
+            .filter(|it| it.history == has.history)?;
+        let covered = self.trail.iter().rfind(|(offset, _)| *offset <= has.offset);
+        covered.map(|(_, at)| *at)
+    }
+
     /// The last position that the primary reported in the current epoch.
     pub fn primary_position(&self, view: &View<'_>) -> Option<Position> {
         let (epoch, position) = self.last.as_ref()?;
@@ -99,7 +132,7 @@ impl Observed {
 ///
 /// It may have taken writes before Tenure managed it, and may keep doing so until its promotion. So its "not
 /// primary" reports do not release its lease before it has confirmed.
-fn is_adopting(view: &View<'_>) -> bool {
+pub(super) fn is_adopting(view: &View<'_>) -> bool {
     let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch);
     view.is_only_named()
         || receipt.is_some_and(|receipt| {

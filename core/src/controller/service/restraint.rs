@@ -8,6 +8,7 @@ pub(super) fn check(view: &View<'_>) -> Result<(), Hold> {
     if !view.may_grant() {
         return Err(Hold::NoQuorum);
     }
+    log_is_current(view)?;
     let Some(primary) = view.primary_node() else {
         return Ok(());
     };
@@ -22,6 +23,39 @@ pub(super) fn check(view: &View<'_>) -> Result<(), Hold> {
         return Err(Hold::PinnedUp { node, reason });
     }
     anti_flap(view)
+}
+
+/// Promises 1 and 11: an agent that has heard more than the log holds proves that the servers were set back. A
+/// promotion would then give an epoch out twice, and the instances with the latest data would overwrite them.
+pub(super) fn log_is_current(view: &View<'_>) -> Result<(), Hold> {
+    later_epoch(view)?;
+    let own = view.cluster.term;
+    match view.members().find(|it| it.beat.heard.0 > own) {
+        None => Ok(()),
+        Some(known) => Err(Hold::LaterTerm {
+            node: view.ctx.name_of(known.member.node),
+            heard: known.beat.heard.0,
+            own,
+        }),
+    }
+}
+
+/// Fails if an agent has seen a later epoch than the assignment's.
+pub(super) fn later_epoch(view: &View<'_>) -> Result<(), Hold> {
+    let own = view.assignment.epoch;
+    let seen = view.members().filter_map(|known| {
+        Some((
+            known.status(view.name)?.primary_state.epoch(),
+            known.member.node,
+        ))
+    });
+    match seen.max().filter(|(heard, _)| *heard > own) {
+        None => Ok(()),
+        Some((heard, node)) => {
+            let node = view.ctx.name_of(node);
+            Err(Hold::LaterEpoch { node, heard, own })
+        }
+    }
 }
 
 /// Holds a second automatic failover until the anti-flap window is over. An operator's acknowledgement of

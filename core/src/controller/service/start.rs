@@ -7,13 +7,13 @@ use super::{
     observed::Observed,
     restraint,
     switchover::Switchover,
-    verdict::Failed,
+    verdict::{self, Failed},
 };
 use crate::controller::{OperatorRequest, effects::Effects};
-use crate::decision::{Evidence, Hold, Notice};
+use crate::decision::{Evidence, Gap, Hold, Notice};
 use crate::{
-    Cause, Completeness, FenceProof, Lifecycle, Millis, Moment, NodeId, NodeRef,
-    planner::failover::choose,
+    Cause, Completeness, FenceProof, InstanceStatus, Lifecycle, Member, Millis, Moment, NodeId,
+    NodeRef, Phase, planner::failover::choose,
 };
 
 /// For this long after a cancelled switchover, the leader replaces a stuck primary by a failover.
@@ -32,6 +32,17 @@ pub(super) fn on_failure(
         return Ok(Stage::Steady);
     };
     let cause = failed.cause;
+    if let Some(status) = verdict::may_go_on(view, observed) {
+        let other = restraint::check(view).and_then(|()| {
+            choose_automatically(view, candidates::input(view, observed, None, true))
+        });
+        if is_held || !other.is_ok_and(|it| it.completeness.is_lossless()) {
+            match go_on(view, observed, primary, status, &failed, effects) {
+                Err(Hold::NotProven { .. }) if view.others().next().is_some() => {}
+                begun => return begun,
+            }
+        }
+    }
     restraint::check(view)?;
     // A failover that cannot succeed would detach every replica on each retry. It would also fence a
     // stuck primary that still holds its role, and cut its clients off. So the leader first does a dry
@@ -68,6 +79,49 @@ pub(super) fn on_failure(
     }))
 }
 
+/// Promise 4: a restarted primary goes on in a new epoch, so that a receipt records the loss. The role stays where it
+/// is, so no pause, pin or anti-flap window holds this back.
+fn go_on(
+    view: &View<'_>,
+    observed: &Observed,
+    primary: Member,
+    status: &InstanceStatus,
+    failed: &Failed,
+    effects: &mut Effects,
+) -> Result<Stage, Hold> {
+    restraint::log_is_current(view)?;
+    let positions = observed
+        .primary_position(view)
+        .zip(status.report.position.as_ref());
+    let comparable = positions.filter(|(last, own)| last.history == own.history);
+    let lacks = comparable.map(|(last, own)| last.offset.saturating_sub(own.offset));
+    if !view.policy.loss.allows(lacks) {
+        return Err(Hold::NotProven {
+            service: view.name.clone(),
+            gap: Gap::Restarted {
+                best: view.ctx.name_of(primary.node),
+            },
+            loss: view.policy.loss,
+            storm: false,
+        });
+    }
+    let promotion = Promotion {
+        to: primary,
+        in_sync: [primary.node].into(),
+        syncing: view.others().filter(|it| view.is_running(*it)).collect(),
+        fence: FenceProof::Exited,
+        completeness: lacks.map_or(Completeness::Unknown, |lacks| Completeness::Bounded {
+            lacks,
+        }),
+        evidence: failed.evidence.clone(),
+        considered: Vec::new(),
+    };
+    let mut change = Change::new(Cause::Exited, primary, failed.base, None);
+    change.mark(Phase::Detected, view.now);
+    change.propose(view, promotion, effects);
+    Ok(Stage::Failover(Failover::new(change, Vec::new(), view.now)))
+}
+
 /// Moves the primary away from a node that drains, is in maintenance, or is about to stop.
 pub(super) fn if_draining(view: &View<'_>, effects: &mut Effects) -> Result<Stage, Hold> {
     let nodes = view.ctx.state.nodes();
@@ -75,6 +129,7 @@ pub(super) fn if_draining(view: &View<'_>, effects: &mut Effects) -> Result<Stag
     let draining =
         node.is_some_and(|it| matches!(it.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance));
     if draining || view.primary().is_some_and(|known| known.beat.leaving) {
+        restraint::log_is_current(view)?;
         return Switchover::begin(view, None, Cause::Drain, None, effects).map(Stage::Switchover);
     }
     Ok(Stage::Steady)
@@ -87,6 +142,7 @@ pub(super) fn on_request(
     request: OperatorRequest,
     effects: &mut Effects,
 ) -> Result<Stage, Hold> {
+    restraint::log_is_current(view)?;
     match request {
         OperatorRequest::Switchover { to, reason, .. } => {
             let (to, request) = (resolve(view, to)?, Some(OpenRequest { ask, reason }));
@@ -152,12 +208,20 @@ fn first_primary(
         let node = view.ctx.name_of(to);
         return Err(Hold::NotRunning { node });
     };
+    let report = known.status(view.name).map(|it| &it.report);
+    if let Some(report) = report.filter(|it| !it.health.serves()) {
+        let (node, health, why) = (view.ctx.name_of(to), report.health, report.note.clone());
+        return Err(Hold::FirstIsUnhealthy { node, health, why });
+    }
     // The other instances will copy the first primary. If it is empty, they lose what they have.
     let has_writes = |node: &NodeId| {
-        let position = view
-            .status(*node)
-            .and_then(|it| it.report.position.as_ref());
-        position.is_some_and(|it| it.offset > 0)
+        let Some(InstanceStatus { report, .. }) = view.status(*node) else {
+            return false;
+        };
+        match report.attributes.get("empty") {
+            Some(empty) => empty == "false",
+            None => report.position.as_ref().is_some_and(|it| it.offset > 0),
+        }
     };
     let mut all = view.ctx.state.instances(view.name).map(|it| it.node);
     if let Some(other) = all

@@ -4,8 +4,8 @@ use super::{View, candidates, observed::Observed};
 use crate::controller::cluster::MemberState;
 use crate::decision::{Evidence, Hold};
 use crate::{
-    Cause, Completeness, FenceProof, Health, InstanceStatus, LossPolicy, Member, Moment, Position,
-    Presence, PrimaryState,
+    Cause, Completeness, Epoch, FenceProof, Health, InstanceStatus, LossPolicy, Member, Moment,
+    Phase, Position, Presence, PrimaryState,
 };
 
 /// The leader's judgement on a primary.
@@ -90,6 +90,8 @@ fn exited(
             }
             Evidence::Exited { service, node }
         }
+        // The agent has not heard yet that its restarted instance goes on in a new epoch.
+        Presence::Exited if status.primary_state.epoch() < view.assignment.epoch => return None,
         Presence::Exited => Evidence::Restarted { service, node },
         Presence::Running if lost_acked_data(view, observed, status) => {
             Evidence::MayLackWrites { service, node }
@@ -211,19 +213,42 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Verdict {
 fn lost_acked_data(view: &View<'_>, observed: &Observed, status: &InstanceStatus) -> bool {
     let allows_loss = view.policy.loss != LossPolicy::Never;
     !status.data_intact
-        && (was_complete(view) || (allows_loss && others_have_more(view, observed, status)))
+        && (was_complete(view)
+            || (allows_loss && (has_served(view) || others_have_more(view, observed, status))))
 }
 
-/// Whether a restarted primary must not resume its role. To follow it, its replicas would discard the writes
-/// that it lost. Where the policy allows loss, the primary resumes unless a candidate has more.
+/// Whether a restarted primary must not resume its role in this epoch. To follow it, its replicas would discard the
+/// writes that it lost, and no receipt would say so.
 pub(super) fn must_not_resume(view: &View<'_>, observed: &Observed) -> bool {
-    let status = view.primary_status();
-    let restarted =
-        status.filter(|status| !status.data_intact && status.primary_state.writes_in().is_none());
-    restarted.is_some_and(|status| match view.policy.loss {
-        LossPolicy::Never => was_complete(view),
-        LossPolicy::Bounded(_) | LossPolicy::Available => others_have_more(view, observed, status),
-    })
+    let idle = view
+        .primary_status()
+        .filter(|it| it.primary_state.writes_in().is_none());
+    idle.is_some_and(|status| lost_acked_data(view, observed, status))
+}
+
+/// The status of a restarted primary that may go on in a new epoch: the policy allows loss, and no candidate has more.
+pub(super) fn may_go_on<'a>(view: &View<'a>, observed: &Observed) -> Option<&'a InstanceStatus> {
+    let status = view
+        .primary()
+        .filter(|it| it.is_heard(view.ctx))?
+        .status(view.name)?;
+    let is_back = !status.data_intact
+        && status.primary_state.writes_in().is_none()
+        && status.report.health.serves();
+    let allows_loss = view.policy.loss != LossPolicy::Never;
+    (is_back && allows_loss && !others_have_more(view, observed, status)).then_some(status)
+}
+
+/// Whether the primary has taken writes in this epoch, as far as the log knows.
+fn has_served(view: &View<'_>) -> bool {
+    match view.ctx.state.receipt(view.name, view.assignment.epoch) {
+        Some(receipt) => receipt.account.timeline.contains_key(&Phase::Confirmed),
+        None if view.assignment.epoch == Epoch(1) => !view.is_only_named(),
+        // An operator has named it by hand. Only a primary that serves brings replicas into sync.
+        None => {
+            view.assignment.in_sync.len() > 1 || view.ctx.state.has_confirmed_primary(view.name)
+        }
+    }
 }
 
 /// Whether the primary was chosen because it held every acknowledged write.

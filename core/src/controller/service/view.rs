@@ -62,6 +62,12 @@ impl<'a> View<'a> {
         self.nodes().filter(move |node| Some(*node) != primary)
     }
 
+    /// The members with an instance, however long ago the leader heard them.
+    pub fn members(&self) -> impl Iterator<Item = &'a MemberState> {
+        self.nodes()
+            .filter_map(|node| self.cluster.members.get(node))
+    }
+
     pub fn primary_node(&self) -> Option<NodeId> {
         self.assignment.primary.map(|primary| primary.node)
     }
@@ -138,8 +144,14 @@ impl<'a> View<'a> {
     /// The replicas that the primary answers, or those that it does not answer. A receipt may keep the
     /// list, so its length is bounded.
     pub fn witnesses(&self, answered: bool) -> Vec<NodeName> {
-        let says =
-            |node: &NodeId| self.status(*node).and_then(|it| it.sees_primary) == Some(answered);
+        // An instance that has missed the latest failover speaks of the primary before.
+        let is_current = |it: &&InstanceStatus| it.primary_state.epoch() >= self.assignment.epoch;
+        let says = |node: &NodeId| {
+            self.status(*node)
+                .filter(is_current)
+                .and_then(|it| it.sees_primary)
+                == Some(answered)
+        };
         self.names(self.others().filter(says).take(CONSIDERED_MAX))
     }
 

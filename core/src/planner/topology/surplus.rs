@@ -2,8 +2,8 @@
 
 use super::Plan;
 use crate::{
-    Command, Instance, Lifecycle, Node, NodeId, NodeName, NodeRef, Note, Service, ServiceName,
-    State, Subject, Topology,
+    Command, Instance, Lifecycle, Node, NodeId, NodeName, NodeRef, Note, Role, Service,
+    ServiceName, State, Subject, Topology,
     decision::{Obstacle, PlanStep},
 };
 use std::collections::BTreeSet;
@@ -24,7 +24,8 @@ pub(super) fn plan(plan: &mut Plan, state: &State, topology: &Topology, remove: 
             }
         }
         if wanted.is_none() {
-            let stays = holds_items(state, service);
+            let serves = is_run_by_agents(state, &service.name).then_some(Obstacle::AgentRuns);
+            let stays = holds_items(state, service).or(serves);
             surplus_service(plan, service, stays, remove);
         }
     }
@@ -33,7 +34,9 @@ pub(super) fn plan(plan: &mut Plan, state: &State, topology: &Topology, remove: 
     let present = state.nodes().values().filter(|node| node.is_present());
     for node in present.filter(|node| !topology.nodes.contains_key(&node.name)) {
         let held = |service: &&ServiceName| {
-            topology.services.contains_key(*service) && is_primary(state, service, node.id)
+            let stays =
+                topology.services.contains_key(*service) || is_run_by_agents(state, service);
+            stays && is_primary(state, service, node.id)
         };
         let stays = if named.contains(&node.name) {
             Some(Obstacle::NamedByService)
@@ -59,6 +62,11 @@ fn is_primary(state: &State, service: &ServiceName, node: NodeId) -> bool {
     primary.is_some_and(|primary| primary.node == node)
 }
 
+fn is_run_by_agents(state: &State, service: &ServiceName) -> bool {
+    let is_replica = |it: &Instance| matches!(it.report.role, Some((Role::Replica, _)));
+    state.has_confirmed_primary(service) || state.instances(service).any(|it| is_replica(it))
+}
+
 /// Copies of a service that a node has, in any state.
 fn copies_on(state: &State, service: &ServiceName, node: NodeId) -> u64 {
     let holder = state.ledger(service).and_then(|ledger| ledger.holder(node));
@@ -73,7 +81,8 @@ fn stays(state: &State, instance: &Instance, is_primary: bool) -> Option<Obstacl
     } else if copies > 0 {
         Some(Obstacle::HasCopies { copies })
     } else {
-        None
+        // A wrong file must not take the replicas from a primary that serves.
+        matches!(instance.report.role, Some((Role::Replica, _))).then_some(Obstacle::AgentRuns)
     }
 }
 

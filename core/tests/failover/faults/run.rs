@@ -14,6 +14,9 @@ use std::{
 };
 use tenure_core::{LossPolicy, Millis};
 
+/// The forecast is tried after one in this many steps. Each trial costs as much as several steps.
+const FORECAST_EVERY: u64 = 5;
+
 /// A failed check of a run.
 #[derive(Debug, Clone)]
 pub struct Finding {
@@ -81,6 +84,9 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
         befall(world, step);
         world.count(step.kind().1);
         world.run(step.span);
+        if (plan.seed + step.number).is_multiple_of(FORECAST_EVERY) {
+            world.check_forecast();
+        }
         if trace.as_ref().is_some_and(|steps| steps.contains(at)) {
             println!("==> {step}");
             world.notes[shown..].iter().for_each(|it| println!("{it}"));

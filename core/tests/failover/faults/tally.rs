@@ -57,6 +57,10 @@ pub const SOMETIMES: &[&str] = &[
     "stranger asks for pledges",
     "account lost",
     "data rolled back",
+    "prober served",
+    "prober failed",
+    "forecast tried",
+    "bound checked",
 ];
 
 #[derive(Default)]

@@ -166,6 +166,14 @@ pub fn beat(session: u64, sequence: u64, heard: (u64, u64), status: InstanceStat
     }
 }
 
+/// An instance that has never had a role.
+pub fn unused() -> InstanceStatus {
+    InstanceStatus {
+        primary_state: PrimaryState::Idle(Epoch(0)),
+        ..idle()
+    }
+}
+
 pub fn position(offset: u64) -> Option<Position> {
     Some(Position {
         history: Note::new("h1").expect("it is short"),
@@ -188,6 +196,7 @@ pub fn idle() -> InstanceStatus {
         linked: false,
         data_intact: true,
         stalled: Millis(0),
+        writes: tenure_core::Writes::Confirmed,
         sees_primary: None,
         surveyed: None,
         returned: None,

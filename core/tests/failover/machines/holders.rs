@@ -139,7 +139,7 @@ impl Bench {
             self.commit(Command::AddInstance {
                 service: name.clone(),
                 node: NodeRef::Id(NodeId(of)),
-                endpoint: Endpoint::new(&format!("n{of}:2")).expect("a valid value"),
+                endpoint: Endpoint::new(&format!("{name}.n{of}:2")).expect("a valid value"),
                 preference: 100,
             });
         }
@@ -266,6 +266,7 @@ impl Bench {
             linked: false,
             data_intact: true,
             stalled: Millis(0),
+            writes: tenure_core::Writes::Unknown,
             sees_primary: None,
             surveyed: None,
             returned: None,
@@ -354,6 +355,7 @@ fn as_instance(service: ServiceName, primary: bool) -> InstanceStatus {
         linked: !primary,
         data_intact: true,
         stalled: Millis(0),
+        writes: tenure_core::Writes::Unknown,
         sees_primary: None,
         surveyed: None,
         returned: None,

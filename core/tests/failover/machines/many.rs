@@ -19,6 +19,7 @@ fn agent(services: usize, now: Moment) -> Agent {
         agent: None,
         services: (0..services).map(service).collect(),
         kept: Some(Default::default()),
+        epochs: Default::default(),
         heartbeat: Millis(100),
         lease: Millis(1_000),
     };
@@ -70,6 +71,7 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
         drift_permille: 10,
         control_loss: ControlLoss::Pledge,
         pledge_max: Millis(0),
+        lifecycle: tenure_core::Lifecycle::Active,
         directives: (0..services).map(directive).collect(),
     }
 }

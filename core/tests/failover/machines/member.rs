@@ -61,6 +61,7 @@ impl Bench {
             agent: Some(endpoint("a1")),
             services: vec![service()],
             kept,
+            epochs: Default::default(),
             heartbeat: Millis(100),
             lease: Millis(1_000),
         };
@@ -148,6 +149,7 @@ impl Bench {
             drift_permille: 10,
             control_loss: ControlLoss::Pledge,
             pledge_max: Millis(0),
+            lifecycle: tenure_core::Lifecycle::Active,
             directives: vec![directive],
         }
     }

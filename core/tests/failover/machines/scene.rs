@@ -149,16 +149,20 @@ impl Scene {
         None
     }
 
-    /// Pauses automation until the returned time of the wall clock.
-    pub fn pause(&mut self) -> Timestamp {
-        let until = Timestamp(u64::MAX / 2);
+    /// Pauses the cluster. The wall clock is past the end of this pause, which must not matter.
+    pub fn pause(&mut self) {
         self.bench.commit(Command::SetPause {
             expected: None,
             scope: Scope::Cluster,
-            until: Some(until),
+            until: Some(Timestamp(1)),
             reason: Note::default(),
         });
-        until
+    }
+
+    pub fn resume(&mut self) {
+        let scope = Scope::Cluster;
+        let expected = self.bench.state.state.pauses()[&scope].modified;
+        self.bench.commit(Command::RemovePause { scope, expected });
     }
 
     /// The reasons and evidence that the leader recorded in the proposed promotion.

@@ -169,7 +169,7 @@ fn a_promotion_without_an_outcome_is_proposed_again_and_takes_effect_once() {
 #[test]
 fn the_first_primary_may_serve_before_the_leader_has_the_outcome() {
     let mut scene = Scene::elected(&strict().unassigned());
-    scene.says(1, idle());
+    scene.says(1, super::controller::unused());
     scene.ask(OperatorRequest::Failover {
         service: service(),
         to: Some(id(1)),

@@ -124,10 +124,10 @@ fn a_stuck_primary_gets_one_switchover_and_then_a_failover() {
 fn another_hold_gives_a_stuck_primary_no_second_switchover() {
     let mut scene = stalled();
     scene.run(3_200);
-    let end = scene.pause();
+    scene.pause();
     scene.run(600);
     assert!(matches!(scene.after(0), Err(Hold::Paused { .. })));
-    scene.bench.wall = end;
+    scene.resume();
     scene.run(500);
     assert!(matches!(scene.after(0), Ok(Activity::Fencing { .. })));
 }
@@ -135,10 +135,10 @@ fn another_hold_gives_a_stuck_primary_no_second_switchover() {
 #[test]
 fn a_pause_does_not_use_up_the_switchover_of_a_stuck_primary() {
     let mut scene = stalled();
-    let end = scene.pause();
+    scene.pause();
     scene.run(2_100);
     assert!(matches!(scene.after(0), Err(Hold::Paused { .. })));
-    scene.bench.wall = end;
+    scene.resume();
     scene.run(500);
     assert!(matches!(scene.after(0), Ok(Activity::Switchover { .. })));
 }
@@ -176,14 +176,22 @@ fn linked_replicas_do_not_outweigh_a_report_of_a_restart() {
 }
 
 #[test]
-fn a_restarted_primary_fails_at_once_if_a_replica_has_more() {
-    for (offset, fails) in [(99, true), (100, false)] {
+fn a_restarted_primary_goes_on_in_a_new_epoch_only_if_no_replica_does_better() {
+    for (offset, is_paused, goes_on) in [
+        (99, false, false),
+        (100, false, false),
+        (99, true, false),
+        (100, true, true),
+    ] {
         let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
+        if is_paused {
+            scene.pause();
+        }
         let mut restarted = idle();
         (restarted.data_intact, restarted.report.position) = (false, position(offset));
         scene.says(1, restarted);
-        assert_eq!(scene.after(0).is_ok(), fails, "{offset}");
-        if fails {
+        assert_eq!(scene.bench.promotions() == [1], goes_on, "{offset}");
+        if !is_paused {
             scene.answer(0);
             assert_eq!(scene.account().fence, FenceProof::Exited);
         }
@@ -222,7 +230,7 @@ fn a_first_primary_is_held_until_its_instance_is_registered() {
 fn an_empty_first_primary_would_wipe_the_others_and_needs_a_word() {
     let mut scene = Scene::elected(&strict().unassigned());
     for (node, offset) in [(1, 0), (2, 42)] {
-        let mut status = following();
+        let mut status = super::controller::unused();
         status.report.position.as_mut().expect("a position").offset = offset;
         scene.says(node, status);
     }

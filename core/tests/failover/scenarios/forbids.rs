@@ -48,7 +48,7 @@ fn a_node_that_is_pinned_up_keeps_its_primary() {
 }
 
 #[test]
-fn an_expired_pin_has_no_effect() {
+fn a_pin_ends_by_its_removal_and_not_by_the_wall_clock() {
     let mut world = world(25);
     let until = Some(tenure_core::Timestamp(world.wall().0 + 1_000));
     let Command::SetPin {
@@ -69,8 +69,12 @@ fn an_expired_pin_has_no_effect() {
         reason,
     });
     world.kill_store(1);
-    world.run(Millis(900));
+    world.run(Millis(2_000));
     assert_eq!(world.epoch(), 1);
+    let node = tenure_core::NodeId(1);
+    let expected = world.state.pins()[&node].modified;
+    let node = node.into();
+    world.must(Command::RemovePin { node, expected });
     world.run_until(Millis(700), |world| world.moved_to(2));
     done(world);
 }

@@ -39,10 +39,7 @@ fn the_verdict_follows_a_service_from_well_to_down() {
     world.run_until(Millis(5_000), |world| world.moved_to(2));
     world.run(Millis(100));
     assert!(says(&world, "WARNING failed_over") && says(&world, "WARNING unheard"));
-    assert!(
-        !says(&world, "WARNING unguarded"),
-        "the failover has its own finding"
-    );
+    world.run_until(Millis(1_000), |world| says(world, "WARNING unguarded"));
     let service = world.services[0].clone();
     world.must(Command::Acknowledge {
         service,

@@ -12,6 +12,7 @@ mod peers;
 mod returns;
 mod rules;
 mod storm;
+mod verdicts;
 
 use super::world::{Setup, World};
 use tenure_core::decision::{Gap, Missing};

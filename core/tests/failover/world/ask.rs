@@ -95,7 +95,7 @@ impl World {
     pub fn verdict(&self) -> Vec<String> {
         let leader = self.leader().expect("a leader");
         let (now, controller) = (self.server_clock(leader), &self.server(leader).controller);
-        let own = controller.finding(now, self.wall(), &self.state, &self.services[0]);
+        let own = self.findings_of(0).expect("it leads");
         let heard = controller
             .hearing(now, self.wall(), &self.state)
             .expect("it leads");

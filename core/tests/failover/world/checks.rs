@@ -36,8 +36,6 @@ pub struct Checks {
     pub forgiven: bool,
     /// A clock has jumped, so checks that depend on clocks are off.
     pub clocks_broken: bool,
-    /// The latest restart of each store, by service and node.
-    pub restarted: BTreeMap<(usize, u64), Moment>,
 }
 
 impl World {
@@ -112,11 +110,10 @@ impl World {
 
     /// Promise 3: a store that begins to take writes has every acknowledged write.
     pub(super) fn check_promoted(&mut self, node: u64, service: usize) {
-        let name = self.services[service].clone();
         if self.checks.clocks_broken || self.checks.forgiven {
             return;
         }
-        if !self.is_strict_of(&name) && !self.claims_no_loss(node, service) {
+        if !self.claims_no_loss(node, service) {
             self.checks.latest.remove(&service);
             return;
         }
@@ -130,17 +127,13 @@ impl World {
         }
     }
 
-    /// Promise 4, where loss is allowed: whether all receipts since the latest acknowledged write
-    /// claim no loss. The receipts do not cover a store that restarted since that write, because it
-    /// resumes with the data that it has.
+    /// Promise 4, where loss is allowed: whether no receipt since the latest acknowledged write admits a loss.
     fn claims_no_loss(&self, node: u64, service: usize) -> bool {
         let latest = self.checks.latest.get(&service);
         let (Some(store), Some(latest)) = (self.store_of(node, service), latest) else {
             return true;
         };
-        let restarted = self.checks.restarted.get(&(service, node));
-        let anew = restarted.is_some_and(|anew| *anew >= latest.when);
-        !anew && store.epoch > latest.epoch && self.was_proven(service, latest.epoch, store.epoch)
+        self.was_proven(service, latest.epoch, store.epoch)
     }
 
     /// Whether every change of primary from one epoch to another was proven to lose nothing.

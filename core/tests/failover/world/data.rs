@@ -1,6 +1,6 @@
 //! What stores and clients do with data: replication, writes, acknowledgements.
 
-use super::{Event, Place, World, checks::Ack};
+use super::{Event, Place, World, checks::Ack, prober::Taken};
 use crate::failover::store::Process;
 use tenure_core::{Moment, NodeId};
 
@@ -18,12 +18,13 @@ impl World {
             }
         }
         self.items_go_on();
+        self.probe();
         self.tell_permitted();
         self.later(super::DATA, Event::Data);
     }
 
     /// The node that a replica is linked to, if any.
-    fn upstream(&self, node: u64, service: usize) -> Option<u64> {
+    pub(super) fn upstream(&self, node: u64, service: usize) -> Option<u64> {
         let NodeId(from) = self.store_of(node, service)?.follows?;
         let up = |node: u64| {
             self.runs(node)
@@ -73,6 +74,7 @@ impl World {
             return;
         }
         primary.acks.insert(node, replica.log.len());
+        primary.acked_at.insert(node, self.now);
         if !nothing && primary.log.len() > replica.log.len() {
             let have = replica.log.len();
             replica.log.extend_from_slice(&primary.log[have..]);
@@ -108,6 +110,13 @@ impl World {
             if store.takes_writes(now) {
                 store.log.push(number);
                 store.pending.push_back((number, store.log.len()));
+                let (epoch, when) = (store.epoch, now);
+                let taken = self.prober.taken.entry(service).or_default();
+                taken.push(Taken {
+                    number,
+                    epoch,
+                    when,
+                });
                 self.next_write += 1;
             }
         }

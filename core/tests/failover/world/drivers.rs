@@ -76,8 +76,6 @@ impl World {
             0 => usize::MAX,
             tens => usize::try_from(tens * 4).expect("in range"),
         };
-        let now = self.now;
-        self.checks.restarted.insert((service, node), now);
         self.unlink_from(node, service);
         // An action of an earlier agent was meant for the old process.
         let it = self.node_mut(node);
@@ -249,6 +247,7 @@ impl World {
         self.tell_act(node, what, answered.as_ref());
         if matches!(what, Action::Promote { .. }) && matches!(answered, Some(Ok(_))) {
             self.check_promoted(node, service);
+            self.check_bound(node, service);
         }
         if matches!(what, Action::Permit { .. } | Action::Fence { .. }) {
             self.detach_strangers(node, service);
@@ -314,10 +313,6 @@ impl World {
 
 pub fn node_of(endpoint: &Endpoint) -> NodeId {
     let digits = endpoint.as_str().trim_start_matches('n');
-    NodeId(
-        digits
-            .trim_end_matches(":1")
-            .parse()
-            .expect("a valid value"),
-    )
+    let (digits, _) = digits.split_once(':').expect("an endpoint");
+    NodeId(digits.parse().expect("a valid value"))
 }

@@ -10,6 +10,7 @@ mod items;
 mod log;
 mod network;
 mod nodes;
+mod prober;
 mod queue;
 mod servers;
 mod setup;
@@ -26,6 +27,7 @@ use items::Items;
 use log::Log;
 use network::Network;
 use nodes::Node;
+use prober::Prober;
 use queue::{Event, Queue};
 use servers::Server;
 use std::collections::BTreeMap;
@@ -78,6 +80,7 @@ pub struct World {
     queue: Queue,
     log: Log,
     pub checks: Checks,
+    prober: Prober,
     /// The transcript.
     pub told: Told,
     /// The items and files of the service that stores copies.
@@ -113,6 +116,7 @@ impl World {
             queue: Queue::default(),
             log: Log::default(),
             checks: Checks::default(),
+            prober: Prober::default(),
             items: Items::default(),
             told: Told::default(),
             session: 0,
@@ -157,6 +161,9 @@ impl World {
             self.step(event);
         }
         self.now = end;
+        if let Some(wrong) = self.prober.wrong.take() {
+            panic!("{wrong}\n{}", self.describe());
+        }
     }
 
     /// Runs until `holds` is true, for at most `within`. Returns whether it became true.

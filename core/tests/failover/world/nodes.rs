@@ -4,7 +4,7 @@ use super::{Event, Place, World, servers::drifted};
 use crate::failover::store::Store;
 use std::{collections::BTreeMap, rc::Rc};
 use tenure_core::{
-    Command, Endpoint, Incarnation, Member, Millis, Moment, NodeId, NodeRef, Outcome,
+    Command, Endpoint, Epoch, Incarnation, Member, Millis, Moment, NodeId, NodeRef, Outcome,
     PledgeRequest, ServiceName,
     agent::{Agent, Input, Output, PersistentState, Start},
 };
@@ -16,6 +16,8 @@ pub struct Node {
     pub session: u64,
     /// The saved state that a restarted agent finds. A reboot clears it.
     pub kept: Option<PersistentState>,
+    /// The epochs that the agent saved. They outlast a reboot.
+    pub epochs: BTreeMap<ServiceName, Epoch>,
     /// The node's stores, by the index of the service.
     pub stores: Vec<Option<Store>>,
     pub stalled_until: Moment,
@@ -43,6 +45,7 @@ impl Node {
             agent: None,
             session: 0,
             kept: Some(PersistentState::default()),
+            epochs: BTreeMap::new(),
             stores: vec![None; services],
             stalled_until: Moment(0),
             drift: 0,
@@ -100,6 +103,7 @@ impl World {
             agent: Some(Endpoint::new(&format!("a{node}:1")).expect("a valid value")),
             services: services.map(|(_, name)| name.clone()).collect(),
             kept: self.node(node).kept.clone(),
+            epochs: self.node(node).epochs.clone(),
             heartbeat: Millis(100),
             lease: self.longest_lease,
         };
@@ -159,7 +163,10 @@ impl World {
             self.kill_store_of(node, service);
         }
         let it = self.node_mut(node);
-        it.kept = None;
+        it.epochs = it
+            .kept
+            .take()
+            .map_or(it.epochs.clone(), |kept| kept.epochs());
         // Cancel the drivers' pending actions.
         it.latest.fill(0);
     }

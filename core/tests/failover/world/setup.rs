@@ -117,7 +117,7 @@ impl World {
             self.must(Command::AddInstance {
                 service: name.clone(),
                 node: NodeRef::Id(NodeId(*node)),
-                endpoint: Endpoint::new(&format!("n{node}:1")).expect("a valid value"),
+                endpoint: Endpoint::new(&format!("n{node}:{}", index + 1)).expect("a valid value"),
                 preference: *preference,
             });
             let store = if is_primary {

@@ -215,6 +215,7 @@ impl World {
             linked: false,
             data_intact: true,
             stalled: Millis(0),
+            writes: tenure_core::Writes::Unknown,
             sees_primary: None,
             surveyed: None,
             returned: None,

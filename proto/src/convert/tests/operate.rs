@@ -50,6 +50,7 @@ fn receipt() -> Receipt {
         },
         stamp: Timestamp(5),
         acknowledged: true,
+        amended: false,
         returned: Some(Returned {
             epoch: Epoch(4),
             rejoin: Rejoin::Diverged,
@@ -93,6 +94,7 @@ pub(super) fn receipts() -> Vec<Receipt> {
     all.push(Receipt {
         from: None,
         acknowledged: false,
+        amended: false,
         returned: None,
         ..with(&|account| {
             account.evidence.clear();

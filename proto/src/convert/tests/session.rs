@@ -34,6 +34,7 @@ pub(super) fn quiet() -> InstanceStatus {
         linked: false,
         data_intact: false,
         stalled: Millis(0),
+        writes: tenure_core::Writes::Unknown,
         sees_primary: None,
         surveyed: None,
         returned: None,
@@ -112,6 +113,7 @@ pub(super) fn telling() -> InstanceStatus {
         linked: true,
         data_intact: true,
         stalled: Millis(3),
+        writes: tenure_core::Writes::Failing,
         sees_primary: Some(false),
         surveyed: Some(Surveyed {
             survey_id: 5,
@@ -245,6 +247,7 @@ pub(super) fn grant(control_loss: ControlLoss) -> Grant {
         drift_permille: 8,
         control_loss,
         pledge_max: Millis(1_500),
+        lifecycle: tenure_core::Lifecycle::Active,
         directives: wishes.map(directive).collect(),
     }
 }

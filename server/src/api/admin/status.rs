@@ -1,14 +1,16 @@
 //! Gathers the evidence for the verdict of `Admin.Status`. The core judges it.
 
-use crate::api::{read::Reads, refusal};
+use crate::api::{parse, read::Reads, refusal};
 use crate::consensus::{Consensus, PeerStatus};
 use crate::control::{Control, ControlError};
 use crate::{caller::Author, clock};
 use futures::future::join_all;
-use std::{cmp::Reverse, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use tenure_core::{
-    Ask, Assignment, Finding, Health, Kind, LogIndex, LogState, Problem, ServerId, ServiceName,
-    Severity, State, Subject, access::Concern,
+    Ask, Assignment, Disk, Finding, LogIndex, LogState, Millis, Note, Problem, ServerId,
+    ServiceName, Severity, State, Subject,
+    access::Concern,
+    controller::{Controller, Hold},
 };
 use tenure_proto::v1;
 use tokio::{
@@ -27,7 +29,7 @@ const LAG_PATIENCE: Duration = Duration::from_millis(700);
 const ROUND_EVERY: Duration = Duration::from_millis(50);
 
 /// Answers `Admin.Status`. All callers that wait share one round, so many callers cost no more than one.
-pub(super) struct Verdicts {
+pub(in crate::api) struct Verdicts {
     consensus: Consensus,
     control: Control,
     reads: Reads,
@@ -59,7 +61,7 @@ enum View {
 }
 
 impl Verdicts {
-    pub(super) fn new(consensus: Consensus, control: Control, reads: Reads) -> Self {
+    pub(in crate::api) fn new(consensus: Consensus, control: Control, reads: Reads) -> Self {
         let latest = Mutex::default();
         Self {
             consensus,
@@ -73,8 +75,10 @@ impl Verdicts {
     pub(super) async fn answer(
         &self,
         author: &Author,
-        consistency: Option<v1::Consistency>,
+        request: v1::StatusRequest,
     ) -> Result<v1::StatusResponse, Status> {
+        let service = parse::optional(&request.service, parse::service)?;
+        let consistency = request.consistency.filter(|_| service.is_none());
         let arrived = Instant::now();
         let view = match consistency.and_then(|it| it.local_max_age_ms) {
             None => refusal::unless_leading(&self.consensus).map(|()| View::Leader)?,
@@ -86,7 +90,10 @@ impl Verdicts {
             (author.by.iter()).all(|by| state.may(by, Ask::Inspect, clock::wall()).is_ok())
         };
         let (_, may_inspect) = self.reads.read(consistency, may).await?;
-        let Verdict { findings, rest, .. } = self.shared(view, arrived).await?;
+        let Verdict { findings, rest, .. } = match service {
+            Some(service) => self.of_service(service).await?,
+            None => self.shared(view, arrived).await?,
+        };
         let shown = |mut finding: Finding| {
             if !may_inspect && finding.what.needs_inspection() {
                 finding.what = Problem::Withheld;
@@ -95,6 +102,37 @@ impl Verdicts {
         };
         let findings = findings.into_iter().map(shown).collect();
         Ok(v1::StatusResponse { findings, ..rest })
+    }
+
+    /// The leader's findings, for the metrics.
+    pub(in crate::api) async fn findings(&self) -> Result<Vec<Finding>, Status> {
+        Ok(self.shared(View::Leader, Instant::now()).await?.findings)
+    }
+
+    async fn of_service(&self, name: ServiceName) -> Result<Verdict, Status> {
+        let found = self
+            .control
+            .query_each(std::slice::from_ref(&name), Controller::findings)
+            .await;
+        let found = found
+            .map_err(|why| refusal::control(&self.consensus, why))?
+            .pop()
+            .flatten();
+        let mut findings = found.ok_or_else(|| refusal::not_found(format!("service {name}")))?;
+        findings.sort_by_key(|it| Reverse(it.severity));
+        let (header, primaries) = self.reads.now(self.reads.age(), |state| {
+            primaries(state, [&name].into_iter(), Some(&findings))
+        });
+        let rest = v1::StatusResponse {
+            header: Some(header),
+            primaries,
+            ..v1::StatusResponse::default()
+        };
+        Ok(Verdict {
+            view: View::Leader,
+            findings,
+            rest,
+        })
     }
 
     /// The verdict of a round that began after `arrived`.
@@ -117,7 +155,8 @@ impl Verdicts {
 
     async fn round(&self, view: View) -> Result<Verdict, Status> {
         let (logs, mut findings) = self.of_servers(view == View::Leader).await;
-        let incomplete = Problem::Incomplete.of(Subject::Servers, Severity::Warning);
+        findings.extend(logs.iter().flat_map(disk_findings));
+        let incomplete = Problem::Incomplete.of(Subject::Servers, Severity::Unknown);
         match view {
             View::Leader => match self.of_leader().await {
                 Ok(found) => findings.extend(found),
@@ -205,13 +244,22 @@ impl Verdicts {
     }
 
     async fn of_leader(&self) -> Result<Vec<Finding>, ControlError> {
-        let services = self.consensus.reader().read(|it| it.services().clone());
-        let primaries = services.values().filter(|it| it.kind() == Kind::Primary);
-        let names: Vec<ServiceName> = primaries.map(|it| it.name.clone()).collect();
+        let names = self
+            .consensus
+            .reader()
+            .read(|it| Vec::from_iter(it.services().keys().cloned()));
         let found = self
             .control
-            .query_each(&names, tenure_core::controller::Controller::finding);
-        let mut findings: Vec<Finding> = found.await?.into_iter().flatten().collect();
+            .query_each(&names, Controller::findings)
+            .await?;
+        let mut findings: Vec<Finding> = found.into_iter().flatten().flatten().collect();
+        // A pause has its own finding. A pause of the cluster would otherwise be repeated for each service.
+        findings.retain(|it| !matches!(it.what, Problem::Unguarded(Hold::Paused { .. })));
+        let own = Subject::Server(self.consensus.id());
+        for (hook, why) in self.consensus.meters().failing_hooks() {
+            let why = Note::truncated(&why);
+            findings.push(Problem::HookFails { hook, why }.of(own.clone(), Severity::Warning));
+        }
         // This question comes last, because it fails if the server has stopped leading meanwhile.
         let (_, heard) = self.control.hearing().await?;
         let unheard =
@@ -229,16 +277,19 @@ impl Verdicts {
             }
             None => {}
         }
+        let group = self.consensus.group();
+        let members = Vec::from_iter(group.servers.iter().map(|it| (it.peer.id, it.voter)));
+        findings.extend(state.server_findings(&members));
         findings.sort_by_key(|it| Reverse(it.severity));
-        let (group, names) = (self.consensus.group(), state.services().keys());
-        let assignments = names.filter_map(|name| state.assignment(name));
+        let is_blind = |it: &Finding| matches!(it.what, Problem::Incomplete | Problem::NoQuorum);
+        let seen = (!findings.iter().any(is_blind)).then_some(findings.as_slice());
         v1::StatusResponse {
             cluster: self.consensus.cluster().to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             leader: group.leader.map_or(0, |id| id.0),
             term: group.term,
             servers: group.servers.into_iter().map(server_state).collect(),
-            primaries: assignments.map(|it| primary(state, it)).collect(),
+            primaries: primaries(state, state.services().keys(), seen),
             nodes: state.nodes().values().filter(|it| it.is_present()).count() as u64,
             services: state.services().len() as u64,
             instances: state.instance_count() as u64,
@@ -247,10 +298,42 @@ impl Verdicts {
     }
 }
 
-fn primary(state: &State, now: &Assignment) -> v1::PrimaryStatus {
+/// The primaries of these services. `findings` has the worst first, and is None without the leader's evidence.
+fn primaries<'a>(
+    state: &State,
+    names: impl Iterator<Item = &'a ServiceName>,
+    findings: Option<&[Finding]>,
+) -> Vec<v1::PrimaryStatus> {
+    let mut troubles = BTreeMap::new();
+    for finding in findings.unwrap_or_default() {
+        let writes = match (finding.severity, &finding.what) {
+            (Severity::Critical, _) => "failing",
+            (Severity::Unknown, _) => "unknown",
+            (_, Problem::Moving(_)) => "moving",
+            (Severity::Ok | Severity::Warning, _) => continue,
+        };
+        troubles.entry(&finding.subject).or_insert(writes);
+    }
+    let otherwise = findings.map_or("unknown", |_| "confirmed");
+    let one = |name: &ServiceName| {
+        let writes = troubles.get(&Subject::from(name)).unwrap_or(&otherwise);
+        Some(primary(state, state.assignment(name)?, writes))
+    };
+    names.filter_map(one).collect()
+}
+
+fn disk_findings(log: &v1::RaftStatusResponse) -> Vec<Finding> {
+    let (server, why) = (ServerId(log.server), log.folder_lost.clone());
+    if !why.is_empty() {
+        return vec![Problem::FolderLost(why).of(Subject::Server(server), Severity::Critical)];
+    }
+    let (free, total, sync) = (log.free_bytes, log.total_bytes, Millis(log.sync_ms));
+    Disk { free, total, sync }.findings(server).collect()
+}
+
+fn primary(state: &State, now: &Assignment, writes: &str) -> v1::PrimaryStatus {
     let node = now.primary.map(|it| it.node);
     let instance = node.and_then(|node| state.instance(&now.service, node));
-    let health = instance.map_or(Health::Unknown, |it| state.health(it));
     let replicas = now.in_sync.iter().filter(|it| Some(**it) != node).count();
     v1::PrimaryStatus {
         service: now.service.to_string(),
@@ -261,10 +344,7 @@ fn primary(state: &State, now: &Assignment) -> v1::PrimaryStatus {
             .map(|it| it.endpoint.to_string())
             .unwrap_or_default(),
         epoch: now.epoch.0,
-        health: match health.serves() && !state.has_serving_primary(&now.service) {
-            true => "unconfirmed".to_owned(),
-            false => health.to_string(),
-        },
+        writes: writes.to_owned(),
         replicas_in_sync: u32::try_from(replicas).unwrap_or(u32::MAX),
     }
 }
@@ -297,6 +377,10 @@ pub(super) fn own_log(consensus: &Consensus) -> v1::RaftStatusResponse {
     let written = written.filter(|_| !tenure_proto::net::is_simulated());
     let written = written.and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
     let sync = consensus.meters().sync_p99();
+    // The real disk would leak into a simulation too.
+    let disk = Some(consensus.disk()).filter(|_| !tenure_proto::net::is_simulated());
+    let folder_lost = disk.clone().and_then(Result::err).unwrap_or_default();
+    let disk = disk.and_then(Result::ok);
     v1::RaftStatusResponse {
         cluster: consensus.cluster().to_owned(),
         server: consensus.id().0,
@@ -312,6 +396,10 @@ pub(super) fn own_log(consensus: &Consensus) -> v1::RaftStatusResponse {
         pid: std::process::id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         checkpoint_ms: written.and_then(|it| it.as_millis().try_into().ok()),
+        free_bytes: disk.map_or(0, |it| it.free),
+        total_bytes: disk.map_or(0, |it| it.total),
+        sync_ms: disk.map_or(0, |it| it.sync.0),
+        folder_lost,
         sync_p99_us: sync.and_then(|it| it.as_micros().try_into().ok()),
     }
 }

@@ -4,8 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use tenure_core::{
-    Endpoint, Epoch, Instance, Kind, Lifecycle, Millis, Node, NodeName, PinKind, Role, ServiceName,
-    State, Zone,
+    Endpoint, Epoch, Instance, Kind, Lifecycle, Millis, NodeName, Role, ServiceName, State, Zone,
 };
 use tokio::time::Instant;
 
@@ -175,8 +174,11 @@ fn assigned<'a>(state: &'a State, name: &ServiceName) -> Option<(&'a NodeName, E
 fn entry(state: &State, kind: Kind, instance: &Instance) -> Option<Entry> {
     let node = state.nodes().get(&instance.node)?;
     let fits = match kind {
-        Kind::Primary => is_replica(state, instance) && node.lifecycle != Lifecycle::Maintenance,
-        Kind::Peers | Kind::Copies => takes_load(state, node),
+        Kind::Primary => {
+            is_replica(state, instance)
+                && !matches!(node.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance)
+        }
+        Kind::Peers | Kind::Copies => state.takes_load(node.id),
     };
     Some(Entry {
         node: node.name.clone(),
@@ -199,21 +201,13 @@ fn is_replica(state: &State, instance: &Instance) -> bool {
     }
 }
 
-/// Whether clients may send requests to the node. The client library's balancer uses the same rule.
-fn takes_load(state: &State, node: &Node) -> bool {
-    let pin = state.pins().get(&node.id);
-    node.lifecycle == Lifecycle::Active
-        && node.weight > 0
-        && pin.is_none_or(|it| it.kind != PinKind::Down)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::sync::Arc;
     use tenure_core::{
-        Assignment, Attributes, Health, Incarnation, NodeId, Note, Policy, PrimaryPolicy, Record,
-        Report, Revision, Service,
+        Assignment, Attributes, Health, Incarnation, Node, NodeId, Note, Policy, PrimaryPolicy,
+        Record, Report, Revision, Service,
     };
 
     /// Two instances with these roles. The node whose number equals the epoch is assigned.

@@ -28,7 +28,10 @@ pub(super) fn rule(path: &str) -> Option<Rule> {
         | ("tenure.v1.Calls", "Exchange")
         | ("tenure.v1.Admin", "Status" | "RaftStatus")
         | ("tenure.v1.Copies", "Locate" | "List" | "Status" | "Obstacles")
-        | ("grpc.reflection.v1.ServerReflection", "ServerReflectionInfo") => Rule::Needs(Ask::Read),
+        | (
+            "grpc.reflection.v1.ServerReflection" | "grpc.reflection.v1alpha.ServerReflection",
+            "ServerReflectionInfo",
+        ) => Rule::Needs(Ask::Read),
         ("tenure.v1.Admin", "Plan" | "History" | "Explain" | "WhatIf" | "Receipts" | "Hearing") => {
             Rule::Needs(Ask::Inspect)
         }

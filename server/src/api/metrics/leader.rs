@@ -1,12 +1,15 @@
 //! The metrics that only the leader's controller knows.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::controller::{Controller, Hold, ServiceForecast};
-use tenure_core::{Kind, OrderKind, ServiceName};
+use tenure_core::{Finding, Kind, OrderKind, Problem, ServiceName, Severity, Subject};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
+use crate::api::admin::Verdicts;
 use crate::consensus::Consensus;
 use crate::control::{Control, ControlError};
 use crate::meters::{Page, names};
@@ -44,12 +47,17 @@ pub(super) struct View {
 struct Asker {
     consensus: Consensus,
     control: Control,
+    verdicts: Arc<Verdicts>,
 }
 
 impl View {
-    pub(super) fn new(consensus: Consensus, control: Control) -> View {
+    pub(super) fn new(consensus: Consensus, control: Control, verdicts: Arc<Verdicts>) -> View {
         View {
-            asker: Asker { consensus, control },
+            asker: Asker {
+                consensus,
+                control,
+                verdicts,
+            },
             asking: None,
             latest: None,
         }
@@ -85,7 +93,12 @@ impl View {
 impl Asker {
     async fn answers(self, term: u64) -> Option<Answers> {
         let began = Instant::now();
-        let (page, took) = (self.ask().await.ok()?, began.elapsed());
+        // The verdict waits for servers that hang. So it comes first, and the rest is not older than it must be.
+        let findings = self.verdicts.findings().await.ok()?;
+        let asked = Instant::now();
+        let (mut page, took) = (self.ask().await.ok()?, asked.elapsed());
+        let services = self.consensus.reader().read(|it| it.services().clone());
+        write_verdict(&mut page, services.keys(), &findings);
         Some(Answers {
             page,
             term,
@@ -138,6 +151,46 @@ impl Asker {
             }
         }
         Ok(())
+    }
+}
+
+fn write_verdict<'a>(
+    page: &mut Page,
+    services: impl Iterator<Item = &'a ServiceName>,
+    findings: &[Finding],
+) {
+    page.put(names::STATUS, &[], Severity::worst(findings).code());
+    let (mut worst, mut counts) = (BTreeMap::new(), BTreeMap::<_, u64>::new());
+    for Finding {
+        severity,
+        subject,
+        what,
+    } in findings
+    {
+        // The worst finding comes first.
+        worst.entry(subject).or_insert(*severity);
+        let code = serde_json::json!(what)["code"]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned();
+        *counts
+            .entry((severity.to_string().to_lowercase(), subject, code))
+            .or_default() += 1;
+    }
+    for ((severity, subject, code), count) in counts {
+        page.put(names::FINDINGS, &[&severity, subject, &code], count);
+    }
+    let is_blind = findings.iter().any(|it| it.what == Problem::Incomplete);
+    let otherwise = if is_blind {
+        Severity::Unknown
+    } else {
+        Severity::Ok
+    };
+    for service in services {
+        let severity = worst
+            .get(&Subject::from(service))
+            .map_or(otherwise, |it| otherwise.max(*it));
+        page.put(names::SERVICE_STATUS, &[service], severity.code());
     }
 }
 

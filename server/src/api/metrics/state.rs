@@ -71,7 +71,6 @@ fn write_assignment(page: &mut Page, state: &State, name: &ServiceName) {
     let Some(assignment) = state.assignment(name) else {
         return;
     };
-    page.put(names::HAS_PRIMARY, &[name], state.has_serving_primary(name));
     page.put(names::EPOCH, &[name], assignment.epoch.0);
     page.put(names::LOSS, &[name], assignment.loss.0);
     let primary = assignment
@@ -95,10 +94,7 @@ fn write_assignment(page: &mut Page, state: &State, name: &ServiceName) {
 }
 
 fn write_receipts(page: &mut Page, state: &State, name: &ServiceName) {
-    let failovers = state
-        .receipts(name)
-        .filter(|it| it.account.cause.is_failover());
-    let open = failovers.filter(|it| !it.acknowledged).count();
+    let open = state.receipts(name).filter(|it| it.is_open()).count();
     page.put(names::UNACKNOWLEDGED, &[name], open);
     let Some(last) = state.receipts(name).next_back() else {
         return;

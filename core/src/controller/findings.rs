@@ -1,0 +1,205 @@
+//! The verdict on one service, from the heartbeats that the leader hears now (promise 10).
+//!
+//! | severity | the service |
+//! |---|---|
+//! | critical | does not serve |
+//! | unknown | may or may not serve: the evidence is old or missing |
+//! | warning | serves, but needs a look, or would not survive the next fault |
+
+use super::{Context, cluster::Cluster};
+use crate::{
+    Finding, Health, InstanceStatus, NodeId, PeersPolicy, Policy, Problem, Service, ServiceName,
+    Severity::{Critical, Unknown, Warning},
+    Subject,
+    status::count,
+};
+
+/// A verdict names this many instances with trouble, and counts the rest.
+const NAMED_MAX: usize = 10;
+/// A holder's disk is low when less than this part of it is free.
+const LOW_PART: u64 = 20;
+
+/// What the leader hears of one service's instances.
+pub(super) struct Heard<'a> {
+    ctx: Context<'a>,
+    service: &'a Service,
+    /// The status of each instance. None if no agent has reported it lately.
+    statuses: Vec<(NodeId, Option<&'a InstanceStatus>)>,
+}
+
+impl<'a> Heard<'a> {
+    pub fn of(ctx: Context<'a>, cluster: &'a Cluster, name: &ServiceName) -> Option<Self> {
+        let service = ctx.state.services().get(name)?;
+        let status = |node| {
+            let known = cluster.members.member(ctx.member(node)?)?;
+            // The lease of a peer is long, so that a pause of its agent moves no load. The verdict must not wait for it.
+            let (lease, heartbeat) = ctx.tempo(known.is_fast);
+            let fresh = if known.is_fast {
+                lease.0
+            } else {
+                heartbeat.0.saturating_mul(3)
+            };
+            known
+                .status(name)
+                .filter(|_| known.silent(ctx.now).0 < fresh)
+        };
+        let nodes = ctx.state.instances(name).map(|it| it.node);
+        Some(Self {
+            ctx,
+            service,
+            statuses: nodes.map(|node| (node, status(node))).collect(),
+        })
+    }
+
+    /// All findings, except those on the writes of a primary.
+    pub fn findings(&self) -> Vec<Finding> {
+        let mut found = match self.service.policy {
+            Policy::Primary(_) => Vec::from_iter(self.ctx.state.unacknowledged(&self.service.name)),
+            Policy::Peers(policy) => Vec::from_iter(self.of_peers(policy)),
+            Policy::Copies(policy) => self.of_holders(policy),
+        };
+        found.extend(self.of_instances().map(|it| it.of(self.subject(), Warning)));
+        found
+    }
+
+    fn subject(&self) -> Subject {
+        (&self.service.name).into()
+    }
+
+    fn heard(&self) -> impl Iterator<Item = (NodeId, &'a InstanceStatus)> {
+        self.statuses
+            .iter()
+            .filter_map(|(node, it)| Some((*node, (*it)?)))
+    }
+
+    /// How many instances on the chosen nodes serve, and how many more may serve.
+    fn serving(&self, is_chosen: impl Fn(NodeId) -> bool) -> (u32, u32) {
+        let chosen = self.statuses.iter().filter(|(node, _)| is_chosen(*node));
+        let health = |(node, status): &(NodeId, Option<&InstanceStatus>)| match status {
+            Some(status) => status.report.health,
+            None => self.ctx.state.unheard_health(&self.service.name, *node),
+        };
+        let healths = chosen.map(health);
+        let unknown = count(healths.clone().filter(|it| *it == Health::Unknown));
+        (count(healths.filter(|it| it.serves())), unknown)
+    }
+
+    /// The finding that fewer than `need` instances are seen to serve.
+    fn too_few(&self, (have, unknown): (u32, u32), need: u32, known: Problem) -> Option<Finding> {
+        if have >= need {
+            return None;
+        }
+        Some(match have.saturating_add(unknown) >= need {
+            true => Problem::TooFewReport {
+                have,
+                unknown,
+                need,
+            }
+            .of(self.subject(), Unknown),
+            false => known.of(self.subject(), Critical),
+        })
+    }
+
+    fn of_peers(&self, policy: PeersPolicy) -> Option<Finding> {
+        let (serving, need) = (
+            self.serving(|node| self.ctx.state.takes_load(node)),
+            policy.healthy_min,
+        );
+        self.too_few(
+            serving,
+            need,
+            Problem::TooFewPeers {
+                have: serving.0,
+                need,
+            },
+        )
+    }
+
+    fn of_holders(&self, policy: crate::CopiesPolicy) -> Vec<Finding> {
+        let (serving, need) = (self.serving(|_| true), policy.write_min);
+        let have = serving.0;
+        let lacking = (have < policy.copies).then(|| {
+            let need = policy.copies;
+            Problem::TooFewHolders { have, need }.of(self.subject(), Warning)
+        });
+        let too_few = self.too_few(serving, need, Problem::TooFewHoldersToWrite { have, need });
+        let disks = self.heard().filter_map(|(node, status)| {
+            let holder = status.holder.as_ref()?;
+            let (free, total) = holder.free.zip(holder.total)?;
+            let subject = Subject::Node(self.ctx.state.named(node));
+            (free < total / LOW_PART).then(|| Problem::DiskLow { free, total }.of(subject, Warning))
+        });
+        let first = too_few.or(lacking).into_iter().chain(self.of_items());
+        first.chain(disks).collect()
+    }
+
+    fn of_items(&self) -> Option<Finding> {
+        let ledger = self.ctx.state.ledger(&self.service.name)?;
+        let items = ledger.summary();
+        // The ledger still counts the copies of a holder that fails, or has only just fallen silent.
+        let counts = |node| {
+            ledger
+                .holder(node)
+                .is_some_and(|it| !it.is_lost() && it.fresh().0 > 0)
+        };
+        let is_down = |(node, status): &&(NodeId, Option<&InstanceStatus>)| {
+            counts(*node) && status.is_none_or(|it| !it.report.health.serves())
+        };
+        let down = u8::try_from(self.statuses.iter().filter(is_down).count()).unwrap_or(u8::MAX);
+        let at_most = |copies| {
+            items
+                .by_usable
+                .range(..=copies)
+                .map(|(_, count)| count)
+                .sum()
+        };
+        let (what, severity) = match (at_most(0), at_most(down), items.under_replicated) {
+            (unreadable @ 1.., _, _) => (Problem::ItemsUnreadable(unreadable), Critical),
+            (0, doubtful @ 1.., _) => (Problem::ItemsInDoubt(doubtful), Unknown),
+            (0, 0, lacking @ 1..) => (Problem::ItemsLackCopies(lacking), Warning),
+            (0, 0, 0) => return None,
+        };
+        Some(what.of(self.subject(), severity))
+    }
+
+    /// Data that an agent has replaced, unless a receipt tells of them.
+    fn replaced(&self, node: NodeId, status: &InstanceStatus) -> Option<Problem> {
+        let returned = status
+            .returned
+            .as_ref()
+            .filter(|it| it.has_extra_writes())?;
+        let receipt = self.ctx.state.receipt(&self.service.name, returned.epoch);
+        let is_told = receipt
+            .and_then(|it| it.from)
+            .is_some_and(|from| from.node == node);
+        let (node, tail) = (self.ctx.name_of(node), returned.tail.clone());
+        (!is_told).then_some(Problem::DataReplaced { node, tail })
+    }
+
+    fn of_instances(&self) -> impl Iterator<Item = Problem> {
+        let mut troubles = self.heard().flat_map(|(node, status)| {
+            let report = &status.report;
+            let is_unwell = matches!(report.health, Health::Degraded | Health::Failing);
+            let unwell = is_unwell.then(|| Problem::InstanceUnhealthy {
+                node: self.ctx.name_of(node),
+                health: report.health,
+                why: report.note.clone(),
+            });
+            let warning = report.attributes.get("warning");
+            let warning = warning.filter(|it| !is_unwell || !report.note.as_str().contains(it));
+            let warns = warning.map(|warning| Problem::InstanceWarns {
+                node: self.ctx.name_of(node),
+                warning: warning.to_owned(),
+            });
+            unwell
+                .into_iter()
+                .chain(warns)
+                .chain(self.replaced(node, status))
+        });
+        let named: Vec<Problem> = troubles.by_ref().take(NAMED_MAX).collect();
+        let more = count(troubles);
+        named
+            .into_iter()
+            .chain((more > 0).then_some(Problem::MoreInstances(more)))
+    }
+}

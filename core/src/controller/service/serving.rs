@@ -1,0 +1,46 @@
+//! Whether a primary takes writes now. Only a recent test write proves that; the assignment proves nothing
+//! (promise 10).
+
+use super::View;
+use crate::{Health, InstanceStatus, LossPolicy, NodeId, Note, PrimaryState, Writes};
+
+/// What the heartbeats say about the writes of the assigned primary, and the agent's note.
+pub(super) fn writes(view: &View<'_>, primary: NodeId) -> (Writes, Note) {
+    let Some(status) = view.status(primary) else {
+        return (unheard(view, primary), Note::default());
+    };
+    (reported(view, status), status.report.note.clone())
+}
+
+fn reported(view: &View<'_>, status: &InstanceStatus) -> Writes {
+    match status.primary_state {
+        _ if status.report.health == Health::Failing => Writes::Failing,
+        // The first primary may have taken writes all along.
+        PrimaryState::Idle(_) if super::observed::is_adopting(view) && status.data_intact => {
+            Writes::Unknown
+        }
+        PrimaryState::Idle(_) | PrimaryState::Quiesced(_) => Writes::Failing,
+        PrimaryState::Primary(epoch) if epoch == view.assignment.epoch => status.writes,
+        PrimaryState::Primary(_) => Writes::Unknown,
+    }
+}
+
+/// Without its agent, only the replicas can show that a primary fails.
+fn unheard(view: &View<'_>, primary: NodeId) -> Writes {
+    let may_confirm = |node: &NodeId| view.status(*node).is_none_or(|it| it.linked);
+    let lacks_replicas = view.others().filter(may_confirm).count() < acks_needed(view);
+    let is_gone = view.witnesses(true).is_empty() && !view.witnesses(false).is_empty();
+    let is_reported = view.ctx.state.unheard_health(view.name, primary) == Health::Failing;
+    match is_gone || is_reported || (lacks_replicas && view.primary().is_some()) {
+        true => Writes::Failing,
+        false => Writes::Unknown,
+    }
+}
+
+/// How many replicas must have a write before the primary may confirm it.
+pub(super) fn acks_needed(view: &View<'_>) -> usize {
+    match view.policy.loss {
+        LossPolicy::Never => usize::try_from(view.policy.write_acks).unwrap_or(usize::MAX),
+        LossPolicy::Bounded(_) | LossPolicy::Available => 0,
+    }
+}

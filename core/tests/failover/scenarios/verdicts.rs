@@ -1,0 +1,348 @@
+//! The verdict says only what the leader hears now, and nothing is destroyed on a guess (promises 10 and 11). The
+//! prober checks the severity in every world. These tests check what the findings say.
+
+use super::{begun, done, world};
+use crate::failover::world::{Place, Setup, World, policy, service};
+use tenure_core::{
+    Attributes, Command, Completeness, Endpoint, Epoch, Health, Kind, Lifecycle, LossPolicy,
+    Millis, NodeId, NodeRef, Note, Outcome, Policy, PrimaryPolicy, RejectCode, controller::Hold,
+};
+
+#[track_caller]
+fn comes_to_say(world: &mut World, line: &str) {
+    let says = world.comes(Millis(5_000), |world| {
+        world.verdict().iter().any(|it| it == line)
+    });
+    assert!(says, "{line}: {:?}", world.verdict());
+}
+
+#[test]
+fn a_restart_of_all_stores_is_critical_and_loss_is_the_last_advice() {
+    let mut world = world(300);
+    world.power_off(3);
+    world.restart_store(2);
+    world.restart_store(1);
+    comes_to_say(&mut world, "CRITICAL writes_fail");
+    world.run(Millis(4_000));
+    let advice = |world: &World| world.held().expect("held").why();
+    assert!(!advice(&world).contains("allow loss"), "{}", advice(&world));
+    world.power_on(3);
+    world.run_until(Millis(5_000), |world| {
+        world
+            .held()
+            .is_some_and(|it| it.why().contains("allow loss"))
+    });
+}
+
+#[test]
+fn a_primary_whose_replicas_are_cut_off_is_critical() {
+    let mut world = world(301);
+    (2..=3).for_each(|node| world.net.cut_both(Place::Node(1), Place::Node(node)));
+    comes_to_say(&mut world, "CRITICAL writes_fail");
+    assert!(matches!(world.held(), Some(Hold::WritesFail { .. })));
+}
+
+#[test]
+fn a_primary_that_no_agent_can_see_is_unknown() {
+    for hide in [World::bar_agent, World::kill_agent] {
+        let mut world = world(302);
+        hide(&mut world, 1);
+        comes_to_say(&mut world, "UNKNOWN writes_unknown");
+    }
+}
+
+#[test]
+fn a_replica_that_no_grant_reaches_guards_nothing() {
+    let mut world = world(313);
+    for server in 1..=3 {
+        world
+            .net
+            .cuts
+            .insert((Place::Server(server), Place::Node(2)));
+    }
+    comes_to_say(&mut world, "WARNING unguarded");
+}
+
+#[test]
+fn the_last_replica_is_no_spare() {
+    let mut world = world(303);
+    assert_eq!(world.what_if_lost(2), []);
+    world.power_off(3);
+    world.run(Millis(12_000));
+    comes_to_say(&mut world, "WARNING unguarded");
+    for node in [1, 2] {
+        let decision = world.what_if_lost(node).remove(0).decision;
+        assert!(
+            matches!(
+                decision,
+                Err(Hold::TooFewLeft {
+                    left: 0,
+                    need: 1,
+                    ..
+                })
+            ),
+            "{decision:?}"
+        );
+    }
+}
+
+#[test]
+fn peers_count_only_while_they_report_and_take_load() {
+    let mut setup = Setup::of(304, 2, policy(LossPolicy::Never));
+    setup.services.clear();
+    let mut world = World::new(&setup.with("web", Policy::default_for(Kind::Peers), &[1, 2]));
+    world.run(Millis(3_000));
+    assert_eq!(world.verdict(), [""; 0]);
+    world.store_mut(1).health = Health::Failing;
+    comes_to_say(&mut world, "WARNING instance_unhealthy");
+    world.kill_agent(2);
+    comes_to_say(&mut world, "UNKNOWN too_few_report");
+    world.start_agent(2);
+    world.must(Command::SetLifecycle {
+        node: NodeRef::Id(NodeId(2)),
+        expected: world.revision_of(2),
+        to: Lifecycle::Draining,
+        reason: Note::default(),
+        accept_loss: false,
+    });
+    comes_to_say(&mut world, "CRITICAL too_few_peers");
+    let hears = |world: &World| world.node(2).agent.as_ref().and_then(|it| it.lifecycle());
+    world.run_until(Millis(2_000), |world| {
+        hears(world) == Some(Lifecycle::Draining)
+    });
+    world.kill_agent(2);
+    world.start_agent(2);
+    assert_eq!(
+        hears(&world),
+        Some(Lifecycle::Draining),
+        "a restart forgets no drain"
+    );
+}
+
+#[test]
+fn a_successor_that_lags_or_lacks_a_right_is_named() {
+    let table = [
+        ("lag_seconds", "3600", "WARNING successor_lags"),
+        ("unfit", "rights", "WARNING unguarded"),
+        ("unfit", "writes", "WARNING unguarded"),
+    ];
+    for (key, value, finding) in table {
+        let mut world = world(305);
+        let attributes = Attributes::new([(key.to_owned(), value.to_owned())].into()).unwrap();
+        (2..=3).for_each(|node| world.store_mut(node).attributes = attributes.clone());
+        comes_to_say(&mut world, finding);
+        let outage = world.what_if_lost(1).remove(0).outage_ms;
+        assert!(
+            outage.is_none_or(|(_, most)| most > 3_600_000),
+            "{outage:?}"
+        );
+    }
+}
+
+#[test]
+fn a_restarted_primary_goes_on_in_a_new_epoch_with_a_receipt() {
+    let mut world = begun(&Setup::new(306, LossPolicy::Available));
+    (2..=3).for_each(|node| world.power_off(node));
+    world.run(Millis(2_000));
+    world.store_mut(1).restart(usize::MAX);
+    world.run(Millis(2_000));
+    let receipt = world.receipt();
+    assert_eq!((world.epoch(), world.assignment().loss.0), (2, 1));
+    assert_eq!(
+        (receipt.from, receipt.account.completeness.is_lossless()),
+        (Some(receipt.to), false)
+    );
+    comes_to_say(&mut world, "WARNING failed_over");
+
+    world.must(super::pin(1, tenure_core::PinKind::Down));
+    world.store_mut(1).restart(usize::MAX);
+    world.run(Millis(2_000));
+    assert_eq!((world.epoch(), world.assignment().loss.0), (3, 2));
+}
+
+#[test]
+fn writes_that_come_back_amend_a_receipt_that_was_acknowledged() {
+    let mut world = world(307);
+    let acknowledge = Command::Acknowledge {
+        service: service(),
+        epoch: Epoch(2),
+    };
+    world.isolate(1);
+    world.run_until(Millis(3_000), |world| world.moved_to(2));
+    let others = world
+        .receipt()
+        .other_writes()
+        .expect("they are not covered");
+    assert!(
+        others.contains("may be lost: those of its last"),
+        "{others}"
+    );
+    world.must(acknowledge.clone());
+    world.mend();
+    comes_to_say(&mut world, "WARNING writes_lost");
+    assert!(
+        world
+            .receipt()
+            .other_writes()
+            .unwrap()
+            .contains("came back")
+    );
+    world.must(acknowledge);
+    world.run_until(Millis(3_000), |world| world.verdict().is_empty());
+    done(world);
+}
+
+#[test]
+fn a_primary_that_was_not_fenced_gets_no_bound() {
+    let mut world = begun(&Setup::of(
+        308,
+        2,
+        PrimaryPolicy {
+            replicas: 1,
+            write_acks: 0,
+            ..policy(LossPolicy::Available)
+        },
+    ));
+    world.kill_agent(1);
+    world.run_until(Millis(15_000), |world| world.moved_to(2));
+    assert_eq!(world.receipt().account.completeness, Completeness::Unknown);
+    assert!(
+        world
+            .receipt()
+            .other_writes()
+            .unwrap()
+            .starts_with("nothing fenced")
+    );
+}
+
+/// The servers are restored from before a failover, and every machine boots.
+#[test]
+fn servers_that_were_set_back_give_no_epoch_out_twice() {
+    let mut world = begun(&Setup::new(309, LossPolicy::Available));
+    let backup = world.assignment().clone();
+    world.power_off(1);
+    world.run_until(Millis(3_000), |world| world.moved_to(2));
+    world.run(Millis(500));
+    world
+        .state
+        .put(tenure_core::Record::Assignment(backup.into()));
+    world
+        .state
+        .delete(&tenure_core::Key::Receipt(service(), Epoch(2)));
+    (2..=3).for_each(|node| world.power_off(node));
+    world.wipe(1);
+    (1..=3)
+        .rev()
+        .for_each(|node| world.power_on(node).expect("it joins"));
+    world.run(Millis(5_000));
+    assert!(
+        matches!(
+            world.held(),
+            Some(Hold::LaterEpoch {
+                heard: Epoch(2),
+                ..
+            })
+        ),
+        "{:?}",
+        world.held()
+    );
+    let ask = world.failover(Some(1), true, true);
+    assert!(matches!(
+        world.answer(ask, Millis(100)),
+        Err(Hold::LaterEpoch { .. })
+    ));
+    assert_eq!(world.epoch(), 1);
+    assert!(!world.store(2).log.is_empty());
+}
+
+#[test]
+fn a_leader_that_an_agent_ignores_says_so() {
+    let mut world = world(312);
+    world.term += 10;
+    world.elected(2);
+    world.run(Millis(2_000));
+    (1..=3).for_each(|server| world.kill_server(server));
+    world.term = 1;
+    for server in 1..=3 {
+        world.server_mut(server).voter.term = 1;
+        world.start_server(server);
+    }
+    world.run_until(Millis(5_000), |world| {
+        matches!(world.held(), Some(Hold::Unguarded { hold }) if matches!(*hold, Hold::LaterTerm { .. }))
+    });
+}
+
+#[test]
+fn one_wrong_value_stops_no_primary() {
+    let mut world = begun(&Setup::new(310, LossPolicy::Never).with(
+        "other",
+        Policy::default_for(Kind::Primary),
+        &[1, 2],
+    ));
+    let known = world.state.services()[&service()].clone();
+    let endpoint = Endpoint::new("n1:1").unwrap();
+    let (node, other) = (NodeRef::Id(NodeId(3)), world.services[1].clone());
+    let expected = world
+        .state
+        .instance(&service(), NodeId(3))
+        .unwrap()
+        .modified;
+    let policy = Policy::Primary(PrimaryPolicy {
+        replicas: 3,
+        write_acks: 3,
+        ..policy(LossPolicy::Never)
+    });
+    let slips = [
+        (
+            Command::AddInstance {
+                service: other,
+                node: node.clone(),
+                endpoint: endpoint.clone(),
+                preference: 1,
+            },
+            RejectCode::EndpointInUse,
+        ),
+        (
+            Command::UpdateInstance {
+                service: service(),
+                node,
+                expected,
+                endpoint,
+                preference: 1,
+            },
+            RejectCode::EndpointInUse,
+        ),
+        (
+            Command::UpdateService {
+                name: service(),
+                expected: known.modified,
+                policy,
+            },
+            RejectCode::StopsWrites,
+        ),
+    ];
+    for (slip, code) in slips {
+        let outcome = world.commit(slip);
+        assert!(
+            matches!(&outcome, Outcome::Rejected(it) if it.code == code),
+            "{outcome:?}"
+        );
+    }
+    done(world);
+}
+
+#[test]
+fn a_first_primary_must_be_healthy_and_not_the_empty_one() {
+    let mut world = World::new(&Setup::new(311, LossPolicy::Never).unassigned());
+    world.store_mut(1).health = Health::Failing;
+    world.store_mut(3).attributes =
+        Attributes::new([("empty".to_owned(), "false".to_owned())].into()).unwrap();
+    world.run(Millis(500));
+    let mut start = |on| {
+        let ask = world.failover(Some(on), false, false);
+        world.answer(ask, Millis(1_000))
+    };
+    assert!(matches!(start(1), Err(Hold::FirstIsUnhealthy { .. })));
+    assert!(matches!(start(2), Err(Hold::FirstIsEmpty { .. })));
+    assert!(start(3).is_ok());
+}

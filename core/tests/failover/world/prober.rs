@@ -1,0 +1,228 @@
+//! The oracle of promise 10. A prober looks at the stores themselves, and shares no code with the verdict. Every
+//! world runs it, so no test has to ask for it.
+
+use super::{Place, World};
+use crate::failover::store::Process;
+use std::collections::{BTreeMap, BTreeSet};
+use tenure_core::{
+    Epoch, FenceProof, Finding, Lifecycle, LossPolicy, Millis, Moment, NodeId, PinKind, Policy,
+    PrimaryPolicy, Problem, Severity, decision::Evidence,
+};
+
+/// How often the prober compares the verdict with the stores.
+const EVERY: Millis = Millis(100);
+
+/// A write that a primary has taken. A client that waits for no replica counts it as done.
+#[derive(Clone, Copy)]
+pub(super) struct Taken {
+    pub number: u64,
+    pub epoch: Epoch,
+    pub when: Moment,
+}
+
+#[derive(Clone, Default)]
+pub struct Prober {
+    next: Moment,
+    /// A disagreement that has lasted too long. The world panics with it.
+    pub(super) wrong: Option<String>,
+    /// Since when the verdict on a service has disagreed with the prober.
+    disagrees: BTreeMap<usize, Moment>,
+    /// The writes of each service since its latest promotion.
+    pub(super) taken: BTreeMap<usize, Vec<Taken>>,
+    /// The epochs of each service whose bound was checked.
+    checked: BTreeSet<(usize, Epoch)>,
+}
+
+impl World {
+    /// How long news may take to reach the verdict. A silent node is noticed only when its lease has ended.
+    fn settles_within(&self) -> Millis {
+        Millis((2 * self.longest_lease.0).max(2_000) + 2_000)
+    }
+
+    fn policy_of(&self, service: usize) -> Policy {
+        self.state.services()[&self.services[service]].policy
+    }
+
+    /// Compares each verdict with the prober, if that is due.
+    pub(super) fn probe(&mut self) {
+        if self.now < self.prober.next {
+            return;
+        }
+        self.prober.next = self.now.after(EVERY);
+        for service in 0..self.services.len() {
+            let Some(wrong) = self.disagreement(service) else {
+                self.prober.disagrees.remove(&service);
+                continue;
+            };
+            let since = *self.prober.disagrees.entry(service).or_insert(self.now);
+            if self.now.since(since) > self.settles_within() {
+                let found = self.findings_of(service).unwrap_or_default();
+                let what = format!("{}: {wrong}: {found:?}", self.services[service]);
+                self.prober.wrong.get_or_insert(what);
+            }
+        }
+    }
+
+    fn disagreement(&mut self, service: usize) -> Option<&'static str> {
+        self.state.services().get(&self.services[service])?;
+        let found = self.findings_of(service)?;
+        let works = self.works(service)?;
+        self.count(if works {
+            "prober served"
+        } else {
+            "prober failed"
+        });
+        match (works, Severity::worst(&found)) {
+            (false, Severity::Ok | Severity::Warning) => Some("it fails, but is said to serve"),
+            (true, Severity::Critical) => Some("it serves, but is said to fail"),
+            _ => None,
+        }
+    }
+
+    /// Whether a service serves its clients. None if that depends on where the client is.
+    pub fn works(&self, service: usize) -> Option<bool> {
+        let runs = |node: &u64| {
+            let store = self.store_of(*node, service);
+            self.runs(*node)
+                && store.is_some_and(|it| it.process == Process::Running && it.health.serves())
+        };
+        let is_active = |node: &u64| {
+            let pin = self.state.pins().get(&NodeId(*node));
+            self.state.nodes()[&NodeId(*node)].lifecycle == Lifecycle::Active
+                && pin.is_none_or(|it| it.kind != PinKind::Down)
+        };
+        match self.policy_of(service) {
+            Policy::Primary(policy) => self.confirms_a_write(service, policy),
+            Policy::Peers(policy) => {
+                let serving = self.node_ids().filter(runs).filter(is_active);
+                Some(serving.count() >= policy.healthy_min as usize)
+            }
+            // Enough holders do not prove that each item can be read.
+            Policy::Copies(policy) => {
+                (self.node_ids().filter(runs).count() < policy.write_min as usize).then_some(false)
+            }
+        }
+    }
+
+    fn confirms_a_write(&self, service: usize, policy: PrimaryPolicy) -> Option<bool> {
+        let Some(primary) = self.assignment_of(&self.services[service]).primary else {
+            return Some(false);
+        };
+        let node = primary.node.0;
+        let store = self.store_of(node, service)?;
+        let confirms = |replica: &u64| {
+            let linked = self.store_of(*replica, service).is_some_and(|it| it.linked);
+            linked && self.upstream(*replica, service) == Some(node)
+        };
+        let needed = if policy.loss == LossPolicy::Never {
+            policy.write_acks as usize
+        } else {
+            0
+        };
+        if !self.runs(node)
+            || !store.takes_writes(self.now)
+            || self.node_ids().filter(confirms).count() < needed
+        {
+            return Some(false);
+        }
+        let is_cut_off = |other| !self.net.talk(Place::Node(node), Place::Node(other));
+        (needed > 0 || !self.node_ids().any(is_cut_off)).then_some(true)
+    }
+
+    /// Checks a receipt's bound on the writes that no replica had confirmed, when its primary begins to take writes.
+    pub(super) fn check_bound(&mut self, node: u64, service: usize) {
+        let taken = self.prober.taken.remove(&service).unwrap_or_default();
+        let epoch = self.store_of(node, service).expect("it was promoted").epoch;
+        if !self.prober.checked.insert((service, epoch)) {
+            return;
+        }
+        let store = self.store_of(node, service).expect("it was promoted");
+        let Some(receipt) = self.state.receipt(&self.services[service], store.epoch) else {
+            return;
+        };
+        let within = receipt.account.evidence.iter().find_map(|it| {
+            let Evidence::Covered { within, .. } = it else {
+                return None;
+            };
+            Some(*within)
+        });
+        // The receipt names this condition: a primary that outlives its agent is not bounded.
+        let outlived = receipt
+            .from
+            .is_some_and(|it| self.node(it.node.0).agent.is_none());
+        let stopped = matches!(
+            receipt.account.fence,
+            FenceProof::Confirmed | FenceProof::Exited
+        );
+        let (Some(within), true) = (within, (stopped || !outlived) && !self.checks.clocks_broken)
+        else {
+            return;
+        };
+        let has: BTreeSet<u64> = store.log.iter().copied().collect();
+        let before = taken.iter().filter(|it| it.epoch.next() == store.epoch);
+        let lost: Vec<Moment> = before
+            .filter(|it| !has.contains(&it.number))
+            .map(|it| it.when)
+            .collect();
+        if let Some((first, last)) = lost.first().zip(lost.last()) {
+            self.count("bound checked");
+            if last.since(*first) > within {
+                self.broken(&format!(
+                    "writes of {} are lost, but the receipt says {within}",
+                    last.since(*first)
+                ));
+            }
+        }
+    }
+
+    /// Whether the verdict says that the first service serves, and would survive the loss of its primary.
+    fn is_said_to_survive(&self) -> bool {
+        let is_harmless = |it: &Finding| {
+            it.severity == Severity::Warning
+                && !matches!(it.what, Problem::Unguarded(_) | Problem::Moving(_))
+        };
+        self.findings_of(0)
+            .is_some_and(|all| all.iter().all(is_harmless))
+    }
+
+    /// The leader's verdict on a service. None without a leader that has a quorum.
+    pub fn findings_of(&self, service: usize) -> Option<Vec<Finding>> {
+        let leader = self.leader().filter(|it| self.has_quorum(*it))?;
+        let (now, controller) = (self.server_clock(leader), &self.server(leader).controller);
+        controller.findings(now, self.wall(), &self.state, &self.services[service])
+    }
+
+    /// Lets a copy of this world settle. If the verdict then says that the first service would survive the loss of its
+    /// primary, that node is switched off.
+    pub fn check_forecast(&mut self) {
+        let mut copy = self.clone();
+        (copy.net.weather, copy.noting) = Default::default();
+        copy.run(copy.settles_within());
+        let (primary, epoch) = (copy.primary(), copy.epoch());
+        if !copy.is_said_to_survive() || copy.checks.clocks_broken {
+            return;
+        }
+        let syncing = copy.assignment().syncing.clone();
+        copy.power_off(primary);
+        // Tenure has no evidence on the links between replicas. It says nothing about them.
+        let is_between_nodes =
+            |cut: &(Place, Place)| matches!(cut, (Place::Node(_), Place::Node(_)));
+        copy.net.cuts.retain(|cut| !is_between_nodes(cut));
+        // The model shows a jam only at a primary.
+        for node in copy.node_ids() {
+            copy.store_mut(node).jammed = false;
+        }
+        let serves = |it: &World| it.epoch() > epoch && it.works(0) == Some(true);
+        let survived = copy.comes(Millis(15_000), serves);
+        self.count("forecast tried");
+        // Before it notices the loss, the leader may let a broken replica try again. The verdict had named that replica.
+        let has_tried_again =
+            copy.epoch() == epoch && !copy.assignment().syncing.is_subset(&syncing);
+        if !survived && !has_tried_again {
+            let (held, picture) = (copy.held(), copy.picture());
+            self.broken(&format!(
+                "said to survive the loss of n{primary}, but: {held:?}\n{picture}"
+            ));
+        }
+    }
+}

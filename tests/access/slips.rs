@@ -1,0 +1,78 @@
+//! One wrong argument, one lost file or one stray signal on a real machine ends nothing for good (promise 11).
+
+use std::fs;
+
+use super::machines::Machine;
+use super::world::WAIT;
+
+#[tokio::test]
+async fn the_first_server_outlives_slips_and_founds_no_second_cluster() {
+    let refused = Machine::new()
+        .try_run("init site --address 192.0.2.1")
+        .expect_err("not its address");
+    assert!(refused.contains("cannot listen at 192.0.2.1"), "{refused}");
+
+    let mut first = Machine::new().found().await;
+    let folder = first.dir.path().join("server");
+    WAIT.eventually("the cluster", async || {
+        folder.join("access/formed").exists().then_some(())
+    })
+    .await;
+    let server = first.daemon.as_mut().expect("it runs");
+    server.hang_up().expect("signalled");
+    WAIT.eventually("the signal", async || {
+        server
+            .log()
+            .contains("SIGHUP changes nothing")
+            .then_some(())
+    })
+    .await;
+    first.run("status");
+
+    let entries = fs::read_dir(&folder).expect("a folder").flatten();
+    for lost in entries
+        .filter(|it| it.file_name() != "access")
+        .map(|it| it.path())
+    {
+        fs::remove_dir_all(&lost)
+            .or_else(|_| fs::remove_file(&lost))
+            .expect("removed");
+    }
+    first.until("status", "its data folder is gone").await;
+    let status = first.try_run("status").expect_err("not well");
+    assert!(status.starts_with("CRITICAL"), "{status}");
+    first.daemon = None;
+    let ended = first.try_run("server").expect_err("it refuses");
+    assert!(ended.contains("founds no second one"), "{ended}");
+}
+
+#[tokio::test]
+async fn servers_with_slow_disks_elect_a_leader_and_name_the_disks() {
+    let mut all = [Machine::new().found().await, Machine::new(), Machine::new()];
+    let line = all[0].run("invite server --uses 2");
+    for server in &mut all[1..] {
+        server.set_up(&format!("join {line}"));
+        server.start("server");
+    }
+    all[0].until("status", "OK").await;
+    for server in &mut all {
+        (server.daemon, server.sync_ms) = (None, 200);
+    }
+    all.iter_mut().for_each(|it| it.start("server"));
+    all[0].until("service add web kind=peers", "revision").await;
+    all[0].until("status", "a faster disk").await;
+}
+
+#[test]
+fn an_agent_refuses_a_loopback_endpoint_among_several_machines() {
+    let machine = Machine::new();
+    let file = machine.dir.path().join("agent.toml");
+    let text = format!(
+        "cluster = 'a'\nservers = ['192.0.2.1:7400']\nnode = 'db-1'\nstate_dir = {:?}\n\
+         [[services]]\nname = 'r'\ndriver = 'redis'\nendpoint = '127.0.0.1:6379'\n",
+        machine.dir.path().join("state")
+    );
+    fs::write(file, text).expect("written");
+    let refused = machine.try_run("agent").expect_err("it refuses");
+    assert!(refused.contains("cannot reach its endpoint"), "{refused}");
+}

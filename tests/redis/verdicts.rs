@@ -1,0 +1,68 @@
+//! The verdict names what Redis itself says, and is OK again once the cause is gone (promise 10).
+
+use tenure_core::Severity::{self, Critical, Warning};
+use tenure_core::{Cause, Epoch};
+
+use super::site::{Plan, Site, ask};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn a_setting_that_stops_writes_or_a_failover_is_named() {
+    let site = Site::of(Plan::default()).await;
+    let load = site.busy().await;
+    let table: [(&[u64], _, _, _, _); 3] = [
+        (
+            &[1],
+            "ACL SETUSER shop on >pw",
+            Warning,
+            "may refuse the clients",
+            "ACL DELUSER shop",
+        ),
+        (
+            &[1],
+            "CONFIG SET maxmemory 1",
+            Critical,
+            "OOM",
+            "CONFIG SET maxmemory 0",
+        ),
+        (
+            &[2, 3],
+            "ACL SETUSER default -replicaof",
+            Warning,
+            "NOPERM",
+            "ACL SETUSER default +replicaof",
+        ),
+    ];
+    for (nodes, slip, severity, words, remedy) in table {
+        let tell = async |line: &str| {
+            for node in nodes {
+                let words = Vec::from_iter(line.split(' '));
+                ask(site.port(*node), &words).await.expect("done");
+            }
+        };
+        site.judged(Severity::Ok).await;
+        tell(slip).await;
+        let said = site.judged(severity).await;
+        assert!(said.contains(words), "{said}");
+        tell(remedy).await;
+    }
+    site.judged(Severity::Ok).await;
+    site.finish(load).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn a_primary_that_somebody_made_a_replica_is_replaced() {
+    let mut site = Site::of(Plan::default()).await;
+    let load = site.busy().await;
+    let empty = site.spare_store(None).await;
+    let port = empty.port().to_string();
+    ask(site.port(1), &["REPLICAOF", "127.0.0.1", &port])
+        .await
+        .expect("done");
+    site.moved(Epoch(1), Cause::Stuck).await;
+    load.acknowledged(50).await;
+    site.whole().await;
+    site.nothing_lost(load).await;
+    site.stop().await;
+}

@@ -1,0 +1,49 @@
+//! The oracle of promise 10: the verdict that a client gets must agree with the writes that the stores acknowledge.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tenure_client::Consistency;
+use tenure_client::core::{Severity, Subject};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::library::{Told, client};
+use crate::nodes::{self, Stores};
+
+/// How often the oracle asks for the verdict, and how long it waits for it.
+const EVERY: Duration = Duration::from_millis(400);
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// How long verdict and stores may disagree.
+const SETTLES_WITHIN: Duration = Duration::from_secs(5);
+
+/// Compares until the clients are told to stop.
+pub async fn compare(stores: Stores, told: Arc<Told>) -> turmoil::Result {
+    let (admin, subject) = (client()?.admin(), Subject::Service(nodes::service()));
+    let mut agreed = Instant::now();
+    while !told.stop.load(Ordering::Relaxed) {
+        let before = nodes::lock(&stores).acked;
+        sleep(EVERY).await;
+        let works = nodes::lock(&stores).acked > before;
+        let status = timeout(ANSWER_WITHIN, admin.status(Consistency::Linearizable)).await;
+        let status = status
+            .ok()
+            .and_then(Result::ok)
+            .filter(|it| !it.primaries.is_empty());
+        let is_wrong = status.as_ref().is_some_and(|status| match works {
+            true => {
+                Severity::worst(status.findings.iter().filter(|it| it.subject == subject))
+                    == Severity::Critical
+            }
+            false => status.primaries.iter().any(|it| it.writes == "confirmed"),
+        });
+        if !is_wrong {
+            agreed = Instant::now();
+        } else if agreed.elapsed() > SETTLES_WITHIN {
+            return Err(
+                format!("writes are acknowledged: {works}, but the verdict is {status:?}").into(),
+            );
+        }
+    }
+    Ok(())
+}
