@@ -210,8 +210,7 @@ impl ServiceState {
                 });
             }
             // Nor would one that no grant reaches.
-            let hears = |it: &MemberState| view.now.since(it.hears_at) < view.ctx.primary_lease();
-            if !view.heard(candidate.node).is_none_or(hears) {
+            if !hears_grants(view, candidate.node) {
                 candidate.answered = false;
                 candidate.unfit.get_or_insert(PassedOver::Silent);
             }
@@ -225,8 +224,8 @@ impl ServiceState {
         }
         // Only an instance in sync can end the pledges that a silent primary may live on.
         let in_sync = &view.assignment.in_sync;
-        let ends_pledges =
-            (input.candidates.iter()).any(|it| it.answered && in_sync.contains(&it.node));
+        let ends_pledges = (input.candidates.iter())
+            .any(|it| it.answered && it.position.is_some() && in_sync.contains(&it.node));
         let to = choose_automatically(view, input)?.to;
         let primary = view.primary_node().unwrap_or(to);
         if !ends_pledges {
@@ -239,10 +238,17 @@ impl ServiceState {
     }
 }
 
+fn hears_grants(view: &View<'_>, node: NodeId) -> bool {
+    let hears = |it: &MemberState| view.now.since(it.hears_at) < view.ctx.primary_lease();
+    view.heard(node).is_none_or(hears)
+}
+
 /// Whether enough replicas would be left to confirm writes without one node. The loss of the primary costs a replica
 /// too, because one replica takes its place.
 fn has_spare(view: &View<'_>, lost: NodeId) -> Result<(), Hold> {
-    let left = count(view.others().filter(|it| view.is_linked(*it))).saturating_sub(1);
+    // A replica that no grant reaches would not learn of the next primary.
+    let would_follow = |it: &NodeId| view.is_linked(*it) && hears_grants(view, *it);
+    let left = count(view.others().filter(would_follow)).saturating_sub(1);
     let need = u32::try_from(serving::acks_needed(view)).unwrap_or(u32::MAX);
     let node = view.ctx.name_of(lost);
     if left < need {
