@@ -9,6 +9,7 @@
 
 mod adopt;
 mod alone;
+mod differences;
 mod elsewhere;
 mod hands;
 mod interrupted;

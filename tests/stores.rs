@@ -3,6 +3,7 @@
 //! A scenario is written once, and the tables below run it on each store. The modules `agents`, `redis` and `mysql` have
 //! the tests that fit only one store.
 
+pub mod conformance;
 pub mod load;
 pub mod memory;
 pub mod operators;
@@ -48,3 +49,36 @@ scenarios!(in_memory, Site::<memory::Memory>::start(), #[cfg(test)], #[cfg(test)
 scenarios!(on_redis, Site::<Redis>::start(), #[ignore = "needs redis-server"], #[ignore = "needs redis-server"]);
 scenarios!(on_mariadb, Site::<Mariadb>::start(), #[ignore = "needs mariadbd"], #[ignore = "needs mariadbd"]);
 scenarios!(on_mysql, Site::of_store(Dialect::MySql), #[ignore = "needs mysqld"], #[ignore = "nightly; needs mysqld"]);
+
+/// Makes a module that runs the conformance suite of drivers.
+macro_rules! conformance {
+    ($module:ident, $store:ty, $dialect:expr, #[$tier:meta]) => {
+        mod $module {
+            use super::{conformance::*, site::Plan, *};
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[$tier]
+            async fn with_spoilt_requests() {
+                let plan = Plan {
+                    dialect: $dialect,
+                    ..Plan::default()
+                };
+                a_driver_reaches_each_goal_whichever_request_is_spoilt::<$store>(plan).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[$tier]
+            async fn from_states_made_by_hand() {
+                let plan = Plan {
+                    dialect: $dialect,
+                    ..Plan::default()
+                };
+                a_driver_reaches_each_goal_from_a_state_made_by_hand::<$store>(plan).await;
+            }
+        }
+    };
+}
+
+conformance!(conformance_on_redis, Redis, Dialect::default(), #[ignore = "needs redis-server"]);
+conformance!(conformance_on_mariadb, Mariadb, Dialect::MariaDb, #[ignore = "needs mariadbd"]);
+conformance!(conformance_on_mysql, Mariadb, Dialect::MySql, #[ignore = "nightly; needs mysqld"]);

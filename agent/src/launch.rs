@@ -157,7 +157,8 @@ impl Launch {
                 }
                 (kind, None) => {
                     let at = instance_at(&self.config.state_dir, service);
-                    let driver = driver::parse(kind, at, service.settings.clone());
+                    let driver =
+                        driver::parse(&self.config.kinds, kind, at, service.settings.clone());
                     driver.map_err(|why| Error::settings(name, &why))?
                 }
                 (kind, Some(_)) => return Err(unwanted(name, kind)),

@@ -30,18 +30,4 @@ pub use error::Error;
 pub use launch::{Handle, Launch, run};
 pub use state::StateError;
 
-/// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
-fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex
-        .lock()
-        .unwrap_or_else(std::sync::PoisonError::into_inner)
-}
-
-/// Creates a folder and its missing parents. Only the agent's user may enter them: they can hold clients' data.
-fn create_private_folder(path: &std::path::Path) -> std::io::Result<()> {
-    use std::os::unix::fs::DirBuilderExt as _;
-    std::fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(path)
-}
+use driver::store::lock;

@@ -107,9 +107,13 @@ impl Inner {
         }
     }
 
-    fn acted(&mut self, service: &ServiceName, result: &Result<ActionResult, String>) {
+    fn acted(
+        &mut self,
+        service: &ServiceName,
+        result: &Result<ActionResult, tenure_core::agent::Failure>,
+    ) {
         if let Some(known) = self.seen.get_mut(service) {
-            known.failure = result.as_ref().err().cloned();
+            known.failure = result.as_ref().err().map(|it| it.why().to_string());
         }
     }
 }

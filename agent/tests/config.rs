@@ -20,7 +20,7 @@ listen = "127.0.0.1:7421"
 
 [[services]]
 name = "redis-server"
-driver = "redis"
+driver = "peer"
 endpoint = "10.0.0.11:6379"
 preference = 100
 on_stop = "leave"
@@ -32,7 +32,9 @@ endpoint = "10.0.0.11:6380"
 "#;
 
 fn parse(text: &str) -> Result<Config, String> {
-    Config::parse(Path::new("agent.toml"), text).map_err(|error| error.to_string())
+    Config::parse(Path::new("agent.toml"), text)
+        .and_then(|it| it.with_stores(&[]))
+        .map_err(|error| error.to_string())
 }
 
 #[test]
@@ -138,7 +140,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
         "services[0].on_stop = \"stay\": it must be \"hand-over\" or \"leave\"",
     ),
     (
-        "driver = \"redis\"",
+        "driver = \"peer\"",
         "driver = \"reddis\"",
         "services[0] (redis-server): driver = \"reddis\" is not known",
     ),

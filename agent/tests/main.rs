@@ -3,5 +3,4 @@
 mod config;
 mod garbage;
 mod peers;
-mod redis;
 mod scripts;

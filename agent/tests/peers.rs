@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
-use tenure_agent::driver::{Driver, InstanceAt, parse};
+use tenure_agent::driver::{BUILT_IN, Driver, InstanceAt, parse};
 use tenure_core::agent::{Action, Observation, Observed};
 use tenure_core::{Endpoint, Health, Presence, ServiceName};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -22,7 +22,7 @@ fn peer(endpoint: &Endpoint, settings: &str) -> Box<dyn Driver> {
         folder: "/nowhere".into(),
     };
     let settings = format!("every = '10ms'\nwithin = '10s'\n{settings}");
-    parse("peer", instance, settings.parse().unwrap()).unwrap()
+    parse(&BUILT_IN, "peer", instance, settings.parse().unwrap()).unwrap()
 }
 
 async fn see(
@@ -139,7 +139,7 @@ async fn the_check_of_a_silent_server_times_out() {
         folder: "/nowhere".into(),
     };
     let hasty = format!("{READY}\nwithin = '50ms'\nevery = '10ms'\nfall = 1");
-    let mut driver = parse("peer", instance, hasty.parse().unwrap()).unwrap();
+    let mut driver = parse(&BUILT_IN, "peer", instance, hasty.parse().unwrap()).unwrap();
     let seen = see_health(&mut *driver, Health::Failing).await;
     assert_eq!(seen.note.as_str(), "no answer within 50 ms");
     assert_eq!(seen.presence, Presence::Unknown);

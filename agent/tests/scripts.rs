@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use tenure_agent::driver::{Driver, InstanceAt, parse};
+use tenure_agent::driver::{BUILT_IN, Driver, InstanceAt, parse};
 use tenure_core::agent::{Action, ActionResult, Observed};
 use tenure_core::copies::{Checksum, ItemName};
 use tenure_core::{
@@ -69,7 +69,7 @@ fn store(text: &str, settings: &str) -> Store {
         "program = [{:?}]\n{settings}",
         program.display().to_string()
     );
-    let driver = parse("command", instance, table.parse().unwrap()).unwrap();
+    let driver = parse(&BUILT_IN, "command", instance, table.parse().unwrap()).unwrap();
     Store { folder, driver }
 }
 

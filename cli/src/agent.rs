@@ -35,10 +35,14 @@ pub struct AgentArgs {
     daemon: DaemonArgs,
 }
 
+/// The stores that this program can manage.
+pub const STORES: [tenure_agent::driver::Kind; 2] = [tenure_mysql::KIND, tenure_redis::KIND];
+
 pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, Failure> {
     args.daemon.take_up(json);
     let file = args.config.file(Home::find().agent())?;
-    let config = Config::load(&file).map_err(Failure::invalid)?;
+    let config = Config::load(&file).and_then(|it| it.with_stores(&STORES));
+    let config = config.map_err(Failure::invalid)?;
     if args.config.check {
         crate::output::remark(&format!(
             "{}: keys and values are valid; the login and the data are read only at a start",

@@ -50,6 +50,7 @@ fn no_mistake_in_a_file_prints_its_secret() {
     for text in [mistakes(AGENT), mistakes(SERVER)].concat() {
         let errors = [
             tenure_agent::Config::parse(path, &text)
+                .and_then(|it| it.with_stores(&testkit::site::config::STORES))
                 .err()
                 .map(|it| it.to_string()),
             tenure_server::Config::parse(path, &text)

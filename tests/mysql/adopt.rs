@@ -73,6 +73,15 @@ impl Site {
             ),
         };
         for node in ALL.into_iter().filter(|node| *node != PRIMARY) {
+            // Some operators give the channel a name.
+            let (follow, start) = match (node, dialect) {
+                (3, Dialect::MariaDb) => (
+                    follow.replace("MASTER TO", "MASTER 'own' TO"),
+                    "START SLAVE 'own'",
+                ),
+                (3, Dialect::MySql) => (format!("{follow} FOR CHANNEL 'own'"), start),
+                _ => (follow.clone(), start),
+            };
             let follow = ["SET GLOBAL read_only = 1", &follow, start];
             site.tell(node, &follow).await;
         }

@@ -203,6 +203,9 @@ pub async fn scheduled_events_move_with_the_primary(dialect: Dialect) {
     let (primary, _) = site.primary().await;
     let grant = match dialect {
         Dialect::MariaDb => "GRANT EVENT, SET USER ON *.* TO 'tenure'@'%'",
+        Dialect::MySql if site.reset_master().await == "RESET MASTER" => {
+            "GRANT SET_USER_ID ON *.* TO 'tenure'@'%'"
+        }
         Dialect::MySql => "GRANT SET_ANY_DEFINER ON *.* TO 'tenure'@'%'",
     };
     site.tell(primary, &[grant]).await;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::task::Poll;
 
-use tenure_agent::driver::{self, Driver, InstanceAt};
+use tenure_agent::driver::{Driver, InstanceAt};
 use tenure_core::agent::{Action, ActionResult};
 use tenure_core::{Endpoint, Millis, Position, Rejoin};
 use testkit::mariadb::config::{AGENT, OPERATOR};
@@ -31,7 +31,7 @@ impl Site {
             folder: self.driver_folder(node),
         };
         let settings = format!("password = {:?}", AGENT.password);
-        driver::parse("mysql", instance, settings.parse().expect("TOML")).expect("valid")
+        (tenure_mysql::KIND.make)(instance, settings.parse().expect("TOML")).expect("valid")
     }
 
     /// Repeats an action until it succeeds.
@@ -52,6 +52,19 @@ impl Site {
             ended.is_none().then_some(())
         })
         .await;
+    }
+
+    /// The statement that deletes all binary logs and GTIDs.
+    pub async fn reset_master(&self) -> &'static str {
+        let is_old = self.plan.dialect == Dialect::MariaDb
+            || shown(self, 1, "VARIABLES LIKE 'version'")
+                .await
+                .starts_with("8.0");
+        if is_old {
+            "RESET MASTER"
+        } else {
+            "RESET BINARY LOGS AND GTIDS"
+        }
     }
 
     async fn receives(&self, node: u64) -> bool {
@@ -181,13 +194,18 @@ pub async fn a_log_that_was_cut_halfway_gets_its_position_back(dialect: Dialect)
     site.tell(3, &["STOP REPLICA", "RESET REPLICA ALL"]).await;
     let (position, delete) = match dialect {
         Dialect::MariaDb => ("gtid_binlog_pos", "RESET MASTER"),
-        Dialect::MySql => ("gtid_executed", "RESET BINARY LOGS AND GTIDS"),
+        Dialect::MySql => ("gtid_executed", site.reset_master().await),
     };
     let fork = shown(&site, 3, &format!("VARIABLES LIKE '{position}'")).await;
-    let tails = site.driver_folder(3).join("tails");
-    std::fs::create_dir_all(&tails).expect("a folder");
-    let mark = tails.join(format!("{}.forgets-beyond", service()));
-    std::fs::write(&mark, format!("- - {}\n", fork.replace('\n', ""))).expect("written");
+    let path = site.driver_folder(3).join(format!("{}.journal", service()));
+    let read = || {
+        serde_json::from_slice::<serde_json::Value>(&std::fs::read(&path).expect("a journal"))
+            .expect("JSON")
+    };
+    let mut journal = read();
+    journal["state"]["open"] =
+        serde_json::json!({"what": "replacing its binary logs", "why": "", "detail": fork});
+    std::fs::write(&path, journal.to_string()).expect("written");
     site.tell(3, &[delete]).await;
 
     let data = site.data_of(3);
@@ -197,6 +215,9 @@ pub async fn a_log_that_was_cut_halfway_gets_its_position_back(dialect: Dialect)
     site.nothing_lost(after).await;
     site.all_alike().await;
     assert_eq!(site.data_of(3), data, "it needs no copy");
-    assert!(!mark.exists());
+    site.until("the intent is closed", async || {
+        read()["state"]["open"].is_null().then_some(())
+    })
+    .await;
     site.stop().await;
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, OptsBuilder, Row};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-use tenure_agent::driver::{self, InstanceAt};
+use tenure_agent::driver::InstanceAt;
 use tenure_core::{Endpoint, Presence};
 use testkit::mariadb::config::{AGENT, OPERATOR};
 use testkit::mariadb::dialect::Dialect;
@@ -65,7 +65,7 @@ impl Site {
             "password = {:?}\nconnect_within = '10s'\n{tls}",
             AGENT.password
         );
-        let driver = driver::parse("mysql", instance, settings.parse().expect("TOML"));
+        let driver = (tenure_mysql::KIND.make)(instance, settings.parse().expect("TOML"));
         let seen = driver.expect("valid").observe().await;
         assert!(seen.note.as_str().contains("TLS"), "{seen:?}");
         assert_eq!(seen.presence, Presence::Running, "{seen:?}");

@@ -13,6 +13,7 @@ use testkit::mariadb::writer::{Insert, prepare};
 pub use testkit::site::config::node_name as name;
 use testkit::wait::Wait;
 
+use crate::stores::conformance::{Conforms, Truth};
 use crate::stores::site::Kind;
 pub use crate::stores::site::{ALL, Plan, rounds};
 
@@ -56,6 +57,68 @@ impl Kind for Mariadb {
     async fn contents(&self) -> Option<String> {
         let query = "SELECT CONCAT_WS(' ', COUNT(*), SUM(number), SUM(tries)) FROM app.writes";
         link::ask(self.address, OPERATOR, query).await.ok()?.pop()
+    }
+}
+
+impl Conforms for Mariadb {
+    const BY_HAND: &[&[&str]] = &[
+        &["STOP REPLICA"],
+        &["STOP REPLICA IO_THREAD"],
+        &["STOP REPLICA SQL_THREAD"],
+        &["STOP REPLICA", "RESET REPLICA ALL"],
+        &["SET GLOBAL read_only = 0"],
+        &[
+            "SET GLOBAL rpl_semi_sync_slave_enabled = 0",
+            "SET GLOBAL rpl_semi_sync_replica_enabled = 0",
+        ],
+        &["SET GLOBAL offline_mode = 1"],
+        &["STOP REPLICA", "FLUSH PRIVILEGES"],
+    ];
+
+    async fn truth(&self) -> Truth {
+        let ask = async |query: &str| {
+            link::ask::<mysql_async::Row>(self.address, OPERATOR, query)
+                .await
+                .unwrap_or_default()
+                .pop()
+        };
+        let text = |row: &Option<mysql_async::Row>, names: &[&str]| -> String {
+            names
+                .iter()
+                .filter_map(|name| row.as_ref()?.get::<Option<String>, _>(*name)?)
+                .collect()
+        };
+        let replica = ask("SHOW REPLICA STATUS").await;
+        let received = text(&replica, &["Gtid_IO_Pos", "Retrieved_Gtid_Set"]);
+        let maria = text(&ask("SELECT @@gtid_binlog_pos AS pos").await, &["pos"]);
+        // A commit that waits for a replica is logged, and counts.
+        let owned = "REGEXP_REPLACE(@@global.gtid_owned, '#[0-9]+', '')";
+        let all = format!(
+            "SELECT GTID_SUBTRACT(CONCAT_WS(',', {owned}, @@gtid_executed, '{received}'), '') AS pos"
+        );
+        let all = text(&ask(&all).await, &["pos"]);
+        let last = |text: &str| {
+            text.rsplit('-')
+                .next()
+                .and_then(|it| it.parse::<u64>().ok())
+        };
+        let intervals = all.split([',', ':']).filter(|it| it.trim().len() < 36);
+        let count = intervals
+            .filter_map(|it| Some(last(it)? + 1 - last(it.split('-').next()?)?))
+            .sum();
+        let dumps = "SELECT COUNT(DISTINCT USER) AS count FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'";
+        let own = ask(dumps).await;
+        Truth {
+            takes_writes: text(&ask("SELECT @@read_only AS closed").await, &["closed"]) == "0",
+            receives: !["", "No"]
+                .contains(&text(&replica, &["Slave_IO_Running", "Replica_IO_Running"]).as_str()),
+            replicas: text(&own, &["count"]).parse().expect("it answers"),
+            offset: last(&maria).map_or(count, |logged| logged.max(last(&received).unwrap_or(0))),
+        }
+    }
+
+    async fn type_in(&self, command: &str) {
+        let _refused = link::tell(self.address, OPERATOR, &[command]).await;
     }
 }
 

@@ -4,8 +4,8 @@
 use testkit::mariadb::dialect::Dialect;
 
 use super::{
-    adopt, alone, hands, interrupted, operators, replicas, returns, secured, setup, switching,
-    terms,
+    adopt, alone, differences, hands, interrupted, operators, replicas, returns, secured, setup,
+    switching, terms,
 };
 use crate::stores::rows;
 
@@ -20,6 +20,11 @@ macro_rules! table {
                 alone::a_primary_stopped_while_its_replicas_are_away_confirms_nothing,
             }
             rows! { #[$tier] $dialect =>
+                differences::a_primary_whose_gtids_are_reset_is_replaced_and_copied,
+                differences::broken_links_cause_no_copy,
+                differences::a_failover_waits_for_no_backup_and_no_long_statement,
+                differences::in_maintenance_a_stopped_replica_stays_stopped,
+                differences::an_errant_transaction_that_no_log_has_is_never_erased,
                 secured::everything_works_where_tls_is_required,
                 operators::dropped_accounts_stop_no_replica,
                 operators::ordinary_acts_lose_nothing_and_move_nothing_without_need,

@@ -13,6 +13,7 @@ use testkit::store::Store as _;
 use testkit::wait::Wait;
 pub use testkit::wait::eventually;
 
+use crate::stores::conformance::{Conforms, Truth};
 use crate::stores::site::Kind;
 pub use crate::stores::site::{Plan, node};
 
@@ -38,6 +39,47 @@ impl Kind for Redis {
     async fn contents(&self) -> Option<String> {
         let keys = link::ask::<Vec<String>>(self.address(), &["KEYS", "w*:*"]).await;
         Some(keys.ok()?.len().to_string())
+    }
+}
+
+impl Conforms for Redis {
+    const BY_HAND: &[&[&str]] = &[
+        &["REPLICAOF NO ONE"],
+        &["REPLICAOF NO ONE", "CONFIG SET min-replicas-to-write 0"],
+        &["REPLICAOF 127.0.0.1 2"],
+        &[
+            "CONFIG SET replica-read-only no",
+            "CONFIG SET min-replicas-max-lag 0",
+        ],
+        &["CONFIG SET masteruser nobody", "CLIENT KILL TYPE master"],
+        &["CLIENT KILL TYPE normal"],
+        &["CLIENT PAUSE 60000 WRITE"],
+    ];
+
+    async fn truth(&self) -> Truth {
+        let info = link::Info::of(self.address(), "replication")
+            .await
+            .expect("it answers");
+        let acks =
+            link::ask::<(String, u64)>(self.address(), &["CONFIG", "GET", "min-replicas-to-write"]);
+        let is_primary = info.get("role") == "master";
+        Truth {
+            takes_writes: is_primary && acks.await.expect("it answers").1 <= 1,
+            receives: !is_primary && info.get("master_port") != "1",
+            replicas: info.get("connected_slaves").parse().expect("a number"),
+            offset: info
+                .get(if is_primary {
+                    "master_repl_offset"
+                } else {
+                    "slave_repl_offset"
+                })
+                .parse()
+                .expect("a number"),
+        }
+    }
+
+    async fn type_in(&self, command: &str) {
+        let _refused = ask(self.port(), &Vec::from_iter(command.split(' '))).await;
     }
 }
 

@@ -15,6 +15,7 @@ pub mod chaos;
 pub mod cluster;
 mod error;
 pub mod failover;
+pub mod faulty_proxy;
 pub mod flood;
 pub mod linearizability;
 pub mod mariadb;

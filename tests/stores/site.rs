@@ -44,6 +44,16 @@ pub fn rounds(gate: u64) -> u64 {
     testkit::seeded::number("TENURE_STORE_ROUNDS").unwrap_or(gate)
 }
 
+/// Shows the log with the output of the test. `TENURE_LOG=debug` shows more of it.
+pub fn log() {
+    let level = std::env::var("TENURE_LOG").ok();
+    let level = level.and_then(|text| text.parse().ok());
+    let _set_before = tracing_subscriber::fmt()
+        .with_max_level(level.unwrap_or(LevelFilter::WARN))
+        .with_test_writer()
+        .try_init();
+}
+
 /// The settings of a site.
 #[derive(Default)]
 pub struct Plan {
@@ -143,15 +153,8 @@ impl<S: Kind> Site<S> {
     }
 
     /// Starts the stores and the server, and adds the service and the nodes. Starts no agent.
-    ///
-    /// `TENURE_LOG=debug` shows more of the log.
     pub async fn unattended(plan: Plan) -> Self {
-        let level = std::env::var("TENURE_LOG").ok();
-        let level = level.and_then(|text| text.parse().ok());
-        let _set_before = tracing_subscriber::fmt()
-            .with_max_level(level.unwrap_or(LevelFilter::WARN))
-            .with_test_writer()
-            .try_init();
+        log();
         let folder = tempfile::tempdir().expect("a folder");
         // The stores come first, so that they boot while the server starts.
         let mut stores = BTreeMap::new();

@@ -21,6 +21,7 @@ pub const RULES: &[&str] = &[
     "agent/action_result.rs",
     "agent/grant.rs",
     "agent/instance.rs",
+    "agent/instance/parts.rs",
     "agent/instance/running.rs",
     "agent/mod.rs",
     "agent/changes.rs",

@@ -18,11 +18,23 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("client", &["core", "proto", GARBLE]),
     ("web", &["core", "client", "server"]),
     ("agent", &["core", "proto", "client", GARBLE, PORTS]),
+    ("stores/redis", &["core", "proto", "agent", GARBLE, PORTS]),
+    ("stores/mysql", &["core", "proto", "agent"]),
     // The demo uses what users have.
     ("demo", &["client", "agent"]),
     (
         "cli",
-        &["core", "server", "agent", "client", "web", "demo", GARBLE],
+        &[
+            "core",
+            "server",
+            "agent",
+            "stores/redis",
+            "stores/mysql",
+            "client",
+            "web",
+            "demo",
+            GARBLE,
+        ],
     ),
     ("tests", EVERYTHING),
     ("tests/recorder", &[]),
@@ -48,6 +60,8 @@ const EVERYTHING: &[&str] = &[
     "server",
     "client",
     "agent",
+    "stores/redis",
+    "stores/mysql",
     "web",
     "demo",
     "cli",
@@ -78,8 +92,9 @@ const OWNED: &[(&str, &[&str])] = &[
     ),
     // The agent derives the passwords of stores, and reads the dates of their certificates.
     // The server hashes the passwords of its Sentinel port.
-    ("aws-lc-rs", &["proto", "agent", "server"]),
+    ("aws-lc-rs", &["proto", "agent", "stores/mysql", "server"]),
     ("rustls-webpki", &["proto", "agent"]),
+    ("mysql_async", &["stores/mysql", "tests", "benches"]),
     ("bincode", &["storage"]),
     ("tonic", &["proto", "server", "client", "tests", "benches"]),
 ];

@@ -9,7 +9,7 @@ use tenure_core::{Attributes, Endpoint, NodeName, Role, ServiceName, Zone};
 
 use super::file::{self, File};
 use super::{Config, ConfigError, EMBEDDED, OnStop, PledgeAddress, ProxyConfig, ServiceConfig};
-use crate::driver::{self, InstanceAt};
+use crate::driver::{self, BUILT_IN, InstanceAt, Kind};
 
 /// Checks the values of one file, and reports the wrong ones.
 struct Checker<'a> {
@@ -36,6 +36,8 @@ pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
         None => None,
     };
     Ok(Config {
+        path: path.to_owned(),
+        kinds: BUILT_IN.to_vec(),
         servers: checker.servers(&file.servers)?,
         node: checker.named("node", &file.node, NodeName::new(&file.node))?,
         zone: match &file.zone {
@@ -244,25 +246,33 @@ impl Checker<'_> {
             on_stop,
             settings: service.settings,
         };
-        self.driver(key, state_dir, &checked)?;
+        // The program names its stores only later.
+        if BUILT_IN.iter().any(|kind| kind.name == checked.driver) {
+            check_driver(self.path, key, state_dir, &checked, &BUILT_IN)?;
+        }
         Ok(checked)
     }
+}
 
-    /// Checks the driver's settings now. Otherwise an error would show only when the instance needs its
-    /// driver.
-    fn driver(&self, key: &str, state_dir: &Path, service: &ServiceConfig) -> Checked<()> {
-        if service.driver == EMBEDDED {
-            return Ok(());
-        }
-        let refused = |why: driver::ConfigError| ConfigError::Driver {
-            path: self.path.to_owned(),
-            key: format!("{key} ({})", service.name),
-            why: why.to_string(),
-        };
-        let at = instance_at(state_dir, service);
-        let driver = driver::parse(&service.driver, at, service.settings.clone());
-        driver.map(drop).map_err(refused)
+/// Checks the driver's settings now. Otherwise an error would show only when the instance needs its driver.
+pub(super) fn check_driver(
+    path: &Path,
+    key: &str,
+    state_dir: &Path,
+    service: &ServiceConfig,
+    kinds: &[Kind],
+) -> Checked<()> {
+    if service.driver == EMBEDDED {
+        return Ok(());
     }
+    let refused = |why: driver::ConfigError| ConfigError::Driver {
+        path: path.to_owned(),
+        key: format!("{key} ({})", service.name),
+        why: why.to_string(),
+    };
+    let at = instance_at(state_dir, service);
+    let driver = driver::parse(kinds, &service.driver, at, service.settings.clone());
+    driver.map(drop).map_err(refused)
 }
 
 /// The instance that a service's driver is for.

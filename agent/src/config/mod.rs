@@ -126,6 +126,8 @@ impl std::fmt::Debug for ServiceConfig {
 /// ```
 #[derive(Debug, Clone, PartialEq)]
 pub struct Config {
+    path: PathBuf,
+    pub(crate) kinds: Vec<crate::driver::Kind>,
     pub(crate) cluster: String,
     pub(crate) servers: Vec<Endpoint>,
     pub(crate) node: NodeName,
@@ -176,6 +178,20 @@ impl Config {
             ),
         })?;
         check::check(path, file)
+    }
+
+    /// Adds the drivers of stores, such as `tenure_redis::KIND`, and checks the settings of every service. Without this,
+    /// an agent has only [`BUILT_IN`](crate::driver::BUILT_IN).
+    ///
+    /// # Errors
+    /// As for [`Config::load`], also if a service names a driver that is still unknown.
+    pub fn with_stores(mut self, stores: &[crate::driver::Kind]) -> Result<Config, ConfigError> {
+        self.kinds.extend(stores);
+        for (at, service) in self.services.iter().enumerate() {
+            let key = format!("services[{at}]");
+            check::check_driver(&self.path, &key, &self.state_dir, service, &self.kinds)?;
+        }
+        Ok(self)
     }
 
     /// The cluster's name.

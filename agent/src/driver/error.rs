@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
-use tenure_core::Millis;
+use tenure_core::{Millis, Note, agent::Failure};
 
 /// Why an action failed.
 ///
@@ -28,7 +28,7 @@ pub enum DriverError {
         /// How long the agent waited.
         within: Millis,
     },
-    /// The instance refused the action.
+    /// The instance refused the action, and nothing was done.
     #[error("{what} was refused: {answer}")]
     Refused {
         /// The action or command that the instance refused.
@@ -61,6 +61,9 @@ pub enum DriverError {
     /// Nothing was done, because an operator has to decide first.
     #[error("held: {0}")]
     Held(String),
+    /// The action was refused or held after it had changed something.
+    #[error(transparent)]
+    Unfinished(Box<DriverError>),
     /// This kind of driver does not support the action.
     #[error("a {driver} instance {why}")]
     Unsupported {
@@ -82,17 +85,37 @@ impl DriverError {
             | Self::UnderWay { .. }
             | Self::Local { .. } => true,
             Self::Unreadable { .. } | Self::Held(_) | Self::Unsupported { .. } => false,
+            Self::Unfinished(error) => error.retry_helps(),
         }
     }
 
-    pub(crate) fn timed_out(what: impl Into<String>, within: Duration) -> Self {
+    /// Whether the action may have taken effect, or still may.
+    #[must_use]
+    pub fn is_unknown(&self) -> bool {
+        !matches!(
+            self,
+            Self::Refused { .. } | Self::Held(_) | Self::Unsupported { .. }
+        )
+    }
+
+    /// Marks an error that came after a step was sent.
+    pub(crate) fn after_a_step(self) -> Self {
+        match self.is_unknown() {
+            true => self,
+            false => Self::Unfinished(Box::new(self)),
+        }
+    }
+
+    /// The error for a request that was not answered in time.
+    pub fn timed_out(what: impl Into<String>, within: Duration) -> Self {
         Self::TimedOut {
             what: what.into(),
             within: millis(within),
         }
     }
 
-    pub(crate) fn file(what: &str, path: &Path, why: impl fmt::Display) -> Self {
+    /// The error for an operation on a file.
+    pub fn file(what: &str, path: &Path, why: impl fmt::Display) -> Self {
         Self::Local {
             what: format!("{what} {}", path.display()),
             why: why.to_string(),
@@ -100,8 +123,18 @@ impl DriverError {
     }
 }
 
+impl From<&DriverError> for Failure {
+    fn from(error: &DriverError) -> Self {
+        let why = Note::truncated(&error.to_string());
+        match error.is_unknown() {
+            true => Self::Unknown(why),
+            false => Self::Refused(why),
+        }
+    }
+}
+
 /// A duration in whole milliseconds.
-pub(crate) fn millis(duration: Duration) -> Millis {
+pub fn millis(duration: Duration) -> Millis {
     Millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }
 

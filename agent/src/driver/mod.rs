@@ -1,4 +1,5 @@
-//! The interface between the agent and a kind of store, and the drivers that implement it.
+//! The interface between the agent and a kind of store. A store with a primary implements [`reconcile::Store`], and
+//! [`reconcile::Reconciler`] makes a driver of it.
 //!
 //! A [`Driver`] carries out [`Action`]s and reports what it observes. It decides nothing. Its caller:
 //!
@@ -9,17 +10,17 @@
 
 mod command;
 mod error;
-mod mysql;
+mod journal;
 mod peer;
-mod pid;
+pub mod pid;
 mod presence;
-mod redis;
-mod run;
-mod settings;
+pub mod reconcile;
+pub mod run;
+pub mod settings;
 mod start;
-mod store;
+pub mod store;
 
-pub use error::{ConfigError, DriverError};
+pub use error::{ConfigError, DriverError, millis};
 pub use presence::{PresenceSender, PresenceWatch};
 pub(crate) use store::{connect, prefetch_addresses};
 
@@ -46,6 +47,9 @@ pub trait Driver: Send {
     /// # Errors
     /// [`DriverError`]. A retry is always safe. [`DriverError::retry_helps`] says whether it can help.
     fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>>;
+
+    /// Says whether the node is in maintenance. There a driver keeps the fence, and repairs nothing else.
+    fn set_maintenance(&mut self, _in_maintenance: bool) {}
 
     /// The interface for copies of items. None if the instance holds no copies. The agent calls this once.
     fn copy_driver(&mut self) -> Option<Arc<dyn CopyDriver>> {
@@ -110,22 +114,60 @@ pub struct InstanceAt {
     pub folder: PathBuf,
 }
 
-/// Makes a driver of this kind (`mysql`, `redis`, `command`, `peer`) with these settings.
+/// A kind of driver, as the key `driver` of a service names it.
+#[derive(Debug, Clone, Copy)]
+pub struct Kind {
+    /// The value of `driver`, such as `redis`.
+    pub name: &'static str,
+    /// Checks the table `settings`, and makes the driver. It connects to nothing yet. The error names the key, the
+    /// value and the right form.
+    pub make: Make,
+}
+
+/// The type of [`Kind::make`].
+pub type Make = fn(InstanceAt, toml::Table) -> Result<Box<dyn Driver>, ConfigError>;
+
+impl PartialEq for Kind {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
+}
+
+/// The kinds that every agent has. A program adds those of stores with [`Config::with_stores`](crate::Config::with_stores).
+pub const BUILT_IN: [Kind; 2] = [
+    Kind {
+        name: "command",
+        make: |at, table| {
+            Ok(Box::new(reconcile::Reconciler::new(
+                command::Command::parse(at, table)?,
+            )))
+        },
+    },
+    Kind {
+        name: "peer",
+        make: |at, table| Ok(Box::new(peer::Peer::parse(at, table)?)),
+    },
+];
+
+/// Makes the driver that `name` names among `kinds`.
 ///
 /// # Errors
 /// [`ConfigError`] names the key, the value and the right form. A retry cannot help.
 pub fn parse(
-    kind: &str,
+    kinds: &[Kind],
+    name: &str,
     instance: InstanceAt,
     settings: toml::Table,
 ) -> Result<Box<dyn Driver>, ConfigError> {
-    match kind {
-        "command" => Ok(Box::new(command::Command::parse(instance, settings)?)),
-        "mysql" => Ok(Box::new(mysql::Mysql::parse(instance, settings)?)),
-        "peer" => Ok(Box::new(peer::Peer::parse(instance, settings)?)),
-        "redis" => Ok(Box::new(redis::Redis::parse(instance, settings)?)),
-        _ => Err(ConfigError(format!(
-            "driver = {kind:?} is not known: use \"mysql\", \"redis\", \"command\" or \"peer\""
-        ))),
-    }
+    let Some(kind) = kinds.iter().find(|kind| kind.name == name) else {
+        let known: Vec<String> = kinds
+            .iter()
+            .map(|kind| format!("{:?}", kind.name))
+            .collect();
+        return Err(ConfigError(format!(
+            "driver = {name:?} is not known: use one of {}",
+            known.join(", ")
+        )));
+    };
+    (kind.make)(instance, settings)
 }

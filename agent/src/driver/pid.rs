@@ -13,8 +13,9 @@ use tokio::time::Instant;
 
 /// A process on this machine.
 #[derive(Debug, Clone)]
-pub(super) struct LocalProcess {
-    pub(super) id: i32,
+pub struct LocalProcess {
+    /// The process id.
+    pub id: i32,
     handle: Arc<AsyncFd<OwnedFd>>,
 }
 
@@ -25,7 +26,7 @@ impl LocalProcess {
     /// process may have that id here.
     ///
     /// Must be called within a tokio runtime.
-    pub(super) fn find(id: i32, port: u16) -> Option<Self> {
+    pub fn find(id: i32, port: u16) -> Option<Self> {
         let process = Self::open(id)?;
         // Check the port only after opening the handle. Otherwise another process could get the same id in
         // between.
@@ -33,7 +34,7 @@ impl LocalProcess {
     }
 
     /// The process with this id; None when there is none. Must be called within a tokio runtime.
-    pub(super) fn open(id: i32) -> Option<Self> {
+    pub fn open(id: i32) -> Option<Self> {
         let handle = pidfd_open(Pid::from_raw(id)?, PidfdFlags::NONBLOCK).ok()?;
         #[expect(
             deprecated,
@@ -47,7 +48,7 @@ impl LocalProcess {
     }
 
     /// Waits until the process has exited.
-    pub(super) async fn gone(&self) {
+    pub async fn gone(&self) {
         // An error does not mean that the process has exited. So this waits forever.
         if self.handle.readable().await.is_err() {
             std::future::pending::<()>().await;
@@ -55,7 +56,7 @@ impl LocalProcess {
     }
 
     /// Kills the process, and waits until it has exited.
-    pub(super) async fn kill(&self, within: Duration) -> Result<(), String> {
+    pub async fn kill(&self, within: Duration) -> Result<(), String> {
         pidfd_send_signal(self.handle.get_ref(), Signal::KILL)
             .map_err(|error| format!("process {} cannot be killed: {error}", self.id))?;
         tokio::time::timeout(within, self.gone())
@@ -66,7 +67,7 @@ impl LocalProcess {
 
 /// A unique name for a process. Unlike its id, the name is never used again. None if there is no such
 /// process.
-pub(super) fn name(id: i32) -> Option<String> {
+pub fn name(id: i32) -> Option<String> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let stat = Stat::read(id)?;
     Some(format!("{} {id} {}", boot.trim(), stat.field(STARTED)?))
@@ -74,7 +75,7 @@ pub(super) fn name(id: i32) -> Option<String> {
 
 /// When the process with this [`name`] started, in seconds of the wall clock. None if the name is from before
 /// this machine's last start.
-pub(super) fn began(name: &str) -> Option<u64> {
+pub fn began(name: &str) -> Option<u64> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let mut parts = name.split(' ');
     parts.next().filter(|named| *named == boot.trim())?;
@@ -90,7 +91,7 @@ const TICKS: u64 = 100;
 
 /// Whether a process has run for this many seconds, which is what the store reports. If the id is from a
 /// container or another machine, it belongs to a process of another age here.
-pub(super) fn has_run_for(id: i32, seconds: u64) -> bool {
+pub fn has_run_for(id: i32, seconds: u64) -> bool {
     let age = || {
         let up = fs::read_to_string("/proc/uptime").ok()?;
         let up: u64 = up.split('.').next()?.parse().ok()?;
@@ -102,7 +103,7 @@ pub(super) fn has_run_for(id: i32, seconds: u64) -> bool {
 
 /// The CPU use of a process at one time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Work {
+pub struct Work {
     /// Whether the process runs on a CPU, or waits only for one.
     runs: bool,
     /// Its CPU time so far, in hundredths of a second.
@@ -117,7 +118,7 @@ impl Work {
     }
 
     /// Whether the process runs now, or has run for a fifth of the time since an earlier sample.
-    pub(super) fn is_busy_since(self, before: Option<Self>) -> bool {
+    pub fn is_busy_since(self, before: Option<Self>) -> bool {
         let busy = before.is_some_and(|before| {
             let ticks = self.ticks.saturating_sub(before.ticks);
             let passed = self.at.saturating_duration_since(before.at);
@@ -128,7 +129,7 @@ impl Work {
 }
 
 /// The CPU use of the process with this [`name`]. None if it has exited.
-pub(super) fn work(of: &str) -> Option<Work> {
+pub fn work(of: &str) -> Option<Work> {
     let id = of.split(' ').nth(1)?.parse().ok()?;
     if name(id)? != of {
         return None;

@@ -14,33 +14,35 @@ const COMPLAINT_BYTES_MAX: usize = 300;
 
 /// How to run a program.
 #[derive(Debug, Clone)]
-pub(super) struct CommandSpec<'a> {
+pub struct CommandSpec<'a> {
     /// The program and its arguments; not empty.
-    pub(super) argv: &'a [String],
+    pub argv: &'a [String],
     /// One more argument, which comes after `argv`.
-    pub(super) verb: Option<&'a str>,
+    pub verb: Option<&'a str>,
     /// Additions to the environment.
-    pub(super) environment: &'a [(&'a str, String)],
+    pub environment: &'a [(&'a str, String)],
     /// The program's timeout.
-    pub(super) within: Duration,
+    pub within: Duration,
     /// How many bytes the program may write to standard output.
-    pub(super) output_max: usize,
+    pub output_max: usize,
 }
 
 /// The result of a program that has exited.
 #[derive(Debug)]
-pub(super) struct CommandOutput {
-    pub(super) status: ExitStatus,
-    pub(super) output: String,
+pub struct CommandOutput {
+    /// How the program ended.
+    pub status: ExitStatus,
+    /// The program's standard output.
+    pub output: String,
     /// The beginning of the program's standard error, on one line.
-    pub(super) complaint: String,
+    pub complaint: String,
 }
 
 /// Runs a program until it exits.
 ///
 /// # Errors
 /// [`DriverError`] if the program cannot be started, takes too long or writes too much.
-pub(super) async fn run(errand: CommandSpec<'_>) -> Result<CommandOutput, DriverError> {
+pub async fn run(errand: CommandSpec<'_>) -> Result<CommandOutput, DriverError> {
     let program = errand.argv.first().map_or("", String::as_str);
     let name = errand
         .verb

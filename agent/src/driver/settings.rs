@@ -9,24 +9,19 @@ use tenure_core::Period;
 use super::ConfigError;
 
 /// Reads the settings from a table. The error names the key that is wrong. Its value may be a password.
-pub(super) fn typed<T: DeserializeOwned>(settings: toml::Table) -> Result<T, ConfigError> {
+pub fn typed<T: DeserializeOwned>(settings: toml::Table) -> Result<T, ConfigError> {
     T::deserialize(settings)
         .map_err(|error| ConfigError(tenure_proto::secret::without_values(&error.to_string())))
 }
 
 /// Checks that a time is from `least` to `most` milliseconds.
-pub(super) fn within(
-    key: &str,
-    value: Period,
-    least: u64,
-    most: u64,
-) -> Result<Duration, ConfigError> {
+pub fn within(key: &str, value: Period, least: u64, most: u64) -> Result<Duration, ConfigError> {
     let refused = |why| ConfigError(format!("{key} = \"{value}\": {why}"));
     value.between(least, most).map_err(refused)
 }
 
 /// Checks a program with its arguments. Neither the list nor its first member may be empty.
-pub(super) fn program(key: &str, argv: Vec<String>) -> Result<Vec<String>, ConfigError> {
+pub fn program(key: &str, argv: Vec<String>) -> Result<Vec<String>, ConfigError> {
     match argv.first() {
         Some(program) if !program.is_empty() => Ok(argv),
         Some(_) | None => Err(ConfigError(format!(
@@ -36,7 +31,7 @@ pub(super) fn program(key: &str, argv: Vec<String>) -> Result<Vec<String>, Confi
 }
 
 /// The bytes of a file that a setting names.
-pub(super) fn read(key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
+pub fn read(key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
     std::fs::read(path).map_err(|error| {
         let path = path.display().to_string();
         ConfigError(format!("{key} = {path:?} cannot be read: {error}"))
@@ -44,7 +39,7 @@ pub(super) fn read(key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
 }
 
 /// Like [`read`], for a secret. Refuses a file to which other users have access.
-pub(super) fn read_private(key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
+pub fn read_private(key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
     tenure_proto::secret::read(path)
         .map_err(|why| ConfigError(format!("{key} cannot be used: {why}")))
 }

@@ -8,7 +8,7 @@ pub(crate) use slot::{Order, Slot};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::agent::{ActionResult, Observation, Observed};
+use tenure_core::agent::{ActionResult, Failure, Observation, Observed};
 use tenure_core::{Epoch, Health, Millis, Note, Presence, ServiceName};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
@@ -31,7 +31,7 @@ pub(crate) enum InstanceEvent {
     /// The result of an order.
     Done {
         action: u64,
-        result: Result<ActionResult, String>,
+        result: Result<ActionResult, Failure>,
     },
 }
 
@@ -156,6 +156,8 @@ impl Instance {
 
     /// Observes the instance, and reports the result. Returns the fence if one interrupted the observation.
     async fn look(&mut self) -> Option<Order> {
+        self.driver
+            .set_maintenance(self.context.slot.is_in_maintenance());
         loop {
             match beside(&mut self.context, self.driver.observe(), Order::is_fence).await {
                 Ended::Returned(seen) => {
@@ -173,12 +175,14 @@ impl Instance {
     async fn carry_out(&mut self, order: Order) -> Option<Order> {
         let (action, name) = (order.action, format!("{:?}", order.what));
         if let Some(why) = self.too_late(&order) {
-            let result = Err(why.to_owned());
+            let result = Err(Failure::Refused(Note::truncated(why)));
             self.context
                 .tell(InstanceEvent::Done { action, result })
                 .await;
             return None;
         }
+        self.driver
+            .set_maintenance(self.context.slot.is_in_maintenance());
         let gives_way = order.gives_way();
         let began = Instant::now();
         let context = &mut self.context;
@@ -209,7 +213,7 @@ impl Instance {
             }
             Err(why) => tracing::warn!(what = name, took_us, %why, "not done"),
         }
-        let result = result.map_err(|why| why.to_string());
+        let result = result.map_err(|why| Failure::from(&why));
         self.context
             .tell(InstanceEvent::Done { action, result })
             .await;

@@ -1,5 +1,6 @@
 //! The next order for an instance. A new order replaces one that has not begun.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard};
 
 use tenure_core::agent::Action;
@@ -44,11 +45,21 @@ impl Order {
 pub(crate) struct Slot {
     waiting: Mutex<Option<Order>>,
     put: Notify,
+    /// Whether the node is in maintenance, by the latest grant.
+    in_maintenance: AtomicBool,
 }
 
 impl Slot {
     fn waiting(&self) -> MutexGuard<'_, Option<Order>> {
         lock(&self.waiting)
+    }
+
+    pub(crate) fn set_maintenance(&self, in_maintenance: bool) {
+        self.in_maintenance.store(in_maintenance, Relaxed);
+    }
+
+    pub(super) fn is_in_maintenance(&self) -> bool {
+        self.in_maintenance.load(Relaxed)
     }
 
     /// Sets the next order. It replaces one that has not begun.

@@ -124,6 +124,6 @@ impl Follower {
 
 /// The file is only a hint, so it needs no sync. The reader ignores a damaged one.
 fn save(file: &Path, groups: &[Vec<Endpoint>]) -> std::io::Result<()> {
-    crate::create_private_folder(file.parent().unwrap_or(file))?;
+    crate::driver::store::create_private_folder(file.parent().unwrap_or(file))?;
     std::fs::write(file, serde_json::to_vec(&(VERSION, groups))?)
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tenure_client::{Login, pledge::PledgeSender};
 use tenure_core::agent::{Action, Input, Output, PersistentService, PersistentState};
-use tenure_core::{Endpoint, Moment, NodeId, PledgeRequest, ServiceName};
+use tenure_core::{Endpoint, Lifecycle, Moment, NodeId, PledgeRequest, ServiceName};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -55,6 +55,7 @@ pub(crate) struct EffectRunner {
 
 impl EffectRunner {
     pub(crate) fn new(effects: Effects) -> Self {
+        tell_lifecycle(&effects, &effects.kept);
         Self {
             effects,
             number: 0,
@@ -115,6 +116,9 @@ impl EffectRunner {
     /// restarted agent stops the primary earlier, which is safe.
     fn keep(&mut self, kept: PersistentState) {
         let only_leases_grew = only_leases_grew(&self.effects.kept, &kept);
+        if !only_leases_grew {
+            tell_lifecycle(&self.effects, &kept);
+        }
         self.effects.kept = kept.clone();
         let number = self.effects.writer.keep(kept);
         if only_leases_grew {
@@ -247,6 +251,14 @@ impl EffectRunner {
             // The receiver is gone when the agent ends.
             let _ended = answer.send(answered).await;
         });
+    }
+}
+
+/// Tells the drivers whether the node is in maintenance.
+fn tell_lifecycle(effects: &Effects, kept: &PersistentState) {
+    let lifecycle = kept.rules.and_then(|rules| rules.lifecycle);
+    for slot in effects.slots.values() {
+        slot.set_maintenance(lifecycle == Some(Lifecycle::Maintenance));
     }
 }
 

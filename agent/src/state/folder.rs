@@ -23,7 +23,7 @@ impl Folder {
     /// # Errors
     /// [`StateError`] if the folder cannot be created, or if another agent uses it.
     pub(crate) fn open(path: &Path) -> Result<Self, StateError> {
-        crate::create_private_folder(path)
+        crate::driver::store::create_private_folder(path)
             .map_err(|why| StateError::disk("make the folder", path, why))?;
         restrict(path)?;
         let lock = path.join("lock");

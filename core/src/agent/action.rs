@@ -7,7 +7,10 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// What a driver does with its instance. Every action is safe to repeat.
+/// The goal that a driver must reach with its instance. Every action is safe to repeat.
+///
+/// An action with an unknown outcome may take effect at any later time, until another action succeeds. So a driver
+/// must end its abandoned requests before it reports a success.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Take writes as primary. This ends a fence and a quiesce.
@@ -81,6 +84,24 @@ pub enum ActionResult {
     Permits(Option<Position>),
     /// Whether the primary answers, after [`Action::Probe`].
     Sees(bool),
+}
+
+/// Why an action has no result. The text is for operators.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Failure {
+    /// The action has changed nothing, and never will.
+    Refused(Note),
+    /// The action may have taken effect, wholly or in part. It may also take effect later.
+    Unknown(Note),
+}
+
+impl Failure {
+    /// The text.
+    #[must_use]
+    pub fn why(&self) -> &Note {
+        let (Self::Refused(why) | Self::Unknown(why)) = self;
+        why
+    }
 }
 
 /// The role that an instance's own state shows.

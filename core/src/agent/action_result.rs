@@ -1,12 +1,13 @@
 //! Handles the result of a driver's action.
 
-use super::instance::Instance;
-use super::{Action, ActionResult, Observed};
-use crate::{NodeId, Position, PrimaryState, Returned, Surveyed, Wanted};
+use super::instance::{Instance, Link};
+use super::{Action, ActionResult, Failure, Observed};
+use crate::{Moment, NodeId, Position, PrimaryState, Returned, Surveyed, Wanted};
 
 impl Instance {
     pub(super) fn did(
         &mut self,
+        now: Moment,
         next: u64,
         what: Action,
         survey_id: Option<u64>,
@@ -18,23 +19,26 @@ impl Instance {
                 write_acks,
                 strict,
             } => {
-                self.terms = Some((write_acks, strict));
-                self.seen.role = Observed::Writable;
+                self.effects.terms = Some((write_acks, strict));
+                self.sight.seen.role = Observed::Writable;
                 // The old position is no longer valid: a new primary may begin a new history.
-                self.seen.position = None;
+                self.sight.seen.position = None;
                 // If the process restarted during the promotion, the instance holds no epoch any more. It
                 // is fenced next.
                 if self.primary_state.writes_in() == Some(epoch) {
-                    self.promoted = Some(epoch);
-                    self.taken_over = false;
+                    self.effects.promoted = Some(epoch);
+                    self.effects.taken_over = false;
                 }
             }
             Action::Follow { epoch, primary } => {
-                self.upstream = Some(primary);
-                self.follows = self.wanted_primary().map(|primary| (epoch, primary));
-                self.seen.role = Observed::Following { linked: false };
+                let link = self
+                    .wanted_primary()
+                    .map(|node| Link::To(epoch, node, primary));
+                self.effects.link = link.unwrap_or(Link::Unknown);
+                self.effects.partly_fenced_at = None;
+                self.sight.seen.role = Observed::Following { linked: false };
                 if let ActionResult::Follows(Some((rejoin, tail))) = action_result {
-                    self.returned = Some(Returned {
+                    self.answers.returned = Some(Returned {
                         epoch,
                         rejoin,
                         tail,
@@ -42,36 +46,38 @@ impl Instance {
                 }
             }
             Action::Fence { orderly } => {
-                self.fenced_softly = orderly;
-                self.seen.role = Observed::Fenced;
-                self.seen.position = position(action_result);
+                self.effects.partly_fenced_at = orderly.then_some(now);
+                self.effects.link.doubt();
+                self.sight.seen.role = Observed::Fenced;
+                self.sight.seen.position = position(action_result);
                 self.let_go(next);
             }
             Action::Detach => {
-                self.seen.role = Observed::Following { linked: false };
-                self.follows = None;
+                self.sight.seen.role = Observed::Following { linked: false };
+                self.effects.link = Link::Detached;
                 self.answer(survey_id, position(action_result), true);
             }
             Action::Measure => self.answer(survey_id, position(action_result), false),
             Action::Quiesce { .. } => {
                 if let PrimaryState::Primary(epoch) = self.primary_state {
                     self.primary_state = PrimaryState::Quiesced(epoch);
-                    self.seen.position = position(action_result);
+                    self.sight.seen.position = position(action_result);
                 }
             }
             Action::Resume => {
+                self.effects.may_be_quiesced = false;
                 if let PrimaryState::Quiesced(epoch) = self.primary_state {
                     self.primary_state = PrimaryState::Primary(epoch);
                 }
             }
             Action::Permit { members } => {
-                (self.permits, self.permit_open) = (members, false);
+                (self.effects.permits, self.effects.permit_open) = (members, false);
                 // Only the position after the other replicas were detached covers all that they
                 // acknowledged.
-                self.seen.position = position(action_result);
+                self.sight.seen.position = position(action_result);
             }
             Action::Probe { .. } => {
-                self.sees_primary = match action_result {
+                self.answers.sees_primary = match action_result {
                     ActionResult::Sees(answers) => Some(answers),
                     ActionResult::Done
                     | ActionResult::At(_)
@@ -79,6 +85,45 @@ impl Instance {
                     | ActionResult::Permits(_) => None,
                 };
             }
+        }
+    }
+
+    /// Handles an action that has failed.
+    pub(super) fn failed(&mut self, now: Moment, what: &Action, failure: &Failure) {
+        self.sight.seen.note = failure.why().clone();
+        if matches!(what, Action::Probe { .. }) {
+            self.answers.sees_primary = None;
+        }
+        if matches!(failure, Failure::Unknown(_)) {
+            self.may_have_done(now, what);
+        }
+        self.wait(now, what);
+    }
+
+    /// Stops relying on whatever an action with an unknown outcome may have changed.
+    pub(super) fn may_have_done(&mut self, now: Moment, what: &Action) {
+        let effects = &mut self.effects;
+        match what {
+            Action::Follow { epoch, primary } => {
+                if !matches!(&effects.link, Link::To(of, _, at) if of == epoch && at == primary) {
+                    effects.link = Link::Unknown;
+                }
+            }
+            Action::Detach => effects.link = Link::Unknown,
+            Action::Quiesce { .. } | Action::Resume => {
+                effects.may_be_quiesced = true;
+                if let PrimaryState::Quiesced(epoch) = self.primary_state {
+                    self.primary_state = PrimaryState::Primary(epoch);
+                }
+            }
+            // If the lease is renewed before a fence succeeds, only another promotion restores the terms.
+            Action::Fence { .. } => {
+                effects.terms = None;
+                effects.partly_fenced_at.get_or_insert(now);
+            }
+            // The agent doubts these two from their beginning, because it may end before their result.
+            Action::Promote { .. } | Action::Permit { .. } => {}
+            Action::Measure | Action::Probe { .. } => {}
         }
     }
 
@@ -91,14 +136,14 @@ impl Instance {
 
     /// Answers a survey. After a detach the instance pledges nothing more to the primary of this epoch.
     fn answer(&mut self, survey_id: Option<u64>, position: Option<Position>, detached: bool) {
-        self.seen.position = position.clone();
+        self.sight.seen.position = position.clone();
         let Some(survey_id) = survey_id else {
             return;
         };
         if detached {
-            self.refuses = self.refuses.max(self.epoch);
+            self.pledge.refuses = self.pledge.refuses.max(self.epoch);
         }
-        self.surveyed = Some(Surveyed {
+        self.answers.surveyed = Some(Surveyed {
             survey_id,
             position,
             pledged: crate::Millis(0),

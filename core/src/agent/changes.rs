@@ -1,7 +1,7 @@
 //! Finds what changed since the last heartbeat and since the last save. The cost of a step depends on the
 //! instances that it concerns, not on all instances of the node.
 
-use super::{Agent, Input, Output, PersistentRules, instance::Instance};
+use super::{Agent, Input, Leaving, Output, instance::Instance};
 use crate::{Epoch, Heartbeat, InstanceStatus, Millis, Moment, PrimaryState, ServiceName};
 use std::collections::{BTreeMap, BTreeSet, btree_map::RangeMut};
 
@@ -86,7 +86,7 @@ impl Agent {
         self.told = told
             .map(|status| (status.service.clone(), essence(status)))
             .collect();
-        self.next_beat = now.after(self.heartbeat);
+        self.next_beat = now.after(self.rules.heartbeat);
         let sequence = self.sequence;
         self.sequence = sequence.saturating_add(1);
         for instance in self.instances.values_mut() {
@@ -101,7 +101,7 @@ impl Agent {
             sequence,
             heard: self.heard,
             agent: self.start.agent.clone(),
-            leaving: self.leaving,
+            leaving: self.leaving != Leaving::No,
             statuses,
         }));
         true
@@ -110,14 +110,7 @@ impl Agent {
     /// Updates the state that must outlive this process. Returns whether that state changed since the
     /// last save.
     pub(super) fn has_to_keep(&mut self, scope: Option<&ServiceName>) -> bool {
-        let rules = self.is_ruled.then_some(PersistentRules {
-            lease: self.lease,
-            heartbeat: self.heartbeat,
-            drift_permille: self.drift_permille,
-            control_loss: self.control_loss,
-            pledge_max: self.pledge_max,
-            lifecycle: self.lifecycle,
-        });
+        let rules = self.is_ruled.then_some(self.rules);
         let mut changed = std::mem::replace(&mut self.kept.rules, rules) != rules;
         for (service, instance) in within(&mut self.instances, scope) {
             let kept = instance.kept();
@@ -126,7 +119,7 @@ impl Agent {
                 changed = true;
             }
             let may_write = instance.primary_state.writes_in().is_some();
-            let pledgers = instance.pledgers.as_ref().filter(|_| may_write);
+            let pledgers = instance.lease.pledgers.as_ref().filter(|_| may_write);
             if self.kept.pledgers.get(service) != pledgers {
                 match pledgers {
                     Some(pledgers) => self.kept.pledgers.insert(service.clone(), pledgers.clone()),

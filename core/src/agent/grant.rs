@@ -32,13 +32,13 @@ impl Agent {
             self.next_beat = Moment(0);
         }
         self.heard = (grant.term, grant.number);
-        self.heartbeat = grant.heartbeat;
-        self.drift_permille = grant.drift_permille;
-        self.control_loss = grant.control_loss;
-        self.lifecycle = Some(grant.lifecycle);
+        self.rules.heartbeat = grant.heartbeat;
+        self.rules.drift_permille = grant.drift_permille;
+        self.rules.control_loss = grant.control_loss;
+        self.rules.lifecycle = Some(grant.lifecycle);
         if grant.lease > Millis(0) {
-            self.lease = grant.lease;
-            self.pledge_max = grant.pledge_max;
+            self.rules.lease = grant.lease;
+            self.rules.pledge_max = grant.pledge_max;
         }
         self.is_ruled = true;
         let sent = self
@@ -93,33 +93,33 @@ impl Instance {
             let until = allowed
                 .sent
                 .map(|sent| lease::holder_until(sent, allowed.lease));
-            self.adopted_until = until.unwrap_or(Moment(0));
+            self.lease.adopted_until = until.unwrap_or(Moment(0));
         }
         if directive.epoch > self.epoch {
-            self.surveyed = None;
-            self.returned = None;
+            self.answers.surveyed = None;
+            self.answers.returned = None;
         }
         self.epoch = directive.epoch;
-        self.leaseholder = directive.leaseholder;
+        self.pledge.leaseholder = directive.leaseholder;
         match &directive.wanted {
             Wanted::Primary { members, .. } => {
-                self.pledgers = self.whom_to_ask(members);
+                self.lease.pledgers = self.whom_to_ask(members);
                 self.allow(allowed);
             }
             Wanted::Replica { .. } => {
                 self.forbid();
                 // The leader keeps this primary after all, so the instance may pledge to it again.
-                if directive.survey.is_none() && self.refuses >= directive.epoch {
-                    self.refuses = Epoch(directive.epoch.0.saturating_sub(1));
+                if directive.survey.is_none() && self.pledge.refuses >= directive.epoch {
+                    self.pledge.refuses = Epoch(directive.epoch.0.saturating_sub(1));
                 }
             }
             Wanted::Standby | Wanted::Peer => self.forbid(),
         }
         if !directive.probe {
-            self.sees_primary = None;
+            self.answers.sees_primary = None;
         }
         if directive.survey.is_none() {
-            self.surveyed = None;
+            self.answers.surveyed = None;
         }
         self.directive = Some(directive);
     }
@@ -139,15 +139,15 @@ impl Instance {
                 node: *node,
                 incarnation: pledger.incarnation,
             };
-            let earlier = self.agents.get(&member);
+            let earlier = self.lease.agents.get(&member);
             if let Some(agent) = pledger.agent.as_ref().or(earlier) {
                 agents.insert(member, agent.clone());
             }
         }
-        self.agents = agents;
-        let asked = self.agents.iter();
+        self.lease.agents = agents;
+        let asked = self.lease.agents.iter();
         let asked = asked.map(|(member, agent)| (member.node, agent.clone()));
-        (self.agents.len() == members.len()).then(|| asked.collect())
+        (self.lease.agents.len() == members.len()).then(|| asked.collect())
     }
 
     /// Whether the instance is the first primary of its service and still waits for its promotion.
@@ -156,7 +156,7 @@ impl Instance {
     pub(super) fn is_adopted(&self, now: Moment) -> bool {
         let wanted = self.directive.as_ref();
         let wanted = wanted.is_some_and(|it| matches!(it.wanted, Wanted::Primary { .. }));
-        now < self.adopted_until && self.epoch == FIRST && wanted
+        now < self.lease.adopted_until && self.epoch == FIRST && wanted
     }
 
     /// Extends the lease, counted from the time when the heartbeat was sent.
@@ -164,18 +164,18 @@ impl Instance {
     /// A grant is void if it answers a heartbeat from before the instance became idle. The leader may
     /// have heard of the idle instance already, and may have promoted another one.
     fn allow(&mut self, allowed: Allowed) {
-        if allowed.answers < self.idle_since || allowed.lease == Millis(0) {
+        if allowed.answers < self.lease.idle_since || allowed.lease == Millis(0) {
             return;
         }
         if let Some(sent) = allowed.sent {
             let until = lease::holder_until(sent, allowed.lease);
-            self.leased_until = self.leased_until.max(until);
+            self.lease.until = self.lease.until.max(until);
         }
     }
 
     fn forbid(&mut self) {
-        self.pledgers = None;
-        self.leased_until = Moment(0);
-        self.pledges.end();
+        self.lease.pledgers = None;
+        self.lease.until = Moment(0);
+        self.lease.pledges.end();
     }
 }

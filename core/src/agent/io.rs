@@ -1,6 +1,6 @@
 //! The inputs and the outputs of the agent's state machine.
 
-use super::{Action, ActionResult, Observation};
+use super::{Action, ActionResult, Failure, Observation};
 use crate::{
     ControlLoss, CopyOrder, Endpoint, Epoch, Grant, Heartbeat, HolderStatus, Lifecycle, Member,
     Millis, Moment, NodeId, PledgeRequest, ServiceName,
@@ -35,8 +35,8 @@ pub enum Input {
         service: ServiceName,
         /// The number of the action in [`Output::Act`].
         action: u64,
-        /// The result, or the driver's error message.
-        result: Result<ActionResult, String>,
+        /// The result, or why there is none.
+        result: Result<ActionResult, Failure>,
     },
     /// Another agent asks for a pledge.
     PledgeAsked {

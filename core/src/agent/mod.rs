@@ -16,7 +16,7 @@ mod observation;
 mod pledges;
 mod standing;
 
-pub use action::{Action, ActionResult, Observation, Observed};
+pub use action::{Action, ActionResult, Failure, Observation, Observed};
 pub use io::{Input, Output, PersistentRules, PersistentService, PersistentState, Start};
 pub use standing::Standing;
 
@@ -45,18 +45,21 @@ pub struct Agent {
     /// When the agent must look at each instance again, earliest first.
     due: Due,
     kept: PersistentState,
-    heard: (u64, u64),
-    lease: Millis,
-    heartbeat: Millis,
-    drift_permille: u32,
-    control_loss: ControlLoss,
-    pledge_max: Millis,
-    lifecycle: Option<Lifecycle>,
-    /// Whether a leader set these rules, for this agent process or for an earlier one.
+    /// Whether a leader set `rules`, for this agent process or for an earlier one.
     is_ruled: bool,
-    leaving: bool,
-    left: bool,
+    heard: (u64, u64),
+    /// The rules of the latest grant, or the defaults before any grant.
+    rules: PersistentRules,
+    leaving: Leaving,
     next_id: u64,
+}
+
+/// How far the node is with handing its roles over before a stop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Leaving {
+    No,
+    Asked,
+    Done,
 }
 
 impl Agent {
@@ -82,8 +85,8 @@ impl Agent {
             let mut instance = Instance::new(known);
             // The saved pledgers are complete. The leader counts a new member only after this agent has
             // reported the grant that names it. The agent saves the grant before it reports it.
-            instance.pledgers = kept.pledgers.get(service).cloned();
-            instance.pledged_until = instance.pledged_until.max(quarantine);
+            instance.lease.pledgers = kept.pledgers.get(service).cloned();
+            instance.pledge.until = instance.pledge.until.max(quarantine);
             (service.clone(), instance)
         };
         let rules = kept.rules.unwrap_or(PersistentRules {
@@ -103,16 +106,10 @@ impl Agent {
             has_news: true,
             due: Due::default(),
             heard: (0, 0),
-            lease: rules.lease,
-            heartbeat: rules.heartbeat,
-            drift_permille: rules.drift_permille,
-            control_loss: rules.control_loss,
-            pledge_max: rules.pledge_max,
-            lifecycle: rules.lifecycle,
+            rules,
             is_ruled: kept.rules.is_some(),
             kept,
-            leaving: false,
-            left: false,
+            leaving: Leaving::No,
             next_id: 1,
             start,
         }
@@ -189,10 +186,10 @@ impl Agent {
                 pledged,
             } => {
                 for instance in self.instances.values_mut() {
-                    instance.pledges.answered(request, from, pledged);
+                    instance.lease.pledges.answered(request, from, pledged);
                 }
             }
-            Input::Leave => self.leaving = true,
+            Input::Leave => self.leaving = self.leaving.max(Leaving::Asked),
             Input::Tick => {}
         }
     }
@@ -215,7 +212,7 @@ impl Agent {
     /// The lifecycle of the node, by the latest grant. None before the first grant in this boot.
     #[must_use]
     pub fn lifecycle(&self) -> Option<Lifecycle> {
-        self.lifecycle
+        self.rules.lifecycle
     }
 
     fn observed(&mut self, now: Moment, service: &ServiceName, seen: crate::agent::Observation) {
@@ -232,20 +229,20 @@ impl Agent {
     /// holder and the epoch, and no pledge lasts longer than a lease. After a survey the instance pledges
     /// nothing more for that epoch. So repeated requests delay a failover by `fast_lease` at most.
     fn pledge(&mut self, now: Moment, request: &PledgeRequest) -> bool {
-        let drift = self.drift_permille.max(10);
+        let drift = self.rules.drift_permille.max(10);
         let is_meant = request.of == self.start.member.node;
         let Some(instance) = self.instances.get_mut(&request.service) else {
             return false;
         };
         let may = is_meant
-            && instance.leaseholder == Some(request.leaseholder)
+            && instance.pledge.leaseholder == Some(request.leaseholder)
             && instance.epoch == request.epoch
-            && instance.refuses < request.epoch
+            && instance.pledge.refuses < request.epoch
             && instance.primary_state.writes_in().is_none()
-            && request.lasting <= self.lease.max(self.pledge_max);
+            && request.lasting <= self.rules.lease.max(self.rules.pledge_max);
         if may {
             let until = lease::granter_until(now, request.lasting, drift);
-            instance.pledged_until = instance.pledged_until.max(until);
+            instance.pledge.until = instance.pledge.until.max(until);
         }
         may
     }
@@ -253,28 +250,28 @@ impl Agent {
     /// Asks for pledges once no leader has granted anything for half a lease. Each primary asks all members that could
     /// replace it.
     fn ask_pledges(&mut self, now: Moment, scope: Option<&ServiceName>, done: &mut Vec<Output>) {
-        if self.control_loss == ControlLoss::Fence {
+        if self.rules.control_loss == ControlLoss::Fence {
             return;
         }
-        let (member, lasting, every) = (self.start.member, self.lease, self.heartbeat);
+        let (member, lasting, every) = (self.start.member, self.rules.lease, self.rules.heartbeat);
         for (service, instance) in within(&mut self.instances, scope) {
             let Some(epoch) = instance.primary_by(now) else {
                 continue;
             };
             let half = Millis(lasting.0 / 2);
-            let granted = instance.leased_until > now.after(half);
-            let asked = instance.pledges.asked_at();
+            let granted = instance.lease.until > now.after(half);
+            let asked = instance.lease.pledges.asked_at();
             let asked_lately = asked.is_some_and(|at| now.since(at) < every);
-            if granted || asked_lately || instance.pledges.until > now.after(half) {
+            if granted || asked_lately || instance.lease.pledges.until > now.after(half) {
                 continue;
             }
-            let Some(pledgers) = instance.pledgers.clone() else {
+            let Some(pledgers) = instance.lease.pledgers.clone() else {
                 continue;
             };
             let request = self.next_id;
             self.next_id = self.next_id.saturating_add(1);
             let nodes = pledgers.keys().copied().collect();
-            instance.pledges.ask(request, now, lasting, nodes);
+            instance.lease.pledges.ask(request, now, lasting, nodes);
             done.extend(pledgers.into_iter().map(|(node, agent)| Output::AskPledge {
                 request,
                 node,
@@ -291,8 +288,9 @@ impl Agent {
     }
 
     fn act(&mut self, now: Moment, scope: Option<&ServiceName>, done: &mut Vec<Output>) {
+        let in_maintenance = self.rules.lifecycle == Some(Lifecycle::Maintenance);
         for (service, instance) in within(&mut self.instances, scope) {
-            let Some(what) = instance.next(now) else {
+            let Some(what) = instance.next(now, in_maintenance) else {
                 continue;
             };
             let action = self.next_id;
@@ -307,8 +305,9 @@ impl Agent {
     }
 
     fn leave(&mut self, done: &mut Vec<Output>) {
-        if self.leaving && !self.left && self.instances.values().all(Instance::has_handed_over) {
-            self.left = true;
+        if self.leaving == Leaving::Asked && self.instances.values().all(Instance::has_handed_over)
+        {
+            self.leaving = Leaving::Done;
             done.push(Output::Left);
         }
     }
@@ -318,33 +317,26 @@ impl Agent {
         now: Moment,
         service: &ServiceName,
         action: u64,
-        result: Result<ActionResult, String>,
+        result: Result<ActionResult, Failure>,
     ) {
         let next = self.sequence;
         let Some(instance) = self.instances.get_mut(service) else {
             return;
         };
         // A later action has replaced this one. The result says nothing about the instance now.
-        let Some(running) = instance.running.take_if(|running| running.id == action) else {
+        let Some(running) = instance
+            .work
+            .running
+            .take_if(|running| running.id == action)
+        else {
             return;
         };
         if matches!(running.what, Action::Follow { .. }) {
-            instance.unseen = true;
+            instance.sight.is_stale = true;
         }
         match result {
-            Ok(action_result) => instance.did(next, running.what, running.survey_id, action_result),
-            Err(why) => {
-                instance.seen.note = crate::Note::truncated(&why);
-                if matches!(running.what, Action::Probe { .. }) {
-                    instance.sees_primary = None;
-                }
-                // The driver stops enforcing the terms and the permits when a fence begins. If the lease is renewed
-                // before a fence succeeds, only another promotion restores them.
-                if matches!(running.what, Action::Fence { .. }) {
-                    instance.terms = None;
-                }
-                instance.wait(now);
-            }
+            Ok(done) => instance.did(now, next, running.what, running.survey_id, done),
+            Err(failure) => instance.failed(now, &running.what, &failure),
         }
     }
 
@@ -357,7 +349,7 @@ impl Agent {
         };
         let left = instance.may_write_until().since(now);
         match instance.primary_by(now) {
-            Some(_) if now < instance.leased_until => Standing::Leased(left),
+            Some(_) if now < instance.lease.until => Standing::Leased(left),
             Some(_) => Standing::Pledged(left),
             None if instance.is_wanted_primary() => Standing::Expired,
             None => Standing::Deposed,

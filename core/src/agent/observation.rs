@@ -12,95 +12,98 @@ const WRITES_FRESH: Millis = Millis(2_000);
 impl Instance {
     /// Handles an observation of the driver. `next` is the number of the next heartbeat.
     pub(super) fn see(&mut self, now: Moment, seen: Observation, next: u64) {
-        let other = seen.run != 0 && self.run != 0 && seen.run != self.run;
+        let other = seen.run != 0 && self.sight.run != 0 && seen.run != self.sight.run;
         if seen.run != 0 {
-            self.run = seen.run;
+            self.sight.run = seen.run;
         }
         if other {
-            self.data_intact = false;
+            self.sight.data_intact = false;
         }
         if other || seen.presence == Presence::Exited {
             self.let_go(next);
             // The leader gave all earlier grants to the old process. They are void for this one.
-            self.idle_since = next;
-            self.follows = None;
+            self.lease.idle_since = next;
+            self.effects.link.doubt();
         }
         if self.is_fallen_back(seen.role) {
-            self.promoted = None;
+            self.effects.promoted = None;
         }
-        let is_promoted =
-            self.promoted.is_some() && self.promoted == self.primary_state.writes_in();
+        let is_promoted = self.effects.promoted.is_some()
+            && self.effects.promoted == self.primary_state.writes_in();
         let has_strayed = is_promoted && matches!(seen.role, Observed::Following { .. });
-        self.strayed_at = has_strayed.then(|| self.strayed_at.unwrap_or(now));
+        self.sight.strayed_at = has_strayed.then(|| self.sight.strayed_at.unwrap_or(now));
         // A linked replica that is still starting lacks writes that it has lost. A new leader would not know that.
-        let is_linked = self.follows.is_some() && seen.role == Observed::Following { linked: true };
+        let follows = self.effects.link.epoch().is_some();
+        let is_linked = follows && seen.role == Observed::Following { linked: true };
         if is_linked && seen.health != Health::Starting {
-            self.data_intact = true;
+            self.sight.data_intact = true;
         }
-        self.unseen = false;
-        (self.seen, self.seen_at) = (seen, now);
+        self.sight.is_stale = false;
+        (self.sight.seen, self.sight.at) = (seen, now);
     }
 
     /// Whether the instance should take writes as primary but refuses them. An earlier agent process may
     /// have stopped during a promotion or a fence. The agent then promotes the instance again.
     fn is_fallen_back(&self, role: Observed) -> bool {
         let writes_in = self.primary_state.writes_in();
-        let done = writes_in.is_some() && self.promoted == writes_in && !self.is_fencing();
+        let done = writes_in.is_some() && self.effects.promoted == writes_in && !self.is_fencing();
         done && match role {
             Observed::Fenced => true,
-            Observed::Following { .. } => self.taken_over,
+            Observed::Following { .. } => self.effects.taken_over,
             Observed::Nothing | Observed::Writable | Observed::Peer => false,
         }
     }
 
     /// The report of the instance for the heartbeat.
     pub(super) fn status(&self, service: &ServiceName, now: Moment) -> InstanceStatus {
-        let role = match (self.seen.shown_role(), self.primary_state, self.follows) {
+        let follows = self.effects.link.epoch();
+        let role = match (self.sight.seen.shown_role(), self.primary_state, follows) {
             (_, PrimaryState::Primary(epoch) | PrimaryState::Quiesced(epoch), _)
-                if self.promoted == Some(epoch) =>
+                if self.effects.promoted == Some(epoch) =>
             {
                 Some((Role::Primary, epoch))
             }
-            (Some(Role::Replica), PrimaryState::Idle(_), Some((epoch, _))) => {
+            (Some(Role::Replica), PrimaryState::Idle(_), Some(epoch)) => {
                 Some((Role::Replica, epoch))
             }
             (Some(Role::Peer), _, _) => Some((Role::Peer, Epoch(0))),
             (Some(Role::Primary | Role::Replica) | None, _, _) => None,
         };
-        let surveyed = self.surveyed.clone().map(|surveyed| Surveyed {
-            pledged: now_to(now, self.pledged_until),
+        let surveyed = self.answers.surveyed.clone().map(|surveyed| Surveyed {
+            pledged: now_to(now, self.pledge.until),
             ..surveyed
         });
         InstanceStatus {
             service: service.clone(),
             report: Report {
-                health: self.seen.health,
+                health: self.sight.seen.health,
                 role,
-                position: self.seen.position.clone(),
-                note: self.seen.note.clone(),
-                attributes: self.seen.attributes.clone(),
+                position: self.sight.seen.position.clone(),
+                note: self.sight.seen.note.clone(),
+                attributes: self.sight.seen.attributes.clone(),
             },
             presence: if self.has_lost_acked_data() {
                 Presence::Exited
             } else {
-                self.seen.presence
+                self.sight.seen.presence
             },
-            data_intact: self.data_intact,
+            data_intact: self.sight.data_intact,
             primary_state: match self.primary_state {
                 PrimaryState::Idle(_) => PrimaryState::Idle(self.epoch),
                 state @ (PrimaryState::Primary(_) | PrimaryState::Quiesced(_)) => state,
             },
             permits: self.reported_permits(),
-            linked: self.follows.is_some()
-                && self.seen.role == Observed::Following { linked: true },
+            linked: follows.is_some()
+                && self.sight.seen.role == Observed::Following { linked: true },
             // Such a primary may have lost its data, so the agent does not promote it again. The leader replaces it.
             stalled: self
+                .sight
                 .strayed_at
-                .map_or(self.seen.stalled, |at| now.since(at)),
-            writes: match self.seen.role {
-                _ if now.since(self.seen_at) >= WRITES_FRESH => Writes::Unknown,
+                .map_or(self.sight.seen.stalled, |at| now.since(at).max(Millis(1))),
+            writes: match self.sight.seen.role {
+                _ if now.since(self.sight.at) >= WRITES_FRESH => Writes::Unknown,
                 Observed::Fenced | Observed::Following { .. }
-                    if self.seen.presence == Presence::Running =>
+                    if self.sight.seen.presence == Presence::Running =>
                 {
                     Writes::Failing
                 }
@@ -108,11 +111,11 @@ impl Instance {
                 | Observed::Writable
                 | Observed::Fenced
                 | Observed::Following { .. }
-                | Observed::Peer => self.seen.writes,
+                | Observed::Peer => self.sight.seen.writes,
             },
-            sees_primary: self.sees_primary,
+            sees_primary: self.answers.sees_primary,
             surveyed,
-            returned: self.returned.clone(),
+            returned: self.answers.returned.clone(),
             holder: self.holder.clone(),
         }
     }

@@ -17,6 +17,8 @@ pub(crate) struct Candidate {
     pub(crate) zone: Option<Zone>,
     pub(crate) preference: u32,
     pub(crate) load: u32,
+    /// The major and the minor version of its store.
+    pub(crate) release: (u32, u32),
     /// Its position, by its survey answer or its latest heartbeat. None when it has none.
     pub(crate) position: Option<Position>,
     /// Whether the instance has answered the survey, after the old primary was fenced. Without a survey, this says
@@ -26,6 +28,14 @@ pub(crate) struct Candidate {
     pub(crate) data_intact: bool,
     /// Why it may not take over. None if it may.
     pub(crate) unfit: Option<PassedOver>,
+}
+
+impl Candidate {
+    /// The order among candidates that are equally complete: preference, then the oldest release, then load. An older
+    /// store often cannot follow a newer one.
+    pub(crate) fn rank(&self) -> (Reverse<u32>, (u32, u32), u32) {
+        (Reverse(self.preference), self.release, self.load)
+    }
 }
 
 /// The input of a decision.
@@ -57,14 +67,14 @@ pub(crate) struct FailoverDecision {
 }
 
 /// Chooses the new primary, or says why no instance may take over. Data come first, then pins and policy,
-/// then zone, preference, load and name.
+/// then zone, [`Candidate::rank`] and name.
 pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Hold> {
     let history = history(input)?;
     let offset = |candidate: &Candidate| offset(candidate, history.as_ref());
     let mut answered: Vec<&Candidate> = input.candidates.iter().filter(|it| it.answered).collect();
     answered.sort_by_key(|it| {
         let avoided = input.avoid.is_some() && it.zone == input.avoid;
-        let rank = (it.unfit.is_some(), avoided, Reverse(it.preference), it.load);
+        let rank = (it.unfit.is_some(), avoided, it.rank());
         (Reverse(offset(it)), rank, it.name.clone())
     });
     let fit =

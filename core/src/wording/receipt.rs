@@ -115,7 +115,7 @@ impl Receipt {
                 format!("nothing fenced the old primary: {what} are lost, until its agent stops it")
             }
             (_, Some(within)) if matches!(account.fence, FenceProof::LeaseOver { .. }) => format!(
-                "{what} may be lost: those of its last {within}, and later ones if it outlived its agent"
+                "{what} may be lost: those of its last {within}, and later ones if its agent did not stop it"
             ),
             (_, Some(within)) => format!("{what} may be lost: those of its last {within}"),
             (_, None) => format!("{what} may be lost, and no bound is known"),

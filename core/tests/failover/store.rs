@@ -56,6 +56,8 @@ pub struct Store {
     pub attributes: Attributes,
     /// The agent's last observation, while the store refuses the agent's login.
     pub unseen: Option<Observation>,
+    /// A request that the driver has given up. The next request that arrives ends it.
+    pub abandoned: Option<Action>,
 }
 
 impl Store {
@@ -85,6 +87,7 @@ impl Store {
             health: Health::Healthy,
             attributes: Attributes::default(),
             unseen: None,
+            abandoned: None,
         }
     }
 
@@ -166,6 +169,7 @@ impl Store {
     pub fn restart(&mut self, lost: usize) {
         self.process = Process::Running;
         self.run += 1;
+        self.abandoned = None;
         self.log.truncate(self.log.len().saturating_sub(lost));
         let kept = self.log.len();
         // Drop the histories that began in the lost part of the log.
@@ -195,6 +199,7 @@ impl Store {
     }
 
     pub fn follow(&mut self, primary: NodeId) {
+        self.abandoned = None;
         (self.writable, self.fenced, self.permits) = (false, false, None);
         (self.follows, self.linked) = (Some(primary), false);
         self.cut_off();
@@ -223,6 +228,7 @@ impl Store {
             Process::Running if self.unseen.is_some() => return Some(Err("no login".to_owned())),
             Process::Running => {}
         }
+        self.abandoned = None;
         if matches!(what, Action::Promote { .. }) && self.shown != self.run {
             return Some(Err("another process than was shown".to_owned()));
         }

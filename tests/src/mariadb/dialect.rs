@@ -15,7 +15,7 @@ pub enum Dialect {
 /// Names the folder of an unpacked MySQL, in place of the one that `cargo xtask` makes.
 pub const FOLDER_KEY: &str = "TENURE_MYSQL";
 
-/// The folder that holds `bin/mysqld` and `root`; None when there is no MySQL on this machine.
+/// The folder that holds `bin/mysqld`; None when there is no MySQL on this machine.
 #[must_use]
 pub fn mysql_folder() -> Option<PathBuf> {
     let named = std::env::var_os(FOLDER_KEY).map(PathBuf::from);
@@ -50,6 +50,10 @@ impl Dialect {
         let Some(folder) = mysql_folder().filter(|_| self == Self::MySql) else {
             return String::new();
         };
+        // A build of conda-forge finds its own files.
+        if !folder.join("root").exists() {
+            return "secure-file-priv =\nmysqlx = 0\n".to_owned();
+        }
         let usr = folder.join("root/usr").display().to_string();
         format!(
             "basedir = {usr}\nplugin-dir = {usr}/lib/mysql/plugin\nlc-messages-dir = {usr}/share/mysql\n\

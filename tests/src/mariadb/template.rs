@@ -80,6 +80,7 @@ impl Template {
         let accounts = accounts(dialect);
         let mut digest = tenure_core::Digest::new();
         digest.update(accounts.as_bytes());
+        digest.update(dialect.tool("mysqld").as_os_str().as_encoded_bytes());
         let recipe = format!("{}-{RECIPE}-{digest}", dialect.program_name());
         let lock = shelf.join(format!("{recipe}.lock"));
         let held = File::create(&lock).map_err(failed(&lock))?;

@@ -10,6 +10,9 @@ use crate::Error;
 use crate::cluster::config::{Listed, ServerConfig};
 use crate::failover::network::Host;
 
+/// The stores that the agents of tests can manage.
+pub const STORES: [tenure_agent::driver::Kind; 2] = [tenure_mysql::KIND, tenure_redis::KIND];
+
 /// The name of the cluster.
 pub const CLUSTER: &str = "test";
 
@@ -95,7 +98,8 @@ impl AgentConfig {
     #[must_use]
     pub fn parse(&self, services: &str) -> tenure_agent::Config {
         let text = self.text(services);
-        let config = tenure_agent::Config::parse(Path::new("agent.toml"), &text);
+        let config = tenure_agent::Config::parse(Path::new("agent.toml"), &text)
+            .and_then(|it| it.with_stores(&STORES));
         config.unwrap_or_else(|error| panic!("{error}\n{text}"))
     }
 }

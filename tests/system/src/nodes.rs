@@ -85,13 +85,17 @@ impl Model {
 
 impl Driver for Model {
     fn observe(&mut self) -> DriverFuture<'_, Observation> {
-        Box::pin(async { lock(&self.stores).observe(self.node) })
+        Box::pin(async {
+            let mut stores = lock(&self.stores);
+            stores.catch_up(self.node);
+            stores.observe(self.node)
+        })
     }
 
     fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
         Box::pin(async move {
             tokio::time::sleep(ACTS_WITHIN).await;
-            let done = lock(&self.stores).act(self.node, &action);
+            let done = lock(&self.stores).send(self.node, &action);
             done.map_err(|why| DriverError::Unreachable {
                 endpoint: host(self.node),
                 why,

@@ -17,6 +17,8 @@ mod store;
 
 use store::{Process, Store, compare};
 
+const UNANSWERED: u64 = 10;
+
 /// A write that was acknowledged.
 #[derive(Clone, Copy, Debug)]
 struct Ack {
@@ -31,6 +33,10 @@ pub struct Site {
     tellers: Vec<Option<PresenceSender>>,
     apart: Apart,
     histories: u64,
+    /// Decides which actions get no answer.
+    dice: tenure_core::Digest,
+    /// When each abandoned request takes effect.
+    late: [Moment; NODES],
     writes: u64,
     /// The latest acknowledged write, and the count of them.
     latest: Option<Ack>,
@@ -58,6 +64,8 @@ impl Site {
             tellers: vec![None; NODES],
             apart: Apart::new(),
             histories: 0,
+            dice: tenure_core::Digest::new(),
+            late: [Moment(0); NODES],
             writes: 0,
             latest: None,
             acked: 0,
@@ -134,7 +142,32 @@ impl Site {
     }
 
     /// Runs an action on a store.
-    pub fn act(&mut self, node: usize, action: &Action) -> Result<ActionResult, String> {
+    /// One in [`UNANSWERED`] gets no answer: its request is lost, its answer is lost, or its request is late.
+    pub fn send(&mut self, node: usize, action: &Action) -> Result<ActionResult, String> {
+        self.dice.update(&now().0.to_le_bytes());
+        let roll = self.dice.value() >> 16;
+        match roll % (3 * UNANSWERED) {
+            _ if matches!(action, Action::Probe { .. }) => return self.act(node, action),
+            0 => {}
+            1 => drop(self.act(node, action)),
+            2 => {
+                self.stores[node].abandoned = Some(action.clone());
+                self.late[node] = now().after(tenure_core::Millis((roll >> 8) % 2_000));
+            }
+            _ => return self.act(node, action),
+        }
+        Err("no answer".to_owned())
+    }
+
+    /// Lets a late request take effect, if it is due.
+    pub fn catch_up(&mut self, node: usize) {
+        let is_due = now() >= self.late[node] && self.stores[node].process == Process::Running;
+        if let Some(action) = self.stores[node].abandoned.take_if(|_| is_due) {
+            let _unanswered = self.act(node, &action);
+        }
+    }
+
+    fn act(&mut self, node: usize, action: &Action) -> Result<ActionResult, String> {
         let silent = || format!("the store of {} does not answer", host(node));
         self.histories += 1;
         let history = self.histories;

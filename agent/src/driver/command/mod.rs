@@ -4,8 +4,10 @@
 //!
 //! The agent runs the program with one more argument, the *verb*, and with facts in the environment. The
 //! program carries out the verb. It prints its answer on standard output, one `key=value` a line, 64 KiB at
-//! most. Then it exits with status 0. Any other status means that the verb was not carried out. The agent
-//! shows the beginning of standard error to operators.
+//! most. Then it exits with status 0. After any other status the agent assumes that the verb was carried out
+//! in part. The agent shows the beginning of standard error to operators.
+//!
+//! After `promote`, `follow`, `detach` and `fence` the agent runs `observe`. The verb has failed if the role contradicts it.
 //!
 //! The agent may repeat each verb, so a repetition must do no harm. If the program takes too long, the agent
 //! kills it with its whole process group. It also does so when a fence has to interrupt the verb.
@@ -76,17 +78,17 @@ mod settings;
 
 use std::sync::Arc;
 
-use tenure_core::agent::{Action, ActionResult, Observation, Observed};
-use tenure_core::{Attributes, Health, Millis, Note, Presence};
+use tenure_core::agent::{ActionResult, Observation, Observed};
+use tenure_core::{Attributes, Endpoint, Health, Millis, Note, Position, Presence};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::pid::LocalProcess;
 use super::presence::PresenceSender;
+use super::reconcile::{Attempt, Goal, Journal, Next, Repair, Store};
 use super::run::{CommandSpec, run};
-use super::{
-    ConfigError, CopyDriver, Driver, DriverError, DriverFuture, InstanceAt, PresenceWatch,
-};
+use super::store::Supervisor;
+use super::{ConfigError, CopyDriver, DriverError, InstanceAt, PresenceWatch};
 use answer::Answer;
 use settings::Settings;
 
@@ -105,6 +107,9 @@ pub(super) struct Command {
     watched: Option<Watched>,
     /// The latest observation, and its time. An action clears it.
     seen: Option<(Instant, Observation)>,
+    /// The program's answer to the latest verb. The next read takes it.
+    answer: Option<ActionResult>,
+    journal: Journal<()>,
 }
 
 /// The process whose exit the driver awaits.
@@ -119,11 +124,17 @@ impl Drop for Watched {
     }
 }
 
-/// The verb of an action, and the environment variables that go with the verb.
-fn verb(action: &Action) -> (&'static str, Vec<(&'static str, String)>) {
-    let flag = |set: bool| u8::from(set).to_string();
-    match action {
-        Action::Promote {
+/// What the program has said.
+pub(super) struct Facts {
+    answer: Option<ActionResult>,
+    /// None if the goal has no role that `observe` could show.
+    seen: Option<Observation>,
+}
+
+/// The verb of a goal, and the environment variables that go with the verb.
+fn verb(goal: &Goal) -> (&'static str, Vec<(&'static str, String)>) {
+    match goal {
+        Goal::Primary {
             epoch,
             write_acks,
             strict,
@@ -132,32 +143,40 @@ fn verb(action: &Action) -> (&'static str, Vec<(&'static str, String)>) {
             vec![
                 ("TENURE_EPOCH", epoch.to_string()),
                 ("TENURE_WRITE_ACKS", write_acks.to_string()),
-                ("TENURE_STRICT", flag(*strict)),
+                ("TENURE_STRICT", u8::from(*strict).to_string()),
             ],
         ),
-        Action::Follow { epoch, primary } => (
+        Goal::Replica { epoch, primary } => (
             "follow",
             vec![
                 ("TENURE_EPOCH", epoch.to_string()),
                 ("TENURE_PRIMARY", primary.to_string()),
             ],
         ),
-        Action::Fence { orderly } => ("fence", vec![("TENURE_ORDERLY", flag(*orderly))]),
-        Action::Detach => ("detach", Vec::new()),
-        Action::Quiesce { lasting } => (
+        Goal::Detached => ("detach", Vec::new()),
+        Goal::Paused(lasting) => (
             "quiesce",
             vec![("TENURE_LASTING_MS", lasting.0.to_string())],
         ),
-        Action::Resume => ("resume", Vec::new()),
-        Action::Permit { members } => {
+        Goal::Resumed => ("resume", Vec::new()),
+        Goal::Members(members) => {
             let members: Vec<String> = members
                 .iter()
                 .map(|(node, endpoint)| format!("{node}={endpoint}"))
                 .collect();
             ("permit", vec![("TENURE_MEMBERS", members.join(" "))])
         }
-        Action::Measure => ("measure", Vec::new()),
-        Action::Probe { primary } => ("probe", vec![("TENURE_PRIMARY", primary.to_string())]),
+        Goal::Measured => ("measure", Vec::new()),
+    }
+}
+
+/// Whether an observed role shows that a goal is not reached.
+fn contradicts(role: Observed, goal: &Goal) -> bool {
+    match goal {
+        Goal::Primary { .. } => role != Observed::Writable,
+        Goal::Replica { .. } => !matches!(role, Observed::Following { .. }),
+        Goal::Detached => role == Observed::Following { linked: true },
+        Goal::Members(_) | Goal::Paused(_) | Goal::Resumed | Goal::Measured => false,
     }
 }
 
@@ -195,6 +214,8 @@ impl Command {
     pub(super) fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
         let settings = Settings::parse(table)?;
         Ok(Self {
+            journal: Journal::of(&instance),
+            answer: None,
             program: Arc::new(Program { instance, settings }),
             presence: PresenceSender::new(),
             watched: None,
@@ -202,7 +223,7 @@ impl Command {
         })
     }
 
-    async fn look(&mut self) -> Observation {
+    async fn observe(&mut self) -> Observation {
         let fresh = self.program.settings.observe_every;
         if let Some((at, seen)) = &self.seen
             && at.elapsed() < fresh
@@ -238,21 +259,6 @@ impl Command {
             Some(Watched { id, waiting })
         });
     }
-
-    async fn carry_out(&mut self, action: Action) -> Result<ActionResult, DriverError> {
-        self.seen = None;
-        let (verb, facts) = verb(&action);
-        let answer = self.program.ask(verb, facts).await?;
-        match action {
-            Action::Promote { .. } | Action::Resume => Ok(ActionResult::Done),
-            Action::Follow { .. } => Ok(ActionResult::Follows(answer.rejoin()?)),
-            Action::Fence { .. } | Action::Detach | Action::Quiesce { .. } | Action::Measure => {
-                Ok(ActionResult::At(answer.position()?))
-            }
-            Action::Permit { .. } => Ok(ActionResult::Permits(answer.position()?)),
-            Action::Probe { .. } => Ok(ActionResult::Sees(answer.sees()?)),
-        }
-    }
 }
 
 /// The observation after a failed program. The failure says nothing about the instance's process.
@@ -270,13 +276,89 @@ fn unanswered(error: &DriverError) -> Observation {
     }
 }
 
-impl Driver for Command {
-    fn observe(&mut self) -> DriverFuture<'_, Observation> {
-        Box::pin(self.look())
+impl Store for Command {
+    type Facts = Facts;
+    /// The program reaches each goal with one verb.
+    type Step = Goal;
+    type Notes = ();
+
+    async fn read(&mut self, goal: &Goal) -> Result<Facts, DriverError> {
+        let answer = self.answer.take();
+        let has_role = matches!(
+            goal,
+            Goal::Primary { .. } | Goal::Replica { .. } | Goal::Detached
+        );
+        let seen = match has_role && answer.is_some() {
+            true => Some(self.observe().await),
+            false => None,
+        };
+        Ok(Facts { answer, seen })
     }
 
-    fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
-        Box::pin(self.carry_out(action))
+    fn next_step(facts: &Facts, goal: &Goal, _: &Attempt<Goal>) -> Next<Goal> {
+        match (&facts.answer, &facts.seen) {
+            (None, _) => Next::Step(goal.clone()),
+            (Some(_), Some(seen)) if contradicts(seen.role, goal) => Next::NotYet(format!(
+                "the verb {} has succeeded, but observe does not show its role",
+                verb(goal).0
+            )),
+            (Some(answer), _) => Next::Reached(answer.clone()),
+        }
+    }
+
+    async fn run(&mut self, step: &Goal, _: &Facts) -> Result<(), DriverError> {
+        self.seen = None;
+        let (verb, facts) = verb(step);
+        let answer = self.program.ask(verb, facts).await?;
+        self.answer = Some(match step {
+            Goal::Primary { .. } | Goal::Resumed => ActionResult::Done,
+            Goal::Replica { .. } => ActionResult::Follows(answer.rejoin()?),
+            Goal::Detached | Goal::Paused(_) | Goal::Measured => {
+                ActionResult::At(answer.position()?)
+            }
+            Goal::Members(_) => ActionResult::Permits(answer.position()?),
+        });
+        Ok(())
+    }
+
+    fn ended(&mut self, _: &Goal, _: Result<&Facts, &DriverError>) {}
+
+    async fn fence(&mut self, orderly: bool) -> Result<Option<Position>, DriverError> {
+        self.seen = None;
+        let facts = vec![("TENURE_ORDERLY", u8::from(orderly).to_string())];
+        let position = self.program.ask("fence", facts).await?.position()?;
+        if self.observe().await.role == Observed::Writable {
+            let what =
+                "the verb fence has succeeded, but observe still shows role=writable".to_owned();
+            return Err(DriverError::UnderWay { what });
+        }
+        Ok(position)
+    }
+
+    async fn sees(&mut self, primary: &Endpoint) -> Result<bool, DriverError> {
+        let facts = vec![("TENURE_PRIMARY", primary.to_string())];
+        self.program.ask("probe", facts).await?.sees()
+    }
+
+    async fn look(&mut self, _: bool) -> Result<Facts, Box<Observation>> {
+        let seen = Some(self.observe().await);
+        Ok(Facts { answer: None, seen })
+    }
+
+    fn repairs(_: &Facts) -> Vec<Repair<Goal>> {
+        Vec::new()
+    }
+
+    async fn report(&mut self, facts: Facts, _: bool) -> Observation {
+        facts.seen.unwrap_or_else(Observation::nothing)
+    }
+
+    fn journal(&mut self) -> &mut Journal<()> {
+        &mut self.journal
+    }
+
+    fn supervisor(&mut self) -> Option<&mut Supervisor> {
+        None
     }
 
     fn copy_driver(&mut self) -> Option<Arc<dyn CopyDriver>> {

@@ -12,41 +12,41 @@ use super::{Denial, StoreError, dns};
 
 /// The host and the port at which an instance listens.
 #[derive(Debug, Clone)]
-pub(in super::super) struct Address {
-    pub(in super::super) host: String,
-    pub(in super::super) port: u16,
+pub struct Address {
+    /// A name or an IP address.
+    pub host: String,
+    /// The TCP port.
+    pub port: u16,
 }
 
 /// The host (an IPv6 address without its brackets) and the port of an endpoint.
-pub(in super::super) fn host_and_port(endpoint: &Endpoint) -> (String, u16) {
+pub fn host_and_port(endpoint: &Endpoint) -> (String, u16) {
     let (host, port) = endpoint.as_str().rsplit_once(':').unwrap_or(("", ""));
     let host = host.trim_start_matches('[').trim_end_matches(']');
     (host.to_owned(), port.parse().unwrap_or(0))
 }
 
 impl Address {
-    pub(in super::super) fn of(endpoint: &Endpoint) -> Self {
+    /// The address of an endpoint.
+    pub fn of(endpoint: &Endpoint) -> Self {
         let (host, port) = host_and_port(endpoint);
         Self { host, port }
     }
 
     /// The addresses of the host. The one that worked last comes first.
-    pub(in super::super) async fn addresses(
-        &self,
-        until: Instant,
-    ) -> Result<Vec<IpAddr>, StoreError> {
+    pub async fn addresses(&self, until: Instant) -> Result<Vec<IpAddr>, StoreError> {
         let within = until.saturating_duration_since(Instant::now());
         let found = dns::addresses(&self.host, within).await;
         found.map_err(|why| StoreError::Denied(Denial::Own(why)))
     }
 
     /// Notes that a connection to this address has worked.
-    pub(in super::super) fn works(&self, address: IpAddr) {
+    pub fn works(&self, address: IpAddr) {
         dns::works(&self.host, address);
     }
 
     /// Opens a TCP connection, and sends nothing on it.
-    pub(in super::super) async fn connect(&self, until: Instant) -> Result<TcpStream, StoreError> {
+    pub async fn connect(&self, until: Instant) -> Result<TcpStream, StoreError> {
         let began = Instant::now();
         let addresses = self.addresses(until).await?.into_iter();
         let addresses: Vec<SocketAddr> = addresses
@@ -74,7 +74,7 @@ pub(crate) async fn connect(endpoint: &Endpoint, until: Instant) -> Result<TcpSt
 }
 
 /// Why the connection failed. If this machine lacks something, the store is not at fault.
-pub(in super::super) fn unconnected(error: &Error) -> StoreError {
+pub fn unconnected(error: &Error) -> StoreError {
     const OWN: [Errno; 5] = [
         Errno::MFILE,
         Errno::NFILE,

@@ -17,7 +17,7 @@ const RAISED_MAX: u64 = 1_024;
 
 /// What the agent knows about a store's limit of connections.
 #[derive(Debug, Default)]
-pub(in super::super) struct ConnectionLimit {
+pub struct ConnectionLimit {
     /// The operator's limit, and the one that the agent has set.
     limits: Option<(u64, u64)>,
     next: Option<Instant>,
@@ -26,7 +26,8 @@ pub(in super::super) struct ConnectionLimit {
 
 /// What the agent has to do about a limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in super::super) enum LimitAction {
+pub enum LimitAction {
+    /// Enough connections are free.
     Nothing,
     /// Raise the limit to this number of connections.
     Raise(u64),
@@ -36,7 +37,7 @@ pub(in super::super) enum LimitAction {
 
 impl ConnectionLimit {
     /// Whether the next check of the limit is due.
-    pub(in super::super) fn is_due(&mut self) -> bool {
+    pub fn is_due(&mut self) -> bool {
         let now = Instant::now();
         let due = self.next.is_none_or(|next| now >= next);
         if due {
@@ -46,7 +47,7 @@ impl ConnectionLimit {
     }
 
     /// What the agent has to do when `taken` connections of `limit` are open.
-    pub(in super::super) fn needs(&self, taken: u64, limit: u64) -> LimitAction {
+    pub fn needs(&self, taken: u64, limit: u64) -> LimitAction {
         if taken.saturating_add(RESERVE) <= limit {
             return LimitAction::Nothing;
         }
@@ -67,18 +68,18 @@ impl ConnectionLimit {
 
     /// Notes that the agent has raised the limit. The next check comes at once, because clients may take the
     /// new connections.
-    pub(in super::super) fn raised(&mut self, from: u64, to: u64) {
+    pub fn raised(&mut self, from: u64, to: u64) {
         self.limits = Some((self.set_by_operator(from), to));
         self.next = None;
     }
 
     /// The warning for the operator after the last check, if there is one.
-    pub(in super::super) fn said(&self) -> Option<String> {
+    pub fn said(&self) -> Option<String> {
         self.said.clone()
     }
 
     /// Records the result of a check. `name` is the store's name of the limit.
-    pub(in super::super) fn looked(&mut self, name: &str, taken: u64, limit: u64) {
+    pub fn looked(&mut self, name: &str, taken: u64, limit: u64) {
         let set = self.set_by_operator(limit);
         self.said = (taken.saturating_add(RESERVE) > set).then(|| {
             let raised = match limit > set {

@@ -124,7 +124,7 @@ pub(super) fn works(host: &str, address: IpAddr) {
 ///
 /// A store resolves a host name again at each attempt. Without this, a replica could follow no primary while
 /// the name server is down. A name that has never had an address stays as it is.
-pub(in super::super) async fn by_address(mut action: Action, within: Duration) -> Action {
+pub async fn by_address(mut action: Action, within: Duration) -> Action {
     if let Action::Follow { primary, .. } | Action::Probe { primary } = &mut action {
         *primary = numeric(primary, within).await;
     }

@@ -8,7 +8,7 @@ use super::super::error::DriverError;
 
 /// Why the agent cannot observe an instance, although the instance may serve its clients well.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in super::super) enum Denial {
+pub enum Denial {
     /// The instance refuses the agent's name, password or certificate.
     Login(String),
     /// The instance has no connection left.
@@ -43,7 +43,7 @@ impl std::fmt::Display for Denial {
 
 /// Why an instance did not answer, or did not obey a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in super::super) enum StoreError {
+pub enum StoreError {
     /// No process listens on the port.
     Refused,
     /// The instance cannot be reached, or the connection broke.
@@ -54,7 +54,7 @@ pub(in super::super) enum StoreError {
     Denied(Denial),
     /// The instance answered with an error.
     Server {
-        /// The error's number in MariaDB and MySQL.
+        /// The error's number. 0 in a store without such numbers.
         code: u16,
         /// The error's text.
         message: String,
@@ -62,27 +62,8 @@ pub(in super::super) enum StoreError {
 }
 
 impl StoreError {
-    /// Tells what an error of MariaDB or MySQL means for an agent that observes the instance.
-    pub(in super::super) fn at_login(self) -> Self {
-        let Self::Server { code, message } = self else {
-            return self;
-        };
-        let why = format!("error {code}: {message}");
-        match code {
-            // Too many connections in total or for this user, or too many failed connections from this host.
-            1040 | 1129 | 1203 | 1226 => Self::Denied(Denial::Full(why)),
-            // A wrong name or password, an expired password, or a locked host or account.
-            1045 | 1130 | 1524 | 1698 | 1820 | 1862 | 3118 | 4151 => {
-                Self::Denied(Denial::Login(why))
-            }
-            3159 => Self::Denied(Denial::Login(format!("TLS is required: {why}"))),
-            1044 | 1142 | 1143 | 1227 | 1370 => Self::Denied(Denial::Rights(why)),
-            _ => Self::Server { code, message },
-        }
-    }
-
     /// Whether the instance answered, even with an error. A process that hangs does not answer.
-    pub(in super::super) fn is_answer(&self) -> bool {
+    pub fn is_answer(&self) -> bool {
         match self {
             Self::Denied(Denial::Login(_) | Denial::Full(_) | Denial::Rights(_))
             | Self::Server { .. } => true,
@@ -94,7 +75,7 @@ impl StoreError {
     }
 
     /// Turns this into the error of an action. `what` names the action.
-    pub(in super::super) fn about(self, endpoint: &Endpoint, what: &str) -> DriverError {
+    pub fn about(self, endpoint: &Endpoint, what: &str) -> DriverError {
         let endpoint = endpoint.as_str().to_owned();
         match self {
             Self::Refused => DriverError::Unreachable {

@@ -27,7 +27,7 @@ const SOON_FOR: Duration = Duration::from_secs(5);
 const AT_ONCE_MAX: u32 = 3;
 
 /// How to watch a kind of store through a connection that only waits.
-pub(in super::super) trait Canary: Clone + Send + Sync + 'static {
+pub trait Canary: Clone + Send + Sync + 'static {
     /// An idle connection to the store. Its end is a sign that the process may have exited.
     type Connection: Send;
 
@@ -40,7 +40,7 @@ pub(in super::super) trait Canary: Clone + Send + Sync + 'static {
 
 /// The task that watches for the exit. Dropping this value stops the task.
 #[derive(Debug)]
-pub(in super::super) struct ExitWatch {
+pub struct ExitWatch {
     watching: JoinHandle<()>,
     process: KnownProcess,
 }
@@ -54,18 +54,18 @@ impl Drop for ExitWatch {
 }
 
 impl ExitWatch {
-    pub(in super::super) fn start(canary: impl Canary, teller: PresenceSender) -> Self {
+    pub fn start(canary: impl Canary, teller: PresenceSender) -> Self {
         let process = KnownProcess::new(None);
         let watching = tokio::spawn(watch_over(canary, teller, process.clone()));
         Self { watching, process }
     }
 
     /// Sets the process to watch. None if it does not run on this machine.
-    pub(in super::super) fn is(&self, process: Option<LocalProcess>) {
+    pub fn is(&self, process: Option<LocalProcess>) {
         self.process.send_replace(process);
     }
 
-    pub(in super::super) fn process(&self) -> Option<LocalProcess> {
+    pub fn process(&self) -> Option<LocalProcess> {
         self.process.borrow().clone()
     }
 }

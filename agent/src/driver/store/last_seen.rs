@@ -29,7 +29,7 @@ struct KnownProcess {
 
 /// The latest observation of an instance, and the state of its process.
 #[derive(Debug)]
-pub(in super::super) struct LastSeen {
+pub struct LastSeen {
     /// The latest observation. None before the first one, and after the process has exited.
     last: Option<Observation>,
     /// How many exits the agent had counted at the latest observation.
@@ -46,7 +46,7 @@ pub(in super::super) struct LastSeen {
 
 impl LastSeen {
     /// `patience`: how long an instance may be silent while its process is busy.
-    pub(in super::super) fn new(folder: &Path, service: &ServiceName, patience: Duration) -> Self {
+    pub fn new(folder: &Path, service: &ServiceName, patience: Duration) -> Self {
         Self {
             last: None,
             exits: 0,
@@ -63,7 +63,7 @@ impl LastSeen {
     ///
     /// If a long command has just ended, this returns how long it kept the instance from answering. Must be
     /// called within a tokio runtime.
-    pub(in super::super) fn saw(
+    pub fn saw(
         &mut self,
         seen: &Observation,
         process: Option<i32>,
@@ -91,7 +91,7 @@ impl LastSeen {
     }
 
     /// Records a completed action, which changes the role before the next observation.
-    pub(in super::super) fn did(&mut self, action: &Action) {
+    pub fn did(&mut self, action: &Action) {
         let Some(last) = &mut self.last else {
             return;
         };
@@ -109,11 +109,7 @@ impl LastSeen {
 
     /// The observation to report while observations fail. None if the instance does not answer, or if its
     /// process may be another one than before.
-    pub(in super::super) fn instead(
-        &mut self,
-        trouble: &StoreError,
-        exits: u64,
-    ) -> Option<Observation> {
+    pub fn instead(&mut self, trouble: &StoreError, exits: u64) -> Option<Observation> {
         let why = match trouble {
             StoreError::Denied(denial) => denial.to_string(),
             StoreError::Timeout(_) => self.busy()?,
@@ -157,7 +153,7 @@ impl LastSeen {
 }
 
 /// Puts a warning in front of an observation's remark. A healthy instance becomes degraded.
-pub(in super::super) fn warn(seen: &mut Observation, warning: Option<String>) {
+pub fn warn(seen: &mut Observation, warning: Option<String>) {
     let Some(warning) = warning else {
         return;
     };

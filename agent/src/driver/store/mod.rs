@@ -1,4 +1,4 @@
-//! What the drivers of Redis and MySQL share. Each driver adds its own commands.
+//! What the drivers of stores share. Each driver adds its own commands.
 
 mod address;
 mod connection_limit;
@@ -16,25 +16,57 @@ mod state_file;
 mod supervisor;
 mod tail_saver;
 mod tls;
-mod upkeep;
 mod verdict;
 
 pub(crate) use address::connect;
-pub(super) use address::{Address, host_and_port, unconnected};
-pub(super) use connection_limit::{ConnectionLimit, LimitAction};
+pub use address::{Address, host_and_port, unconnected};
+pub use connection_limit::{ConnectionLimit, LimitAction};
 pub(super) use dns::by_address;
-pub(super) use error::{Denial, StoreError};
-pub(super) use exit::Canary;
-pub(super) use last_seen::{LastSeen, warn};
+pub use error::{Denial, StoreError};
+pub use exit::Canary;
+pub use last_seen::warn;
 pub(crate) use prefetch::prefetch_addresses;
-pub(super) use probe::{CONFIRMED_WITHIN, Outcome, Wait, Writer};
-pub(super) use readiness::{MARK, Readiness};
-pub(super) use recovery::Recovery;
-pub(super) use secret::{Login, Secret, read_secret};
-pub(super) use settings::{OnDiverged, ProcessSettings};
+pub use probe::{CONFIRMED_WITHIN, Outcome, Probe, ProbeStatus, Wait, Writer};
+pub use readiness::{MARK, Readiness};
+pub use recovery::Recovery;
+pub use secret::{Login, Secret, read_secret};
+pub use settings::{OnDiverged, ProcessSettings, StoreSetting, Treatment, settings_table};
 pub(super) use state_file::StateFile;
-pub(super) use supervisor::{FenceFailure, Supervisor};
-pub(super) use tail_saver::TailSaver;
-pub(super) use tls::{Tls, TlsCheck, TlsSettings, days_left};
-pub(super) use upkeep::{Setting, Upkeep};
-pub(super) use verdict::{RejoinResult, Verdict};
+pub use supervisor::Supervisor;
+pub use tail_saver::TailSaver;
+pub use tls::{Pem, Tls, TlsCheck, TlsSettings, days_left};
+pub use verdict::{RejoinResult, Verdict};
+
+/// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
+pub fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex
+        .lock()
+        .unwrap_or_else(std::sync::PoisonError::into_inner)
+}
+
+/// Creates a folder and its missing parents. Only the agent's user may enter them: they can hold clients' data.
+///
+/// # Errors
+/// The system's error. A retry is safe.
+pub fn create_private_folder(path: &std::path::Path) -> std::io::Result<()> {
+    use std::os::unix::fs::DirBuilderExt as _;
+    std::fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+}
+
+/// Lets something happen at most once in an interval.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Every(Option<tokio::time::Instant>);
+
+impl Every {
+    /// Whether it is due. If so, the interval begins anew. The first call is always due.
+    pub fn is_due(&mut self, interval: std::time::Duration) -> bool {
+        let is_due = self.0.is_none_or(|at| at.elapsed() >= interval);
+        if is_due {
+            self.0 = Some(tokio::time::Instant::now());
+        }
+        is_due
+    }
+}

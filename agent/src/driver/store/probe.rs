@@ -26,11 +26,12 @@ const OVERDUE_AFTER: Duration = Duration::from_millis(250);
 const SEEN_FOR: Duration = Duration::from_secs(2);
 
 /// A write that is not confirmed within this time counts as failing in the verdict. It need not be a stall.
-pub(in super::super) const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
+pub const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The result of the latest write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in super::super) enum Outcome {
+pub enum Outcome {
+    /// The store has confirmed the write.
     Written,
     /// The store refused the write, and refuses those of clients too. Another primary would do no better.
     HeldBack(String),
@@ -42,10 +43,11 @@ pub(in super::super) enum Outcome {
 
 /// The reason why a write is not answered yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in super::super) struct Wait {
-    pub(in super::super) why: String,
+pub struct Wait {
+    /// A sentence for operators.
+    pub why: String,
     /// How long this wait may last before it counts as a stall. With [`Duration::MAX`] it never counts.
-    pub(in super::super) excused: Duration,
+    pub excused: Duration,
 }
 
 impl Wait {
@@ -55,7 +57,7 @@ impl Wait {
 }
 
 /// How one kind of store writes.
-pub(in super::super) trait Writer: Send + 'static {
+pub trait Writer: Send + 'static {
     /// What a write is called in remarks, such as "a commit".
     const WRITE: &'static str;
 
@@ -176,18 +178,20 @@ impl Progress {
 
 /// The probe's result: whether writes are stalled, and why.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(in super::super) struct ProbeStatus {
-    pub(in super::super) writes: Writes,
+pub struct ProbeStatus {
+    /// What the latest write has shown.
+    pub writes: Writes,
     /// How long no write has made progress.
-    pub(in super::super) stalled: Millis,
+    pub stalled: Millis,
     /// The reason for the stall, or why the store refuses the probe's writes.
-    pub(in super::super) why: Option<String>,
+    pub why: Option<String>,
 }
 
 /// The task that sends test writes. Dropping this value stops the task.
 #[derive(Debug)]
-pub(in super::super) struct Probe {
-    pub(in super::super) times: Histogram,
+pub struct Probe {
+    /// How long the writes took, in seconds.
+    pub times: Histogram,
     writing: JoinHandle<()>,
     mode: watch::Sender<Option<Epoch>>,
     progress: Arc<Mutex<Progress>>,
@@ -204,7 +208,7 @@ impl Drop for Probe {
 
 impl Probe {
     /// Makes a probe that does not write yet.
-    pub(in super::super) fn start<W: Writer>(writer: W, every: Duration) -> Self {
+    pub fn start<W: Writer>(writer: W, every: Duration) -> Self {
         let (mode, wanted) = watch::channel(None);
         let progress = Arc::new(Mutex::new(Progress::begin()));
         let task = Task {
@@ -226,7 +230,7 @@ impl Probe {
     }
 
     /// Starts to write under this epoch, or stops with None.
-    pub(in super::super) fn turn(&self, epoch: Option<Epoch>) {
+    pub fn turn(&self, epoch: Option<Epoch>) {
         self.mode.send_if_modified(|mode| {
             if *mode == epoch {
                 return false;
@@ -242,7 +246,7 @@ impl Probe {
 
     /// Resets the stall timer. Call this when writes were held back on purpose, so that the pause does not count as a
     /// stall.
-    pub(in super::super) fn forgive(&self) {
+    pub fn forgive(&self) {
         let mut progress = lock(&self.progress);
         progress.since = Instant::now();
         progress.outcome = Outcome::Written;
@@ -251,20 +255,20 @@ impl Probe {
     }
 
     /// The connection whose write is overdue. The driver should look at what that write waits for.
-    pub(in super::super) fn overdue(&self) -> Option<u32> {
+    pub fn overdue(&self) -> Option<u32> {
         let progress = lock(&self.progress);
         let waited = progress.sent.map_or(Duration::ZERO, |sent| sent.elapsed());
         progress.connection.filter(|_| waited > self.patience)
     }
 
     /// Whether the current write was seen to wait for replicas.
-    pub(in super::super) fn waits_for_replicas(&self) -> bool {
+    pub fn waits_for_replicas(&self) -> bool {
         let waits = &lock(&self.progress).waits;
         waits.as_ref().is_some_and(|(wait, _)| wait.is_excused())
     }
 
     /// Notes what the write on this connection waits for.
-    pub(in super::super) fn waits_for(&self, connection: u32, wait: Wait) {
+    pub fn waits_for(&self, connection: u32, wait: Wait) {
         let mut progress = lock(&self.progress);
         if progress.connection == Some(connection) {
             progress.note_wait(wait);
@@ -272,7 +276,7 @@ impl Probe {
     }
 
     /// Whether writes are stalled now, for how long, and why.
-    pub(in super::super) fn verdict(&self) -> ProbeStatus {
+    pub fn verdict(&self) -> ProbeStatus {
         if self.mode.borrow().is_none() {
             return ProbeStatus::default();
         }

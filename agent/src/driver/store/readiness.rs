@@ -15,24 +15,24 @@ use super::{Denial, StoreError, warn};
 const EVERY: Duration = Duration::from_secs(4);
 
 /// The name by which an agent marks the instance that it manages. The mark ends with the agent's connection.
-pub(in super::super) const MARK: &str = "tenure-agent";
+pub const MARK: &str = "tenure-agent";
 const TAKEN: &str = "another agent manages the store at this endpoint; give this agent the address of its own store";
 
 /// The result of the latest check.
 #[derive(Debug, Default)]
-pub(in super::super) struct Readiness {
+pub struct Readiness {
     checked_at: Option<Instant>,
     /// Why the agent could not change the instance's role.
-    pub(in super::super) unfit: Option<String>,
+    pub unfit: Option<String>,
     /// Whether another agent has marked the instance, and this one has never acted on it.
-    pub(in super::super) is_taken: bool,
+    pub is_taken: bool,
     /// A digest of who may log in, if the store does not replicate that.
-    pub(in super::super) logins: Option<String>,
+    pub logins: Option<String>,
 }
 
 impl Readiness {
     /// Whether a check is due. If so, the next one is due after the interval.
-    pub(in super::super) fn begin(&mut self) -> bool {
+    pub fn begin(&mut self) -> bool {
         let is_due = self.checked_at.is_none_or(|at| at.elapsed() >= EVERY);
         if is_due {
             self.checked_at = Some(Instant::now());
@@ -41,14 +41,14 @@ impl Readiness {
     }
 
     /// Notes that a new connection failed. Open connections outlive a change of the password, so only a new one shows it.
-    pub(in super::super) fn not_connected(&mut self, trouble: &StoreError) {
+    pub fn not_connected(&mut self, trouble: &StoreError) {
         if matches!(trouble, StoreError::Denied(Denial::Login(_))) {
             self.unfit = Some(format!("a new connection of its agent fails: {trouble}"));
         }
     }
 
     /// Refuses to act on the instance of another agent.
-    pub(in super::super) fn allows(&self) -> Result<(), DriverError> {
+    pub fn allows(&self) -> Result<(), DriverError> {
         match self.is_taken {
             true => Err(DriverError::Held(TAKEN.to_owned())),
             false => Ok(()),
@@ -56,7 +56,7 @@ impl Readiness {
     }
 
     /// Adds the result to an observation.
-    pub(in super::super) fn report(&self, seen: &mut Observation) {
+    pub fn report(&self, seen: &mut Observation) {
         warn(seen, self.unfit.clone());
         if self.is_taken {
             warn(seen, Some(TAKEN.to_owned()));

@@ -20,7 +20,7 @@ enum Goal<P> {
 
 /// The recovery of one instance.
 #[derive(Debug)]
-pub(in super::super) struct Recovery<P> {
+pub struct Recovery<P> {
     /// The run of the latest observation; 0 if there was none.
     reported: u64,
     goal: Goal<P>,
@@ -28,7 +28,7 @@ pub(in super::super) struct Recovery<P> {
 
 impl<P> Recovery<P> {
     /// `run` is the run that an earlier agent process reported last, or 0.
-    pub(in super::super) fn after(run: u64) -> Self {
+    pub fn after(run: u64) -> Self {
         Self {
             reported: run,
             goal: Goal::Nothing,
@@ -36,7 +36,7 @@ impl<P> Recovery<P> {
     }
 
     /// Notes the run of an observation. A new run begins a recovery.
-    pub(in super::super) fn report(&mut self, run: u64) {
+    pub fn report(&mut self, run: u64) {
         if self.check_reported(run).is_err() {
             self.goal = Goal::Unknown;
         }
@@ -47,7 +47,7 @@ impl<P> Recovery<P> {
     ///
     /// # Errors
     /// [`DriverError::Refused`] if no observation has reported this run yet. A retry is safe.
-    pub(in super::super) fn check_reported(&self, run: u64) -> Result<(), DriverError> {
+    pub fn check_reported(&self, run: u64) -> Result<(), DriverError> {
         if self.reported == 0 || self.reported == run {
             return Ok(());
         }
@@ -58,19 +58,19 @@ impl<P> Recovery<P> {
     }
 
     /// Notes the primary's present position. It covers all that the replica has lost.
-    pub(in super::super) fn aim_at(&mut self, position: P) {
+    pub fn aim_at(&mut self, position: P) {
         if !matches!(self.goal, Goal::Nothing) {
             self.goal = Goal::At(position);
         }
     }
 
     /// Whether the recovery waits for [`Self::aim_at`].
-    pub(in super::super) fn lacks_goal(&self) -> bool {
+    pub fn lacks_goal(&self) -> bool {
         matches!(self.goal, Goal::Unknown)
     }
 
     /// Whether a linked replica still lacks its goal. Ends the recovery otherwise.
-    pub(in super::super) fn is_behind(&mut self, has: impl Fn(&P) -> bool) -> bool {
+    pub fn is_behind(&mut self, has: impl Fn(&P) -> bool) -> bool {
         let is_behind = matches!(&self.goal, Goal::At(goal) if !has(goal));
         if !is_behind {
             self.end();
@@ -79,7 +79,7 @@ impl<P> Recovery<P> {
     }
 
     /// Ends the recovery. A new primary lacks nothing, because its data are the reference.
-    pub(in super::super) fn end(&mut self) {
+    pub fn end(&mut self) {
         self.goal = Goal::Nothing;
     }
 }

@@ -11,7 +11,7 @@ use super::super::settings::read_private;
 
 /// A password. All clones share it: when one of them reads the file again, all have the new password.
 #[derive(Clone)]
-pub(in super::super) struct Secret {
+pub struct Secret {
     text: Arc<RwLock<String>>,
     /// The setting that names the file, and the file. None when the settings hold the password itself.
     file: Option<(String, PathBuf)>,
@@ -27,7 +27,7 @@ impl fmt::Debug for Secret {
 
 impl Secret {
     /// A password from the settings themselves.
-    pub(in super::super) fn given(text: String) -> Self {
+    pub fn given(text: String) -> Self {
         Self {
             text: Arc::new(RwLock::new(text)),
             file: None,
@@ -36,7 +36,7 @@ impl Secret {
     }
 
     /// Reads a password from a file that holds nothing else. `key` is the setting that names the file.
-    pub(in super::super) fn load(key: String, path: &Path) -> Result<Self, ConfigError> {
+    pub fn load(key: String, path: &Path) -> Result<Self, ConfigError> {
         let text = load(&key, path)?;
         Ok(Self {
             text: Arc::new(RwLock::new(text)),
@@ -46,7 +46,7 @@ impl Secret {
     }
 
     /// The password as it was read last.
-    pub(in super::super) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let text = self.text.read().unwrap_or_else(PoisonError::into_inner);
         let Some(account) = &self.account else {
             return text.clone();
@@ -64,7 +64,7 @@ impl Secret {
 
     /// Derives the password of an account that the agent makes. Every agent with this secret derives the same one. A
     /// replica stores its password in plain text, so that password must open no other account.
-    pub(in super::super) fn of_account(&self, account: &str) -> Self {
+    pub fn of_account(&self, account: &str) -> Self {
         Self {
             account: Some(account.to_owned()),
             ..self.clone()
@@ -75,7 +75,7 @@ impl Secret {
     ///
     /// # Errors
     /// [`ConfigError`] if the file cannot be read. The password stays as it was, and a retry is safe.
-    pub(in super::super) fn read_again(&self) -> Result<bool, ConfigError> {
+    pub fn read_again(&self) -> Result<bool, ConfigError> {
         let Some((key, path)) = &self.file else {
             return Ok(false);
         };
@@ -88,7 +88,7 @@ impl Secret {
 }
 
 /// A secret from the settings, or from a file that holds nothing else. None if neither is set.
-pub(in super::super) fn read_secret(
+pub fn read_secret(
     key: &str,
     given: Option<String>,
     file: Option<&PathBuf>,
@@ -121,20 +121,22 @@ fn load(key: &str, path: &Path) -> Result<String, ConfigError> {
 
 /// A user's name and password. `Name` is `Option<String>` for a store that has a default user.
 #[derive(Clone, Default)]
-pub(in super::super) struct Login<Name> {
-    pub(in super::super) username: Name,
-    pub(in super::super) password: Option<Secret>,
+pub struct Login<Name> {
+    /// The user's name.
+    pub username: Name,
+    /// None if the store asks for none.
+    pub password: Option<Secret>,
 }
 
 impl<Name> Login<Name> {
     /// The password as it was read last.
-    pub(in super::super) fn secret(&self) -> Option<String> {
+    pub fn secret(&self) -> Option<String> {
         self.password.as_ref().map(Secret::text)
     }
 
     /// Reads the password's file again after a refused login. True if the password has changed, so that a
     /// retry can help.
-    pub(in super::super) fn has_changed(&self) -> bool {
+    pub fn has_changed(&self) -> bool {
         let read = self.password.as_ref().map(Secret::read_again);
         match read.transpose() {
             Ok(changed) => changed.unwrap_or(false),

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tenure_core::ServiceName;
 
+use crate::driver::DriverError;
 use crate::lock;
 
 /// The format version. A change of the fields of any kept state needs a new one.
@@ -32,7 +33,7 @@ fn write(state: &impl Serialize, path: &Path) -> std::io::Result<()> {
 
 /// Writes the state to its file in the background, so that a promotion never waits for the disk.
 #[derive(Debug)]
-pub(in super::super) struct StateFile<M> {
+pub struct StateFile<M> {
     path: PathBuf,
     latest: Option<M>,
     unwritten: Arc<Mutex<Option<M>>>,
@@ -42,7 +43,7 @@ pub(in super::super) struct StateFile<M> {
 
 impl<M: Serialize + DeserializeOwned + Clone + PartialEq + Send + 'static> StateFile<M> {
     /// Reads the file `SERVICE.ENDING`.
-    pub(in super::super) fn new(folder: &Path, service: &ServiceName, ending: &str) -> Self {
+    pub fn new(folder: &Path, service: &ServiceName, ending: &str) -> Self {
         let path = folder.join(format!("{service}.{ending}"));
         Self {
             latest: read(&path),
@@ -52,12 +53,25 @@ impl<M: Serialize + DeserializeOwned + Clone + PartialEq + Send + 'static> State
         }
     }
 
-    pub(in super::super) fn latest(&self) -> Option<&M> {
+    pub fn latest(&self) -> Option<&M> {
         self.latest.as_ref()
     }
 
+    /// Waits until the latest state is on disk.
+    pub async fn flush(&mut self) -> Result<(), DriverError> {
+        let (path, writing) = (self.path.clone(), Arc::clone(&self.writing));
+        let (unwritten, latest) = (Arc::clone(&self.unwritten), self.latest.clone());
+        let written = tokio::task::spawn_blocking(move || {
+            let _alone = lock(&writing);
+            let state = lock(&unwritten).take().or(latest);
+            state.map_or(Ok(()), |state| write(&state, &path))
+        });
+        let written = written.await.map_err(std::io::Error::other).flatten();
+        written.map_err(|error| DriverError::file("cannot write", &self.path, error))
+    }
+
     /// Stores the state, and writes it to disk soon. Must be called within a tokio runtime.
-    pub(in super::super) fn keep(&mut self, memory: M) {
+    pub fn keep(&mut self, memory: M) {
         if self.latest.as_ref() == Some(&memory) {
             return;
         }

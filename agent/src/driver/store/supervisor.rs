@@ -12,8 +12,10 @@ use super::super::presence::{PresenceSender, PresenceWatch};
 use super::super::run::{CommandSpec, run};
 use super::super::start::Starter;
 use super::exit::ExitWatch;
+use super::last_seen::LastSeen;
 use super::probe::Probe;
-use super::{Address, Canary, LastSeen, ProcessSettings, StoreError, Writer};
+use super::{Address, Canary, ProcessSettings, StoreError, Writer};
+use crate::driver::{InstanceAt, pid::LocalProcess};
 
 /// How long a process may take to exit after the agent has stopped or killed it.
 const GONE_WITHIN: Duration = Duration::from_secs(5);
@@ -21,24 +23,16 @@ const GONE_WITHIN: Duration = Duration::from_secs(5);
 const POLL_EVERY: Duration = Duration::from_millis(5);
 const STOP_OUTPUT_MAX: usize = 64 * 1024;
 
-/// Why the commands of a fence failed.
-pub(in super::super) enum FenceFailure {
-    /// No process runs, so nothing can take writes.
-    Gone,
-    Error(DriverError),
-}
-
 /// The tasks that run beside observations and actions.
-pub(in super::super) struct BackgroundTasks {
-    pub(in super::super) exit: ExitWatch,
-    pub(in super::super) probe: Probe,
+struct BackgroundTasks {
+    exit: ExitWatch,
+    probe: Probe,
 }
 
 /// The part of a driver's state that is the same for every store.
-pub(in super::super) struct Supervisor {
+pub struct Supervisor {
     /// Where the agent reaches the instance.
     endpoint: Endpoint,
-    connect_within: Duration,
     settings: ProcessSettings,
     presence: PresenceSender,
     /// The tasks need a tokio runtime, so their first use starts them.
@@ -47,29 +41,33 @@ pub(in super::super) struct Supervisor {
     starter: Starter,
     last_seen: LastSeen,
     /// Whether the agent has ever sent this instance a command. The driver changes no instance before that.
-    pub(in super::super) managed: bool,
-    pub(in super::super) readiness: super::Readiness,
+    pub managed: bool,
+    /// Whether the agent could change the role, and may.
+    pub readiness: super::Readiness,
     /// The instance was restarted and is not fenced yet.
-    pub(in super::super) fence_due: bool,
-    pub(in super::super) quiesced_until: Option<Instant>,
-    /// Whether the instance took writes at the latest observation that it answered, and its position then.
-    pub(in super::super) writable: bool,
-    pub(in super::super) position: Option<Position>,
+    pub fence_due: bool,
+    /// Until when the instance may hold writes back on purpose.
+    pub quiesced_until: Option<Instant>,
+    /// Whether the instance took writes at the latest observation that it answered.
+    pub writable: bool,
+    /// Its position then.
+    pub position: Option<Position>,
 }
 
 impl Supervisor {
-    pub(in super::super) fn new(
+    /// `endpoint` is where the agent reaches the instance. `patience` is how long the instance may be silent while its
+    /// process is busy.
+    pub fn new(
+        instance: &InstanceAt,
         endpoint: Endpoint,
-        connect_within: Duration,
         settings: ProcessSettings,
-        last_seen: LastSeen,
+        patience: Duration,
         canary: impl Canary,
         writer: impl Writer + Clone + Sync,
     ) -> Self {
         let probe_every = settings.probe_every;
         Self {
             endpoint,
-            connect_within,
             presence: PresenceSender::new(),
             tasks: None,
             start_tasks: Box::new(move |presence| BackgroundTasks {
@@ -78,7 +76,7 @@ impl Supervisor {
             }),
             starter: Starter::new(settings.start.clone(), settings.start_within),
             settings,
-            last_seen,
+            last_seen: LastSeen::new(&instance.folder, &instance.service, patience),
             managed: false,
             readiness: super::Readiness::default(),
             fence_due: false,
@@ -89,58 +87,73 @@ impl Supervisor {
     }
 
     /// The background tasks. The first call starts them.
-    pub(in super::super) fn tasks(&mut self) -> &BackgroundTasks {
+    fn tasks(&mut self) -> &BackgroundTasks {
         let start = || (self.start_tasks)(self.presence.clone());
         self.tasks.get_or_insert_with(start)
     }
 
-    pub(in super::super) fn probe(&mut self) -> &Probe {
+    /// Sets the process to watch. None if it does not run on this machine.
+    pub fn watch(&mut self, process: Option<LocalProcess>) {
+        self.tasks().exit.is(process);
+    }
+
+    /// The watched process.
+    pub fn process(&mut self) -> Option<LocalProcess> {
+        self.tasks().exit.process()
+    }
+
+    /// The test writes.
+    pub fn probe(&mut self) -> &Probe {
         &self.tasks().probe
     }
 
-    pub(in super::super) fn presence(&mut self) -> PresenceWatch {
+    /// A watch on the process.
+    pub fn presence(&mut self) -> PresenceWatch {
         self.tasks();
         self.presence.watch()
     }
 
-    pub(in super::super) fn action_begins(&mut self, action: &Action) {
+    /// Checks that the agent may act on the instance, and replaces a host name in the action by its address.
+    pub(in crate::driver) async fn admit(&mut self, action: Action) -> Result<Action, DriverError> {
+        self.readiness.allows()?;
         self.tasks();
         self.managed |= !matches!(action, Action::Measure | Action::Probe { .. });
+        Ok(match self.settings.needs_host_names {
+            true => action,
+            false => super::by_address(action, self.settings.connect_within).await,
+        })
     }
 
-    pub(in super::super) fn action_succeeded(&mut self, action: &Action) {
+    pub(in crate::driver) fn action_succeeded(&mut self, action: &Action) {
         self.last_seen.did(action);
     }
 
-    /// Records an observation, as [`LastSeen::saw`] does.
-    pub(in super::super) fn saw(
-        &mut self,
-        seen: &Observation,
-        process: Option<i32>,
-    ) -> Option<Duration> {
+    /// Records an observation. `process` is the id of a process on this machine. If a long command has just ended, this
+    /// returns how long it kept the instance from answering.
+    pub fn saw(&mut self, seen: &Observation, process: Option<i32>) -> Option<Duration> {
         self.last_seen.saw(seen, process, self.presence.exits())
     }
 
     /// Notes that the instance answers.
-    pub(in super::super) fn note_running(&mut self) {
+    pub fn note_running(&mut self) {
         self.presence.say(Presence::Running);
         self.starter.is_up();
     }
 
     /// Notes that the process is gone, because nothing listens on its port.
-    pub(in super::super) fn note_exit(&mut self) {
+    pub fn note_exit(&mut self) {
         self.presence.say(Presence::Exited);
         self.probe().turn(None);
         (self.writable, self.position) = (false, None);
     }
 
     /// Runs the start program if a start is due. The new process must take no writes before a promotion.
-    pub(in super::super) async fn start_if_due(&mut self) {
+    pub async fn start_if_due(&mut self) {
         self.fence_due |= self.starter.is_down().await;
     }
 
     /// Lets the probe write in this epoch, or stops it. A quiesce does not count as a stall.
-    pub(in super::super) fn keep_probing(&mut self, epoch: Option<Epoch>) {
+    pub fn keep_probing(&mut self, epoch: Option<Epoch>) {
         // The probe writes real data, so it writes only to an instance that the agent manages.
         let epoch = epoch.filter(|_| self.managed);
         self.quiesced_until
@@ -152,7 +165,7 @@ impl Supervisor {
     }
 
     /// Reports an instance whose process is gone.
-    pub(in super::super) fn exited(&mut self) -> Observation {
+    pub fn exited(&mut self) -> Observation {
         let why = match self.starter.failed() {
             Some(why) => format!("not running; its start failed: {why}"),
             None => format!("nothing listens at {}", self.endpoint),
@@ -161,7 +174,7 @@ impl Supervisor {
     }
 
     /// Reports an instance after a failed observation. `run` is the last known [`Observation::run`].
-    pub(in super::super) fn unseen(&mut self, run: u64, trouble: &StoreError) -> Observation {
+    pub fn unseen(&mut self, run: u64, trouble: &StoreError) -> Observation {
         if let Some(unseen) = self.last_seen.instead(trouble, self.presence.exits()) {
             // The agent cannot tell whether writes work, so this time must not count as a stall.
             self.probe().forgive();
@@ -175,12 +188,7 @@ impl Supervisor {
     }
 
     /// Reports an instance that does not answer. The run and the position are the last known ones.
-    pub(in super::super) fn unanswered(
-        &mut self,
-        run: u64,
-        presence: Presence,
-        why: &str,
-    ) -> Observation {
+    pub fn unanswered(&mut self, run: u64, presence: Presence, why: &str) -> Observation {
         let stalled = match self.writable {
             true => self.probe().verdict().stalled,
             false => Millis(0),
@@ -198,7 +206,7 @@ impl Supervisor {
 
     /// Stops or kills an instance whose fence has `failed`, if the operator's settings allow it. With
     /// `kill_first`, the process is killed before the stop program runs.
-    pub(in super::super) async fn last_resort(
+    pub async fn last_resort(
         &mut self,
         failed: DriverError,
         kill_first: bool,
@@ -239,7 +247,7 @@ impl Supervisor {
     async fn is_gone_soon(&self) -> bool {
         let (place, until) = (Address::of(&self.endpoint), Instant::now() + GONE_WITHIN);
         while Instant::now() < until {
-            let connecting = place.connect(Instant::now() + self.connect_within);
+            let connecting = place.connect(Instant::now() + self.settings.connect_within);
             if matches!(connecting.await, Err(StoreError::Refused)) {
                 return true;
             }

@@ -13,7 +13,7 @@ use super::super::error::DriverError;
 /// The save that is running, and the tail that was saved last. `W` says which tail is wanted, `T` describes
 /// the saved one.
 #[derive(Debug)]
-pub(in super::super) struct TailSaver<W, T> {
+pub struct TailSaver<W, T> {
     /// The store's word for what a tail consists of, such as "writes".
     unit: &'static str,
     running: Option<Running<W, T>>,
@@ -34,7 +34,8 @@ impl<W, T> Drop for Running<W, T> {
 }
 
 impl<W: Clone + PartialEq, T: Clone> TailSaver<W, T> {
-    pub(in super::super) fn new(unit: &'static str) -> Self {
+    /// `unit` is the store's word for what a tail consists of.
+    pub fn new(unit: &'static str) -> Self {
         Self {
             unit,
             running: None,
@@ -43,9 +44,14 @@ impl<W: Clone + PartialEq, T: Clone> TailSaver<W, T> {
     }
 
     /// Forgets the saved tail, because a promoted instance gets new writes.
-    pub(in super::super) fn forget(&mut self) {
+    pub fn forget(&mut self) {
         self.running = None;
         self.done = None;
+    }
+
+    /// The tail that was saved last, and which one was wanted.
+    pub fn saved(&self) -> Option<(W, T)> {
+        self.done.clone()
     }
 
     /// Returns the tail once it is saved. If no save of it is running, `spawn` starts one that counts its
@@ -54,7 +60,7 @@ impl<W: Clone + PartialEq, T: Clone> TailSaver<W, T> {
     /// # Errors
     /// [`DriverError::UnderWay`] if the save takes longer than `patience`; a retry waits for the same save.
     /// Any other error says why the save failed; a retry starts a new one.
-    pub(in super::super) async fn tail(
+    pub async fn tail(
         &mut self,
         wanted: W,
         patience: Duration,

@@ -25,7 +25,7 @@ const WARNED_DAYS: i64 = 14;
 /// The table `tls` as the operator writes it. Files are PEM.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(in super::super) struct TlsSettings {
+pub struct TlsSettings {
     /// The certificates of the authorities that the agent trusts.
     ca_file: PathBuf,
     /// The agent's own certificate, where the instance asks for one.
@@ -37,19 +37,22 @@ pub(in super::super) struct TlsSettings {
 
 /// The TLS settings, and the connector built from their files.
 #[derive(Clone)]
-pub(in super::super) struct Tls {
-    pub(in super::super) settings: TlsSettings,
+pub struct Tls {
+    /// The table as the operator wrote it.
+    pub settings: TlsSettings,
     /// All clones share this. When one of them reads changed files, all use the new ones.
     loaded: Arc<Mutex<(Pem, TlsConnector)>>,
-    pub(in super::super) server_name: Option<ServerName<'static>>,
+    /// The name that an instance's certificate must have. None for the host of its endpoint.
+    pub server_name: Option<ServerName<'static>>,
 }
 
 /// The contents of the files.
 #[derive(Clone, PartialEq, Eq)]
-pub(in super::super) struct Pem {
-    pub(in super::super) authorities: Vec<u8>,
+pub struct Pem {
+    /// The certificates that the agent trusts.
+    pub authorities: Vec<u8>,
     /// The agent's certificate and its key.
-    pub(in super::super) identity: Option<(Vec<u8>, Vec<u8>)>,
+    pub identity: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl std::fmt::Debug for Tls {
@@ -60,7 +63,7 @@ impl std::fmt::Debug for Tls {
 
 impl Tls {
     /// Reads the files.
-    pub(in super::super) fn load(settings: TlsSettings) -> Result<Self, ConfigError> {
+    pub fn load(settings: TlsSettings) -> Result<Self, ConfigError> {
         let name = settings.server_name.clone().map(|name| {
             ServerName::try_from(name.clone()).map_err(|_| {
                 ConfigError(format!(
@@ -79,17 +82,19 @@ impl Tls {
         })
     }
 
-    pub(in super::super) fn pem(&self) -> Pem {
+    /// The files as they were read last.
+    pub fn pem(&self) -> Pem {
         lock(&self.loaded).0.clone()
     }
 
-    pub(in super::super) fn connector(&self) -> TlsConnector {
+    /// The connector for these files.
+    pub fn connector(&self) -> TlsConnector {
         lock(&self.loaded).1.clone()
     }
 
     /// Reads the files again after a refused certificate. True if they have changed, so that a retry can
     /// help.
-    pub(in super::super) fn has_changed(&self) -> bool {
+    pub fn has_changed(&self) -> bool {
         self.read_again().unwrap_or_else(|why| {
             tracing::warn!(%why, "changed certificates cannot be used");
             false
@@ -127,7 +132,7 @@ impl TlsSettings {
     }
 
     /// The files that are set, by their kind: `ca`, `cert` and `key`.
-    pub(in super::super) fn files(&self) -> impl Iterator<Item = (&'static str, String)> {
+    pub fn files(&self) -> impl Iterator<Item = (&'static str, String)> {
         let all = [
             ("ca", Some(&self.ca_file)),
             ("cert", self.cert_file.as_ref()),
@@ -185,7 +190,7 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
 }
 
 /// The whole days until a certificate expires; negative afterwards. None if it cannot be read.
-pub(in super::super) fn days_left(certificate: &CertificateDer<'_>) -> Option<i64> {
+pub fn days_left(certificate: &CertificateDer<'_>) -> Option<i64> {
     // webpki reveals the expiry date only in an error. So verify the certificate at a date far in the future.
     let never = UnixTime::since_unix_epoch(Duration::MAX);
     let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
@@ -203,14 +208,15 @@ pub(in super::super) fn days_left(certificate: &CertificateDer<'_>) -> Option<i6
 /// The regular check of certificates. Open connections outlive a certificate, so without this check its expiry
 /// would show only at the next failover.
 #[derive(Debug, Default)]
-pub(in super::super) struct TlsCheck {
+pub struct TlsCheck {
     at: Option<Instant>,
-    pub(in super::super) remarks: Vec<String>,
+    /// The warnings of the latest check. A driver may add its own.
+    pub remarks: Vec<String>,
 }
 
 impl TlsCheck {
     /// If a check is due, reads and checks the agent's files and returns true. The driver then checks its instance.
-    pub(in super::super) fn begin(&mut self, tls: Option<&Tls>) -> bool {
+    pub fn begin(&mut self, tls: Option<&Tls>) -> bool {
         let Some(tls) = tls.filter(|_| self.at.is_none_or(|at| at.elapsed() >= CHECK_EVERY)) else {
             return false;
         };
@@ -234,7 +240,7 @@ impl TlsCheck {
     }
 
     /// Records the result of a new connection: the days until the instance's certificate expires.
-    pub(in super::super) fn connected(&mut self, days: Result<Option<i64>, StoreError>) {
+    pub fn connected(&mut self, days: Result<Option<i64>, StoreError>) {
         if let Err(StoreError::Denied(Denial::Login(why))) = &days {
             self.remarks.push(format!("new connections fail: {why}"));
         }
@@ -251,7 +257,7 @@ impl TlsCheck {
     }
 
     /// The warnings of the latest check.
-    pub(in super::super) fn said(&self) -> Option<String> {
+    pub fn said(&self) -> Option<String> {
         (!self.remarks.is_empty()).then(|| self.remarks.join("; "))
     }
 }

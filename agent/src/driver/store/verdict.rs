@@ -7,24 +7,24 @@ use tenure_core::agent::ActionResult;
 use tenure_core::{Note, Rejoin};
 
 /// How the histories compare, and a sentence about the writes that only this instance had.
-pub(in super::super) type RejoinResult = (Rejoin, String);
+pub type RejoinResult = (Rejoin, String);
 
 /// The comparison that the core does not have yet.
-#[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(in super::super) struct Verdict(pub(in super::super) Option<RejoinResult>);
+#[derive(Debug, Default, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Verdict(Option<RejoinResult>);
 
 impl Verdict {
     /// Keeps a comparison that found extra writes, and the first comparison of a former primary.
-    pub(in super::super) fn note(&mut self, compared: RejoinResult, was_primary: bool) {
+    pub fn note(&mut self, compared: RejoinResult, was_primary: bool) {
         let has_extra = matches!(compared.0, Rejoin::Ahead | Rejoin::Diverged);
         if has_extra || (was_primary && self.0.is_none()) {
             self.0 = Some(compared);
         }
     }
 
-    /// The result of a follow action that has succeeded. Each comparison is reported once.
-    pub(in super::super) fn report(&mut self) -> ActionResult {
-        let kept = self.0.take();
+    /// The result of a follow action that has succeeded.
+    pub fn result(&self) -> ActionResult {
+        let kept = self.0.clone();
         ActionResult::Follows(kept.map(|(rejoin, tail)| (rejoin, Note::truncated(&tail))))
     }
 }
@@ -38,10 +38,9 @@ mod tests {
         for (rejoin, was_primary) in comparisons {
             verdict.note((*rejoin, String::new()), *was_primary);
         }
-        let ActionResult::Follows(first) = verdict.report() else {
+        let ActionResult::Follows(first) = verdict.result() else {
             panic!("the result of another action");
         };
-        assert_eq!(verdict.report(), ActionResult::Follows(None));
         first.map(|(rejoin, _)| rejoin)
     }
 

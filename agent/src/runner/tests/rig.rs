@@ -390,7 +390,7 @@ impl Rig {
             .await
             .expect("the order's result arrives");
         task.abort();
-        result
+        result.map_err(|it| it.why().to_string())
     }
 
     pub(super) async fn stop(self) {

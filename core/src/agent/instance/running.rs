@@ -1,6 +1,6 @@
 //! The action that an instance's driver carries out.
 
-use super::Instance;
+use super::{Instance, Link};
 use crate::agent::Action;
 use crate::{Moment, PrimaryState};
 
@@ -17,12 +17,12 @@ impl Instance {
     /// Whether a promotion is running. The driver could finish a promotion that the leader no longer wants. So a fence
     /// must replace the promotion.
     pub(super) fn is_promoting(&self) -> bool {
-        let running = self.running.as_ref();
+        let running = self.work.running.as_ref();
         running.is_some_and(|running| matches!(running.what, Action::Promote { .. }))
     }
 
     pub(in crate::agent) fn is_fencing(&self) -> bool {
-        let running = self.running.as_ref();
+        let running = self.work.running.as_ref();
         running.is_some_and(|running| matches!(running.what, Action::Fence { .. }))
     }
 
@@ -33,50 +33,52 @@ impl Instance {
             .directive
             .as_ref()
             .is_some_and(|it| it.survey.is_some() && !it.probe);
-        let running = self.running.as_ref();
+        let running = self.work.running.as_ref();
         running.is_some_and(|it| !(surveys && matches!(it.what, Action::Probe { .. })))
     }
 
     /// Notes that the driver received an action.
     pub(in crate::agent) fn began(&mut self, now: Moment, id: u64, what: Action) {
-        self.told_at = now;
+        // The driver drops the action that this one replaces, so its outcome stays unknown.
+        if let Some(replaced) = self.work.running.take() {
+            self.may_have_done(now, &replaced.what);
+        }
         let survey_id = match what {
             Action::Detach | Action::Measure => self.directive.as_ref().and_then(|it| it.survey),
             Action::Promote { epoch, .. } => {
                 self.primary_state = PrimaryState::Primary(epoch);
                 self.wrote_in = Some(epoch);
                 // Until the driver confirms, either the old or the new terms may apply.
-                self.terms = None;
+                self.effects.terms = None;
                 // From now on, the new primary's data are the reference. So the instance lacks nothing.
-                self.data_intact = true;
-                self.fenced_softly = false;
-                self.follows = None;
+                self.sight.data_intact = true;
+                self.effects.partly_fenced_at = None;
+                self.effects.link = Link::Unknown;
                 // The driver forgets the permitted replicas at a promotion, and stops maintaining their accounts. The
                 // agent sends `Permit` only when the members differ from this list. So clear the list to send `Permit`
                 // again.
-                self.permits.clear();
+                self.effects.permits.clear();
                 None
             }
             Action::Quiesce { lasting } => {
-                self.quiesced_until = now.after(lasting);
+                self.effects.quiesced_until = now.after(lasting);
                 None
             }
             Action::Follow { .. } => {
-                self.fenced_softly = false;
-                self.followed_at = now;
+                self.work.followed_at = now;
                 None
             }
             Action::Probe { .. } => {
-                self.probed_at = now;
+                self.work.probed_at = now;
                 None
             }
             Action::Permit { .. } => {
-                self.permit_open = true;
+                self.effects.permit_open = true;
                 None
             }
             Action::Fence { .. } | Action::Resume => None,
         };
-        self.running = Some(Running {
+        self.work.running = Some(Running {
             id,
             what,
             survey_id,

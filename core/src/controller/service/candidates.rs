@@ -4,7 +4,6 @@ use super::{View, observed::Observed};
 use crate::decision::{Excluded, Hold, PassedOver};
 use crate::planner::failover::{Candidate, FailoverInput};
 use crate::{Instance, InstanceStatus, Member, Node, NodeId, PinKind, Presence, Role, Scope};
-use std::cmp::Reverse;
 
 /// The input of a failover's choice. Positions come from the answers to the survey, or else from the latest
 /// heartbeats.
@@ -40,7 +39,7 @@ pub(super) fn input<'a>(
     }
 }
 
-/// Chooses a switchover's candidate. It must be in sync and linked; then preference, load and name decide.
+/// Chooses a switchover's candidate. It must be in sync and linked; then [`Candidate::rank`] and the name decide.
 pub(super) fn for_switchover(
     view: &View<'_>,
     named: Option<NodeId>,
@@ -50,11 +49,14 @@ pub(super) fn for_switchover(
     let wanted = view.others().filter(|it| named.is_none_or(|to| to == *it));
     for it in wanted.filter_map(|node| candidate(view, node, None, automatic)) {
         let in_sync = view.assignment.in_sync.contains(&it.node);
-        let unfit = it.unfit.or((!in_sync).then_some(PassedOver::NotInSync));
+        let unfit = it
+            .unfit
+            .clone()
+            .or((!in_sync).then_some(PassedOver::NotInSync));
         match unfit.or((!view.is_linked(it.node)).then_some(PassedOver::NotLinked)) {
             Some(why) if named.is_some() => return Err(Hold::Unfit { node: it.name, why }),
             Some(why) => excluded.push(Excluded { node: it.name, why }),
-            None => fit.push((Reverse(it.preference), it.load, it.name, it.node)),
+            None => fit.push((it.rank(), it.name, it.node)),
         }
     }
     let best = fit.iter().min().and_then(|(.., node)| view.heard(*node));
@@ -81,12 +83,14 @@ fn candidate(
         Some(_) => answer.map(|answer| &answer.position),
         None => status.map(|status| &status.report.position),
     };
-    let load = status.and_then(|status| status.report.attributes.get("load")?.parse().ok());
+    let attribute = |name| status?.report.attributes.get(name);
+    let load = attribute("load").and_then(|it| it.parse().ok());
     Some(Candidate {
         node,
         name: record.name.clone(),
         zone: record.zone.clone(),
         preference: instance.preference,
+        release: attribute("version").map(release).unwrap_or_default(),
         load: load.unwrap_or(0),
         position: reported.cloned().flatten(),
         answered: reported.is_some() && !pledged,
@@ -124,10 +128,20 @@ fn unable(status: Option<&InstanceStatus>, pledged: bool) -> Option<PassedOver> 
     if pledged {
         return Some(PassedOver::Pledged);
     }
+    // The store's own settings forbid it, such as Redis's `replica-priority 0`.
+    if status.report.attributes.get("preference") == Some("0") {
+        return Some(PassedOver::PreferenceZero);
+    }
     let health = status.report.health;
     match status.presence {
         Presence::Exited => Some(PassedOver::Exited),
         Presence::Unknown => Some(PassedOver::Unobservable),
         Presence::Running => (!health.serves()).then_some(PassedOver::Unhealthy { health }),
     }
+}
+
+/// The first two numbers of a version, such as `8.4.3-log`.
+fn release(version: &str) -> (u32, u32) {
+    let mut numbers = version.split(['.', '-']).map_while(|it| it.parse().ok());
+    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
 }

@@ -213,6 +213,7 @@ fn weather(world: &mut World) {
         lost: chance(world, 30),
         doubled: chance(world, 20),
         slow_driver: (chance(world, 40), 300),
+        unanswered: chance(world, 40),
         slow_log: (chance(world, 30), 300),
         untold: chance(world, 30),
         lag: chance(world, 80),

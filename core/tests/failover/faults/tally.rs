@@ -6,6 +6,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 /// The events that must occur, given enough runs.
 pub const SOMETIMES: &[&str] = &[
+    "unknown outcome: no effect",
+    "unknown outcome: effect",
+    "unknown outcome: late effect",
     "cause: instance exited",
     "cause: node lost",
     "cause: agent lost",

@@ -1,6 +1,6 @@
 //! The agent keeps the store's replicas and primary as the leader names them, also when their endpoints change.
 
-use super::member::{Bench, acts, one, primary, replica, running};
+use super::member::{Bench, acts, one, primary, replica, running, unknown};
 use tenure_core::{
     Directive, Endpoint, NodeId, Wanted,
     agent::{Action, ActionResult, Observed},
@@ -81,7 +81,7 @@ fn a_detach_is_not_reported_while_an_open_permit_may_undo_it() {
     bench.granted(answers, without_n3());
     bench.beats();
     assert_eq!(bench.status().permits, [NodeId(2), NodeId(3)], "running");
-    bench.acted(action, Err(TIMED_OUT.to_owned()));
+    bench.acted(action, Err(unknown(TIMED_OUT)));
     bench.beats();
     assert_eq!(bench.status().permits, [NodeId(2), NodeId(3)], "failed");
 }
@@ -94,7 +94,7 @@ fn a_primary_that_keeps_its_role_after_a_failed_fence_is_promoted_again() {
     let (action, what) = one(&bench.pass(1_100));
     assert!(matches!(what, Action::Fence { .. }), "{what:?}");
     let answers = bench.beats();
-    bench.acted(action, Err(TIMED_OUT.to_owned()));
+    bench.acted(action, Err(unknown(TIMED_OUT)));
     let mut out = bench.granted(answers, primary(1));
     out.extend(bench.pass(300));
     let (_, what) = one(&out);
@@ -109,7 +109,7 @@ fn a_failed_permit_is_undone_when_the_earlier_members_are_wanted_again() {
     let answers = bench.beats();
     let (action, _) = one(&bench.granted(answers, without_n3()));
     assert_eq!(acts(&bench.granted(answers, primary(1))), []);
-    bench.acted(action, Err(TIMED_OUT.to_owned()));
+    bench.acted(action, Err(unknown(TIMED_OUT)));
     let (action, what) = one(&bench.pass(300));
     let is_for_both = matches!(&what, Action::Permit { members } if members.len() == 2);
     assert!(is_for_both, "{what:?}");

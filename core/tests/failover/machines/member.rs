@@ -5,7 +5,8 @@ use tenure_core::{
     ControlLoss, Directive, Endpoint, Epoch, Grant, Health, Heartbeat, Incarnation, InstanceStatus,
     Member, Millis, Moment, NodeId, PledgeRequest, Pledger, Presence, ServerId, Wanted,
     agent::{
-        Action, ActionResult, Agent, Input, Observation, Observed, Output, PersistentState, Start,
+        Action, ActionResult, Agent, Failure, Input, Observation, Observed, Output,
+        PersistentState, Start,
     },
 };
 
@@ -159,7 +160,7 @@ impl Bench {
         self.tell(Input::Granted(grant))
     }
 
-    pub fn acted(&mut self, action: u64, result: Result<ActionResult, String>) -> Vec<Output> {
+    pub fn acted(&mut self, action: u64, result: Result<ActionResult, Failure>) -> Vec<Output> {
         let service = service();
         self.tell(Input::Acted {
             service,
@@ -232,6 +233,10 @@ pub fn running(run: u64, role: Observed) -> Observation {
         role,
         ..Observation::nothing()
     }
+}
+
+pub fn unknown(why: &str) -> Failure {
+    Failure::Unknown(tenure_core::Note::truncated(why))
 }
 
 /// The actions among the outputs.

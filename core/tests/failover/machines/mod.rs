@@ -15,6 +15,7 @@ mod lives;
 mod many;
 mod member;
 mod members;
+mod outcomes;
 mod pledges;
 mod processes;
 mod replicas;

@@ -1,6 +1,8 @@
 //! Pledges: when a primary outlives its lease, and when a member refuses to be promoted.
 
-use super::member::{Bench, acts, one, other, primary, replica, running, standby, surveyed};
+use super::member::{
+    Bench, acts, one, other, primary, replica, running, standby, surveyed, unknown,
+};
 use tenure_core::{
     ControlLoss, Incarnation, Member, Millis, NodeId, Wanted,
     agent::{Action, ActionResult, Input, Observed, Output, PersistentRules, PersistentState},
@@ -151,7 +153,7 @@ fn a_surveyed_member_pledges_nothing_more() {
 /// To attach the instance, the driver may discard data. Only the next observation shows that.
 #[test]
 fn an_instance_answers_no_survey_before_its_next_observation() {
-    for attached in [Ok(ActionResult::Follows(None)), Err("not yet".to_owned())] {
+    for attached in [Ok(ActionResult::Follows(None)), Err(unknown("not yet"))] {
         let mut bench = Bench::new();
         let answers = bench.beats();
         let begun = bench.granted(answers, replica(1));

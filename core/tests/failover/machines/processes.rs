@@ -1,6 +1,6 @@
 //! Processes that exit, restart, or are found in an unexpected state.
 
-use super::member::{Bench, acts, one, primary, replica, running, standby};
+use super::member::{Bench, acts, one, primary, replica, running, standby, unknown};
 use tenure_core::{
     Directive, Health, Millis, Position, Presence, PrimaryState, Role, Wanted,
     agent::{Action, ActionResult, Observation, Observed},
@@ -116,7 +116,7 @@ fn a_failed_fence_is_retried_until_it_succeeds() {
         for (action, what) in acts(&out) {
             assert!(matches!(what, Action::Fence { .. }), "{what:?}");
             tries += 1;
-            bench.acted(action, Err("no answer".to_owned()));
+            bench.acted(action, Err(unknown("no answer")));
         }
     }
     assert!((5..20).contains(&tries), "{tries}");
@@ -210,7 +210,7 @@ fn reverted_terms_are_applied_again_after_an_unconfirmed_change() {
     let again = promotes(&mut taken_over(&bench), primary(1));
     assert_eq!(again.map(|(_, write_acks)| write_acks), Some(1));
     let answers = bench.beat().sequence;
-    bench.acted(action, Err("it may have been done".to_owned()));
+    bench.acted(action, Err(unknown("it may have been done")));
     let out = bench.granted(answers, primary(1));
     assert_eq!(acts(&out), [], "not at once");
     bench.now = bench.now.after(Millis(100));

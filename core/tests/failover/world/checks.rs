@@ -2,7 +2,21 @@
 
 use super::World;
 use std::collections::{BTreeMap, BTreeSet};
-use tenure_core::{Epoch, Millis, Moment};
+use tenure_core::{
+    Epoch, Millis, Moment,
+    agent::{Input, Standing},
+};
+
+/// The pause before an agent repeats a fence that has failed.
+const FENCE_AGAIN: Millis = Millis(50);
+
+/// The latest fence of a store.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Fence {
+    Running(u64),
+    /// By the clock of its node.
+    Ended(Moment),
+}
 
 /// A write that was acknowledged to a client.
 #[derive(Debug, Clone, Copy)]
@@ -30,6 +44,8 @@ pub struct Checks {
     pub longest_gap: Millis,
     /// For each service, the latest node that believed it was primary.
     pub believed: BTreeMap<usize, (u64, Epoch)>,
+    /// By node and service.
+    pub fences: BTreeMap<(u64, usize), Fence>,
     /// How many leases began.
     pub terms_of_office: u64,
     /// An operator accepted that something may be lost.
@@ -76,6 +92,40 @@ impl World {
                         "n{node} is primary in epoch {epoch} after n{before} in epoch {then}"
                     );
                     self.broken(&what);
+                }
+            }
+        }
+    }
+
+    /// Notes the end of a fence, before the agent hears of it.
+    pub(super) fn note_result(&mut self, node: u64, input: &Input) {
+        if let Input::Acted {
+            service, action, ..
+        } = input
+        {
+            let (key, now) = ((node, self.index(service)), self.clock(node));
+            if self.checks.fences.get(&key) == Some(&Fence::Running(*action)) {
+                self.checks.fences.insert(key, Fence::Ended(now));
+            }
+        }
+    }
+
+    /// Promise 2, checked after each input to an agent: nothing but a failed fence delays a fence.
+    pub(super) fn check_fences(&mut self, node: u64) {
+        let now = self.clock(node);
+        for service in 0..self.services.len() {
+            let agent = self.node(node).agent.as_ref();
+            let standing = agent.map(|it| it.standing(&self.services[service], now));
+            if !matches!(standing, Some(Standing::Expired | Standing::Deposed))
+                || self.checks.clocks_broken
+            {
+                continue;
+            }
+            match self.checks.fences.get(&(node, service)) {
+                Some(Fence::Running(_)) => {}
+                Some(Fence::Ended(at)) if now < at.after(FENCE_AGAIN) => {}
+                Some(Fence::Ended(_)) | None => {
+                    self.broken(&format!("n{node} has no lease, and begins no fence"))
                 }
             }
         }

@@ -1,17 +1,20 @@
 //! Model drivers: they observe the stores and run the agents' actions.
 
-use super::{Event, Place, World};
+use super::{Event, Place, World, checks::Fence};
 use crate::failover::store::{Process, Store, compare};
 use std::rc::Rc;
 use tenure_core::{
     Endpoint, Millis, Moment, NodeId, Note, ServiceName,
-    agent::{Action, ActionResult, Input},
+    agent::{Action, ActionResult, Failure, Input},
 };
 
 /// How often a driver observes its store.
 const LOOK: Millis = Millis(40);
 /// A driver reports a store as failed after this long without an answer.
 const NO_ANSWER: Millis = Millis(200);
+
+/// The longest delay of a request, in milliseconds.
+const LATE_MOST: u64 = 3_000;
 
 impl World {
     pub fn index(&self, service: &ServiceName) -> usize {
@@ -164,6 +167,11 @@ impl World {
     pub(super) fn begin(&mut self, node: u64, service: &ServiceName, action: u64, what: Action) {
         let service = self.index(service);
         let begins = self.lasts(400, self.net.weather.slow_driver);
+        if matches!(what, Action::Fence { .. }) {
+            self.checks
+                .fences
+                .insert((node, service), Fence::Running(action));
+        }
         let it = self.node_mut(node);
         it.latest[service] = action;
         it.latest_by[service] = it.session;
@@ -202,9 +210,15 @@ impl World {
             };
             return self.at(when, event);
         }
-        let (result, arrives) = match self.act_on_store(node, service, what) {
-            Some(result) => (result, self.lasts(200, self.net.weather.slow_driver)),
-            None => (Err("no answer".to_owned()), self.now.after(NO_ANSWER)),
+        let (result, arrives) = match self.send_action(node, service, what) {
+            Some(result) => (
+                result.map_err(|why| Failure::Refused(Note::truncated(&why))),
+                self.lasts(200, self.net.weather.slow_driver),
+            ),
+            None => (
+                Err(Failure::Unknown(Note::truncated("no answer"))),
+                self.now.after(NO_ANSWER),
+            ),
         };
         let input = Input::Acted {
             service: self.services[service].clone(),
@@ -217,6 +231,69 @@ impl World {
             input: Rc::new(input),
         };
         self.at(arrives, event);
+    }
+
+    /// Sends an action to a store. None if no answer comes: the request or the answer is lost, or the request is late.
+    fn send_action(
+        &mut self,
+        node: u64,
+        service: usize,
+        what: &Rc<Action>,
+    ) -> Option<Result<ActionResult, String>> {
+        let chance = self.net.weather.unanswered;
+        let is_frozen = self.store_at(node, service).process == Process::Frozen;
+        if matches!(**what, Action::Probe { .. })
+            || !(is_frozen || (chance > 0 && self.dice.percent(chance)))
+        {
+            return self.act_on_store(node, service, what);
+        }
+        let fate = if is_frozen { 2 } else { self.dice.below(3) };
+        if fate != 1 && matches!(**what, Action::Fence { .. }) {
+            let epoch = self.store_at(node, service).epoch;
+            self.prober.unfenced.insert((node, service, epoch));
+        }
+        match fate {
+            0 => self.count("unknown outcome: no effect"),
+            1 => {
+                self.count("unknown outcome: effect");
+                self.act_on_store(node, service, what);
+            }
+            _ => {
+                self.tell_act(node, what, None);
+                self.store_at(node, service).abandoned = Some((**what).clone());
+                let (delay, what) = (Millis(self.dice.below(LATE_MOST)), what.clone());
+                self.later(
+                    delay,
+                    Event::Late {
+                        node,
+                        service,
+                        what,
+                    },
+                );
+            }
+        }
+        None
+    }
+
+    pub(super) fn act_late(&mut self, node: u64, service: usize, what: &Rc<Action>) {
+        let runs = self.runs(node);
+        let store = self.store_at(node, service);
+        if store.abandoned.as_ref() != Some(what) || store.process == Process::Gone {
+            return;
+        }
+        if !runs || store.process == Process::Frozen {
+            let what = what.clone();
+            return self.later(
+                LOOK,
+                Event::Late {
+                    node,
+                    service,
+                    what,
+                },
+            );
+        }
+        self.count("unknown outcome: late effect");
+        self.act_on_store(node, service, what);
     }
 
     /// Runs an action on a store. Returns None if the store does not answer.

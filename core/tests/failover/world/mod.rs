@@ -183,6 +183,7 @@ impl World {
         self.now.since(began)
     }
 
+    #[expect(clippy::too_many_lines, reason = "a table with one row for each event")]
     fn step(&mut self, event: Event) {
         match event {
             Event::Tick => self.tick(),
@@ -231,6 +232,11 @@ impl World {
                 action,
                 what,
             } => self.act(node, session, service, action, &what),
+            Event::Late {
+                node,
+                service,
+                what,
+            } => self.act_late(node, service, &what),
             Event::Tell {
                 node,
                 session,

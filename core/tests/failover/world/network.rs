@@ -21,6 +21,8 @@ pub struct Weather {
     pub doubled: u64,
     /// The chance that a driver is slow, and the longest delay in milliseconds.
     pub slow_driver: (u64, u64),
+    /// The chance that the outcome of an action is unknown.
+    pub unanswered: u64,
     /// The chance that a proposal is slow, and the longest delay in milliseconds.
     pub slow_log: (u64, u64),
     /// The chance that a committed proposal gets no answer.

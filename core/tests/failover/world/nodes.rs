@@ -191,6 +191,9 @@ impl World {
     pub fn tell_agent(&mut self, id: u64, input: Input) {
         let now = self.clock(id);
         let runs = self.runs(id);
+        if runs {
+            self.note_result(id, &input);
+        }
         let node = self.node_mut(id);
         let Some(agent) = &mut node.agent else {
             return;
@@ -207,6 +210,7 @@ impl World {
             self.carry_out(id, output);
         }
         self.check_believers(id);
+        self.check_fences(id);
         let wait = wake.since(now).plus(Millis(1));
         let (now, wakes_at) = (self.now, self.now.after(wait));
         let node = self.node_mut(id);

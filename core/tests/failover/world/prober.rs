@@ -31,6 +31,8 @@ pub struct Prober {
     pub(super) taken: BTreeMap<usize, Vec<Taken>>,
     /// The epochs of each service whose bound was checked.
     checked: BTreeSet<(usize, Epoch)>,
+    /// By node and service: the epochs in which a fence did not take effect when it was sent.
+    pub(super) unfenced: BTreeSet<(u64, usize, Epoch)>,
 }
 
 impl World {
@@ -146,10 +148,12 @@ impl World {
             };
             Some(*within)
         });
-        // The receipt names this condition: a primary that outlives its agent is not bounded.
-        let outlived = receipt
-            .from
-            .is_some_and(|it| self.node(it.node.0).agent.is_none());
+        // The receipt names this condition: a primary that its agent does not stop is not bounded.
+        let outlived = receipt.from.is_some_and(|it| {
+            let mut unfenced = self.prober.unfenced.iter();
+            self.node(it.node.0).agent.is_none()
+                || unfenced.any(|at| (at.0, at.1, at.2.next()) == (it.node.0, service, epoch))
+        });
         let stopped = matches!(
             receipt.account.fence,
             FenceProof::Confirmed | FenceProof::Exited

@@ -83,6 +83,12 @@ pub enum Event {
         action: u64,
         what: Rc<Action>,
     },
+    /// A store gets to a request that its driver has given up.
+    Late {
+        node: u64,
+        service: usize,
+        what: Rc<Action>,
+    },
     /// An agent gets an input from its own machine.
     Tell {
         node: u64,

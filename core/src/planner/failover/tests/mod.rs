@@ -26,6 +26,7 @@ fn candidate(node: u64) -> Candidate {
         zone: None,
         preference: 100,
         load: 0,
+        release: (0, 0),
         position: Some(at("h", 100)),
         answered: true,
         data_intact: true,
@@ -132,12 +133,17 @@ fn zones(told: &mut Told, of: [&str; 3]) {
 /// Each row adds a difference of higher priority than the previous row's, and that difference decides.
 #[test]
 fn the_order_is_data_then_fitness_zone_preference_load_and_name() {
-    let rows: [(&str, u64, Change); 10] = [
+    let rows: [(&str, u64, Change); 11] = [
         ("all alike: the name", 2, |_| ()),
         ("the load before the name", 3, |it| {
             (it.of(2).load, it.of(3).load, it.of(4).load) = (9, 1, 5);
         }),
-        ("the preference before the load", 4, |it| {
+        ("the oldest release before the load", 3, |it| {
+            (it.of(2).release, it.of(3).release, it.of(4).release) = ((8, 4), (8, 0), (9, 0));
+            it.of(3).load = 99;
+        }),
+        ("the preference before release and load", 4, |it| {
+            it.of(4).release = (9, 0);
             (it.of(2).load, it.of(4).load) = (1, 99);
             it.of(4).preference = 101;
         }),

@@ -1,0 +1,120 @@
+//! The one file in which a driver keeps what the store cannot tell it: its notes, and what it is about to destroy.
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::store::StateFile;
+use super::{DriverError, InstanceAt};
+
+/// Promise 11: the agent destroys something at most this often for one reason.
+const TIMES_MAX: usize = 2;
+/// How many earlier intents the journal keeps.
+const KEPT: usize = 32;
+
+/// What a step is about to destroy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Intent {
+    /// The act, such as "copying all data".
+    pub what: String,
+    /// Why. It names the epoch, so that the same trouble under a later primary counts as another reason.
+    pub why: String,
+    /// What a restarted agent needs to finish or undo the act.
+    pub detail: String,
+}
+
+/// What a store keeps in its journal.
+pub trait Notes:
+    Serialize + DeserializeOwned + Default + Clone + PartialEq + Send + Sync + 'static
+{
+}
+
+impl<N: Serialize + DeserializeOwned + Default + Clone + PartialEq + Send + Sync + 'static> Notes
+    for N
+{
+}
+
+#[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+struct Entries<N> {
+    notes: N,
+    /// The act that has begun, and is not known to have ended.
+    open: Option<Intent>,
+    /// The acts that have begun, the latest last.
+    begun: Vec<Intent>,
+}
+
+/// The file `SERVICE.journal`. A missing or damaged file counts as empty.
+#[derive(Debug)]
+pub struct Journal<N> {
+    entries: Entries<N>,
+    file: StateFile<Entries<N>>,
+}
+
+impl<N: Notes> Journal<N> {
+    /// Reads the journal of an instance.
+    #[must_use]
+    pub fn of(instance: &InstanceAt) -> Self {
+        let file = StateFile::new(&instance.folder, &instance.service, "journal");
+        let entries = file.latest().cloned().unwrap_or_default();
+        Self { entries, file }
+    }
+
+    /// The store's notes.
+    pub fn notes(&self) -> &N {
+        &self.entries.notes
+    }
+
+    /// Changes the notes. They reach the disk in the background. Must be called within a tokio runtime.
+    pub fn note(&mut self, change: impl FnOnce(&mut N)) {
+        self.change(|it| change(&mut it.notes));
+    }
+
+    /// Waits until the notes are on disk.
+    ///
+    /// # Errors
+    /// [`DriverError::Local`]. A retry is safe.
+    pub async fn flush(&mut self) -> Result<(), DriverError> {
+        self.file.flush().await
+    }
+
+    /// The act that has begun, and is not known to have ended.
+    pub fn open(&self) -> Option<&Intent> {
+        self.entries.open.as_ref()
+    }
+
+    /// Notes that the open act has ended. The same act then counts as another one.
+    pub fn close(&mut self) {
+        self.change(|it| it.open = None);
+    }
+
+    /// Forgets how often each act was done, because an operator has looked at the instance.
+    pub(super) fn forgive(&mut self) {
+        self.change(|it| it.begun.clear());
+    }
+
+    /// Writes an intent to disk. Returns false if it only repeats the open one.
+    pub(super) async fn begin(&mut self, intent: &Intent) -> Result<bool, DriverError> {
+        let is_same = |it: &Intent| it.what == intent.what && it.why == intent.why;
+        let is_new = !self.open().is_some_and(is_same);
+        if is_new && self.entries.begun.iter().filter(|it| is_same(it)).count() >= TIMES_MAX {
+            return Err(DriverError::Held(format!(
+                "{} has not helped {TIMES_MAX} times ({}): find the cause; to let the agent try again, put the node \
+                 into maintenance and activate it",
+                intent.what, intent.why
+            )));
+        }
+        self.change(|it| {
+            it.open = Some(intent.clone());
+            it.begun.extend(is_new.then(|| intent.clone()));
+            it.begun.drain(..it.begun.len().saturating_sub(KEPT));
+        });
+        self.flush().await?;
+        Ok(is_new)
+    }
+
+    fn change(&mut self, change: impl FnOnce(&mut Entries<N>)) {
+        let before = self.entries.clone();
+        change(&mut self.entries);
+        if self.entries != before {
+            self.file.keep(self.entries.clone());
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! Checks now what only a failover would show otherwise: filters, certificates, logins and free connections.
+
+use std::time::Duration;
+
+use tenure_agent::driver::DriverError;
+use tenure_agent::driver::store::{Every, MARK, Supervisor, TlsCheck};
+use tenure_core::Epoch;
+use tokio::time::{Instant, timeout};
+
+use super::connection::{Answers, rows};
+use super::dialect::{Dialect, at_least};
+use super::lines::{Lines, On};
+use super::status::Status;
+
+/// Counts the columns of the agent's tables that still have their names.
+const COLUMNS: &str = "SELECT SUM(TABLE_NAME = 'progress' AND COLUMN_NAME IN ('id', 'epoch', 'written')) \
+    AS progress, SUM(TABLE_NAME = 'epochs' AND COLUMN_NAME IN ('epoch', 'began', 'gtids', 'at')) AS epochs \
+    FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'tenure'";
+/// How long the agent reuses its list of replica connections, while the same replicas are registered.
+const LISTED_FOR: Duration = Duration::from_secs(1);
+
+/// What the agent has found out about one server process.
+#[derive(Default)]
+pub(crate) struct Checks {
+    /// Whether its commits were crash-safe at the latest observation. None before the first.
+    pub(crate) is_durable: Option<bool>,
+    /// Whether it started with `rpl_semi_sync_slave_enabled`, which can discard transactions.
+    pub(crate) started_as_semi_sync_replica: bool,
+    /// Whether its accounts and plug-ins were once seen in order.
+    pub(crate) is_set_up: bool,
+    /// A remark about a filter on its binary log, if there is one. None before the agent has looked.
+    pub(crate) log_filter: Option<Option<String>>,
+    pub(crate) has_wrong_heartbeat: bool,
+    /// The password with which the agent last logged in as the probe.
+    pub(crate) tried_secret: Option<String>,
+    pub(crate) promoted_at: Option<Instant>,
+    pub(crate) listed_events_in: Option<Epoch>,
+    /// Why the instance could not take the role that it was given, and when.
+    pub(crate) failed: Option<(DriverError, Instant)>,
+    /// When accounts, tables and events are read, and what only an operator can do about them.
+    pub(crate) catalog: Every,
+    pub(crate) remarks: Vec<String>,
+    /// The replicas that were registered when the agent last found no stranger, and when that was.
+    pub(crate) registered: Option<((u64, Answers), Instant)>,
+    pub(crate) tls: TlsCheck,
+}
+
+impl Checks {
+    /// Reads which transactions the binary log leaves out. Only a restart of the server changes that.
+    ///
+    /// The statement needs a lock that commits hold while they wait for replicas.
+    pub(crate) async fn read_log_filter(&mut self, lines: &mut Lines, own: &Status) {
+        if self.log_filter.is_some()
+            || (!own.read_only && own.semi.enabled && own.semi.clients == 0)
+        {
+            return;
+        }
+        let is_new = own.dialect == Dialect::MySql && at_least(own.values.text("version"), (8, 2));
+        let text = if is_new {
+            "SHOW BINARY LOG STATUS"
+        } else {
+            "SHOW MASTER STATUS"
+        };
+        let remark = |filter| {
+            format!(
+                "its binary log leaves transactions out ({filter}): remove this setting from its configuration, and restart it"
+            )
+        };
+        self.log_filter = lines
+            .ask(On::Watching, text)
+            .await
+            .ok()
+            .map(|it| log_filter(&it).map(remark));
+    }
+
+    /// Whether the agent must list the connections to find strangers.
+    ///
+    /// MariaDB 10.11 can crash when somebody lists the connections while one of them ends. So the agent lists
+    /// them only when the registered replicas have changed, and once a second.
+    pub(crate) async fn may_have_strangers(&mut self, lines: &mut Lines, own: &Status) -> bool {
+        if own.dialect == Dialect::MySql {
+            return true;
+        }
+        let now = (
+            own.semi.clients,
+            lines
+                .ask(On::Watching, own.dialect.replicas())
+                .await
+                .unwrap_or_default(),
+        );
+        let is_known = self
+            .registered
+            .as_ref()
+            .is_some_and(|(then, at)| *then == now && at.elapsed() < LISTED_FOR);
+        if !is_known {
+            self.registered = Some((now, Instant::now()));
+        }
+        !is_known
+    }
+}
+
+/// The setting by which an operator keeps schemas out of the binary log.
+fn log_filter(answers: &Answers) -> Option<String> {
+    let row = answers.first()?.first()?;
+    let set = ["binlog_do_db", "binlog_ignore_db"].into_iter();
+    let mut set = set.filter(|name| !row.text(name).is_empty());
+    set.next()
+        .map(|name| format!("{name} = {}", row.text(name)))
+}
+
+/// Whether a replica's primary sends it a heartbeat each second.
+pub(crate) async fn hears_each_second(
+    lines: &mut Lines,
+    dialect: Dialect,
+) -> Result<bool, DriverError> {
+    let text = match dialect {
+        Dialect::MariaDb => "SHOW GLOBAL STATUS LIKE 'Slave_heartbeat_period'",
+        Dialect::MySql => "SELECT Heartbeat AS value FROM mysql.slave_master_info",
+    };
+    let answers = lines.send("reading its heartbeat period", text).await?;
+    Ok(rows(&answers, 0)
+        .first()
+        .is_none_or(|row| matches!(row.text("value"), "1" | "1.000")))
+}
+
+/// The agent's tables that somebody has dropped or changed.
+pub(crate) async fn broken_tables(lines: &mut Lines) -> Result<Vec<&'static str>, DriverError> {
+    let answers = lines.send("checking the agent's tables", COLUMNS).await?;
+    let is_whole = |table, columns| {
+        rows(&answers, 0)
+            .iter()
+            .any(|row| row.number(table) == Some(columns))
+    };
+    let broken = [("progress", 3), ("epochs", 4)]
+        .into_iter()
+        .filter(|(table, columns)| !is_whole(table, *columns));
+    Ok(broken.map(|it| it.0).collect())
+}
+
+/// Marks the instance, or looks for another agent's mark. Tries the agent's login on a new connection.
+pub(crate) async fn check_readiness(lines: &mut Lines, supervisor: &mut Supervisor) {
+    let (is_managed, readiness) = (supervisor.managed, &mut supervisor.readiness);
+    if !readiness.begin() {
+        return;
+    }
+    let text = match is_managed {
+        true => format!("SELECT IF(IS_FREE_LOCK('{MARK}'), GET_LOCK('{MARK}', 0), 1) AS marked"),
+        false => format!("SELECT IS_FREE_LOCK('{MARK}') = 0 AS taken"),
+    };
+    if let Ok(answers) = lines.ask(On::Watching, &text).await {
+        readiness.is_taken = answers.iter().flatten().any(|row| row.is_on("taken"));
+    }
+    match lines.connector.conn().await {
+        Ok(conn) => {
+            readiness.unfit = None;
+            // The server logs a connection that ends without a goodbye.
+            let _ = timeout(lines.within, conn.disconnect()).await;
+        }
+        Err(trouble) => readiness.not_connected(&trouble),
+    }
+}
+
+pub(crate) async fn keep_room(lines: &mut Lines) {
+    let is_due = lines.connector.room().is_due();
+    // If this is cancelled, the connection is dropped. So no later query gets a late answer.
+    if let Some(mut conn) = lines.watching.take_if(|_| is_due)
+        && lines
+            .connector
+            .make_room(&mut conn, lines.within)
+            .await
+            .is_some()
+    {
+        lines.watching = Some(conn);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::connection::Row;
+    use super::*;
+
+    #[test]
+    fn a_filter_of_the_binary_log_is_named() {
+        let answers = |pairs: &[(&str, &str)]| vec![vec![Row::of(pairs)]];
+        let none = [("binlog_do_db", ""), ("binlog_ignore_db", "")];
+        assert_eq!(log_filter(&answers(&none)), None);
+        let some = [("binlog_do_db", ""), ("binlog_ignore_db", "a,b")];
+        let told = log_filter(&answers(&some));
+        assert_eq!(told.as_deref(), Some("binlog_ignore_db = a,b"));
+    }
+}

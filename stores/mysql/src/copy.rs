@@ -1,0 +1,329 @@
+//! Copies all data from the primary. There are three ways:
+//!
+//! * MariaDB uses `mariadb-backup`, if the primary runs on this machine or the operator has set `backup`.
+//! * MySQL uses its clone plug-in.
+//! * Either can use a program of the operator (`reclone`).
+//!
+//! `mariadb-backup` copies into a folder beside the old data. The instance stops only when that copy is
+//! complete.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tenure_core::Endpoint;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::process::{Child, Command};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::DriverError;
+use super::connection::{Connector, StoreError, host_and_port};
+use super::dialect::Dialect;
+use super::settings::Settings;
+use super::swap::{Options, beside, remove, remove_old, replace};
+use tenure_agent::driver::run::{CommandSpec, run};
+
+const CHUNK: usize = 256 * 1024;
+const OUTPUT_MAX: usize = 1024 * 1024;
+/// How much of a program's error output an error repeats.
+const COMPLAINT_BYTES_MAX: usize = 300;
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How long a server may take to load a plug-in.
+const PLUGIN_WITHIN: Duration = Duration::from_secs(5);
+
+/// The progress of a copy.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    pub(crate) bytes: AtomicU64,
+    /// The estimated total size of the copy, in bytes; 0 if not known.
+    pub(crate) about: AtomicU64,
+}
+
+/// The parameters of one copy of all data from the primary.
+#[derive(Debug, Clone)]
+pub(crate) struct Job {
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) dialect: Dialect,
+    pub(crate) connector: Connector,
+    pub(crate) primary: Endpoint,
+    /// Whether the primary runs on this machine.
+    pub(crate) beside: bool,
+    pub(crate) datadir: PathBuf,
+    pub(crate) service: String,
+    pub(crate) progress: Arc<Progress>,
+}
+
+/// Reads a program's error output, and returns its end. The end says why the program failed.
+fn complaint(of: &mut Child) -> JoinHandle<String> {
+    let stderr = of.stderr.take();
+    tokio::spawn(async move {
+        let mut all = Vec::new();
+        if let Some(mut stderr) = stderr {
+            let _ = stderr.read_to_end(&mut all).await;
+        }
+        let begin = all.len().saturating_sub(COMPLAINT_BYTES_MAX);
+        String::from_utf8_lossy(&all[begin..]).replace('\n', " ")
+    })
+}
+
+impl Job {
+    /// Why the data cannot be copied, and what would help. None if it can be copied.
+    pub(crate) fn impossible(&self) -> Option<String> {
+        if self.settings.reclone.is_some() || self.dialect == Dialect::MySql {
+            return None;
+        }
+        if !self.beside && self.settings.backup.is_none() {
+            return Some(format!(
+                "to copy all data from {}, set `backup` to a program that prints a mariadb-backup stream \
+                 of it (for example over ssh), or `reclone` to a program that replaces the data",
+                self.primary
+            ));
+        }
+        let start = "set `start`: after the copy the agent must start the instance again";
+        self.settings
+            .process
+            .start
+            .is_none()
+            .then(|| start.to_owned())
+    }
+
+    pub(crate) async fn run(self) -> Result<(), DriverError> {
+        if let Some(reclone) = &self.settings.reclone {
+            return self.by_program(reclone).await;
+        }
+        match self.dialect {
+            Dialect::MySql => self.by_plugin().await,
+            Dialect::MariaDb => self.by_backup().await,
+        }
+    }
+
+    async fn by_program(&self, argv: &[String]) -> Result<(), DriverError> {
+        // The server reports this folder with a slash at its end. A program might take that for a folder
+        // inside it.
+        let datadir = self.datadir.components().as_path();
+        let environment = [
+            ("TENURE_SERVICE", self.service.clone()),
+            ("TENURE_PRIMARY", self.primary.to_string()),
+            ("TENURE_DATADIR", datadir.display().to_string()),
+        ];
+        let ran = run(CommandSpec {
+            argv,
+            verb: None,
+            environment: &environment,
+            within: self.settings.reclone_within,
+            output_max: OUTPUT_MAX,
+        });
+        let ran = ran.await?;
+        match ran.status.success() {
+            true => Ok(()),
+            false => Err(failed(argv, &format!("{}: {}", ran.status, ran.complaint))),
+        }
+    }
+
+    /// The server replaces its own data. It runs again only if a service manager or `start` starts it.
+    async fn by_plugin(&self) -> Result<(), DriverError> {
+        let (host, port) = host_and_port(&self.primary);
+        let login = &self.settings.login;
+        let secret = login.secret().unwrap_or_default();
+        let secret = secret.replace('\\', "\\\\").replace('\'', "''");
+        let (files, require) = match &self.settings.tls {
+            Some(tls) => (super::tls::clone_settings(tls), " REQUIRE SSL"),
+            None => (String::new(), ""),
+        };
+        let text = format!(
+            "{files}SET GLOBAL clone_valid_donor_list = '{host}:{port}'; \
+             CLONE INSTANCE FROM '{}'@'{host}':{port} IDENTIFIED BY '{secret}'{require}",
+            login.username
+        );
+        let about = |trouble: StoreError| trouble.about(&self.connector.endpoint, "CLONE INSTANCE");
+        self.has_clone_plugin(&self.connector.to(&self.primary))
+            .await?;
+        let mut conn = self.connector.open().await.map_err(about)?;
+        // MySQL neither installs plug-ins nor clones while it is super-read-only.
+        let opened = conn.ask("SET GLOBAL super_read_only = 0", self.connector.within);
+        opened.await.map_err(about)?;
+        self.has_clone_plugin(&self.connector).await?;
+        match conn.ask(&text, self.settings.reclone_within).await {
+            // After cloning, MySQL ends its connections. Error 3707 says that no service manager will restart
+            // it.
+            Ok(_) | Err(StoreError::Unreachable(_) | StoreError::Server { code: 3707, .. }) => {
+                Ok(())
+            }
+            Err(trouble) => Err(about(trouble)),
+        }
+    }
+
+    /// Installs the clone plug-in, which both ends of a copy need.
+    async fn has_clone_plugin(&self, at: &Connector) -> Result<(), DriverError> {
+        const THERE_ALREADY: u16 = 1125;
+        let text = "INSTALL PLUGIN clone SONAME 'mysql_clone.so'";
+        let about = |trouble: StoreError| trouble.about(&at.endpoint, text);
+        let mut conn = at.open().await.map_err(about)?;
+        match conn.ask(text, PLUGIN_WITHIN).await {
+            Ok(_)
+            | Err(StoreError::Server {
+                code: THERE_ALREADY,
+                ..
+            }) => Ok(()),
+            Err(trouble) => Err(about(trouble)),
+        }
+    }
+
+    async fn by_backup(&self) -> Result<(), DriverError> {
+        let copy = beside(&self.datadir, "tenure-copy");
+        remove(&copy)?;
+        // Otherwise the disk would need room for the data three times.
+        remove_old(&self.datadir)?;
+        fs::create_dir_all(&copy)
+            .map_err(|error| DriverError::file("cannot create folder", &copy, error))?;
+        self.estimate().await;
+        let options = Options::write(&self.settings, &self.primary)?;
+        let received = timeout(self.settings.reclone_within, self.receive(&copy, &options)).await;
+        drop(options);
+        received
+            .map_err(|_| DriverError::timed_out("the backup", self.settings.reclone_within))??;
+        let target = format!("--target-dir={}", copy.display());
+        let argv = ["mariadb-backup", "--prepare", &target].map(str::to_owned);
+        let prepared = run(CommandSpec {
+            argv: &argv,
+            verb: None,
+            environment: &[],
+            within: self.settings.reclone_within,
+            output_max: OUTPUT_MAX * 64,
+        });
+        let prepared = prepared.await?;
+        if !prepared.status.success() {
+            return Err(failed(&argv, &prepared.complaint));
+        }
+        self.stop().await?;
+        replace(&self.datadir, &copy)
+    }
+
+    /// Estimates how many bytes there are to copy. It adds up the sizes of files: the agent may lack the
+    /// right to see those of tables.
+    async fn estimate(&self) {
+        let Ok(mut conn) = self.connector.to(&self.primary).open().await else {
+            return;
+        };
+        let text = "SELECT CAST(SUM(FILE_SIZE) AS UNSIGNED) AS bytes \
+                    FROM information_schema.INNODB_SYS_TABLESPACES WHERE NAME <> 'innodb_temporary'";
+        let answers = conn.ask(text, Duration::from_secs(10)).await;
+        let bytes = answers.iter().flatten().flatten().next();
+        let bytes = bytes.and_then(|row| row.number("bytes")).unwrap_or(0);
+        self.progress.about.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Unpacks the stream of the backup into a folder, and counts its bytes.
+    async fn receive(&self, copy: &Path, options: &Options) -> Result<(), DriverError> {
+        let own = [
+            "mariadb-backup".to_owned(),
+            format!("--defaults-file={}", options.path.display()),
+            "--backup".to_owned(),
+            "--stream=xbstream".to_owned(),
+        ];
+        let backup = self.settings.backup.clone().unwrap_or(own.to_vec());
+        let unpack = ["mbstream", "-x", "-C", &copy.display().to_string()].map(str::to_owned);
+        let mut source = self.spawn(&backup, Stdio::null())?;
+        let mut sink = self.spawn(&unpack, Stdio::piped())?;
+        // A program blocks on a full pipe if its output is not read.
+        let complaints = [complaint(&mut source), complaint(&mut sink)];
+        self.pour(&mut source, &mut sink)
+            .await
+            .map_err(|error| failed(&backup, &error.to_string()))?;
+        let sent = source
+            .wait()
+            .await
+            .map_err(|error| failed(&backup, &error.to_string()))?;
+        let unpacked = sink
+            .wait()
+            .await
+            .map_err(|error| failed(&unpack, &error.to_string()))?;
+        let ended = [(sent, &backup[..]), (unpacked, &unpack[..])];
+        for ((status, argv), complaint) in ended.into_iter().zip(complaints) {
+            if !status.success() {
+                return Err(failed(argv, &complaint.await.unwrap_or_default()));
+            }
+        }
+        Ok(())
+    }
+
+    fn spawn(&self, argv: &[String], stdin: Stdio) -> Result<Child, DriverError> {
+        let (program, arguments) = argv
+            .split_first()
+            .ok_or_else(|| failed(argv, "the command is empty"))?;
+        Command::new(program)
+            .args(arguments)
+            .env("TENURE_SERVICE", &self.service)
+            .env("TENURE_PRIMARY", self.primary.as_str())
+            .stdin(stdin)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .map_err(|error| failed(argv, &error.to_string()))
+    }
+
+    async fn pour(&self, source: &mut Child, sink: &mut Child) -> io::Result<()> {
+        let (Some(mut from), Some(mut to)) = (source.stdout.take(), sink.stdin.take()) else {
+            return Err(io::Error::other("its output cannot be read"));
+        };
+        let mut chunk = vec![0; CHUNK];
+        loop {
+            let count = from.read(&mut chunk).await?;
+            if count == 0 {
+                return to.shutdown().await;
+            }
+            to.write_all(&chunk[..count]).await?;
+            let count = u64::try_from(count).unwrap_or(0);
+            self.progress.bytes.fetch_add(count, Ordering::Relaxed);
+        }
+    }
+
+    /// Stops the instance by the operator's `stop`, or else by `SHUTDOWN`, and waits until it is gone.
+    async fn stop(&self) -> Result<(), DriverError> {
+        let within = self.settings.process.start_within;
+        if let Some(argv) = &self.settings.process.stop {
+            let stopped = run(CommandSpec {
+                argv,
+                verb: None,
+                environment: &[],
+                within,
+                output_max: OUTPUT_MAX,
+            });
+            let stopped = stopped.await?;
+            if !stopped.status.success() {
+                return Err(failed(argv, &stopped.complaint));
+            }
+        } else {
+            let about = |trouble: StoreError| trouble.about(&self.connector.endpoint, "SHUTDOWN");
+            let mut conn = self.connector.open().await.map_err(about)?;
+            let process = conn.process.clone();
+            // The server may be gone before it answers.
+            let _ = conn.ask("SHUTDOWN", within).await;
+            if let Some(process) = process {
+                let gone = timeout(within, process.local.gone()).await;
+                gone.map_err(|_| DriverError::timed_out("SHUTDOWN", within))?;
+            }
+        }
+        let until = Instant::now() + within;
+        while !matches!(self.connector.tcp().await, Err(StoreError::Refused)) {
+            if Instant::now() >= until {
+                return Err(DriverError::timed_out("the stop of the instance", within));
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        Ok(())
+    }
+}
+
+fn failed(argv: &[String], why: &str) -> DriverError {
+    DriverError::Local {
+        what: format!("{} failed", argv.first().map_or("", String::as_str)),
+        why: why.to_owned(),
+    }
+}

@@ -1,0 +1,256 @@
+//! What the agent knows when it chooses a step: what it has just read, and its notes.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tenure_agent::driver::store::Verdict;
+use tenure_core::agent::Observed;
+use tenure_core::{Endpoint, Epoch, Position};
+
+use super::connection::Statement;
+use super::errant::ErrantTransactions;
+use super::gtid::Gtids;
+use super::lineage;
+use super::scheduled_events::Events;
+use super::status::{Replica, Status};
+use super::stuck::Retry;
+use super::tail::Tail;
+
+/// The role that the agent gave the instance last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Role {
+    Primary(Office),
+    Replica,
+}
+
+/// The terms of a primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Office {
+    pub(crate) epoch: Epoch,
+    /// How many replicas must have a commit before it succeeds.
+    pub(crate) acks: u32,
+    /// Whether it took writes before Tenure came, and no replica has acknowledged under its own account yet.
+    pub(crate) is_adopting: bool,
+}
+
+/// Why the GTIDs of an instance do not say what its data are. Only a copy of all data ends this.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Doubt {
+    /// This filter has left transactions out, but the GTIDs include them.
+    Filtered(String),
+    /// Somebody has reset the GTIDs, as `RESET MASTER` does. The server gives the same ones to other transactions.
+    Shrunk,
+}
+
+/// What a restarted agent must still know.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Notes {
+    /// Identifies the server process that was observed last.
+    pub(crate) process: Option<String>,
+    /// Identifies its data in reports to the core. It changes whenever acknowledged commits may be gone.
+    pub(crate) run: u64,
+    pub(crate) role: Option<Role>,
+    pub(crate) doubt: Option<Doubt>,
+    /// GTIDs that this process had some seconds ago.
+    pub(crate) had: String,
+    pub(crate) verdict: Verdict,
+}
+
+impl Notes {
+    pub(crate) fn office(&self) -> Option<Office> {
+        match self.role? {
+            Role::Primary(office) => Some(office),
+            Role::Replica => None,
+        }
+    }
+
+    /// Makes the instance count as a new store.
+    pub(crate) fn next_run(&mut self) {
+        self.run = self.run.wrapping_add(1).max(1);
+    }
+}
+
+/// What the agent knows of the primary that a replica follows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Source {
+    pub(crate) primary: Endpoint,
+    /// The epoch in the primary's data when the replica began to follow.
+    pub(crate) epoch: u64,
+    /// The primary's transactions at that time.
+    pub(crate) from: Gtids,
+    /// The primary's transactions when the agent last compared them with the replica's.
+    pub(crate) compared: Gtids,
+    /// How to recognise what a replica of MariaDB logs by itself meanwhile.
+    pub(crate) strays: ErrantTransactions,
+}
+
+/// What a primary says of itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Primary {
+    pub(crate) status: Status,
+    /// Whether it has an account for this instance.
+    pub(crate) has_account: bool,
+    /// Whether another replica with this instance's `server_id` has thrown it off, and is still attached.
+    pub(crate) has_twin: bool,
+}
+
+/// A connection that reads the binary log, and must not.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Stranger {
+    pub(crate) id: u64,
+    pub(crate) name: String,
+}
+
+/// The operator's settings that steps depend on, and what the agent has found out about this server process.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Terms {
+    /// Where the agent reaches the instance.
+    pub(crate) endpoint: Endpoint,
+    /// The account with which it logs in at its primary.
+    pub(crate) account: String,
+    pub(crate) needs_tls: bool,
+    /// Whether `on_diverged` lets the agent save transactions and copy all data.
+    pub(crate) may_resync: bool,
+    /// Whether a copy of all data keeps the old data.
+    pub(crate) keeps_old_data: bool,
+    pub(crate) link_within: Duration,
+    pub(crate) apply_within: Duration,
+    pub(crate) is_managed: bool,
+    /// Whether the process was restarted or reset, and is not fenced yet.
+    pub(crate) is_fence_due: bool,
+    pub(crate) has_wrong_heartbeat: bool,
+    /// Whether the applier stops again and again at one transaction.
+    pub(crate) is_stuck: bool,
+}
+
+/// What only an observation reads, most of it once a second.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Upkeep {
+    /// The time since the promotion, or else since the agent's start.
+    pub(crate) in_office: Duration,
+    /// Whether the agent has recently disconnected clients. The last statement of that may still take effect.
+    pub(crate) was_cut_off: bool,
+    pub(crate) is_copying: bool,
+    /// How many replicas MySQL must wait for now.
+    pub(crate) count: Option<u64>,
+    pub(crate) deadlock: Option<&'static str>,
+    pub(crate) retry: Option<Retry>,
+    /// The agent's tables that somebody has dropped or changed.
+    pub(crate) broken_tables: Vec<&'static str>,
+    /// Whether this primary has not listed its events yet.
+    pub(crate) has_unlisted_events: bool,
+}
+
+/// A part that the goal does not need stays empty.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Facts {
+    pub(crate) own: Status,
+    pub(crate) notes: Notes,
+    pub(crate) terms: Terms,
+    pub(crate) source: Option<Source>,
+    /// Read after `own`. Otherwise what the replica receives between the two would count as its own.
+    pub(crate) primary: Option<Result<Primary, String>>,
+    /// The statements that repair the agent's accounts, and install the plug-in for copies.
+    pub(crate) setup: Vec<Statement>,
+    /// Read before `own`, so that its position covers all that a detached replica has acknowledged.
+    pub(crate) strangers: Vec<Stranger>,
+    /// The schemas that not every server has. Read only while the data have no epoch.
+    pub(crate) schemas: Option<Vec<String>>,
+    pub(crate) events: Events,
+    /// The GTIDs of a server whose log is empty after a copy, or after an interrupted rewind.
+    pub(crate) lost_position: Option<Gtids>,
+    /// The transactions that only this instance has, once they are saved, with their fork and their GTIDs.
+    pub(crate) tail: Option<((Gtids, Gtids), Tail)>,
+    pub(crate) upkeep: Upkeep,
+}
+
+impl Facts {
+    pub(crate) fn was_primary(&self) -> bool {
+        self.notes.office().is_some()
+    }
+
+    /// How the instance follows. A primary may still have old settings of replication, which do not count.
+    pub(crate) fn replica(&self) -> Option<&Replica> {
+        self.own.replica().filter(|_| !self.was_primary())
+    }
+
+    pub(crate) fn role(&self) -> Observed {
+        match self.own.read_only {
+            false => Observed::Writable,
+            true if self.was_primary() => Observed::Fenced,
+            true => Observed::Following {
+                linked: self.replica().is_some_and(Replica::is_linked),
+            },
+        }
+    }
+
+    /// Whether only attaching again repairs how the replica follows. One that does not acknowledge looks healthy until
+    /// the other replicas are gone. Then every commit hangs.
+    pub(crate) fn is_misattached(&self, replica: &Replica) -> bool {
+        let is_own = replica.user == self.terms.account && replica.by_gtid && !replica.is_denied;
+        let is_secure = replica.verifies || !self.terms.needs_tls;
+        !is_own
+            || !is_secure
+            || self.own.replication.channel.is_some()
+            || !self.own.semi.acknowledges
+            || self.terms.has_wrong_heartbeat
+    }
+
+    /// How the instance follows this primary, if its agent has attached it and it still has something to do.
+    pub(crate) fn attached_to(&self, primary: &Endpoint) -> Option<&Replica> {
+        let replica = self
+            .replica()
+            .filter(|it| it.is_at(primary) && !self.is_misattached(it))?;
+        let has_more = self.own.replication.unapplied().is_some()
+            && !replica.discards_at_start(self.own.dialect);
+        (replica.has_receiver() || has_more).then_some(replica)
+    }
+
+    /// Whether the instance lacks a transaction of its primary, although it has a later one.
+    pub(crate) fn has_hole(&self) -> bool {
+        self.source
+            .as_ref()
+            .is_some_and(|it| self.own.replication.all().has_hole(&it.compared))
+    }
+
+    /// The position, with all received transactions: the instance applies them before it takes writes. None
+    /// if the agent cannot tell to which epoch they belong.
+    pub(crate) fn position(&self) -> Option<Position> {
+        let own = &self.own;
+        if own.replication.unapplied().is_none() {
+            return self.applied_position();
+        }
+        // The instance began to follow only after its primary had written its epoch. So everything beyond
+        // `from` belongs to that epoch.
+        let (source, all) = (
+            self.source.as_ref()?,
+            self.countable(&own.replication.all())?,
+        );
+        all.has_all_of(&source.from)
+            .then(|| lineage::position(source.epoch, &all))?
+    }
+
+    /// The position of a candidate that must serve at once: transactions that are not applied do not count.
+    pub(crate) fn applied_position(&self) -> Option<Position> {
+        self.own
+            .lineage
+            .position(&self.countable(&self.own.data().gtids)?)
+    }
+
+    /// The transactions whose number says how much of the primary's history the instance has. None if no number does.
+    fn countable(&self, gtids: &Gtids) -> Option<Gtids> {
+        let is_doubted = match self.notes.doubt {
+            Some(Doubt::Filtered(_)) => !self.was_primary(),
+            Some(Doubt::Shrunk) => true,
+            None => self.has_hole(),
+        };
+        let counted = match (&self.source, gtids) {
+            // An errant transaction must not make up for one that the replica lacks.
+            (Some(source), Gtids::All(_)) => {
+                gtids.without(&self.own.own_among(gtids).without(&source.compared))
+            }
+            (Some(_) | None, _) => gtids.clone(),
+        };
+        (!is_doubted).then_some(counted)
+    }
+}

@@ -1,0 +1,229 @@
+//! The driver of MariaDB and MySQL: how the agent promotes, fences, pauses and attaches an instance.
+//!
+//! `facts.rs` reads the instance, `plan.rs` chooses each step, and `run.rs` takes it.
+//!
+//! # What it relies on
+//!
+//! * The fence is `read_only` (MySQL: `super_read_only`). Setting it waits for running commits and blocks new
+//!   ones. The agent ends connections that delay it. Writers' accounts must have neither `SUPER` nor `READ
+//!   ONLY ADMIN` (MySQL: `CONNECTION ADMIN`), because these rights write past the fence.
+//! * The server's configuration file sets `read_only`. So a restarted server takes no writes until the agent
+//!   promotes it.
+//! * A position is the epoch written into the data, and the number of transactions (`lineage`, `gtid`). A
+//!   replica counts all transactions that it received, because it acknowledged them. It applies them before
+//!   it takes writes. Before it follows another primary, it applies them or counts as a new store (`plan`).
+//!   It also counts as a new store if anybody else makes it discard them (`relay_log`).
+//! * With `write_acks`, commits wait for replicas: semi-synchronous replication at `AFTER_SYNC`. The timeout
+//!   is the longest possible, so commits never fall back to no wait. The agent sets this before it lets
+//!   writes in, and keeps it while the primary takes writes. Only an adopted primary starts to wait later
+//!   (`plan`). The agent ends a wait only by disconnecting the clients (`fence`, `ack_waits`).
+//! * To stop a replica from acknowledging, the primary locks its account and ends its connection (`accounts`).
+//!   Only then does Tenure's log say that this replica does not count. Only after that may fewer replicas
+//!   acknowledge a commit.
+//! * A server that recovers from a crash with `rpl_semi_sync_slave_enabled` set discards transactions. These
+//!   are the ones that no replica had acknowledged, and nothing saves them. So the agent sets this variable
+//!   only while the server runs.
+//! * The driver fences a restarted server before it reports anything about it. A restarted primary that keeps
+//!   its commits counts as the same store. A restarted replica counts as a new store, because it may have
+//!   lost what it had received.
+
+mod accounts;
+mod ack_waits;
+mod binlog;
+mod checks;
+mod commit_group;
+mod comparison;
+mod connection;
+mod connection_limit;
+mod copy;
+mod dialect;
+mod errant;
+mod exit;
+mod facts;
+mod fence;
+mod gtid;
+mod harmless;
+mod lineage;
+mod lines;
+mod manual;
+mod pause;
+mod plan;
+mod probe;
+mod process;
+mod read;
+mod reclone;
+mod relay_log;
+mod report;
+mod run;
+mod scheduled_events;
+mod semisync;
+mod settings;
+mod status;
+mod stuck;
+mod swap;
+mod tail;
+mod tls;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_agent::driver::reconcile::{Attempt, Goal, Journal, Next, Reconciler, Repair, Store};
+use tenure_agent::driver::store::{Recovery, StoreError, Supervisor, TailSaver};
+use tenure_agent::driver::{ConfigError, DriverError, InstanceAt, Kind, PresenceWatch};
+use tenure_core::agent::Observation;
+use tenure_core::{Endpoint, Epoch, Position};
+use tokio::time::Instant;
+
+use facts::{Facts, Notes};
+use gtid::Gtids;
+use lines::Lines;
+pub use manual::settings_table;
+use plan::Step;
+use settings::Settings;
+
+/// The driver `mysql`, for [`Config::with_stores`](tenure_agent::Config::with_stores).
+pub const KIND: Kind = Kind {
+    name: "mysql",
+    make: |instance, table| Ok(Box::new(Reconciler::new(Mysql::parse(instance, table)?))),
+};
+
+/// How long a server may be silent while its process is busy. One long statement does not silence a
+/// server, because its statements run side by side. So a silent, busy server is short of CPU.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// One instance of MariaDB or MySQL.
+struct Mysql {
+    instance: InstanceAt,
+    settings: Arc<Settings>,
+    lines: Lines,
+    supervisor: Supervisor,
+    journal: Journal<Notes>,
+    /// As primary: the replicas that may be attached. None until the core names them.
+    members: Option<Vec<Endpoint>>,
+    pause: Option<pause::Pause>,
+    waits: ack_waits::AckWaits,
+    /// At a former primary: the successor's epoch, and when the agent must still end the clients' connections.
+    successor: Option<(Epoch, Vec<Instant>)>,
+    earlier: read::Earlier,
+    recovery: Recovery<Gtids>,
+    /// Saves the transactions that only this instance has, by their fork and their GTIDs.
+    saving: TailSaver<(Gtids, Gtids), tail::Tail>,
+    /// Keeps the logs of an instance that has these transactions.
+    keeping: TailSaver<Gtids, PathBuf>,
+    copier: reclone::Copier,
+    checks: checks::Checks,
+}
+
+impl Mysql {
+    fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
+        let settings = Settings::parse(&instance, table)?;
+        let journal = Journal::<Notes>::of(&instance);
+        let notes = journal.notes();
+        let lines = Lines::new(&settings, notes.process.clone());
+        let writer = probe::RowWriter(lines.connector.by(accounts::probe_login(&settings)));
+        let (endpoint, process) = (settings.endpoint.clone(), settings.process.clone());
+        let mut supervisor = Supervisor::new(
+            &instance,
+            endpoint,
+            process,
+            PATIENCE,
+            lines.connector.clone(),
+            writer,
+        );
+        supervisor.managed = notes.role.is_some();
+        Ok(Self {
+            instance,
+            settings: Arc::new(settings),
+            lines,
+            supervisor,
+            members: None,
+            pause: None,
+            waits: ack_waits::AckWaits::default(),
+            successor: None,
+            earlier: read::Earlier::default(),
+            recovery: Recovery::after(notes.run),
+            saving: TailSaver::new("transactions"),
+            keeping: TailSaver::new("logs"),
+            copier: reclone::Copier::default(),
+            checks: checks::Checks::default(),
+            journal,
+        })
+    }
+}
+
+impl Store for Mysql {
+    type Facts = Facts;
+    type Step = Step;
+    type Notes = Notes;
+
+    async fn read(&mut self, goal: &Goal) -> Result<Facts, DriverError> {
+        self.read_for(goal).await
+    }
+
+    fn next_step(facts: &Facts, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
+        plan::next_step(facts, goal, attempt)
+    }
+
+    async fn run(&mut self, step: &Step, facts: &Facts) -> Result<(), DriverError> {
+        self.take(step, facts).await
+    }
+
+    fn told(step: &Step, facts: &Facts) -> Vec<String> {
+        match matches!(step, Step::EndConnections(_)) {
+            true => plan::detached(facts),
+            false => Vec::new(),
+        }
+    }
+
+    fn ended(&mut self, goal: &Goal, result: Result<&Facts, &DriverError>) {
+        let (Goal::Primary { epoch, .. } | Goal::Replica { epoch, .. }) = goal else {
+            return;
+        };
+        self.checks.failed = result.err().map(|error| (error.clone(), Instant::now()));
+        if result.is_err() {
+            return;
+        }
+        self.supervisor.fence_due = false;
+        self.saving.forget();
+        self.keeping.forget();
+        self.journal
+            .note(|notes| notes.verdict = Default::default());
+        if matches!(goal, Goal::Primary { .. }) {
+            self.checks.promoted_at = Some(Instant::now());
+            self.supervisor.probe().turn(Some(*epoch));
+        }
+    }
+
+    async fn fence(&mut self, orderly: bool) -> Result<Option<Position>, DriverError> {
+        self.fence_or_kill(orderly).await
+    }
+
+    async fn sees(&mut self, primary: &Endpoint) -> Result<bool, DriverError> {
+        Ok(self.lines.answers(primary).await)
+    }
+
+    async fn look(&mut self, in_maintenance: bool) -> Result<Facts, Box<Observation>> {
+        self.look_at(in_maintenance).await
+    }
+
+    fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
+        plan::repairs(facts)
+    }
+
+    async fn report(&mut self, facts: Facts, in_maintenance: bool) -> Observation {
+        self.observation(&facts, in_maintenance).await
+    }
+
+    fn journal(&mut self) -> &mut Journal<Notes> {
+        &mut self.journal
+    }
+
+    fn supervisor(&mut self) -> Option<&mut Supervisor> {
+        Some(&mut self.supervisor)
+    }
+
+    fn presence(&mut self) -> PresenceWatch {
+        self.supervisor.presence()
+    }
+}

@@ -1,0 +1,69 @@
+//! Holds writes back for a while: clients wait instead of failing.
+//!
+//! A separate connection holds the global read lock, and the lock ends with that connection. So the instance
+//! takes writes again when the time is over, or when the agent ends.
+
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep_until};
+
+use super::connection::{Connection, StoreError};
+use super::lines::Lines;
+
+/// The connection of a pause also holds this named lock. So each reading shows a pause, also one that was abandoned.
+pub(crate) const PAUSE_LOCK: &str = "tenure-pause";
+
+/// A pause. It holds the read lock until somebody takes the connection, or until the time is over.
+#[derive(Debug)]
+pub(crate) struct Pause {
+    give_back: oneshot::Sender<()>,
+    holding: JoinHandle<Option<Connection>>,
+}
+
+impl Pause {
+    fn new(conn: Connection, until: Instant) -> Self {
+        let (give_back, asked) = oneshot::channel();
+        let holding = tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                // Dropping the pause also ends it.
+                asked = asked => asked.ok().map(|()| conn),
+                () = sleep_until(until) => None,
+            }
+        });
+        Self { give_back, holding }
+    }
+
+    /// Holds writes back for `lasting` at most.
+    pub(crate) async fn begin(lines: &mut Lines, lasting: Duration) -> Result<Self, StoreError> {
+        let until = Instant::now() + lasting;
+        let mut conn = lines.connector.open().await?;
+        // The server ends an idle connection itself, in case that it does not hear of the agent's end.
+        let seconds = lasting.as_secs() + 1;
+        let naming =
+            format!("SET SESSION wait_timeout = {seconds}; DO GET_LOCK('{PAUSE_LOCK}', 0)");
+        conn.ask(&naming, lines.within).await?;
+        // A lock that waits behind a long statement already blocks everybody else. So give up before the
+        // pause is over.
+        let within = (lasting / 2).max(lines.within.min(lasting));
+        if let Err(trouble) = conn.ask("FLUSH TABLES WITH READ LOCK", within).await {
+            let _at_the_resume = lines.end(&[conn.id().into()]).await;
+            return Err(trouble);
+        }
+        Ok(Self::new(conn, until))
+    }
+
+    /// Runs a statement while the lock is held, so that no write comes in between. Then ends the pause. False if the
+    /// time was over, or if that failed. The lock then ends with its connection.
+    pub(crate) async fn end_with(self, last: &str, within: Duration) -> bool {
+        // This fails if the time is over.
+        let _over = self.give_back.send(());
+        let Ok(Some(mut conn)) = self.holding.await else {
+            return false;
+        };
+        let text = format!("{last}; UNLOCK TABLES; DO RELEASE_LOCK('{PAUSE_LOCK}')");
+        conn.ask(&text, within).await.is_ok()
+    }
+}

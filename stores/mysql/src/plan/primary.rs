@@ -1,0 +1,143 @@
+//! The steps towards a primary, and towards its list of members.
+//!
+//! An *adopted* primary already serves, with replicas that an operator has attached by another account. Suppose that
+//! its commits waited for replicas at once. A waiting commit could still reach such a replica. When the replica
+//! attaches again, it already has the commit, and never acknowledges it. So this commit would wait forever, and all
+//! commits behind it too. Therefore commits begin to wait while the agent holds writes back. The agent lets writes in
+//! when the first replica acknowledges.
+
+use std::time::Duration;
+
+use tenure_agent::driver::reconcile::{Attempt, Next};
+use tenure_core::Epoch;
+use tenure_core::agent::ActionResult;
+
+use super::{Step, await_applied, reset, still_applying};
+use crate::dialect::Dialect;
+use crate::facts::{Doubt, Facts, Office};
+
+/// How long the agent holds writes back until a replica acknowledges. Commits would wait for that replica anyway.
+pub(super) const ADOPTION_PAUSE: Duration = Duration::from_secs(5);
+/// How often one action ends the connections of replicas that keep reconnecting.
+const DETACHES_MAX: usize = 8;
+
+pub(super) fn as_primary(
+    facts: &Facts,
+    epoch: Epoch,
+    acks: u32,
+    attempt: &Attempt<Step>,
+) -> Next<Step> {
+    let own = &facts.own;
+    if own.dialect == Dialect::MariaDb && acks > 1 {
+        // The leader would count on more acknowledgements than commits wait for. So take no writes.
+        return match facts.was_primary() && !own.read_only {
+            true => Next::Step(Step::Close { gently: true }),
+            false => Next::Held(format!(
+                "write_acks is {acks}, but MariaDB can wait for only one replica: set write_acks to 1"
+            )),
+        };
+    }
+    if facts.notes.doubt == Some(Doubt::Shrunk) {
+        return Next::Held(
+            "its GTID set was reset, so no replica could follow it: fail over to another instance"
+                .to_owned(),
+        );
+    }
+    if let Some(next) = applying_all(facts, attempt) {
+        return next;
+    }
+    if own.pause().is_some() {
+        return Next::Step(Step::Resume);
+    }
+    let setup = [own.semi.installing(), facts.setup.clone()].concat();
+    if !setup.is_empty() {
+        return Next::Step(Step::RunUnlogged(setup));
+    }
+    if epoch == Epoch(1)
+        && !own.replication.done.is_empty()
+        && facts.schemas.as_ref().is_some_and(Vec::is_empty)
+    {
+        return reset(epoch);
+    }
+    let is_new =
+        facts.notes.role.is_none() || facts.notes.office().is_some_and(|it| it.is_adopting);
+    let office = Office {
+        epoch,
+        acks,
+        is_adopting: is_new && acks > 0 && !own.read_only,
+    };
+    let is_unsafe = match acks {
+        0 => own.semi.enabled,
+        _ => !office.is_adopting && own.semi.gap(acks).is_some(),
+    };
+    // An instance that takes writes stays open. Closing it would fail clients' writes. Switching the wait off would
+    // report success for commits that still wait for a replica.
+    Next::Step(match () {
+        () if own.read_only => Step::Open(office),
+        () if !own.lineage.has(epoch.0) => Step::WriteEpoch(office),
+        // A wait that has fallen back to asynchronous starts again only with writes kept out.
+        () if own.offline
+            || (is_unsafe && attempt.taken.contains(&Step::WaitForReplicas(office))) =>
+        {
+            Step::Close { gently: true }
+        }
+        () if is_unsafe => Step::WaitForReplicas(office),
+        () if facts.notes.office() != Some(office) => Step::Assume(office),
+        () => return Next::Reached(ActionResult::Done),
+    })
+}
+
+/// What a replica must do until it has applied all that it has acknowledged. None once it has.
+fn applying_all(facts: &Facts, attempt: &Attempt<Step>) -> Option<Next<Step>> {
+    let own = &facts.own;
+    let replica = own.replica()?;
+    if replica.has_receiver() {
+        return Some(Next::Step(Step::StopReceiver));
+    }
+    own.replication.unapplied()?;
+    if !replica.applies && replica.apply_error.is_empty() && !replica.discards_at_start(own.dialect)
+    {
+        return Some(Next::Step(Step::StartApplier(None)));
+    }
+    // Without any progress in two waits, a client probably holds a lock.
+    let done = own.replication.done.count();
+    let idle_waits = attempt.count(|it| matches!(it, Step::AwaitApplied(_, then) if *then == done));
+    if idle_waits == 2 && !attempt.taken.contains(&Step::EndClients) {
+        return Some(Next::Step(Step::EndClients));
+    }
+    Some(
+        await_applied(facts, attempt, facts.terms.apply_within)
+            .map_or_else(|| still_applying(facts), Next::Step),
+    )
+}
+
+/// To stop a replica from acknowledging, the agent locks its account and ends its connection. The goal is reached only
+/// after the connection is gone, so no acknowledgement can follow.
+pub(super) fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {
+    let own = &facts.own;
+    if !facts.setup.is_empty() {
+        return Next::Step(Step::RunUnlogged(facts.setup.clone()));
+    }
+    if let Some(office) = facts
+        .notes
+        .office()
+        .filter(|it| it.is_adopting && own.semi.gap(it.acks).is_some())
+    {
+        return Next::Step(match own.pause() {
+            None => Step::Pause(ADOPTION_PAUSE),
+            Some(_) => Step::WaitForReplicas(office),
+        });
+    }
+    if facts.strangers.is_empty() {
+        return Next::Reached(ActionResult::Permits(facts.position()));
+    }
+    if attempt.count(|it| matches!(it, Step::EndConnections(_))) < DETACHES_MAX {
+        return Next::Step(Step::EndConnections(
+            facts.strangers.iter().map(|it| it.id).collect(),
+        ));
+    }
+    let names = Vec::from_iter(facts.strangers.iter().map(|it| it.name.as_str())).join(", ");
+    Next::NotYet(format!(
+        "detaching {names}: it is still attached, or reconnects each time by another account"
+    ))
+}

@@ -1,0 +1,195 @@
+//! Restores what the agent relies on and what people can change by hand.
+//!
+//! Without this, some changes would show only at the next failover, when it is too late. Examples are a
+//! password that expires, and an event that still runs at a former primary.
+
+use std::time::Duration;
+
+use tenure_agent::driver::reconcile::Repair;
+
+use super::Step;
+use super::primary::ADOPTION_PAUSE;
+use crate::connection::Statement;
+use crate::dialect::Dialect;
+use crate::facts::{Facts, Office};
+use crate::{accounts, lineage, manual};
+
+/// How long commits of an adopted primary succeed without replicas, if the leader does not name the replicas.
+const ALONE_FOR: Duration = Duration::from_secs(10);
+/// Upkeep would delay clients while a new primary waits for its first replica. So it waits for this long.
+const SETTLES_WITHIN: Duration = Duration::from_secs(1);
+
+impl Facts {
+    /// Whether only the repairs of the fence may run now.
+    pub(crate) fn is_busy(&self) -> bool {
+        let is_new = !self.own.read_only
+            && self.own.semi.clients == 0
+            && self.upkeep.in_office < SETTLES_WITHIN;
+        is_new || self.own.pause().is_some() || self.upkeep.is_copying
+    }
+}
+
+fn run(what: &str, text: impl Into<String>) -> Repair<Step> {
+    Repair::new(
+        "the agent cannot repair it",
+        Step::Run(vec![Statement::new(what, text)]),
+    )
+}
+
+/// One sentence for each stranger. An adoption detaches the operator's own replicas, which is no news.
+pub(crate) fn detached(facts: &Facts) -> Vec<String> {
+    let is_adopting = facts.notes.office().is_some_and(|it| it.is_adopting);
+    let names = facts.strangers.iter().map(|it| it.name.as_str());
+    let names = names.filter(|it| !is_adopting && !it.starts_with(accounts::REPLICA_PREFIX));
+    // The port would make a new sentence of each reconnection.
+    let names = names.map(|it| it.rsplit_once(':').map_or(it, |it| it.0));
+    let advice = "if this client only reads the binary log, add its account to `readers`";
+    names
+        .map(|name| format!("detached {name}: only members may acknowledge; {advice}"))
+        .collect()
+}
+
+pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
+    let own = &facts.own;
+    if facts.terms.is_fence_due {
+        return vec![
+            Repair::new("it was restarted or reset, and is not fenced", Step::Fence).of_fence(),
+        ];
+    }
+    if !facts.terms.is_managed {
+        return Vec::new();
+    }
+    let mut repairs = Vec::new();
+    let office = facts.notes.office().filter(|_| !own.read_only);
+    if let Some(office) = office {
+        repairs.extend(of_the_wait(facts, office).into_iter().map(Repair::of_fence));
+    }
+    if !facts.strangers.is_empty() {
+        let step = Step::EndConnections(facts.strangers.iter().map(|it| it.id).collect());
+        repairs.push(
+            Repair::new("replicas that are not members may acknowledge", step)
+                .of_fence()
+                .telling(detached(facts)),
+        );
+    }
+    // Let clients in only if the instance is read-only or commits wait. Otherwise a commit would succeed without a replica.
+    let is_safe = own.read_only || office.is_some_and(|it| own.semi.gap(it.acks).is_none());
+    if let Some(let_in) = own
+        .dialect
+        .let_in()
+        .filter(|_| own.offline && is_safe && facts.upkeep.was_cut_off)
+    {
+        repairs.push(run("letting clients in after a fence", let_in).of_fence());
+    }
+    if !facts.is_busy() {
+        repairs.extend(of_upkeep(facts, office));
+    }
+    repairs
+}
+
+/// Keeps the commits of a primary waiting for replicas. A primary that this closes needs a new promotion.
+fn of_the_wait(facts: &Facts, office: Office) -> Vec<Repair<Step>> {
+    const TROUBLE: &str = "commits may succeed without a replica";
+    let (own, upkeep) = (&facts.own, &facts.upkeep);
+    let steps = match (own.semi.gap(office.acks), office.is_adopting) {
+        (Some(_), true) if upkeep.in_office < ALONE_FOR => Vec::new(),
+        (Some(_), true) => vec![Step::PauseAndWait(ADOPTION_PAUSE, office)],
+        (None, true) if own.semi.clients == 0 && own.pause().is_some() => Vec::new(),
+        (None, true) => vec![
+            Step::Resume,
+            Step::Assume(Office {
+                is_adopting: false,
+                ..office
+            }),
+        ],
+        (Some(gap), false) => {
+            return vec![
+                Repair::new(TROUBLE, Step::Close { gently: true })
+                    .telling([format!("writes were blocked: {gap}")]),
+            ];
+        }
+        (None, false) => {
+            let count = upkeep.count.filter(|it| *it != own.semi.count);
+            let count = count.map(|it| {
+                run(
+                    "setting how many replicas commits wait for",
+                    own.semi.counting(it),
+                )
+            });
+            let ending = upkeep.deadlock.map(|why| {
+                Repair::new(why, Step::Close { gently: false })
+                    .telling([format!("the agent has ended the commits: {why}")])
+            });
+            return count.into_iter().chain(ending).collect();
+        }
+    };
+    steps
+        .into_iter()
+        .map(|step| Repair::new(TROUBLE, step))
+        .collect()
+}
+
+fn of_upkeep(facts: &Facts, office: Option<Office>) -> Vec<Repair<Step>> {
+    let own = &facts.own;
+    let mut repairs = Vec::new();
+    for (name, wanted) in manual::to_repair(own) {
+        repairs.push(run(
+            &format!("setting {name}"),
+            format!("SET GLOBAL {name} = {wanted}"),
+        ));
+    }
+    if !facts.setup.is_empty() {
+        repairs.push(Repair::new(
+            "the agent's accounts are not in order",
+            Step::RunUnlogged(facts.setup.clone()),
+        ));
+    }
+    if let Some(retry) = &facts.upkeep.retry {
+        repairs.push(Repair::new(
+            "replication has stopped",
+            Step::StartApplier(retry.account.clone()),
+        ));
+    }
+    if own.read_only {
+        let off = facts.events.turning_off();
+        repairs.extend(off.map(|(trouble, off)| Repair::new(trouble, Step::RunUnlogged(off))));
+        if own.dialect == Dialect::MySql && !own.sealed {
+            repairs.push(run("the switch to super-read-only", own.dialect.close()));
+        }
+    }
+    let Some(office) = office else {
+        return repairs;
+    };
+    // Otherwise somebody could start that replication again.
+    if own.replica().is_some() {
+        repairs.push(run(
+            "removing old replication settings",
+            own.dialect.forget_primary(),
+        ));
+    }
+    // Without its tables the probe fails, and no position is known.
+    if !facts.upkeep.broken_tables.is_empty() {
+        let drops: String = facts
+            .upkeep
+            .broken_tables
+            .iter()
+            .map(|it| format!("DROP TABLE IF EXISTS tenure.{it}; "))
+            .collect();
+        let epoch = lineage::written_by(office.epoch, &own.replication.done);
+        repairs.push(run(
+            "creating the agent's tables again",
+            format!("{drops}{}; {epoch}", lineage::TABLES),
+        ));
+    }
+    repairs.extend(
+        facts
+            .events
+            .turning_on()
+            .map(|(trouble, on)| Repair::new(trouble, Step::Run(on))),
+    );
+    let listing = facts.events.listing(facts.upkeep.has_unlisted_events);
+    repairs.extend(
+        listing.map(|it| Repair::new("a failover would leave events off", Step::ListEvents(it))),
+    );
+    repairs
+}

@@ -1,0 +1,412 @@
+//! Reads the facts for a goal or an observation, and compares each reading with the earlier ones.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use tenure_agent::driver::DriverError;
+use tenure_agent::driver::reconcile::Goal;
+use tenure_agent::driver::store::{Every, OnDiverged};
+use tenure_core::{Endpoint, Epoch};
+use tokio::time::Instant;
+
+use super::accounts::{self, replica_user};
+use super::comparison::compare;
+use super::connection::{Statement, rows};
+use super::dialect::Dialect;
+use super::errant::ErrantTransactions;
+use super::facts::{Doubt, Facts, Primary, Source, Stranger, Terms, Upkeep};
+use super::gtid::Gtids;
+use super::lines::On;
+use super::plan::{COPY, REWIND};
+use super::relay_log::RelayLog;
+use super::scheduled_events::Events;
+use super::status::Status;
+use super::stuck::Stuck;
+use super::{Mysql, swap};
+
+/// How often the journal gets the instance's GTIDs.
+const NOTE_GTIDS_EVERY: Duration = Duration::from_secs(10);
+/// For this long after an attach, a reading does not ask the primary again.
+const COMPARED_FOR: Duration = Duration::from_millis(250);
+/// How long one read waits for a running copy of the data.
+const COPY_PATIENCE: Duration = Duration::from_millis(500);
+/// How long a client's pool may still reconnect to a former primary by a cached address. Java caches one for 30 s.
+const CACHES_LAST: Duration = Duration::from_secs(35);
+const ATTACHED: &str = "SELECT ID AS id, USER AS user, HOST AS host FROM information_schema.PROCESSLIST \
+                        WHERE COMMAND LIKE 'Binlog Dump%'";
+const SCHEMAS: &str = "SELECT SCHEMA_NAME AS name FROM information_schema.SCHEMATA \
+                       WHERE SCHEMA_NAME NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
+
+/// What earlier readings of this server process have shown.
+#[derive(Debug, Default)]
+pub(crate) struct Earlier {
+    pub(crate) source: Option<Source>,
+    pub(crate) attached_at: Option<Instant>,
+    relay_log: RelayLog,
+    pub(crate) stuck: Option<Stuck>,
+    /// The applied transactions at the previous reading, and at the previous observation.
+    done: Option<Gtids>,
+    pub(crate) done_when_observed: Option<Gtids>,
+    noting: Every,
+    /// Whether the node was in maintenance at the latest observation.
+    pub(crate) in_maintenance: bool,
+}
+
+impl Mysql {
+    /// Puts the notes beside a reading, after it has noted what the reading shows to be lost.
+    pub(crate) fn facts(&mut self, own: Status) -> Facts {
+        let is_replica = self.journal.notes().office().is_none();
+        if is_replica && self.earlier.relay_log.has_lost(&own.replication) {
+            tracing::info!("the replica has discarded its relay log");
+            self.journal.note(|notes| notes.next_run());
+        }
+        if self.supervisor.managed {
+            self.check_gtids(&own);
+            // The next run of the server may have no filter.
+            if let Some(filter) = own
+                .replica()
+                .filter(|_| is_replica)
+                .and_then(|it| it.filter.clone())
+            {
+                self.journal
+                    .note(|notes| notes.doubt = Some(Doubt::Filtered(filter)));
+            }
+        }
+        self.earlier.stuck = Stuck::after(self.earlier.stuck.take(), &own.replication);
+        let settings = &self.settings;
+        Facts {
+            notes: self.journal.notes().clone(),
+            terms: Terms {
+                endpoint: settings.endpoint.clone(),
+                account: replica_user(&self.instance.endpoint),
+                needs_tls: settings.tls.is_some(),
+                may_resync: settings.on_diverged == OnDiverged::SaveAndResync,
+                keeps_old_data: own.dialect == Dialect::MariaDb && settings.reclone.is_none(),
+                link_within: settings.link_within,
+                apply_within: settings.apply_within,
+                is_managed: self.supervisor.managed,
+                is_fence_due: self.supervisor.fence_due,
+                has_wrong_heartbeat: self.checks.has_wrong_heartbeat,
+                is_stuck: self.earlier.stuck.is_some(),
+            },
+            source: self.earlier.source.clone(),
+            primary: None,
+            setup: Vec::new(),
+            strangers: Vec::new(),
+            schemas: None,
+            events: Events::default(),
+            lost_position: None,
+            tail: self.saving.saved(),
+            upkeep: Upkeep::default(),
+            own,
+        }
+    }
+
+    /// Whether the instance lacks transactions that it had at an earlier reading.
+    pub(crate) fn has_shrunk(&self, own: &Status) -> bool {
+        let noted = || Gtids::read(own.dialect, &self.journal.notes().had);
+        let before = self.earlier.done.clone().or_else(noted);
+        before.is_some_and(|it| own.replication.done.has_shrunk(&it))
+    }
+
+    /// Notices that somebody has reset the GTIDs. The agent's own resets do not count.
+    fn check_gtids(&mut self, own: &Status) {
+        if self.journal.open().is_some() {
+            self.earlier.done = None;
+            return self.journal.note(|notes| notes.had.clear());
+        }
+        let (done, has_shrunk) = (&own.replication.done, self.has_shrunk(own));
+        self.earlier.done = Some(done.clone());
+        if has_shrunk {
+            tracing::warn!(%done, "the server's GTID set has shrunk");
+            // In maintenance an operator may restore a backup, together with its GTIDs.
+            let is_restored = self.earlier.in_maintenance && own.read_only;
+            self.supervisor.fence_due |= !is_restored;
+            self.journal.note(|notes| {
+                notes.doubt = notes
+                    .doubt
+                    .take()
+                    .or((!is_restored).then_some(Doubt::Shrunk));
+                notes.next_run();
+            });
+        }
+        if has_shrunk || self.earlier.noting.is_due(NOTE_GTIDS_EVERY) {
+            self.journal.note(|notes| notes.had = done.to_string());
+        }
+    }
+
+    /// Waits for a running copy, and notes its end.
+    pub(crate) async fn await_copy(&mut self, patience: Duration) -> Result<bool, DriverError> {
+        let copied = self.copier.wait(patience).await;
+        match &copied {
+            Ok(true) => self.note_new_data(),
+            Ok(false) | Err(DriverError::UnderWay { .. }) => {}
+            // So the next attempt counts as a second one.
+            Err(_) => self.journal.close(),
+        }
+        copied
+    }
+
+    /// Whether the data were replaced unseen: by an operator with a new server, or by the copy of an earlier agent.
+    pub(crate) fn has_new_data(&self, own: &Status) -> bool {
+        let was_copying =
+            self.journal.open().is_some_and(|it| it.what == COPY) && self.copier.told().is_none();
+        let is_copied = || swap::copied_up_to(Path::new(own.values.text("datadir"))).is_some();
+        (was_copying && own.replication.done.is_empty() && is_copied())
+            || (self.journal.notes().doubt.is_some()
+                && own.lineage.epoch().is_none()
+                && own.replica().is_none())
+    }
+
+    pub(crate) fn note_new_data(&mut self) {
+        self.earlier = Earlier::default();
+        self.saving.forget();
+        self.journal.close();
+        self.journal.note(|notes| {
+            (notes.doubt, notes.had) = (None, String::new());
+            notes.next_run();
+        });
+    }
+
+    pub(crate) async fn read_for(&mut self, goal: &Goal) -> Result<Facts, DriverError> {
+        if let Goal::Replica { epoch, .. } = goal {
+            self.leave_office(*epoch);
+            if self.await_copy(COPY_PATIENCE).await? {
+                return Err(DriverError::UnderWay {
+                    what: "all data is copied, and the instance starts".to_owned(),
+                });
+            }
+        }
+        let dialect = self.lines.dialect().await;
+        let dialect =
+            dialect.map_err(|trouble| self.lines.about("the query for its version", trouble))?;
+        let (mut setup, mut strangers) = (Vec::new(), Vec::new());
+        if let Goal::Members(members) = goal {
+            self.members = Some(members.values().cloned().collect());
+            setup = self.read_setup(dialect, false).await?;
+            strangers = self.read_strangers(dialect).await?;
+        } else if matches!(goal, Goal::Primary { .. }) && !self.checks.is_set_up {
+            setup = self.read_setup(dialect, false).await?;
+        }
+        let own = self.lines.status(On::Acting, dialect).await;
+        let own = own.map_err(|trouble| self.lines.about("the query for its state", trouble))??;
+        let mut facts = Facts {
+            setup,
+            strangers,
+            ..self.facts(own)
+        };
+        if matches!(goal, Goal::Primary { .. } | Goal::Replica { .. })
+            && facts.own.lineage.epoch().is_none()
+        {
+            let answers = self.lines.send("looking for data", SCHEMAS).await?;
+            facts.schemas = Some(
+                rows(&answers, 0)
+                    .iter()
+                    .map(|row| row.text("name").to_owned())
+                    .collect(),
+            );
+        }
+        match goal {
+            Goal::Primary { .. } | Goal::Detached | Goal::Measured => {
+                self.recovery.check_reported(facts.notes.run)?
+            }
+            Goal::Replica { epoch, primary } => {
+                self.read_as_replica(&mut facts, *epoch, primary).await?
+            }
+            Goal::Members(_) | Goal::Paused(_) | Goal::Resumed => {}
+        }
+        Ok(facts)
+    }
+
+    fn leave_office(&mut self, successor: Epoch) {
+        self.supervisor.probe().turn(None);
+        self.members = None;
+        if self.journal.notes().office().is_some()
+            && self.successor.as_ref().is_none_or(|it| it.0 != successor)
+        {
+            self.successor = Some((
+                successor,
+                vec![Instant::now(), Instant::now() + CACHES_LAST],
+            ));
+        }
+    }
+
+    async fn read_as_replica(
+        &mut self,
+        facts: &mut Facts,
+        epoch: Epoch,
+        primary: &Endpoint,
+    ) -> Result<(), DriverError> {
+        let own = &facts.own;
+        if own.replication.done.is_empty() {
+            let rewind = self.journal.open().filter(|it| it.what == REWIND);
+            let fork = rewind.and_then(|it| Gtids::read(own.dialect, &it.detail));
+            facts.lost_position =
+                fork.or_else(|| swap::copied_up_to(Path::new(own.values.text("datadir"))));
+        }
+        if facts.was_primary() {
+            facts.events = Events::of(&mut self.lines, own.dialect).await?;
+        }
+        let is_attached = facts.attached_to(primary).is_some();
+        let knows_source = facts
+            .source
+            .as_ref()
+            .is_some_and(|it| it.epoch >= epoch.0 && it.primary == *primary);
+        if is_attached
+            && knows_source
+            && self
+                .earlier
+                .attached_at
+                .is_some_and(|at| at.elapsed() < COMPARED_FOR)
+        {
+            return Ok(());
+        }
+        let theirs = self.read_primary(own, primary).await;
+        if is_attached {
+            self.forget_other_source(epoch, primary);
+            let theirs = theirs
+                .as_ref()
+                .ok()
+                .map(|it| &it.status)
+                .filter(|it| !it.read_only);
+            let is_shared = |it: &&Status| {
+                compare(own.dialect, &own.data(), &it.data()).is_some_and(|it| it.own.is_empty())
+            };
+            if let Some(theirs) = theirs.filter(is_shared) {
+                self.note_source(own, primary, theirs);
+            }
+        }
+        facts.primary = Some(theirs.map_err(|error| error.to_string()));
+        Ok(())
+    }
+
+    /// Forgets an earlier primary. Otherwise transactions of the new primary would count towards the earlier epoch, and
+    /// a failover would pass over the replica that has most of them.
+    pub(crate) fn forget_other_source(&mut self, epoch: Epoch, primary: &Endpoint) {
+        self.earlier
+            .source
+            .take_if(|it| it.epoch < epoch.0 || it.primary != *primary);
+    }
+
+    /// Records the epoch of the transactions that the instance receives from now on.
+    pub(crate) fn note_source(&mut self, own: &Status, primary: &Endpoint, theirs: &Status) {
+        let data = theirs.data();
+        self.recovery.aim_at(data.gtids.clone());
+        let known = self
+            .earlier
+            .source
+            .take()
+            .filter(|it| Some(it.epoch) == data.lineage.epoch());
+        self.earlier.source = data.lineage.epoch().map(|epoch| Source {
+            primary: primary.clone(),
+            epoch,
+            from: known.map_or(data.gtids.clone(), |it| it.from),
+            strays: ErrantTransactions::beyond(&data, own.server_id()),
+            compared: data.gtids.clone(),
+        });
+    }
+
+    async fn read_primary(
+        &mut self,
+        own: &Status,
+        primary: &Endpoint,
+    ) -> Result<Primary, DriverError> {
+        let about = |trouble: super::StoreError| trouble.about(primary, "the agent's request");
+        let status = self
+            .lines
+            .status(On::Other(primary), own.dialect)
+            .await
+            .map_err(about)??;
+        let user = replica_user(&self.instance.endpoint);
+        let mut text = format!("SELECT 1 FROM mysql.user WHERE User = '{user}'");
+        if own
+            .replica()
+            .is_some_and(|it| it.failed_with("same server_uuid/server_id"))
+        {
+            text = format!("{text}; {}", own.dialect.replicas());
+        }
+        let answers = self
+            .lines
+            .ask(On::Other(primary), &text)
+            .await
+            .map_err(about)?;
+        Ok(Primary {
+            status,
+            has_account: !rows(&answers, 0).is_empty(),
+            has_twin: rows(&answers, 1)
+                .iter()
+                .any(|it| it.number("server_id") == Some(own.server_id().into())),
+        })
+    }
+
+    fn member_accounts(&self) -> Option<BTreeSet<String>> {
+        Some(self.members.as_ref()?.iter().map(replica_user).collect())
+    }
+
+    pub(crate) async fn read_setup(
+        &mut self,
+        dialect: Dialect,
+        has_old_password: bool,
+    ) -> Result<Vec<Statement>, DriverError> {
+        let members = self.member_accounts();
+        let mut setup = accounts::repairs(
+            &mut self.lines,
+            &self.settings,
+            dialect,
+            members.as_ref(),
+            has_old_password,
+        )
+        .await?;
+        // Both ends of a copy need the plug-in. A primary whose commits wait could not install it then.
+        if dialect == Dialect::MySql && !self.checks.is_set_up {
+            let text = "SELECT 1 FROM information_schema.PLUGINS WHERE PLUGIN_NAME = 'clone'";
+            if rows(&self.lines.send("looking for a plug-in", text).await?, 0).is_empty() {
+                setup.push(Statement::new(
+                    "INSTALL PLUGIN",
+                    "INSTALL PLUGIN clone SONAME 'mysql_clone.so'",
+                ));
+            }
+        }
+        self.checks.is_set_up |= setup.is_empty();
+        Ok(setup)
+    }
+
+    /// The connections of replicas that are no members. None of them while the members are unknown.
+    ///
+    /// A reader that acknowledges would let commits succeed that no member has. So if more connections acknowledge
+    /// than members are attached, readers count as strangers too.
+    pub(crate) async fn read_strangers(
+        &mut self,
+        dialect: Dialect,
+    ) -> Result<Vec<Stranger>, DriverError> {
+        let Some(members) = self.member_accounts() else {
+            return Ok(Vec::new());
+        };
+        let answers = self
+            .lines
+            .send("listing the attached replicas", ATTACHED)
+            .await?;
+        let (own, others): (Vec<_>, Vec<_>) = rows(&answers, 0)
+            .iter()
+            .partition(|it| members.contains(it.text("user")));
+        let is_reader = |user: &str| self.settings.readers.iter().any(|it| it == user);
+        let mut may_read = true;
+        if others.iter().any(|it| is_reader(it.text("user"))) {
+            let status = self.lines.status(On::Acting, dialect).await;
+            let status = status
+                .map_err(|trouble| self.lines.about("the query for its state", trouble))??;
+            may_read = usize::try_from(status.semi.clients).is_ok_and(|it| it <= own.len());
+        }
+        let strangers = others
+            .into_iter()
+            .filter(|it| !(may_read && is_reader(it.text("user"))));
+        let stranger = |it: &super::connection::Row| {
+            Some(Stranger {
+                id: it.number("id")?,
+                name: format!("{} of {}", it.text("user"), it.text("host")),
+            })
+        };
+        Ok(strangers.filter_map(stranger).collect())
+    }
+}

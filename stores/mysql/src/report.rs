@@ -1,0 +1,477 @@
+//! Observes an instance, and says what the core must know of it: its role, its health, and its problems.
+
+use std::path::Path;
+use std::time::Duration;
+
+use tenure_agent::driver::DriverError;
+use tenure_agent::driver::store::{StoreError, warn};
+use tenure_core::agent::{Observation, Observed};
+use tenure_core::{Attributes, Health, Note, Presence};
+use tokio::time::Instant;
+
+use super::checks::{self, Checks};
+use super::connection::at_login;
+use super::dialect::Dialect;
+use super::facts::{Doubt, Facts, Role};
+use super::gtid::BinlogState;
+use super::lines::On;
+use super::plan::{COPY, filtered};
+use super::process::is_same;
+use super::scheduled_events::Events;
+use super::status::{Replica, Status};
+use super::{Mysql, accounts, manual, probe, swap};
+
+/// How often the agent reads the tables of accounts and events. It compares variables at each observation.
+const CATALOG_EVERY: Duration = Duration::from_secs(1);
+/// How long after a fence its last statement may still take effect.
+const CUT_OFF_FOR: Duration = Duration::from_secs(5);
+/// How long an instance counts as failing if only an operator can help. After that the leader lets it try again.
+const HELD_FOR: Duration = Duration::from_secs(60);
+/// The longest value of an attribute, in characters. With a longer one the agent would report no attribute at all.
+const VALUE_MAX: usize = 1_000;
+const SEMI_SYNC_IN_FILE: &str = "its configuration file sets rpl_semi_sync_slave_enabled: remove that line, or a restart \
+    after a crash can discard transactions";
+
+impl Mysql {
+    pub(crate) async fn look_at(
+        &mut self,
+        in_maintenance: bool,
+    ) -> Result<Facts, Box<Observation>> {
+        self.supervisor.probe();
+        if let Err(error @ (DriverError::Local { .. } | DriverError::Refused { .. })) =
+            self.await_copy(Duration::ZERO).await
+        {
+            tracing::warn!(%error, "cannot copy all data");
+        }
+        let run = self.journal.notes().run;
+        let seen = match self.read_status().await {
+            Ok(Ok(own)) => return Ok(self.answered(own, in_maintenance).await),
+            Ok(Err(error)) => {
+                self.supervisor
+                    .unanswered(run, Presence::Running, &error.to_string())
+            }
+            Err(StoreError::Refused) => self.gone(in_maintenance).await,
+            Err(trouble) => self.supervisor.unseen(run, &at_login(trouble)),
+        };
+        self.supervisor.saw(&seen, None);
+        Err(Box::new(seen))
+    }
+
+    async fn read_status(&mut self) -> Result<Result<Status, DriverError>, StoreError> {
+        let conn = match self.lines.watching.take() {
+            Some(conn) => conn,
+            None => self.lines.connector.open().await?,
+        };
+        let dialect = self.lines.watching.insert(conn).dialect;
+        self.lines.status(On::Watching, dialect).await
+    }
+
+    /// Reports that the process is gone, because its port refuses connections.
+    async fn gone(&mut self, in_maintenance: bool) -> Observation {
+        self.supervisor.note_exit();
+        self.waits.end_lingering().await;
+        // The instance must not run while its data is replaced.
+        if self.copier.told().is_none() && !in_maintenance {
+            if let Some(copy) = self.journal.open().filter(|it| it.what == COPY) {
+                swap::undo_half_a_swap(Path::new(&copy.detail));
+            }
+            self.supervisor.start_if_due().await;
+        }
+        self.supervisor.exited()
+    }
+
+    async fn answered(&mut self, own: Status, in_maintenance: bool) -> Facts {
+        self.supervisor.note_running();
+        self.note_process(&own);
+        if self.has_new_data(&own) {
+            self.note_new_data();
+        }
+        (self.checks.is_durable, self.earlier.in_maintenance) =
+            (Some(manual::is_durable(&own)), in_maintenance);
+        self.checks.read_log_filter(&mut self.lines, &own).await;
+        if own.read_only && own.replica().is_some_and(Replica::is_linked) && self.supervisor.managed
+        {
+            self.journal.note(|notes| notes.role = Some(Role::Replica));
+        }
+        let mut facts = self.facts(own);
+        facts.upkeep.in_office = self
+            .checks
+            .promoted_at
+            .get_or_insert_with(Instant::now)
+            .elapsed();
+        facts.upkeep.was_cut_off = self
+            .lines
+            .cut_off
+            .is_some_and(|at| at.elapsed() < CUT_OFF_FOR);
+        facts.upkeep.is_copying = self.copier.told().is_some();
+        if !facts.terms.is_managed || facts.terms.is_fence_due {
+            return facts;
+        }
+        self.read_waits(&mut facts).await;
+        if let Some(stuck) = self.earlier.stuck.as_mut().filter(|_| !facts.was_primary()) {
+            facts.upkeep.retry = stuck.retry(&mut self.lines, &facts.own).await;
+        }
+        if !facts.is_busy() && self.checks.catalog.is_due(CATALOG_EVERY) {
+            self.checks.remarks = self
+                .read_catalog(&mut facts)
+                .await
+                .unwrap_or_else(|error| vec![error.to_string()]);
+        }
+        facts
+    }
+
+    /// Records which run of the server answers. A restarted primary that keeps its commits is the same store.
+    /// A restarted replica may have lost transactions that it had received but not applied.
+    fn note_process(&mut self, own: &Status) {
+        let Some(conn) = &self.lines.watching else {
+            return;
+        };
+        let (process, local) = (conn.run.clone(), conn.process.clone());
+        let known = self.journal.notes().process.as_deref();
+        let (is_first, is_another) = (
+            known.is_none(),
+            !known.is_some_and(|it| is_same(it, &process)),
+        );
+        if is_another || self.checks.is_durable.is_none() {
+            self.supervisor.watch(local.map(|it| it.local));
+        }
+        if !is_another {
+            return;
+        }
+        // While an operator had `sync_binlog` at 0, a crash could lose commits. The configuration file does
+        // not show that.
+        let is_durable = manual::is_durable(own) && self.checks.is_durable != Some(false);
+        // Somebody may have restored a backup.
+        let is_durable = is_durable && !self.has_shrunk(own);
+        self.journal.note(|notes| {
+            if notes.office().is_none() || !is_durable || own.semi.acknowledges || notes.run == 0 {
+                let mut digest = tenure_core::Digest::new();
+                digest.update(process.as_bytes());
+                notes.run = digest.value().max(1);
+            }
+            (notes.process, notes.had) = (Some(process.clone()), String::new());
+        });
+        (self.lines.process, self.members, self.earlier) =
+            (Some(process), None, Default::default());
+        self.saving.forget();
+        self.checks = Checks::default();
+        self.checks.started_as_semi_sync_replica = own.semi.acknowledges && !is_first;
+        self.supervisor.fence_due = self.supervisor.managed && !is_first;
+    }
+
+    /// At a primary: reads who is attached, and whether commits wait for ever.
+    async fn read_waits(&mut self, facts: &mut Facts) {
+        let (own, lines) = (&facts.own, &mut self.lines);
+        match facts
+            .notes
+            .office()
+            .filter(|it| !own.read_only && it.acks > 0 && !it.is_adopting)
+        {
+            None => self.waits = Default::default(),
+            Some(office) => {
+                let is_waiting = self.supervisor.probe().waits_for_replicas();
+                let members = self
+                    .members
+                    .as_deref()
+                    .filter(|_| is_waiting)
+                    .unwrap_or_default();
+                facts.upkeep.count = (own.dialect == Dialect::MySql)
+                    .then(|| self.waits.wanted_count(lines, own, office.acks));
+                facts.upkeep.deadlock = self.waits.deadlock(lines, own, office.acks, members).await;
+            }
+        }
+        if !own.read_only
+            && self.members.is_some()
+            && self.checks.may_have_strangers(lines, own).await
+        {
+            let strangers = self.read_strangers(own.dialect).await;
+            // The next observation lists them again.
+            self.checks
+                .registered
+                .take_if(|_| !strangers.as_ref().is_ok_and(Vec::is_empty));
+            facts.strangers = strangers.unwrap_or_default();
+        }
+    }
+
+    /// Reads accounts, tables and events. Returns what only an operator can do about them.
+    async fn read_catalog(&mut self, facts: &mut Facts) -> Result<Vec<String>, DriverError> {
+        let (dialect, settings) = (facts.own.dialect, self.settings.clone());
+        let mut remarks = Vec::from_iter(
+            settings
+                .replication_password
+                .read_again()
+                .err()
+                .map(|why| why.to_string()),
+        );
+        let has_old_password = dialect == Dialect::MySql
+            && accounts::has_old_password(&self.lines, &settings, &mut self.checks.tried_secret)
+                .await;
+        facts.setup = self.read_setup(dialect, has_old_password).await?;
+        if facts.own.read_only {
+            self.checks.has_wrong_heartbeat = facts.replica().is_some()
+                && !checks::hears_each_second(&mut self.lines, dialect).await?;
+            facts.events = Events::of(&mut self.lines, dialect).await?;
+        } else if self.supervisor.probe().overdue().is_none() {
+            // While commits wait for replicas, a repair of these would wait too.
+            facts.upkeep.broken_tables = checks::broken_tables(&mut self.lines).await?;
+            facts.upkeep.has_unlisted_events =
+                self.checks.listed_events_in != facts.notes.office().map(|it| it.epoch);
+            facts.events = Events::of(&mut self.lines, dialect).await?;
+            remarks.extend(facts.events.remark());
+        }
+        Ok(remarks)
+    }
+
+    pub(crate) async fn observation(&mut self, facts: &Facts, in_maintenance: bool) -> Observation {
+        self.keep_probing(facts).await;
+        (self.supervisor.writable, self.supervisor.position) =
+            (!facts.own.read_only, facts.position());
+        let mut seen = self.health(facts);
+        self.supervisor
+            .saw(&seen, self.lines.watching.as_ref().and_then(|it| it.id));
+        if seen.health.serves() {
+            if self.checks.tls.begin(self.settings.tls.as_ref()) {
+                self.checks
+                    .tls
+                    .connected(self.lines.connector.certificate_days().await);
+            }
+            warn(&mut seen, self.checks.tls.said());
+        }
+        if facts.terms.is_managed {
+            self.lines.warm_up().await;
+            warn(
+                &mut seen,
+                self.end_old_clients()
+                    .await
+                    .err()
+                    .map(|why| why.to_string()),
+            );
+            if !in_maintenance {
+                checks::keep_room(&mut self.lines).await;
+            }
+            warn(&mut seen, self.lines.connector.room().said());
+        }
+        checks::check_readiness(&mut self.lines, &mut self.supervisor).await;
+        self.supervisor.readiness.report(&mut seen);
+        seen
+    }
+
+    /// Turns the probe's writes on or off, and finds out what an overdue one waits for.
+    async fn keep_probing(&mut self, facts: &Facts) {
+        let office = facts.notes.office().filter(|_| !facts.own.read_only);
+        self.supervisor.keep_probing(office.map(|it| it.epoch));
+        let Some(connection) = self.supervisor.probe().overdue() else {
+            return;
+        };
+        // A commit that waits for replicas also blocks the commits behind it. So look for such a commit, not
+        // only at the probe's.
+        let text = format!(
+            "SELECT STATE AS state, STATE LIKE '%semi-sync ACK%' AS waits FROM information_schema.PROCESSLIST \
+             WHERE ID = {connection} OR STATE LIKE '%semi-sync ACK%' ORDER BY waits DESC LIMIT 1"
+        );
+        if let Some(found) = self
+            .lines
+            .ask(On::Watching, &text)
+            .await
+            .iter()
+            .flatten()
+            .flatten()
+            .next()
+        {
+            let is_enough =
+                facts.own.semi.clients >= u64::from(office.map_or(1, |it| it.acks.max(1)));
+            self.supervisor
+                .probe()
+                .waits_for(connection, probe::wait(found.text("state"), is_enough));
+        }
+    }
+
+    /// Ends the clients' connections at a former primary, twice for each successor. A pool would otherwise keep its
+    /// idle connections, and get error 1290 for ever. The next observation retries a failure.
+    async fn end_old_clients(&mut self) -> Result<(), DriverError> {
+        let now = Instant::now();
+        if let Some((_, times)) = self
+            .successor
+            .as_mut()
+            .filter(|it| it.1.iter().any(|due| now >= *due))
+        {
+            let ended = self.lines.end_applications().await;
+            ended.map_err(|trouble| self.lines.about("ending old connections", trouble))?;
+            times.retain(|due| now < *due);
+            tracing::info!("ended the connections of the former primary's clients");
+        }
+        Ok(())
+    }
+
+    /// Why a read-only instance can neither catch up nor take over. The leader then leaves the instance out. Otherwise
+    /// the other instances could not prove that they hold every acknowledged write.
+    fn why_failing(&self, facts: &Facts) -> Option<String> {
+        let held = self
+            .checks
+            .failed
+            .as_ref()
+            .filter(|(error, at)| !error.retry_helps() && at.elapsed() < HELD_FOR);
+        let waits = self.copier.told().or(held.map(|it| it.0.to_string()));
+        let of_replica = facts.replica().and_then(|replica| {
+            let stuck = self.earlier.stuck.as_ref().map(|it| it.describe());
+            stuck
+                .or_else(|| replica.filter.as_deref().map(filtered))
+                .or(self.checks.log_filter.clone().flatten())
+        });
+        of_replica.or(waits.filter(|_| facts.own.read_only))
+    }
+
+    /// How the GTIDs of a replica differ from those of its primary.
+    ///
+    /// For errant transactions this compares what was applied at the previous observation with what is received now. A
+    /// replica must receive before it applies.
+    fn difference(&mut self, facts: &Facts) -> Option<String> {
+        let own = &facts.own;
+        let before = self
+            .earlier
+            .done_when_observed
+            .replace(own.replication.done.clone());
+        if facts.notes.doubt == Some(Doubt::Shrunk) {
+            return Some(
+                "somebody has reset its GTID set, so it needs a copy of all data".to_owned(),
+            );
+        }
+        if facts.has_hole() {
+            return Some(
+                "its GTID set has a hole: it lacks transactions of its primary".to_owned(),
+            );
+        }
+        let source = facts.source.as_ref()?;
+        let alone = before?.without(&source.compared.with(&facts.replica()?.received));
+        let written = BinlogState::read(own.values.text("written")).unwrap_or_default();
+        let alone = alone.with(&source.strays.among(&written));
+        (!alone.is_empty()).then(|| {
+            format!("it has logged transactions by itself ({alone}); the agent removes them")
+        })
+    }
+
+    /// What an operator should change in the server's configuration.
+    fn advice(&self, own: &Status) -> Vec<String> {
+        let checks = &self.checks;
+        let mut advice = Vec::from_iter(manual::advice(own));
+        advice.extend(
+            checks
+                .log_filter
+                .clone()
+                .flatten()
+                .filter(|_| !own.read_only),
+        );
+        let channel = own.replication.channel.as_ref().filter(|_| !own.read_only);
+        advice.extend(channel.map(|(name, _)| {
+            format!("its replication channel '{name}' would not move to the next primary")
+        }));
+        advice.extend(checks.remarks.clone());
+        advice.extend(
+            checks
+                .started_as_semi_sync_replica
+                .then(|| SEMI_SYNC_IN_FILE.to_owned()),
+        );
+        advice
+    }
+
+    fn health(&mut self, facts: &Facts) -> Observation {
+        let (own, replica) = (&facts.own, facts.replica());
+        let (verdict, failing, difference) = (
+            self.supervisor.probe().verdict(),
+            self.why_failing(facts),
+            self.difference(facts),
+        );
+        let warnings = [Vec::from_iter(failing.clone()), self.advice(own)].concat();
+        let failed = self
+            .checks
+            .failed
+            .as_ref()
+            .filter(|_| failing.is_none())
+            .map(|it| it.0.to_string());
+        let troubles = [
+            verdict.why,
+            difference.clone(),
+            replica.and_then(unlinked),
+            failed,
+        ];
+        let troubles: Vec<String> = troubles
+            .into_iter()
+            .flatten()
+            .chain(warnings.clone())
+            .collect();
+        self.recovery.report(facts.notes.run);
+        // A replica that reports no link is told to follow again, which repairs these problems. Between two tries a
+        // stuck replica runs for a moment, but it applies nothing.
+        let is_misattached =
+            facts.terms.is_managed && replica.is_some_and(|it| facts.is_misattached(it));
+        let is_fit = failing.is_none()
+            && difference.is_none()
+            && !is_misattached
+            && !self.recovery.lacks_goal();
+        let linked = Observed::Following { linked: true };
+        let role = if facts.role() == linked {
+            Observed::Following { linked: is_fit }
+        } else {
+            facts.role()
+        };
+        let health = if failing.is_some() {
+            Health::Failing
+        } else if role == linked
+            && self
+                .recovery
+                .is_behind(|goal| own.replication.all().has_all_of(goal))
+        {
+            Health::Starting
+        } else if troubles.is_empty() {
+            Health::Healthy
+        } else {
+            Health::Degraded
+        };
+        Observation {
+            presence: Presence::Running,
+            run: facts.notes.run,
+            health,
+            role,
+            position: facts.position(),
+            stalled: verdict.stalled,
+            writes: verdict.writes,
+            note: Note::truncated(&troubles.join("; ")),
+            attributes: attributes(facts, &warnings),
+        }
+    }
+}
+
+fn attributes(facts: &Facts, warnings: &[String]) -> Attributes {
+    let own = &facts.own.replication;
+    let mut all = vec![
+        ("version", facts.own.values.text("version").to_owned()),
+        ("gtid", own.all().to_string()),
+    ];
+    if let Some(replica) = facts.replica() {
+        // Among replicas that are equally complete, the leader prefers the one that can serve soonest.
+        all.extend(["lag_transactions", "load"].map(|key| (key, own.lag().to_string())));
+        all.extend(replica.behind_s.map(|it| ("lag_seconds", it.to_string())));
+        all.extend(replica.is_delayed.then(|| ("preference", "0".to_owned())));
+    }
+    // `tenure status` shows this attribute.
+    all.extend(
+        (!warnings.is_empty())
+            .then(|| ("warning", Note::truncated(&warnings.join("; ")).to_string())),
+    );
+    let all = all
+        .into_iter()
+        .map(|(key, value)| (key.to_owned(), value.chars().take(VALUE_MAX).collect()));
+    Attributes::new(all.collect()).unwrap_or_default()
+}
+
+fn unlinked(replica: &Replica) -> Option<String> {
+    if !replica.by_gtid {
+        return Some("it follows by file and offset, not by GTID".to_owned());
+    }
+    let (host, port) = (&replica.host, replica.port);
+    match (replica.receives(), replica.receive_error.as_str()) {
+        (true, _) => None,
+        (false, "") => Some(format!("its link to {host}:{port} is down")),
+        (false, error) => Some(format!("its link to {host}:{port} is down: {error}")),
+    }
+}

@@ -1,0 +1,213 @@
+//! What an operator can set for the `mysql` driver.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde::Deserialize;
+use tenure_core::{Endpoint, Period};
+
+use tenure_agent::driver::settings::{program, typed, within};
+use tenure_agent::driver::store::{
+    OnDiverged, ProcessSettings, Secret, Tls, TlsSettings, read_secret,
+};
+use tenure_agent::driver::{ConfigError, InstanceAt, store};
+
+/// The table as an operator writes it.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct RawSettings {
+    /// Where the agent reaches the instance. By default this is the address that everybody uses.
+    endpoint: Option<Endpoint>,
+    username: String,
+    password: Option<String>,
+    password_file: Option<PathBuf>,
+    /// The secret from which the agent derives the passwords of the accounts that it creates. By default the agent's
+    /// own password.
+    replication_password: Option<String>,
+    replication_password_file: Option<PathBuf>,
+    tls: Option<TlsSettings>,
+    start: Option<Vec<String>>,
+    stop: Option<Vec<String>>,
+    kill_when_stuck: bool,
+    connect_within: Period,
+    answer_within: Period,
+    fence_within: Period,
+    link_within: Period,
+    apply_within: Period,
+    start_within: Period,
+    probe_every: Period,
+    on_diverged: OnDiverged,
+    /// Accounts that read the binary log and acknowledge nothing, such as those of change capture.
+    readers: Vec<String>,
+    save_dir: Option<PathBuf>,
+    backup: Option<Vec<String>>,
+    reclone: Option<Vec<String>>,
+    reclone_within: Period,
+}
+
+impl Default for RawSettings {
+    fn default() -> Self {
+        Self {
+            endpoint: None,
+            username: "tenure".to_owned(),
+            password: None,
+            password_file: None,
+            replication_password: None,
+            replication_password_file: None,
+            tls: None,
+            start: None,
+            stop: None,
+            kill_when_stuck: false,
+            connect_within: Period::from_millis(250),
+            answer_within: Period::from_millis(500),
+            fence_within: Period::from_millis(500),
+            link_within: Period::from_millis(100),
+            apply_within: Period::from_millis(2_000),
+            start_within: Period::from_millis(30_000),
+            probe_every: Period::from_millis(250),
+            on_diverged: OnDiverged::SaveAndResync,
+            readers: Vec::new(),
+            save_dir: None,
+            backup: None,
+            reclone: None,
+            reclone_within: Period::from_millis(14_400_000),
+        }
+    }
+}
+
+/// A user's name and password.
+pub(crate) type Login = store::Login<String>;
+
+/// The checked settings.
+#[derive(Debug)]
+pub(crate) struct Settings {
+    /// Where the agent reaches the instance.
+    pub(crate) endpoint: Endpoint,
+    /// How the agent logs in, here and at other instances of the service.
+    pub(crate) login: Login,
+    /// The secret from which the agent derives the password of each account that it creates.
+    pub(crate) replication_password: Secret,
+    pub(crate) tls: Option<Tls>,
+    pub(crate) process: ProcessSettings,
+    /// How long one round trip may take.
+    pub(crate) answer_within: Duration,
+    /// How long a fence waits for running commits before it ends every connection. After twice this time, the agent
+    /// stops or kills the instance if the settings allow that.
+    pub(crate) fence_within: Duration,
+    /// How long the agent waits for the link when an instance begins to follow.
+    pub(crate) link_within: Duration,
+    /// How long one call waits for the instance to apply what it received.
+    pub(crate) apply_within: Duration,
+    pub(crate) on_diverged: OnDiverged,
+    /// Accounts that may stay attached although they are not members, because they acknowledge nothing.
+    pub(crate) readers: Vec<String>,
+    pub(crate) save_dir: PathBuf,
+    /// A program that prints a physical copy of the primary's data, as an `xbstream`.
+    pub(crate) backup: Option<Vec<String>>,
+    /// A program of the operator that copies the primary's data.
+    pub(crate) reclone: Option<Vec<String>>,
+    pub(crate) reclone_within: Duration,
+}
+
+impl Settings {
+    /// Reads and checks the table.
+    pub(crate) fn parse(instance: &InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
+        let raw: RawSettings = typed(table)?;
+        let password = read_secret("password", raw.password, raw.password_file.as_ref())?;
+        let replication_password = read_secret(
+            "replication_password",
+            raw.replication_password,
+            raw.replication_password_file.as_ref(),
+        )?;
+        let Some(replication_password) = replication_password
+            .or(password.clone())
+            .filter(|it| !it.text().is_empty())
+        else {
+            return Err(ConfigError(
+                "password_file is not set: name a file that has only the password of the agent's account \
+                 in it, and that only the agent can read"
+                    .to_owned(),
+            ));
+        };
+        let argv = |key, argv: Option<Vec<String>>| argv.map(|argv| program(key, argv)).transpose();
+        Ok(Self {
+            endpoint: raw.endpoint.unwrap_or(instance.endpoint.clone()),
+            login: Login {
+                username: raw.username,
+                password,
+            },
+            replication_password,
+            process: ProcessSettings {
+                start: argv("start", raw.start)?,
+                stop: argv("stop", raw.stop)?,
+                kill_when_stuck: raw.kill_when_stuck,
+                start_within: within("start_within", raw.start_within, 100, 600_000)?,
+                probe_every: within("probe_every", raw.probe_every, 20, 60_000)?,
+                connect_within: within("connect_within", raw.connect_within, 10, 10_000)?,
+                needs_host_names: raw.tls.is_some(),
+            },
+            tls: raw.tls.map(Tls::load).transpose()?,
+            answer_within: within("answer_within", raw.answer_within, 10, 10_000)?,
+            fence_within: within("fence_within", raw.fence_within, 10, 60_000)?,
+            link_within: within("link_within", raw.link_within, 1, 10_000)?,
+            apply_within: within("apply_within", raw.apply_within, 10, 60_000)?,
+            on_diverged: raw.on_diverged,
+            readers: raw.readers,
+            save_dir: raw.save_dir.unwrap_or(instance.folder.join("tails")),
+            backup: argv("backup", raw.backup)?,
+            reclone: argv("reclone", raw.reclone)?,
+            reclone_within: within("reclone_within", raw.reclone_within, 1_000, 604_800_000)?,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tenure_core::ServiceName;
+
+    fn parse(text: &str) -> Result<Settings, ConfigError> {
+        let instance = InstanceAt {
+            service: ServiceName::new("mysql-server").unwrap(),
+            endpoint: Endpoint::new("10.0.0.1:3306").unwrap(),
+            folder: PathBuf::from("/nowhere"),
+        };
+        Settings::parse(&instance, text.parse().unwrap())
+    }
+
+    #[test]
+    fn unset_keys_have_defaults() {
+        let settings = parse("password = 'a'").unwrap();
+        assert_eq!(settings.endpoint.as_str(), "10.0.0.1:3306");
+        assert_eq!(settings.login.username, "tenure");
+        assert_eq!(settings.replication_password.text(), "a");
+        assert_eq!(settings.save_dir, PathBuf::from("/nowhere/tails"));
+        assert!(!settings.process.kill_when_stuck && settings.process.start.is_none());
+        assert_eq!(format!("{:?}", settings.login), "Login(\"tenure\")");
+    }
+
+    #[test]
+    fn an_error_names_the_key() {
+        let table = [
+            ("", "password_file is not set"),
+            ("port = 1", "unknown field `port`, expected one of"),
+            (
+                "password = 'a'\nprobe_every = '5ms'",
+                "probe_every = \"5ms\": it must be from 20ms to 1m",
+            ),
+            (
+                "password = 'a'\non_diverged = 'merge'",
+                "unknown variant, expected `save-and-resync` or `hold`",
+            ),
+            ("password = 'a'\nstart = []", "start = [] names no program"),
+            (
+                "password_file = '/nowhere/b'",
+                "password_file cannot be used: /nowhere/b: No such file",
+            ),
+        ];
+        for (text, sentence) in table {
+            let refused = parse(text).expect_err(text).to_string();
+            assert!(refused.contains(sentence), "{text}: {refused}");
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! Connections to instances: plain or TLS, for commands or raw.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, Pipeline, RedisConnectionInfo, Value};
+use tenure_core::Endpoint;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::{self, pki_types::ServerName};
+
+use super::settings::{Login, Settings};
+use tenure_agent::driver::store::{Address, Tls, days_left};
+pub(crate) use tenure_agent::driver::store::{Denial, StoreError};
+
+/// A stream of bytes in both directions, with or without TLS.
+pub(crate) trait Wire: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Wire for T {}
+
+/// Part of the error that Redis sends to a new client when `maxclients` is reached.
+pub(crate) const TOO_MANY: &str = "max number of clients";
+
+/// How to connect to an instance.
+#[derive(Debug, Clone)]
+pub(crate) struct Connector {
+    pub(crate) endpoint: Endpoint,
+    place: Address,
+    login: Arc<Login>,
+    tls: Option<Tls>,
+    pub(crate) within: Duration,
+}
+
+impl Connector {
+    pub(crate) fn new(settings: &Settings) -> Self {
+        Self {
+            endpoint: settings.endpoint.clone(),
+            place: Address::of(&settings.endpoint),
+            login: Arc::new(settings.login.clone()),
+            tls: settings.tls.clone(),
+            within: settings.process.connect_within,
+        }
+    }
+
+    /// The same settings for another instance of the service.
+    pub(crate) fn to(&self, endpoint: &Endpoint) -> Self {
+        Self {
+            endpoint: endpoint.clone(),
+            place: Address::of(endpoint),
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn port(&self) -> u16 {
+        self.place.port
+    }
+
+    /// Opens a TCP connection, and sends nothing on it.
+    pub(crate) async fn tcp(&self) -> Result<TcpStream, StoreError> {
+        self.place.connect(Instant::now() + self.within).await
+    }
+
+    /// Opens a connection, with TLS if that is set, and sends no command on it.
+    pub(crate) async fn wire(&self) -> Result<Box<dyn Wire>, StoreError> {
+        let until = Instant::now() + self.within;
+        let stream = self.place.connect(until).await?;
+        self.secured(stream, until).await
+    }
+
+    async fn secured(
+        &self,
+        stream: TcpStream,
+        until: Instant,
+    ) -> Result<Box<dyn Wire>, StoreError> {
+        let Some(tls) = &self.tls else {
+            return Ok(Box::new(stream));
+        };
+        Ok(Box::new(self.handshake(tls, stream, until).await?))
+    }
+
+    /// The days until the certificate that the instance shows now expires. None without TLS.
+    pub(crate) async fn certificate_days(&self) -> Result<Option<i64>, StoreError> {
+        let Some(tls) = &self.tls else {
+            return Ok(None);
+        };
+        let until = Instant::now() + self.within;
+        let stream = self.handshake(tls, self.tcp().await?, until).await?;
+        let chain = stream.get_ref().1.peer_certificates();
+        Ok(chain.and_then(<[_]>::first).and_then(days_left))
+    }
+
+    async fn handshake(
+        &self,
+        tls: &Tls,
+        stream: TcpStream,
+        until: Instant,
+    ) -> Result<TlsStream<TcpStream>, StoreError> {
+        let name = match &tls.server_name {
+            Some(name) => name.clone(),
+            None => ServerName::try_from(self.place.host.clone())
+                .map_err(|error| StoreError::Unreachable(error.to_string()))?,
+        };
+        match timeout_at(until, tls.connector().connect(name, stream)).await {
+            Ok(Ok(stream)) => Ok(stream),
+            Ok(Err(error)) => {
+                // A TLS error is an answer of the instance. Any other error means that the connection broke.
+                let refused = error.get_ref().is_some_and(|why| why.is::<rustls::Error>());
+                let why = format!("TLS: {error}");
+                Err(match refused {
+                    true => StoreError::Denied(Denial::Login(why)),
+                    false => StoreError::Unreachable(why),
+                })
+            }
+            Err(_) => Err(StoreError::Timeout(self.within)),
+        }
+    }
+
+    /// Opens a connection for commands and logs in. If Redis refuses the login, the password may have
+    /// changed. So the agent reads the password's file again, and tries once more if it differs.
+    pub(crate) async fn open(&self) -> Result<Connection, StoreError> {
+        match self.logged_in().await {
+            Err(StoreError::Denied(Denial::Login(_))) if self.has_new_login() => {
+                self.logged_in().await
+            }
+            answered => answered,
+        }
+    }
+
+    /// Reads the files of the password and the certificates again. True if one has changed.
+    fn has_new_login(&self) -> bool {
+        let password = self.login.has_changed();
+        self.tls.as_ref().is_some_and(Tls::has_changed) || password
+    }
+
+    /// Finds out why a connection failed. With too many clients, Redis closes a new connection at once. That
+    /// looks like a broken connection or a refused login.
+    pub(crate) async fn explained(&self, trouble: StoreError) -> StoreError {
+        if !matches!(
+            trouble,
+            StoreError::Unreachable(_) | StoreError::Denied(Denial::Login(_))
+        ) {
+            return trouble;
+        }
+        let mut stream = match self.tcp().await {
+            Ok(stream) => stream,
+            Err(StoreError::Refused) => return StoreError::Refused,
+            Err(_) => return trouble,
+        };
+        let mut said = [0; 256];
+        match timeout(self.within / 4, stream.read(&mut said)).await {
+            Ok(Ok(count)) if count > 0 => {
+                let said = String::from_utf8_lossy(&said[..count]);
+                match said.contains(TOO_MANY) {
+                    true => StoreError::Denied(Denial::Full(said.trim_end().to_owned())),
+                    false => trouble,
+                }
+            }
+            // Without TLS, Redis sends a reason before it closes. A close without a reason comes from a proxy whose
+            // Redis is gone.
+            Ok(Ok(_) | Err(_)) if self.tls.is_none() => trouble,
+            Ok(Ok(_) | Err(_)) => {
+                let why = "it closes connections at once, as when maxclients is reached";
+                StoreError::Denied(Denial::Full(why.to_owned()))
+            }
+            Err(_) => trouble,
+        }
+    }
+
+    async fn logged_in(&self) -> Result<Connection, StoreError> {
+        let until = Instant::now() + self.within;
+        let stream = self.place.connect(until).await?;
+        let wire = self.secured(stream, until).await?;
+        let mut info = RedisConnectionInfo::default().set_skip_set_lib_name();
+        if let Some(username) = &self.login.username {
+            info = info.set_username(username);
+        }
+        if let Some(password) = self.login.secret() {
+            info = info.set_password(password);
+        }
+        let config = AsyncConnectionConfig::new().set_response_timeout(None);
+        let opening = MultiplexedConnection::new_with_config(&info, wire, config);
+        match timeout_at(until, opening).await {
+            Ok(Ok((connection, driving))) => Ok(Connection {
+                connection,
+                driving: tokio::spawn(driving),
+            }),
+            Ok(Err(error)) => {
+                let why = error.to_string();
+                let broke = error.is_io_error() || error.is_connection_dropped();
+                // A server that refuses the agent's certificate says so only now.
+                Err(match broke && !why.contains("fatal alert") {
+                    true => StoreError::Unreachable(why),
+                    false if why.contains(TOO_MANY) => StoreError::Denied(Denial::Full(why)),
+                    false => StoreError::Denied(Denial::Login(why)),
+                })
+            }
+            Err(_) => Err(StoreError::Timeout(self.within)),
+        }
+    }
+
+    /// The `AUTH` command that logs in on a raw connection. None if there is no password.
+    pub(crate) fn login_words(&self) -> Option<Vec<String>> {
+        let password = self.login.secret()?;
+        let words = [Some("AUTH".to_owned()), self.login.username.clone()];
+        Some(words.into_iter().flatten().chain([password]).collect())
+    }
+}
+
+/// A connection for commands, used by one caller at a time. A caller that stops waiting for an answer must
+/// drop the connection. Otherwise the next caller would take the late answer for its own.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    connection: MultiplexedConnection,
+    driving: JoinHandle<()>,
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.driving.abort();
+    }
+}
+
+impl Connection {
+    /// Whether the connection is known to be closed.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.driving.is_finished()
+    }
+
+    /// Sends commands together, and returns all answers. An error of one command is among the answers.
+    pub(crate) async fn ask(
+        &mut self,
+        pipe: &Pipeline,
+        within: Duration,
+    ) -> Result<Vec<Value>, StoreError> {
+        let asking = self.connection.send_packed_commands(pipe, 0, pipe.len());
+        match tokio::time::timeout(within, asking).await {
+            Ok(Ok(answers)) => Ok(answers),
+            Ok(Err(error)) => Err(StoreError::Unreachable(error.to_string())),
+            Err(_) => Err(StoreError::Timeout(within)),
+        }
+    }
+}
+
+/// Sends commands on the open connection in `warm`. Connects first if there is none, or if it turns out to be
+/// closed. After an answer, the open connection is in `warm` again. The commands may be sent twice, so they
+/// must be safe to repeat.
+pub(crate) async fn ask(
+    warm: &mut Option<Connection>,
+    connector: &Connector,
+    pipe: &Pipeline,
+    within: Duration,
+) -> Result<Vec<Value>, StoreError> {
+    if let Some(mut conn) = warm.take().filter(|conn| !conn.is_closed()) {
+        match conn.ask(pipe, within).await {
+            Ok(answers) => {
+                *warm = Some(conn);
+                return Ok(answers);
+            }
+            Err(StoreError::Timeout(within)) => return Err(StoreError::Timeout(within)),
+            Err(
+                StoreError::Refused
+                | StoreError::Unreachable(_)
+                | StoreError::Denied(_)
+                | StoreError::Server { .. },
+            ) => {}
+        }
+    }
+    let mut conn = connector.open().await?;
+    let answers = conn.ask(pipe, within).await?;
+    *warm = Some(conn);
+    Ok(answers)
+}

@@ -1,0 +1,243 @@
+//! The driver of Redis. It makes an instance follow a primary, take writes, refuse writes and pause.
+//!
+//! `facts.rs` reads the instance, `plan.rs` chooses each step, and `run.rs` takes it.
+//!
+//! # How it works
+//!
+//! * **Fence.** The driver sets `min-replicas-to-write` to the largest number that Redis accepts. Redis then
+//!   refuses every client's write with `NOREPLICAS`. A replica keeps this setting, so making it a primary by
+//!   hand does not make it take writes. Only a promotion by the agent lifts the fence.
+//! * **Nowhere.** Outside a switchover, a fence also makes the instance a replica of an address where nothing
+//!   listens. No replica can attach to it then. Redis also disconnects clients that wait for an
+//!   acknowledgement.
+//! * **Position.** A position is a replication id and an offset. A detached replica keeps both, because it
+//!   becomes a replica of nowhere. `REPLICAOF NO ONE` would give it a new replication id.
+//! * **Addresses.** Each replica announces the address that the service has for it (`replica-announce-ip` and
+//!   `replica-announce-port`). So the primary's `INFO` tells the agent which replicas are attached.
+//! * **Accounts.** Each replica logs in at its primary with its own account. So the agent can lock out a
+//!   single replica. An account works for one run of the primary's process. The replica keeps the login only
+//!   until its link is up. So replicas attach to a restarted primary only after the agents at both ends have
+//!   checked it (`account.rs`, `plan.rs`).
+//! * **Configuration file.** The driver writes the fence into Redis's configuration file, unless
+//!   `on_restart = "leave"`. An instance that is started without its agent then takes no writes.
+//! * **Restart.** Each Redis process has a random run id. A new run id means that the instance was restarted
+//!   and may have lost acknowledged writes. The driver fences it before it reports anything about it. The
+//!   driver promotes or measures an instance only if its run id is the one that was seen last.
+//! * **Loss.** A replica also counts as restarted if its position goes back or leaves its history (`received.rs`).
+//!
+//! # Rights
+//!
+//! `docs/redis.md` lists the rights that the agent's Redis user needs. If the driver sends a new command, add
+//! the right there.
+
+mod account;
+mod answer;
+mod checks;
+mod config_file;
+mod config_rewrite;
+mod connection;
+mod exit;
+mod facts;
+#[cfg(test)]
+mod garbage;
+mod history;
+mod info;
+mod lines;
+mod manual;
+mod members;
+mod old_clients;
+mod plan;
+mod probe;
+mod received;
+mod report;
+mod resync;
+mod run;
+mod settings;
+mod stream;
+mod tail;
+
+use std::sync::{Arc, atomic::AtomicU32};
+use std::time::Duration;
+
+use tenure_agent::driver::reconcile::{Attempt, Goal, Journal, Next, Reconciler, Repair, Store};
+use tenure_agent::driver::store::{Recovery, Supervisor, TailSaver};
+use tenure_agent::driver::{ConfigError, DriverError, InstanceAt, Kind, PresenceWatch};
+use tenure_core::agent::Observation;
+use tenure_core::{Endpoint, Position};
+
+use connection::Connector;
+use facts::{Facts, Notes, Role};
+use lines::Lines;
+pub use manual::settings_table;
+use plan::Step;
+use settings::Settings;
+
+/// The driver `redis`, for [`Config::with_stores`](tenure_agent::Config::with_stores).
+pub const KIND: Kind = Kind {
+    name: "redis",
+    make: |instance, table| Ok(Box::new(Reconciler::new(Redis::parse(instance, table)?))),
+};
+
+/// `min-replicas-to-write` of a fenced instance: the largest number that Redis takes.
+const FENCED: &str = "2147483647";
+/// An address where nothing listens, on any machine. A replica of it follows no primary and keeps its data
+/// and position.
+const NOWHERE: (&str, u16) = ("127.0.0.1", 1);
+/// The login of a replica whose link is up. No primary has such an account.
+const CLOSED: &str = "tenure-closed";
+/// How long an instance may be silent while its process is busy. Redis runs one command after the other,
+/// and `FLUSHALL` takes a minute for 100 million keys. A failover would not help, because the new primary has
+/// to run the same command.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// One instance of Redis.
+struct Redis {
+    instance: InstanceAt,
+    settings: Settings,
+    lines: Lines,
+    supervisor: Supervisor,
+    journal: Journal<Notes>,
+    /// As primary: the replicas that may be attached. None until the core names them.
+    members: Option<members::Members>,
+    /// How many replicas the probe waits for. It runs in its own task.
+    probe_acks: Arc<AtomicU32>,
+    received: received::Received,
+    /// The goal is an offset.
+    recovery: Recovery<u64>,
+    saving: TailSaver<facts::Fork, tail::Tail>,
+    resync: resync::Resync,
+    restart: config_rewrite::RestartFence,
+    /// At a former primary: the state for ending the clients' connections. None elsewhere.
+    old_clients: Option<old_clients::OldClients>,
+    checks: checks::Checks,
+}
+
+impl Redis {
+    fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
+        let settings = Settings::parse(&instance, table)?;
+        let journal = Journal::<Notes>::of(&instance);
+        let notes = journal.notes();
+        let connector = Connector::new(&settings);
+        let probe_acks = Arc::new(AtomicU32::new(
+            notes.as_primary().map_or(0, |(_, acks)| acks),
+        ));
+        let writer =
+            probe::KeyWriter::new(connector.clone(), &instance.service, probe_acks.clone());
+        let (endpoint, process) = (settings.endpoint.clone(), settings.process.clone());
+        let mut supervisor = Supervisor::new(
+            &instance,
+            endpoint,
+            process,
+            PATIENCE,
+            connector.clone(),
+            writer,
+        );
+        supervisor.managed = notes.role.is_some();
+        Ok(Self {
+            lines: Lines::new(connector, settings.answer_within),
+            supervisor,
+            members: None,
+            probe_acks,
+            received: notes.received.clone(),
+            recovery: Recovery::after(notes.received.run_number(notes.run.as_deref())),
+            saving: TailSaver::new("writes"),
+            resync: resync::Resync::default(),
+            restart: config_rewrite::RestartFence::new(settings.on_restart),
+            old_clients: None,
+            checks: checks::Checks::default(),
+            journal,
+            instance,
+            settings,
+        })
+    }
+}
+
+impl Store for Redis {
+    type Facts = Facts;
+    type Step = Step;
+    type Notes = Notes;
+
+    async fn read(&mut self, goal: &Goal) -> Result<Facts, DriverError> {
+        self.read_for(goal).await
+    }
+
+    fn next_step(facts: &Facts, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
+        plan::next_step(facts, goal, attempt)
+    }
+
+    async fn run(&mut self, step: &Step, facts: &Facts) -> Result<(), DriverError> {
+        self.take(step, facts).await
+    }
+
+    fn ended(&mut self, goal: &Goal, result: Result<&Facts, &DriverError>) {
+        let Ok(facts) = result else {
+            return;
+        };
+        match goal {
+            Goal::Primary { epoch, .. } => {
+                self.supervisor.fence_due = false;
+                self.supervisor.probe().turn(Some(*epoch));
+            }
+            Goal::Replica { epoch, primary } => {
+                self.supervisor.fence_due = false;
+                // Without the primary's run id the agent could not notice later that the primary was restarted.
+                let followed = facts
+                    .primary
+                    .as_ref()
+                    .map(|it| it.followed(*epoch, primary));
+                self.journal.note(|notes| {
+                    notes.verdict = Default::default();
+                    if !notes.follows(*epoch, primary) {
+                        notes.followed = followed;
+                    }
+                    if facts.own.is_linked() {
+                        (notes.role, notes.fork) = (Some(Role::Replica), None);
+                    }
+                });
+            }
+            Goal::Members(_)
+            | Goal::Paused(_)
+            | Goal::Resumed
+            | Goal::Detached
+            | Goal::Measured => {}
+        }
+    }
+
+    async fn fence(&mut self, orderly: bool) -> Result<Option<Position>, DriverError> {
+        self.fence_or_kill(orderly).await
+    }
+
+    /// A process that was stopped still accepts connections, so only an answer counts. An error is an answer
+    /// too. The answer of a restarted primary does not count: it takes no writes without its agent.
+    async fn sees(&mut self, primary: &Endpoint) -> Result<bool, DriverError> {
+        let followed = self.journal.notes().followed.as_ref();
+        let run = followed
+            .filter(|it| it.primary == *primary)
+            .map(|it| it.run.as_str());
+        Ok(self.lines.answers(primary, run).await)
+    }
+
+    async fn look(&mut self, _: bool) -> Result<Facts, Box<Observation>> {
+        self.look_at().await
+    }
+
+    fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
+        plan::repairs(facts)
+    }
+
+    async fn report(&mut self, facts: Facts, in_maintenance: bool) -> Observation {
+        self.observation(&facts, in_maintenance).await
+    }
+
+    fn journal(&mut self) -> &mut Journal<Notes> {
+        &mut self.journal
+    }
+
+    fn supervisor(&mut self) -> Option<&mut Supervisor> {
+        Some(&mut self.supervisor)
+    }
+
+    fn presence(&mut self) -> PresenceWatch {
+        self.supervisor.presence()
+    }
+}

@@ -1,0 +1,50 @@
+//! The settings of Redis that change who may acknowledge, follow or be promoted, and what the agent does about each.
+
+use tenure_agent::driver::store::Treatment::{self, Honoured, Named, Repaired};
+use tenure_agent::driver::store::{self, StoreSetting};
+
+#[rustfmt::skip]
+const SETTINGS: [(&str, Treatment, &str); 17] = [
+    ("min-replicas-to-write", Repaired, "It is `write_acks` at the primary under `never`, and the fence everywhere else."),
+    ("min-replicas-max-lag", Repaired, "With 0 Redis would ignore the fence."),
+    ("replica-read-only", Repaired, "A replica takes no writes."),
+    ("replica-announce-ip", Repaired, "The primary's agent knows a replica by its endpoint."),
+    ("replica-announce-port", Repaired, "As for `replica-announce-ip`."),
+    ("masteruser", Repaired, "The login works only once, so that no replica copies a restarted primary by itself."),
+    ("replicaof", Repaired, "The agent names the primary. In the file it names an address where nothing listens."),
+    ("replica-ignore-maxmemory", Repaired, "A replica must not evict what it has acknowledged."),
+    ("maxclients", Repaired, "The agent raises it a little while few connections are free, and says so."),
+    ("replica-priority", Honoured, "With 0 the instance is never promoted. For other values, set its `preference` in Tenure."),
+    ("repl-diskless-sync-delay", Honoured, "A replica that waits for its resync counts as starting, for a minute at most."),
+    ("repl-rdb-channel", Honoured, "The login stays open until the resync ends. Valkey has `dual-channel-replication-enabled`."),
+    ("client-output-buffer-limit", Named, "The third full resync in a row names it."),
+    ("maxmemory", Named, "A replica that would refuse writes is promoted last."),
+    ("databases", Named, "A replica that has rejected a command of its primary is never promoted. An older release can cause that too."),
+    ("tls-replication", Named, "It must be `yes` if the agent uses TLS."),
+    ("rename-command", Named, "The agent names each command that it misses."),
+];
+
+/// The table of these settings in `docs/redis.md`, as Markdown.
+#[must_use]
+pub fn settings_table() -> String {
+    store::settings_table(SETTINGS.map(|(name, treatment, what)| StoreSetting {
+        name,
+        treatment,
+        what,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_documentation_has_the_table() {
+        let (page, table) = (
+            include_str!("../../../docs/redis.md"),
+            super::settings_table(),
+        );
+        assert!(
+            page.contains(&table),
+            "put this into docs/redis.md:\n{table}"
+        );
+    }
+}

@@ -1,0 +1,393 @@
+//! Chooses each step from the facts. Nothing here reads a clock or a socket.
+//!
+//! Redis reconnects a broken replication link by itself, and copies any data that it finds at the primary's
+//! address. If the primary was restarted empty, the replica would lose its data too. So the agent sets
+//! another login as soon as the link is up: [`CLOSED`](super::CLOSED), which every primary refuses. When the link
+//! breaks, the agent compares the histories before it attaches the replica again.
+
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use tenure_agent::driver::reconcile::{Attempt, Goal, Next, Repair};
+use tenure_agent::driver::store::{OnDiverged, RejoinResult, host_and_port};
+use tenure_core::agent::ActionResult;
+use tenure_core::{Endpoint, Epoch, Millis, Rejoin};
+
+use super::FENCED;
+use super::facts::{Facts, Fork, Primary, Role};
+use super::history::{compare, has_lost};
+use super::members::Admission;
+use super::tail::Tail;
+
+/// How often one action detaches a replica that keeps reconnecting.
+const ADMISSIONS_MAX: usize = 4;
+/// For this long the agent reads the link without a pause. A partial resync takes about a millisecond.
+const READ_AT_ONCE_FOR: Duration = Duration::from_millis(5);
+/// The pause between reads after that.
+const READ_EVERY: Duration = Duration::from_millis(1);
+/// The agent repeats a failed attempt to link after this time. Redis itself would wait for a second.
+const ATTACH_AGAIN_AFTER: Duration = Duration::from_millis(4);
+const ATTACHES_MAX: usize = 8;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Sets how many replicas a write needs, makes the instance a primary, and ends a pause.
+    Promote {
+        epoch: Epoch,
+        acks: u32,
+    },
+    Admit(Admission),
+    Pause(Millis),
+    Unpause,
+    /// Makes the instance a replica of nowhere.
+    Detach,
+    /// The whole fence.
+    Fence,
+    /// Only the settings of the fence. A primary stays one.
+    RefuseWrites,
+    SaveTail(Fork),
+    /// Gives the replica a new login, and points it at the primary.
+    Attach {
+        epoch: Epoch,
+        primary: Endpoint,
+        compared: RejoinResult,
+    },
+    CloseLogin,
+    AbortFailover,
+    Set(&'static str, String),
+}
+
+pub(crate) fn next_step(facts: &Facts, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
+    let own = &facts.own;
+    let is_replica = own.replication.upstream.is_some();
+    let at = || Next::Reached(ActionResult::At(facts.position()));
+    // Redis does not show a pause. So a step that begins or ends one is taken once in any case.
+    let is_first = attempt.taken.is_empty();
+    match goal {
+        Goal::Primary {
+            epoch,
+            write_acks,
+            strict,
+        } => {
+            let acks = if *strict { *write_acks } else { 0 };
+            match is_first || is_replica || own.get("min-replicas-to-write") != acks.to_string() {
+                true => Next::Step(Step::Promote {
+                    epoch: *epoch,
+                    acks,
+                }),
+                false => Next::Reached(ActionResult::Done),
+            }
+        }
+        Goal::Members(_) | Goal::Paused(_) if is_replica => {
+            Next::Held("it is a replica".to_owned())
+        }
+        Goal::Members(_) => with_members_alone(facts, attempt),
+        Goal::Paused(lasting) if is_first => Next::Step(Step::Pause(*lasting)),
+        Goal::Resumed if is_first => Next::Step(Step::Unpause),
+        Goal::Resumed => Next::Reached(ActionResult::Done),
+        // A primary has no link to cut. As a replica of nowhere it would look like a replica, whose data may be
+        // discarded.
+        Goal::Detached if own.follows() => Next::Step(Step::Detach),
+        Goal::Paused(_) | Goal::Detached | Goal::Measured => at(),
+        Goal::Replica { epoch, primary } => as_replica(facts, *epoch, primary, attempt),
+    }
+}
+
+fn admission(facts: &Facts) -> Option<Admission> {
+    let is_first_epoch = facts
+        .notes
+        .as_primary()
+        .is_some_and(|(epoch, _)| epoch == Epoch(1));
+    Some(
+        facts
+            .attachments
+            .as_ref()?
+            .admission(&facts.own.process.run, is_first_epoch),
+    )
+}
+
+fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {
+    let admission = admission(facts).unwrap_or_default();
+    if admission.is_done() {
+        return Next::Reached(ActionResult::Permits(facts.position()));
+    }
+    if attempt.taken.len() < ADMISSIONS_MAX {
+        return Next::Step(Step::Admit(admission));
+    }
+    let strangers = Vec::from_iter(admission.strangers).join(", ");
+    Next::NotYet(format!(
+        "detaching {strangers}: it reconnects each time, because it does not log in with its own account"
+    ))
+}
+
+fn as_replica(
+    facts: &Facts,
+    epoch: Epoch,
+    primary: &Endpoint,
+    attempt: &Attempt<Step>,
+) -> Next<Step> {
+    let own = &facts.own;
+    if !facts.refuses_writes() {
+        return Next::Step(Step::RefuseWrites);
+    }
+    let attaches = attempt.count(|step| matches!(step, Step::Attach { .. }));
+    let has_time = attempt.since_step < facts.terms.link_within;
+    let is_attached = facts.is_attached_to(primary);
+    if is_attached
+        || attaches == ATTACHES_MAX
+        || (attaches > 0 && attempt.waited >= facts.terms.link_within)
+    {
+        // A full resync can take long, so the agent does not wait for its end.
+        let is_coming_up = is_attached && !["connected", "sync"].contains(&own.link.as_str());
+        return match () {
+            () if own.has_spare_login() => Next::Step(Step::CloseLogin),
+            () if !is_coming_up || attaches == 0 || !has_time => {
+                Next::Reached(facts.notes.verdict.result())
+            }
+            () if attempt.since_step < READ_AT_ONCE_FOR => Next::Wait(Duration::ZERO),
+            () => Next::Wait(READ_EVERY),
+        };
+    }
+    if attaches > 0 && attempt.since_step < ATTACH_AGAIN_AFTER {
+        return Next::Wait(READ_EVERY);
+    }
+    if attempt.in_maintenance && own.replication.upstream.is_none() && !facts.was_primary() {
+        return Next::Held(
+            "its replication was stopped, and its node is in maintenance".to_owned(),
+        );
+    }
+    match &facts.primary {
+        Some(theirs) if theirs.replication.upstream.is_none() => {
+            before_attach(facts, epoch, primary, theirs, attempt)
+        }
+        Some(_) | None => Next::NotYet(format!(
+            "following {primary}: that instance is a replica and not promoted yet"
+        )),
+    }
+}
+
+/// Compares the histories, and saves the writes that exist only here.
+fn before_attach(
+    facts: &Facts,
+    epoch: Epoch,
+    primary: &Endpoint,
+    theirs: &Primary,
+    attempt: &Attempt<Step>,
+) -> Next<Step> {
+    if theirs.user.is_none() {
+        return match attempt.waited < facts.terms.link_within {
+            true => Next::Wait((attempt.waited / 4).max(READ_EVERY)),
+            false => Next::NotYet(format!(
+                "following {primary}: no agent has let this instance in since that process was started; this instance keeps its data"
+            )),
+        };
+    }
+    let (host, port) = host_and_port(primary);
+    let here = &facts.terms.endpoint;
+    if let Some(why) = has_lost_data(facts, epoch, primary, theirs) {
+        return Next::Held(format!(
+            "{primary} {why} and has less data than its replica {here}, which keeps its data: fail over to it, or \
+             discard its data with REPLICAOF {host} {port}"
+        ));
+    }
+    let attach = |rejoin, said: &str| {
+        let (primary, compared) = (primary.clone(), (rejoin, said.to_owned()));
+        Next::Step(Step::Attach {
+            epoch,
+            primary,
+            compared,
+        })
+    };
+    let (own, track) = (&facts.own.replication.track, &theirs.replication.track);
+    let is_of = |fork: &&Fork| {
+        // A primary without a backlog begins a new history when it is asked for all its data.
+        let is_whole = fork.offset.is_none() && facts.own.replication.upstream.is_none();
+        is_whole
+            || own.history == fork.history
+            || own.before.as_ref().is_some_and(|it| it.0 == fork.history)
+    };
+    let noted = facts
+        .notes
+        .fork
+        .as_ref()
+        .filter(|it| it.epoch == epoch)
+        .filter(is_of);
+    let found = facts.position().and_then(|_| compare(own, track));
+    let fork = match (noted, found) {
+        (Some(noted), _) => noted.clone(),
+        (None, Some(found)) if own.offset <= found.fork => {
+            return attach(found.rejoin, "it has no extra writes");
+        }
+        (None, None) if facts.own.is_empty() => return attach(Rejoin::Behind, "it has no data"),
+        // A replica has its data from a primary, even if the agent no longer knows which. So there is nothing to save.
+        (None, None) if facts.notes.role == Some(Role::Replica) => {
+            return attach(Rejoin::Behind, "it was a replica before");
+        }
+        (None, found) => Fork {
+            epoch,
+            history: own.history.clone(),
+            offset: found.map(|it| it.fork),
+        },
+    };
+    let Some((_, tail)) = facts.tail.as_ref().filter(|(saved, _)| *saved == fork) else {
+        return Next::Step(Step::SaveTail(fork));
+    };
+    let is_harmless = tail.counted.is_some_and(|counted| counted.changes == 0);
+    if !is_harmless && facts.terms.on_diverged == OnDiverged::Hold {
+        let what = match tail.counted {
+            Some(counted) => format!("{} changes ({} bytes)", counted.changes, tail.bytes),
+            None => "data of another history".to_owned(),
+        };
+        return Next::Held(format!(
+            "{here} has {what} that {primary} lacks, and on_diverged is \"hold\": copy what is wanted, then discard it \
+             with REPLICAOF {host} {port}, or set on_diverged = \"save-and-resync\""
+        ));
+    }
+    let has_moved_on = fork.offset.is_none_or(|fork| track.offset > fork);
+    attach(rejoin(is_harmless, has_moved_on), &said_of(tail))
+}
+
+/// How an instance with a tail returns. `has_moved_on` says whether the primary has written since the fork.
+fn rejoin(is_harmless: bool, has_moved_on: bool) -> Rejoin {
+    match (is_harmless, has_moved_on) {
+        (true, true) => Rejoin::Behind,
+        (true, false) => Rejoin::Identical,
+        (false, true) => Rejoin::Diverged,
+        (false, false) => Rejoin::Ahead,
+    }
+}
+
+/// How the primary has lost data which this instance got from it. Following it would delete the last copy of these
+/// data. After a change of primary this does not apply, because that decision already accepts the loss.
+fn has_lost_data(
+    facts: &Facts,
+    epoch: Epoch,
+    primary: &Endpoint,
+    theirs: &Primary,
+) -> Option<&'static str> {
+    let followed = facts
+        .notes
+        .followed
+        .as_ref()
+        .filter(|_| facts.notes.follows(epoch, primary))?;
+    let is_restarted = followed.run != theirs.run;
+    // An account at the restarted primary proves that the primary's agent has checked the new process.
+    let is_checked = is_restarted && facts.terms.shared_user.is_none();
+    let lost = has_lost(
+        &facts.own.replication.track,
+        &theirs.replication.track,
+        is_restarted,
+    );
+    let why = if is_restarted {
+        "was restarted"
+    } else {
+        "was rolled back"
+    };
+    (lost && !is_checked && !facts.own.is_empty()).then_some(why)
+}
+
+fn said_of(tail: &Tail) -> String {
+    match (&tail.path, tail.counted) {
+        (Some(path), Some(counted)) => format!(
+            "{} changes ({} bytes) saved to {}",
+            counted.changes,
+            tail.bytes,
+            path.display()
+        ),
+        (Some(path), None) => {
+            format!(
+                "all its data ({} bytes) saved to {}",
+                tail.bytes,
+                path.display()
+            )
+        }
+        (None, _) => "it has no writes that the primary lacks, except heartbeats".to_owned(),
+    }
+}
+
+pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
+    if facts.is_fence_due {
+        return vec![Repair::new("it was restarted, and is not fenced", Step::Fence).of_fence()];
+    }
+    if !facts.is_managed {
+        return Vec::new();
+    }
+    let mut repairs = Vec::new();
+    if facts.own.is_failing_over {
+        let told = "the agent has aborted a FAILOVER: use `tenure switchover` instead".to_owned();
+        let abort = Repair::new("a FAILOVER holds writes back", Step::AbortFailover);
+        repairs.push(abort.of_fence().telling([told]));
+    }
+    if let Some(admission) = admission(facts).filter(|it| !it.is_done() || !it.accounts.is_empty())
+    {
+        let missing = admission
+            .missing
+            .iter()
+            .map(|it| format!("the account of the replica {it} was missing: recreated"));
+        let strangers = admission
+            .strangers
+            .iter()
+            .map(|it| format!("detached {it}: it is not a member"));
+        let told: Vec<String> = missing.chain(strangers).collect();
+        repairs.push(
+            Repair::new(
+                "replicas that are not members may acknowledge",
+                Step::Admit(admission),
+            )
+            .of_fence()
+            .telling(told),
+        );
+    }
+    if facts.own.has_spare_login() {
+        repairs.push(
+            Repair::new(
+                "it could follow a restarted primary by itself",
+                Step::CloseLogin,
+            )
+            .of_fence(),
+        );
+    }
+    for (name, wanted) in wanted_settings(facts) {
+        let found = facts.own.get(name);
+        if found != wanted {
+            let found = if found.is_empty() { "empty" } else { found };
+            let told = format!("{name} was {found}: the agent set it to {wanted} again");
+            let repair = Repair::new(
+                format!("{name} is {found} and must be {wanted}"),
+                Step::Set(name, wanted),
+            );
+            repairs.push(Repair {
+                is_fence: !name.contains("announce"),
+                ..repair.telling([told])
+            });
+        }
+    }
+    repairs
+}
+
+/// What should be set on the instance in its present role.
+fn wanted_settings(facts: &Facts) -> Vec<(&'static str, String)> {
+    // With 0, Redis would ignore `min-replicas-to-write` and accept every write.
+    let mut wanted = vec![("min-replicas-max-lag", facts.terms.max_lag.clone())];
+    if facts.own.replication.upstream.is_none() {
+        // If an operator has fenced the primary by hand, only a new promotion by the agent lifts that fence.
+        let acks = facts.notes.as_primary().filter(|_| !facts.own.is_fenced());
+        wanted.extend(acks.map(|(_, acks)| ("min-replicas-to-write", acks.to_string())));
+        return wanted;
+    }
+    wanted.push(("min-replicas-to-write", FENCED.to_owned()));
+    wanted.push(("replica-read-only", "yes".to_owned()));
+    // Otherwise it would evict keys that it has acknowledged.
+    let evicts = facts.own.get("replica-ignore-maxmemory") == "no";
+    wanted.extend(evicts.then(|| ("replica-ignore-maxmemory", "yes".to_owned())));
+    if facts.notes.followed.is_some() && facts.own.follows() {
+        let (host, port) = facts.terms.announced.clone();
+        wanted.extend([
+            ("replica-announce-ip", host),
+            ("replica-announce-port", port.to_string()),
+        ]);
+    }
+    wanted
+}

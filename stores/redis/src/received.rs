@@ -1,0 +1,107 @@
+//! Notices that a replica has lost writes although its process was not restarted.
+//!
+//! The replica may have acknowledged these writes. If it still counted as complete, its answer could prove a failover
+//! that loses them. An interrupted full resync empties a replica. `REPLICAOF` by hand moves it to another history. So
+//! the agent compares each reading with what the replica has received from its present primary.
+
+use serde::{Deserialize, Serialize};
+
+use super::info::{Process, Replication};
+
+/// What a replica has received from its present primary.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Received {
+    /// The history and the offset at the previous reading. None until the link to this primary was up.
+    at: Option<(String, u64)>,
+    /// How often the replica has lost writes.
+    pub(crate) losses: u64,
+}
+
+impl Received {
+    /// Records a reading of an instance that the agent has attached. Counts a loss if earlier writes are gone.
+    pub(crate) fn note(&mut self, own: &Replication) {
+        let track = &own.track;
+        let linked = own.upstream.as_ref().is_some_and(|it| it.linked);
+        // A partial resync continues the previous history under a new id. So does a promotion by hand.
+        let before = track
+            .before
+            .as_ref()
+            .filter(|_| linked || own.upstream.is_none());
+        let holds = |(history, offset): &(String, u64)| {
+            let same = track.history == *history && track.offset >= *offset;
+            let continued = before.is_some_and(|(of, upto)| of == history && upto >= offset);
+            own.position(false).is_some() && (same || continued)
+        };
+        let counts = match &self.at {
+            Some(at) if !holds(at) => {
+                self.losses = self.losses.wrapping_add(1);
+                false
+            }
+            Some(_) => true,
+            None => linked,
+        };
+        self.at = counts.then(|| (track.history.clone(), track.offset));
+    }
+
+    /// Forgets the previous reading. The writes of an earlier primary or process prove nothing any more.
+    pub(crate) fn forget(&mut self) {
+        self.at = None;
+    }
+
+    /// What a restarted agent must know. The offset is left out, because it changes with every write.
+    pub(crate) fn without_offset(&self) -> Self {
+        let at = self.at.as_ref().map(|(history, _)| (history.clone(), 0));
+        Self { at, ..*self }
+    }
+
+    /// A number that changes with the process, and with each loss of writes. 0 without a process.
+    pub(crate) fn run_number(&self, run: Option<&str>) -> u64 {
+        run.map_or(0, |run| {
+            Process::number(run).wrapping_add(self.losses).max(1)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `more` holds further lines of `INFO`.
+    fn replica(link: &str, history: &str, offset: u64, more: &str) -> Replication {
+        let text = format!(
+            "role:slave\nmaster_host:db\nmaster_port:6379\nmaster_link_status:{link}\n\
+             master_replid:{history}\nslave_repl_offset:{offset}\n{more}"
+        );
+        Replication::read(&text).unwrap()
+    }
+
+    #[test]
+    fn only_a_reading_that_lacks_earlier_writes_counts_as_a_loss() {
+        let continued = "master_replid2:a\nsecond_repl_offset:101";
+        let table = [
+            (replica("up", "a", 120, ""), 0),
+            (replica("down", "a", 100, ""), 0),
+            (replica("up", "b", 120, continued), 0),
+            (replica("down", "b", 100, continued), 1),
+            (replica("down", "a", 99, ""), 1),
+            (replica("down", "a", 1, ""), 1),
+            (replica("up", "b", 500, ""), 1),
+        ];
+        for (reading, losses) in table {
+            let mut received = Received::default();
+            received.note(&replica("up", "a", 100, ""));
+            received.note(&reading);
+            received.note(&reading);
+            assert_eq!(received.losses, losses, "{reading:?}");
+        }
+    }
+
+    #[test]
+    fn a_first_sync_loses_nothing() {
+        let mut received = Received::default();
+        received.note(&replica("down", "old", 100, ""));
+        received.note(&replica("down", "old", 1, ""));
+        received.note(&replica("up", "a", 50, ""));
+        assert_eq!(received.losses, 0);
+    }
+}

@@ -1,0 +1,263 @@
+//! Observes an instance in one round trip, and says what the core must know of it.
+
+use std::time::Duration;
+
+use tenure_agent::driver::DriverError;
+use tenure_agent::driver::pid::{LocalProcess, has_run_for};
+use tenure_agent::driver::store::{Denial, StoreError, warn};
+use tenure_core::agent::{Observation, Observed};
+use tenure_core::{Attributes, Epoch, Health, Millis, Note, Presence};
+
+use super::Redis;
+use super::checks::Checks;
+use super::connection::TOO_MANY;
+use super::facts::{Facts, Role, Status};
+use super::info::{Attached, Process};
+use super::members::Members;
+
+/// How often the agent checks the account of each connection while all members are attached. Redis walks
+/// through all its clients for each check.
+const ATTACHMENTS_EVERY: Duration = Duration::from_secs(1);
+const MEMORY_FULL: &str =
+    "its memory is full, and a primary then refuses writes (OOM): raise maxmemory";
+
+impl Redis {
+    pub(crate) async fn look_at(&mut self) -> Result<Facts, Box<Observation>> {
+        self.supervisor.probe();
+        let seen = match self
+            .lines
+            .ask(&Status::asking())
+            .await
+            .map(|it| Status::read(&it))
+        {
+            Ok(Ok(own)) => return Ok(self.answered(own).await),
+            Ok(Err(error)) => self.unread(&error).await,
+            Err(trouble) => self.unseen(trouble).await,
+        };
+        self.supervisor.saw(&seen, None);
+        Err(Box::new(seen))
+    }
+
+    async fn answered(&mut self, own: Status) -> Facts {
+        self.supervisor.note_running();
+        let before = self.journal.notes().run.clone();
+        let is_another = before.as_ref() != Some(&own.process.run);
+        if is_another {
+            self.supervisor.fence_due |= before.is_some() && self.supervisor.managed;
+            // Replicas must not attach to a new process before its agent has checked it. So the agent makes
+            // no accounts there yet.
+            self.members = None;
+            self.received.forget();
+            self.saving.forget();
+            self.journal
+                .note(|notes| (notes.run, notes.fork) = (Some(own.process.run.clone()), None));
+        }
+        if is_another || self.checks.process.is_none() {
+            // An earlier agent may have ended during a promotion. The new history of a primary is no loss.
+            if own.replication.upstream.is_none() && !own.is_fenced() {
+                self.received.forget();
+            }
+            self.find_process(&own.process);
+            self.checks
+                .look_for_commands(&mut self.lines, &self.settings)
+                .await;
+        }
+        if own.is_linked() && self.supervisor.managed {
+            self.journal
+                .note(|notes| (notes.role, notes.fork) = (Some(Role::Replica), None));
+        }
+        let mut facts = self.facts(own);
+        if self.are_attachments_due(&facts) {
+            // The next observation retries.
+            facts.attachments = self.read_attachments().await.ok().flatten();
+        }
+        facts
+    }
+
+    fn are_attachments_due(&mut self, facts: &Facts) -> bool {
+        let own = &facts.own.replication;
+        let Some(members) = self.members.as_ref().filter(|_| own.upstream.is_none()) else {
+            return false;
+        };
+        let attached: Members = own.attached.iter().map(Attached::address).collect();
+        let others = members.iter().filter(|it| **it != facts.terms.announced);
+        // Two replicas may announce the same address, so the number must match too.
+        let is_as_wanted = others.eq(&attached) && attached.len() == own.attached.len();
+        !is_as_wanted || self.checks.attachments.is_due(ATTACHMENTS_EVERY)
+    }
+
+    /// Finds the instance's process by its id. The id counts only if it is proven to be this instance on this
+    /// machine.
+    fn find_process(&mut self, process: &Process) {
+        let found = process
+            .id
+            .and_then(|id| LocalProcess::find(id, self.lines.connector.port()));
+        let is_local = |id: &i32| found.is_some() || has_run_for(*id, process.uptime_s);
+        self.checks = Checks::of(process.id.filter(is_local));
+        self.restart.forget();
+        self.supervisor.watch(found);
+    }
+
+    /// Reports the instance after a failed observation.
+    async fn unseen(&mut self, trouble: StoreError) -> Observation {
+        let trouble = self.lines.connector.explained(trouble).await;
+        if trouble != StoreError::Refused {
+            return self.supervisor.unseen(self.run_number(), &trouble);
+        }
+        self.supervisor.note_exit();
+        self.supervisor.start_if_due().await;
+        self.supervisor.exited()
+    }
+
+    /// Reports the instance after an answer that lacks something, for example because the agent has no right
+    /// to it.
+    async fn unread(&mut self, error: &DriverError) -> Observation {
+        let said = error.to_string();
+        let has = |words: &[&str]| words.iter().any(|word| said.contains(word));
+        let denial = if has(&[TOO_MANY]) {
+            Denial::Full(said)
+        } else if has(&["NOAUTH", "WRONGPASS"]) {
+            Denial::Login(said)
+        } else if has(&["NOPERM", "unknown command"]) {
+            Denial::Rights(said)
+        } else {
+            return self
+                .supervisor
+                .unanswered(self.run_number(), Presence::Running, &said);
+        };
+        self.lines.log_out();
+        self.unseen(StoreError::Denied(denial)).await
+    }
+
+    pub(crate) async fn observation(&mut self, facts: &Facts, in_maintenance: bool) -> Observation {
+        let (own, role) = (&facts.own, facts.role());
+        let epoch = facts
+            .notes
+            .as_primary()
+            .map_or(Epoch(0), |(epoch, _)| epoch);
+        let takes_writes = role == Observed::Writable && !own.persistence.loading;
+        self.supervisor.keep_probing(takes_writes.then_some(epoch));
+        (self.supervisor.writable, self.supervisor.position) =
+            (role == Observed::Writable, facts.position());
+        let mut attributes = attributes(facts);
+        let mut remarks = Vec::new();
+        if facts.is_managed {
+            self.lines.warm_up().await;
+            let restart = self
+                .restart
+                .keep(
+                    &mut self.lines,
+                    self.supervisor.process(),
+                    &own.process.file,
+                )
+                .await;
+            attributes.push(("restart", restart.name().to_owned()));
+            remarks.extend(self.restart.warning(restart, &own.process.file));
+            attributes.extend(remarks.first().map(|it| ("warning", it.clone())));
+        }
+        let has_rejected = own.rejected > 0 && own.replication.upstream.is_some();
+        if has_rejected {
+            let said = format!(
+                "it has rejected {} commands of its primary, so it lacks writes and is never promoted: mend the cause \
+                 that its log names, and start it without data",
+                own.rejected
+            );
+            attributes.push(("warning", said.clone()));
+            remarks.push(said);
+        }
+        if has_rejected || own.get("replica-priority") == "0" {
+            attributes.push(("preference", "0".to_owned()));
+        }
+        if own.get("replica-priority") == "0" {
+            remarks.push("replica-priority is 0, so it is never promoted".to_owned());
+        }
+        let mut seen = self.health(facts, remarks);
+        let attributes = attributes
+            .into_iter()
+            .map(|(key, value)| (key.to_owned(), value));
+        seen.attributes = Attributes::new(attributes.collect()).unwrap_or_default();
+        if let Some(busy) = self.supervisor.saw(&seen, self.checks.process.flatten()) {
+            // The probe's write has waited for the same command.
+            self.supervisor.probe().forgive();
+            seen.stalled = Millis(0);
+            self.checks.name_slow_command(&mut self.lines, busy).await;
+        }
+        if let Some(old) = &mut self.old_clients {
+            warn(
+                &mut seen,
+                old.end(&mut self.lines)
+                    .await
+                    .err()
+                    .map(|why| why.to_string()),
+            );
+        }
+        let may_change = facts.is_managed && !in_maintenance;
+        self.checks
+            .run(&mut self.lines, &self.settings, may_change, &mut seen)
+            .await;
+        super::checks::check_readiness(&mut self.lines, &mut self.supervisor).await;
+        self.supervisor.readiness.report(&mut seen);
+        seen
+    }
+
+    /// The observation without its attributes. `remarks` do not make the instance degraded.
+    fn health(&mut self, facts: &Facts, remarks: Vec<String>) -> Observation {
+        let (own, verdict) = (&facts.own, self.supervisor.probe().verdict());
+        let upstream = own.replication.upstream.as_ref();
+        let is_syncing = upstream.is_some_and(|it| it.syncing);
+        let is_waiting = upstream.is_some_and(|it| self.resync.waits_for(it));
+        let troubles = [
+            verdict.why,
+            own.persistence
+                .failing
+                .then(|| "its latest save to disk failed".to_owned()),
+            own.memory_full.then(|| MEMORY_FULL.to_owned()),
+            self.resync.see(is_syncing || is_waiting),
+            is_syncing.then(|| "a full resync is running".to_owned()),
+            is_waiting.then(|| "it waits until its primary begins a full resync".to_owned()),
+            upstream
+                .filter(|it| !it.linked && !it.is_nowhere())
+                .map(|it| format!("its link to {}:{} is down", it.host, it.port)),
+        ];
+        let troubles: Vec<String> = troubles.into_iter().flatten().collect();
+        self.recovery.report(self.run_number());
+        let is_behind = own.is_linked()
+            && self
+                .recovery
+                .is_behind(|goal| own.replication.track.offset >= *goal);
+        // The leader leaves out a replica that does not link in time. A full resync takes longer, so the
+        // replica reports that it is starting.
+        let health = if own.persistence.loading || is_syncing || is_waiting || is_behind {
+            Health::Starting
+        } else if troubles.is_empty() {
+            Health::Healthy
+        } else {
+            Health::Degraded
+        };
+        Observation {
+            presence: Presence::Running,
+            run: self.run_number(),
+            health,
+            role: facts.role(),
+            position: facts.position(),
+            stalled: verdict.stalled,
+            writes: verdict.writes,
+            note: Note::truncated(&[troubles, remarks].concat().join("; ")),
+            attributes: Attributes::default(),
+        }
+    }
+}
+
+fn attributes(facts: &Facts) -> Vec<(&'static str, String)> {
+    let own = &facts.own;
+    let mut attributes = vec![("version", own.process.version.clone())];
+    // A Redis that never had a replica stays at offset 0, whatever it holds. So the leader needs this to refuse an
+    // empty first primary.
+    attributes.extend((!facts.is_managed).then(|| ("empty", (own.keys == 0).to_string())));
+    // Report a high load if Redis would refuse writes, so that the leader promotes another replica. Among equally
+    // complete and preferred replicas, the leader chooses the lowest load.
+    if own.persistence.failing || own.memory_full {
+        attributes.extend([("load", "100".to_owned()), ("unfit", "writes".to_owned())]);
+    }
+    attributes
+}

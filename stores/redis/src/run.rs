@@ -1,0 +1,337 @@
+//! Takes steps, and fences an instance: makes it refuse every write in any state, and checks that it does.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use redis::Pipeline;
+use tenure_agent::driver::DriverError;
+use tenure_agent::driver::store::{OnDiverged, StoreError, host_and_port};
+use tenure_core::{Endpoint, Position};
+use tokio::time::{Instant, sleep};
+
+use super::account::{add_making, fresh_secret, without_right};
+use super::answer::{Answers, commands};
+use super::facts::{Facts, Fork, Notes, Role};
+use super::info::Replication;
+use super::plan::Step;
+use super::tail::{self, Tail, TailSpec};
+use super::{CLOSED, FENCED, NOWHERE, Redis};
+
+/// The pause before the agent retries a fence.
+const FENCE_AGAIN_AFTER: Duration = Duration::from_millis(5);
+/// How long one step waits until the tail is saved.
+const SAVE_PATIENCE: Duration = Duration::from_millis(500);
+/// The places of the answers that prove a fence.
+const ACKS: usize = 4;
+const INFO: usize = 5;
+
+fn set(pipe: &mut Pipeline, name: &str, value: &str) {
+    pipe.cmd("CONFIG").arg("SET").arg(name).arg(value);
+}
+
+fn detach(pipe: &mut Pipeline) {
+    pipe.cmd("REPLICAOF").arg(NOWHERE.0).arg(NOWHERE.1);
+}
+
+impl Redis {
+    /// Notes come before the commands, because those may take effect without an answer.
+    #[expect(clippy::too_many_lines, reason = "a table with one row for each step")]
+    pub(crate) async fn take(&mut self, step: &Step, facts: &Facts) -> Result<(), DriverError> {
+        let mut pipe = Pipeline::new();
+        match step {
+            Step::Promote { epoch, acks } => {
+                // After each promotion, the agent gets a new list of members.
+                (
+                    self.members,
+                    self.old_clients,
+                    self.supervisor.quiesced_until,
+                ) = (None, None, None);
+                self.saving.forget();
+                self.received.forget();
+                self.recovery.end();
+                self.probe_acks.store(*acks, Ordering::Relaxed);
+                let (run, role) = (
+                    facts.notes.run.clone(),
+                    Some(Role::Primary {
+                        epoch: *epoch,
+                        acks: *acks,
+                    }),
+                );
+                let received = self.received.without_offset();
+                self.journal.note(|notes| {
+                    *notes = Notes {
+                        run,
+                        role,
+                        received,
+                        ..Notes::default()
+                    }
+                });
+                self.set_acks(&mut pipe, &acks.to_string());
+                pipe.cmd("REPLICAOF").arg("NO").arg("ONE");
+                pipe.cmd("CLIENT").arg("UNPAUSE");
+            }
+            Step::Admit(admission) => {
+                for account in &admission.accounts {
+                    add_making(&mut pipe, account);
+                }
+                for account in &admission.stale {
+                    pipe.cmd("ACL").arg("DELUSER").arg(account);
+                }
+                for id in &admission.kill {
+                    pipe.cmd("CLIENT").arg("KILL").arg("ID").arg(id);
+                }
+                if pipe.is_empty() {
+                    return Ok(());
+                }
+                let answers = self.lines.send_to(&facts.own.process.run, &pipe).await?;
+                return answers.all_done().map_err(without_right);
+            }
+            Step::Pause(lasting) => {
+                // From now on Redis may hold the probe's write, which must not count as a stall.
+                self.supervisor.quiesced_until =
+                    Some(Instant::now() + Duration::from_millis(lasting.0));
+                pipe.cmd("CLIENT").arg("PAUSE").arg(lasting.0).arg("WRITE");
+            }
+            Step::Unpause => {
+                self.supervisor.quiesced_until = None;
+                self.supervisor.probe().forgive();
+                pipe.cmd("CLIENT").arg("UNPAUSE");
+            }
+            Step::AbortFailover => pipe = commands(&["FAILOVER ABORT"]),
+            Step::Detach => detach(&mut pipe),
+            Step::Fence => {
+                let answers = self.lines.send(&self.fencing(false)).await?;
+                return self.proven(&answers).map(drop);
+            }
+            Step::RefuseWrites => {
+                // Clients may have written since the tail was saved.
+                self.saving.forget();
+                pipe = self.refusing();
+            }
+            Step::SaveTail(fork) => return self.save_tail(fork, facts).await,
+            Step::Attach {
+                epoch,
+                primary,
+                compared,
+            } => {
+                let Some(theirs) = &facts.primary else {
+                    return Ok(());
+                };
+                pipe = self
+                    .attaching(primary, theirs.user.as_deref().unwrap_or(CLOSED))
+                    .await?;
+                self.recovery.aim_at(theirs.replication.track.offset);
+                self.resync.begin();
+                self.supervisor.quiesced_until = None;
+                self.journal.note(|notes| {
+                    notes.followed = Some(theirs.followed(*epoch, primary));
+                    notes.verdict.note(compared.clone(), facts.was_primary());
+                });
+            }
+            Step::CloseLogin => {
+                set(&mut pipe, "masteruser", CLOSED);
+                set(&mut pipe, "masterauth", CLOSED);
+            }
+            Step::Set(name, value) => set(&mut pipe, name, value),
+        }
+        self.lines
+            .send_to(&facts.own.process.run, &pipe)
+            .await?
+            .all_done()
+    }
+
+    /// Sets how many replicas a write needs, and how recently Redis must have heard from them. Without the
+    /// second setting, Redis ignores the first.
+    fn set_acks(&self, pipe: &mut Pipeline, acks: &str) {
+        set(
+            pipe,
+            "min-replicas-max-lag",
+            &self.settings.min_replicas_max_lag.to_string(),
+        );
+        set(pipe, "min-replicas-to-write", acks);
+    }
+
+    fn refusing(&self) -> Pipeline {
+        let mut pipe = commands(&["CONFIG SET replica-read-only yes"]);
+        self.set_acks(&mut pipe, FENCED);
+        pipe
+    }
+
+    /// The commands that attach the instance. An account gets a new password each time.
+    async fn attaching(&mut self, primary: &Endpoint, user: &str) -> Result<Pipeline, DriverError> {
+        let shared = &self.settings.replication;
+        // The agent would never notice an outdated password, because only Redis logs in with it.
+        let _read_again = shared.has_changed();
+        let secret = shared.secret().map_or_else(fresh_secret, Ok)?;
+        if shared.username.is_none() {
+            let mut pipe = Pipeline::new();
+            pipe.cmd("ACL")
+                .arg("SETUSER")
+                .arg(user)
+                .arg("resetpass")
+                .arg(format!(">{secret}"));
+            self.lines.ask_primary(primary, &pipe).await?.all_done()?;
+        }
+        let mut pipe = Pipeline::new();
+        let (own_host, own_port) = host_and_port(&self.instance.endpoint);
+        set(&mut pipe, "masteruser", user);
+        set(&mut pipe, "masterauth", &secret);
+        set(&mut pipe, "replica-announce-ip", &own_host);
+        set(&mut pipe, "replica-announce-port", &own_port.to_string());
+        // Redis ignores `REPLICAOF` for the primary that it follows already.
+        detach(&mut pipe);
+        let (host, port) = host_and_port(primary);
+        pipe.cmd("REPLICAOF").arg(host).arg(port);
+        // End any pause, so that waiting writers get the error that this instance is a replica.
+        pipe.cmd("CLIENT").arg("UNPAUSE");
+        Ok(pipe)
+    }
+
+    /// Saves the writes after the fork to a file. With `on_diverged = "hold"` it only counts them.
+    async fn save_tail(&mut self, fork: &Fork, facts: &Facts) -> Result<(), DriverError> {
+        self.journal.note(|notes| notes.fork = Some(fork.clone()));
+        let own = &facts.own.replication;
+        if own.upstream.is_some() {
+            // A replica without a link refuses to send its replication stream. As a primary it stays fenced.
+            self.journal.flush().await?;
+            let pipe = commands(&["REPLICAOF NO ONE"]);
+            return self
+                .lines
+                .send_to(&facts.own.process.run, &pipe)
+                .await?
+                .all_done();
+        }
+        let reaches = |fork: u64| {
+            own.backlog_from
+                .is_some_and(|from| from <= fork.saturating_add(1))
+        };
+        let has_nothing = facts.own.is_empty() && !fork.offset.is_some_and(reaches);
+        let stem = format!(
+            "{}.epoch-{}.{}",
+            self.instance.service, fork.epoch, own.track.history
+        );
+        let saves = self.settings.on_diverged == OnDiverged::SaveAndResync;
+        let wanted = TailSpec {
+            fork: fork.offset,
+            to: own.track.offset,
+            backlog_from: own.backlog_from,
+            stem: saves.then(|| self.settings.save_dir.join(stem)),
+            history: own.track.history.clone(),
+        };
+        let connector = self.lines.connector.clone();
+        let spawn = |_, bytes| match has_nothing {
+            true => tokio::spawn(async { Ok(Tail::nothing()) }),
+            false => tokio::spawn(tail::read(connector, wanted, bytes)),
+        };
+        self.saving
+            .tail(fork.clone(), SAVE_PATIENCE, spawn)
+            .await
+            .map(drop)
+    }
+
+    /// The commands that fence the instance.
+    ///
+    /// Outside a switchover, the instance becomes a replica of nowhere. It refuses writes with the error that
+    /// clients know from any failover. It accepts no replicas, and disconnects clients that wait for an
+    /// acknowledgement. If an operator makes it a primary by hand, it still refuses writes.
+    ///
+    /// In a switchover (`orderly`), the instance refuses writes as a primary without replicas does. Redis
+    /// tells writers that were held back at once that it did nothing. Clients that wait for an
+    /// acknowledgement of an earlier write still get it, because the replicas stay attached. Redis asks
+    /// replicas for acknowledgements only while it is not paused, so the fence ends the pause.
+    fn fencing(&self, orderly: bool) -> Pipeline {
+        let mut pipe = self.refusing();
+        if orderly {
+            pipe.cmd("CLIENT").arg("UNPAUSE");
+        } else {
+            detach(&mut pipe);
+        }
+        pipe.cmd("CONFIG").arg("GET").arg("min-replicas-to-write");
+        pipe.cmd("INFO").arg("replication");
+        if !orderly {
+            pipe.cmd("CLIENT").arg("KILL").arg("TYPE").arg("replica");
+            pipe.cmd("CLIENT").arg("UNPAUSE");
+        }
+        pipe
+    }
+
+    pub(crate) async fn fence_or_kill(
+        &mut self,
+        orderly: bool,
+    ) -> Result<Option<Position>, DriverError> {
+        self.supervisor.probe().turn(None);
+        self.members = None;
+        let mut told = self.fence_by_command(orderly).await;
+        if orderly && told.is_ok() {
+            // After the pause, the primary asks its replicas for the acknowledgements that clients wait for.
+            // This request moves its position. If a replica has the request and the successor does not, the
+            // replica needs a resync. So the agent reads the position once more, after the request.
+            told = self.fence_by_command(orderly).await;
+        }
+        match told {
+            Ok(own) => {
+                Ok(own.and_then(|it| it.position(self.journal.notes().as_primary().is_some())))
+            }
+            Err(failed) => self
+                .supervisor
+                .last_resort(failed, false)
+                .await
+                .map(|()| None),
+        }
+    }
+
+    /// None if no process runs, so that nothing can take writes.
+    async fn fence_by_command(
+        &mut self,
+        orderly: bool,
+    ) -> Result<Option<Replication>, DriverError> {
+        let pipe = self.fencing(orderly);
+        let until = Instant::now() + self.settings.fence_within;
+        // The open connection may be dead without an error. So one attempt gets only half of the time.
+        let half = self.settings.fence_within / 2;
+        loop {
+            let answered = self.lines.act(None, &pipe, half).await;
+            let is_over = Instant::now() >= until;
+            match answered {
+                Err(StoreError::Refused) => return Ok(None),
+                Err(trouble) if is_over => {
+                    return Err(trouble.about(&self.settings.endpoint, "the fence"));
+                }
+                Err(StoreError::Timeout(_)) => continue,
+                Err(StoreError::Unreachable(_) | StoreError::Denied(_)) => {}
+                Ok(Ok(answers)) if is_over || !answers.has("BUSY") => {
+                    return self.proven(&answers).map(Some);
+                }
+                // Redis obeys no other command while a script runs. A script that has written cannot be ended. The
+                // answer to the next attempt shows whether this has worked.
+                Ok(_) | Err(StoreError::Server { .. }) => {
+                    let _ = self
+                        .lines
+                        .ask_within(&commands(&["SCRIPT KILL", "FUNCTION KILL"]), half)
+                        .await;
+                }
+            }
+            sleep(FENCE_AGAIN_AFTER).await;
+        }
+    }
+
+    /// Checks the instance's answers to a fence. Returns its replication state.
+    fn proven(&mut self, answers: &Answers) -> Result<Replication, DriverError> {
+        // An instance that still loads its data takes no writes. It also refuses to become a replica, which
+        // does no harm.
+        if !answers.has("LOADING") {
+            answers.all_done()?;
+        }
+        let set = answers.parameter(ACKS)?;
+        if set != FENCED {
+            return Err(DriverError::Refused {
+                what: "CONFIG SET min-replicas-to-write".to_owned(),
+                answer: format!("the value is {set} afterwards, not {FENCED}"),
+            });
+        }
+        self.supervisor.fence_due = false;
+        // Clients may have written since the tail was saved. The fence also cuts a running save off.
+        self.saving.forget();
+        answers.replication(INFO)
+    }
+}

@@ -1,0 +1,257 @@
+//! The settings of the `redis` driver.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde::Deserialize;
+use tenure_core::{Endpoint, Period};
+
+use tenure_agent::driver::settings::{program, typed, within};
+use tenure_agent::driver::store::{
+    OnDiverged, ProcessSettings, Secret, Tls, TlsSettings, read_secret,
+};
+use tenure_agent::driver::{ConfigError, InstanceAt, store};
+
+/// What the agent does if a restart would make the instance take writes without a promotion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum OnRestart {
+    /// The agent writes the fence into the instance's configuration file.
+    Fence,
+    /// The agent leaves the configuration file alone.
+    Leave,
+}
+
+/// The table as the operator writes it.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct RawSettings {
+    /// Where the agent reaches the instance. By default the address that clients use.
+    endpoint: Option<Endpoint>,
+    username: Option<String>,
+    password: Option<String>,
+    password_file: Option<PathBuf>,
+    /// One login for all replicas. If it is not set, the primary's agent makes one account for each replica.
+    /// Only then can the agent lock out a non-member; with one login it can only detach it.
+    replication_username: Option<String>,
+    replication_password: Option<String>,
+    replication_password_file: Option<PathBuf>,
+    tls: Option<TlsSettings>,
+    start: Option<Vec<String>>,
+    stop: Option<Vec<String>>,
+    kill_when_stuck: bool,
+    connect_within: Period,
+    answer_within: Period,
+    fence_within: Period,
+    link_within: Period,
+    start_within: Period,
+    probe_every: Period,
+    min_replicas_max_lag: Period,
+    on_restart: OnRestart,
+    on_diverged: OnDiverged,
+    save_dir: Option<PathBuf>,
+}
+
+impl Default for RawSettings {
+    fn default() -> Self {
+        Self {
+            endpoint: None,
+            username: None,
+            password: None,
+            password_file: None,
+            replication_username: None,
+            replication_password: None,
+            replication_password_file: None,
+            tls: None,
+            start: None,
+            stop: None,
+            kill_when_stuck: false,
+            connect_within: Period::from_millis(250),
+            answer_within: Period::from_millis(250),
+            fence_within: Period::from_millis(500),
+            link_within: Period::from_millis(100),
+            start_within: Period::from_millis(10_000),
+            probe_every: Period::from_millis(250),
+            min_replicas_max_lag: Period::from_millis(3_000),
+            on_restart: OnRestart::Fence,
+            on_diverged: OnDiverged::SaveAndResync,
+            save_dir: None,
+        }
+    }
+}
+
+/// A user's name and password.
+pub(crate) type Login = store::Login<Option<String>>;
+
+/// The settings, checked.
+#[derive(Debug)]
+pub(crate) struct Settings {
+    /// Where the agent reaches the instance.
+    pub(crate) endpoint: Endpoint,
+    /// How the agent logs in, here and at other instances of the service.
+    pub(crate) login: Login,
+    /// How the instance logs in at its primary.
+    pub(crate) replication: Login,
+    pub(crate) tls: Option<Tls>,
+    pub(crate) process: ProcessSettings,
+    /// How long one round trip may take.
+    pub(crate) answer_within: Duration,
+    /// How long a fence may wait for an answer. After that the agent stops or kills the instance, if the
+    /// settings allow it.
+    pub(crate) fence_within: Duration,
+    /// How long the agent waits for the link after it has attached the instance.
+    pub(crate) link_within: Duration,
+    /// Redis's `min-replicas-max-lag`. It is in seconds, because Redis has no smaller unit.
+    pub(crate) min_replicas_max_lag: u64,
+    pub(crate) on_restart: OnRestart,
+    pub(crate) on_diverged: OnDiverged,
+    pub(crate) save_dir: PathBuf,
+}
+
+impl Settings {
+    /// Reads the table.
+    pub(crate) fn parse(instance: &InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
+        let raw: RawSettings = typed(table)?;
+        let password = read_secret("password", raw.password, raw.password_file.as_ref())?;
+        let replication_password = read_secret(
+            "replication_password",
+            raw.replication_password,
+            raw.replication_password_file.as_ref(),
+        )?;
+        named("username", raw.username.as_ref(), password.as_ref())?;
+        let replicator = raw.replication_username;
+        let secret = replication_password.as_ref();
+        named("replication_username", replicator.as_ref(), secret)?;
+        // With 0, Redis does not check replicas at all. Then no fence would work.
+        let lag = within(
+            "min_replicas_max_lag",
+            raw.min_replicas_max_lag,
+            1_000,
+            3_600_000,
+        )?;
+        if lag.subsec_millis() != 0 {
+            return Err(ConfigError(format!(
+                "min_replicas_max_lag = \"{}\": use whole seconds, because Redis has no smaller unit",
+                raw.min_replicas_max_lag
+            )));
+        }
+        let argv = |key, argv: Option<Vec<String>>| argv.map(|argv| program(key, argv)).transpose();
+        Ok(Self {
+            endpoint: raw.endpoint.unwrap_or(instance.endpoint.clone()),
+            login: Login {
+                username: raw.username,
+                password,
+            },
+            replication: Login {
+                username: replicator,
+                password: replication_password,
+            },
+            process: ProcessSettings {
+                start: argv("start", raw.start)?,
+                stop: argv("stop", raw.stop)?,
+                kill_when_stuck: raw.kill_when_stuck,
+                start_within: within("start_within", raw.start_within, 100, 600_000)?,
+                probe_every: within("probe_every", raw.probe_every, 20, 60_000)?,
+                connect_within: within("connect_within", raw.connect_within, 10, 10_000)?,
+                needs_host_names: raw.tls.is_some(),
+            },
+            tls: raw.tls.map(Tls::load).transpose()?,
+            answer_within: within("answer_within", raw.answer_within, 10, 10_000)?,
+            fence_within: within("fence_within", raw.fence_within, 10, 60_000)?,
+            link_within: within("link_within", raw.link_within, 1, 10_000)?,
+            min_replicas_max_lag: lag.as_secs(),
+            on_restart: raw.on_restart,
+            on_diverged: raw.on_diverged,
+            save_dir: raw.save_dir.unwrap_or(instance.folder.join("tails")),
+        })
+    }
+}
+
+/// Refuses a user name without a password, because Redis would refuse the login.
+fn named(key: &str, name: Option<&String>, secret: Option<&Secret>) -> Result<(), ConfigError> {
+    match (name, secret) {
+        (Some(name), None) => {
+            let password = key.replace("username", "password");
+            Err(ConfigError(format!(
+                "{key} = {name:?} is set without {password}: set {password} or {password}_file too"
+            )))
+        }
+        (Some(_) | None, _) => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tenure_core::ServiceName;
+
+    fn parse(text: &str) -> Result<Settings, ConfigError> {
+        let instance = InstanceAt {
+            service: ServiceName::new("redis-server").unwrap(),
+            endpoint: Endpoint::new("10.0.0.1:6379").unwrap(),
+            folder: PathBuf::from("/nowhere"),
+        };
+        Settings::parse(&instance, text.parse().unwrap())
+    }
+
+    #[test]
+    fn unset_keys_have_defaults() {
+        let settings = parse("").unwrap();
+        assert_eq!(settings.endpoint.as_str(), "10.0.0.1:6379");
+        assert_eq!(settings.save_dir, PathBuf::from("/nowhere/tails"));
+        assert!(!settings.process.kill_when_stuck && settings.process.start.is_none());
+    }
+
+    #[test]
+    fn an_error_names_the_key() {
+        let table = [
+            (
+                "endpoint = 'x'",
+                "\"x\" is not HOST:PORT with a port from 1 to 65535 (IPv6 in brackets) in `endpoint`",
+            ),
+            ("port = 1", "unknown field `port`, expected one of"),
+            (
+                "probe_every = '5ms'",
+                "probe_every = \"5ms\": it must be from 20ms to 1m",
+            ),
+            (
+                "probe_every = 250",
+                "expected a time in quotes: a whole number with ms, s, m, h or d, such as \"350ms\", up to a year in `probe_every`",
+            ),
+            (
+                "min_replicas_max_lag = '0s'",
+                "min_replicas_max_lag = \"0s\": it must be from 1s to 1h",
+            ),
+            (
+                "on_diverged = 'merge'",
+                "unknown variant, expected `save-and-resync` or `hold` in `on_diverged`",
+            ),
+            ("start = []", "start = [] names no program"),
+            ("username = 'a'", "username = \"a\" is set without password"),
+            (
+                "replication_username = 'a'",
+                "set replication_password or replication_password_file too",
+            ),
+            (
+                "password = 'a'\npassword_file = 'b'",
+                "password and password_file = \"b\" are both set",
+            ),
+            (
+                "password_file = '/nowhere/b'",
+                "password_file cannot be used: /nowhere/b: No such file",
+            ),
+            (
+                "[tls]\nca_file = '/nowhere/ca'",
+                "tls.ca_file = \"/nowhere/ca\" cannot be read: No such file",
+            ),
+            (
+                "[tls]\nca = '/nowhere/ca'",
+                "unknown field `ca`, expected one of",
+            ),
+        ];
+        for (text, sentence) in table {
+            let refused = parse(text).expect_err(text).to_string();
+            assert!(refused.contains(sentence), "{text}: {refused}");
+        }
+    }
+}

@@ -1,0 +1,300 @@
+//! At each observation, the agent restores its settings that somebody else has changed.
+
+use std::time::{Duration, Instant};
+
+use tenure_agent::driver::Driver;
+use tenure_core::agent::{Action, ActionResult, Observation, Observed};
+use tenure_core::{Epoch, Health};
+
+use super::client::Reply;
+use super::server::Server;
+use super::setup::{BOUND, Group, PLAIN, driver, following, lead, see, see_linked};
+
+fn setting(server: &Server, name: &str) -> String {
+    let Reply::Many(pair) = server.client().ask(&["CONFIG", "GET", name]) else {
+        panic!("a parameter");
+    };
+    pair[1].text().to_owned()
+}
+
+fn accounts(server: &Server) -> Vec<String> {
+    let Reply::Many(users) = server.client().ask(&["ACL", "USERS"]) else {
+        panic!("a list of users");
+    };
+    let users = users.iter().map(|user| user.text().to_owned());
+    users.filter(|user| user != "default").collect()
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn settings_that_an_operator_changed_are_restored_and_named() {
+    let Group {
+        servers,
+        mut drivers,
+    } = Group::start(2, PLAIN).await;
+    let strict = Action::Promote {
+        epoch: Epoch(1),
+        write_acks: 1,
+        strict: true,
+    };
+    assert_eq!(drivers[0].act(strict).await, Ok(ActionResult::Done));
+    let port = servers[1].port.to_string();
+    let changes = [
+        (0, "min-replicas-to-write", "0", "1"),
+        (0, "min-replicas-max-lag", "0", "3"),
+        (1, "min-replicas-to-write", "0", "2147483647"),
+        (1, "replica-read-only", "no", "yes"),
+        (1, "replica-announce-port", "1", &port),
+        (1, "masteruser", "default", "tenure-closed"),
+    ];
+    for (of, name, value, right) in changes {
+        let server = &servers[of];
+        assert!(
+            server
+                .client()
+                .ask(&["CONFIG", "SET", name, value])
+                .is("OK")
+        );
+        let seen = see(&mut *drivers[of], name, |_| setting(server, name) == right).await;
+        assert_eq!(seen.health, Health::Healthy, "{seen:?}");
+        if name != "masteruser" {
+            let said = format!("{name} was {value}: the agent set it to {right} again");
+            assert!(seen.note.as_str().contains(&said), "{seen:?}");
+        }
+    }
+}
+
+/// `ACL LOAD` and `ACL DELUSER` take the replicas' accounts away, and end their connections.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn deleted_accounts_are_recreated() {
+    let Group {
+        servers,
+        mut drivers,
+    } = Group::start(2, PLAIN).await;
+    drivers[0]
+        .act(super::setup::permission(&servers[1..]))
+        .await
+        .unwrap();
+    let before = accounts(&servers[0]);
+    assert_eq!(before.len(), 1, "{before:?}");
+    for round in 1..4 {
+        let deleted = servers[0].client().ask(&["ACL", "DELUSER", &before[0]]);
+        assert_eq!(deleted.number(), 1);
+        let said = |seen: &Observation| seen.note.as_str().contains("was missing: recreated");
+        see(&mut *drivers[0], "the account", said).await;
+        assert_eq!(accounts(&servers[0]), before);
+        let down = |seen: &Observation| seen.role == Observed::Following { linked: false };
+        see(&mut *drivers[1], "the broken link", down).await;
+        let action_result = drivers[1].act(following(1, &servers[0])).await;
+        assert_eq!(
+            action_result,
+            Ok(ActionResult::Follows(None)),
+            "round {round}"
+        );
+        see_linked(&mut *drivers[1]).await;
+    }
+}
+
+/// No secret in Tenure's source or left on a replica opens an account.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn nobody_can_log_in_as_a_replica() {
+    let Group {
+        servers,
+        mut drivers,
+    } = Group::start(3, PLAIN).await;
+    drivers[0].observe().await;
+    let accounts = accounts(&servers[0]);
+    assert!(accounts.len() >= 2, "{accounts:?}");
+    let left = setting(&servers[1], "masterauth");
+    for account in &accounts {
+        for word in ["tenure", "", left.as_str(), account] {
+            let told = servers[0].client().ask(&["AUTH", account, word]);
+            assert!(
+                told.error().starts_with("WRONGPASS"),
+                "{account} {word}: {told:?}"
+            );
+        }
+    }
+}
+
+/// A copy of a replica, started somewhere with the same configuration, says that it is that replica.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_stranger_under_the_address_of_a_member_is_detached() {
+    let Group {
+        servers,
+        mut drivers,
+    } = Group::start(2, PLAIN).await;
+    let copy = Server::start();
+    let (port, own) = (servers[0].port.to_string(), servers[1].port.to_string());
+    let mut client = copy.client();
+    for words in [
+        &["CONFIG", "SET", "replica-announce-ip", "127.0.0.1"][..],
+        &["CONFIG", "SET", "replica-announce-port", &own],
+        &["REPLICAOF", "127.0.0.1", &port],
+    ] {
+        assert!(client.ask(words).is("OK"));
+    }
+    let said = |seen: &Observation| seen.note.as_str().contains("it is not a member");
+    see(&mut *drivers[0], "the stranger", said).await;
+    see_linked(&mut *drivers[1]).await;
+}
+
+/// An operator set up these replicas. Each moves to its own account and keeps its data.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn replicas_that_were_attached_by_hand_stay_attached() {
+    let servers: Vec<Server> = (0..3).map(|_| Server::start()).collect();
+    let port = servers[0].port.to_string();
+    assert!(servers[0].client().ask(&["SET", "a", "1"]).is("OK"));
+    for replica in &servers[1..] {
+        assert!(
+            replica
+                .client()
+                .ask(&["REPLICAOF", "127.0.0.1", &port])
+                .is("OK")
+        );
+    }
+    let up = || {
+        servers[1..]
+            .iter()
+            .all(|it| it.client().info("master_link_status") == "up")
+    };
+    let until = Instant::now() + BOUND;
+    while !up() {
+        assert!(Instant::now() < until);
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let mut drivers: Vec<Box<dyn Driver>> = servers.iter().map(|it| driver(it, PLAIN)).collect();
+    for driver in &mut drivers {
+        driver.observe().await;
+    }
+    lead(&mut *drivers[0], 1, &servers).await;
+    for driver in &mut drivers[1..] {
+        let action_result = driver.act(following(1, &servers[0])).await;
+        assert!(
+            matches!(action_result, Ok(ActionResult::Follows(_))),
+            "{action_result:?}"
+        );
+        see_linked(&mut **driver).await;
+    }
+    let lost = || servers[0].log().matches("Connection with replica").count();
+    // Run long enough for the driver to check the accounts of all connections.
+    let (before, began) = (lost(), Instant::now());
+    while began.elapsed() < Duration::from_millis(1_500) {
+        drivers[0].observe().await;
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert_eq!(lost(), before, "{}", servers[0].log());
+    for replica in &servers[1..] {
+        let log = replica.log();
+        assert_eq!(log.matches("Full resync from master").count(), 1, "{log}");
+        assert!(replica.client().ask(&["GET", "a"]).is("1"));
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_second_agent_leaves_a_managed_instance_alone() {
+    let (server, other) = (Server::start(), Server::start());
+    let mut owner = driver(&server, PLAIN);
+    lead(owner.as_mut(), 1, &[]).await;
+    owner.observe().await;
+    let mut stranger = driver(
+        &other,
+        &format!("{PLAIN}\nendpoint = '{}'", server.endpoint()),
+    );
+    let seen = stranger.observe().await;
+    assert!(seen.note.as_str().contains("another agent"), "{seen:?}");
+    assert!(stranger.act(following(1, &other)).await.is_err());
+    assert_eq!(owner.observe().await.role, Observed::Writable);
+}
+
+/// The agent's open connections go on working. A failover needs new ones.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_password_that_the_agent_lacks_is_named() {
+    let server = Server::start();
+    let mut agent = driver(&server, PLAIN);
+    lead(agent.as_mut(), 1, &[]).await;
+    agent.observe().await;
+    assert!(
+        server
+            .client()
+            .ask(&["ACL", "SETUSER", "default", "resetpass", ">new"])
+            .is("OK")
+    );
+    see(agent.as_mut(), "the password", |seen| {
+        seen.attributes.get("unfit") == Some("rights")
+    })
+    .await;
+}
+
+/// Otherwise the missing command would show only during a failover.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_command_that_was_renamed_is_named() {
+    let mut server = Server::stopped(&["--save", ""]);
+    let file = server.path().join("redis.conf");
+    std::fs::write(&file, "rename-command REPLICAOF \"\"\n").unwrap();
+    server.configured_by(&file);
+    server.launch();
+    let seen = driver(&server, PLAIN).observe().await;
+    let said = "the agent needs REPLICAOF, which this Redis does not have";
+    assert!(seen.note.as_str().contains(said), "{seen:?}");
+    assert_eq!(seen.health, Health::Degraded);
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_replica_priority_of_zero_reaches_the_leader() {
+    let server = Server::start();
+    let mut agent = driver(&server, PLAIN);
+    assert_eq!(agent.observe().await.attributes.get("preference"), None);
+    assert!(
+        server
+            .client()
+            .ask(&["CONFIG", "SET", "replica-priority", "0"])
+            .is("OK")
+    );
+    let is_barred = |seen: &Observation| seen.attributes.get("preference") == Some("0");
+    see(agent.as_mut(), "the priority", is_barred).await;
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_replica_that_rejects_a_write_is_never_promoted() {
+    let few = [
+        "--save",
+        "",
+        "--databases",
+        "2",
+        "--replica-ignore-maxmemory",
+        "no",
+    ];
+    let mut few = Server::stopped(&few);
+    few.launch();
+    let Group {
+        servers,
+        mut drivers,
+    } = Group::of(vec![Server::start(), few], PLAIN).await;
+    let mut client = servers[0].client();
+    assert!(client.ask(&["SELECT", "8"]).is("OK") && client.ask(&["SET", "k", "1"]).is("OK"));
+    let is_barred = |seen: &Observation| seen.attributes.get("preference") == Some("0");
+    see(drivers[1].as_mut(), "the rejection", is_barred).await;
+    assert_eq!(setting(&servers[1], "replica-ignore-maxmemory"), "yes");
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_failover_command_that_waits_is_aborted() {
+    let mut group = Group::of(vec![Server::start(), Server::start()], PLAIN).await;
+    group.servers[1].freeze();
+    let mut client = group.servers[0].client();
+    assert!(client.ask(&["SET", "k", "1"]).is("OK") && client.ask(&["FAILOVER"]).is("OK"));
+    let is_told = |seen: &Observation| seen.note.as_str().contains("aborted a FAILOVER");
+    see(group.drivers[0].as_mut(), "the abort", is_told).await;
+    assert!(client.ask(&["SET", "k", "2"]).is("OK"));
+}

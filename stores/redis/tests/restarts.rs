@@ -1,0 +1,284 @@
+//! A primary restarts unobserved, possibly empty. Its replicas must keep their data.
+
+use std::time::{Duration, Instant};
+
+use tenure_agent::driver::Driver;
+use tenure_core::Health;
+use tenure_core::agent::{Action, ActionResult, Observation};
+
+use super::server::Server;
+use super::setup::{
+    BOUND, Group, PLAIN, driver, endpoint, following, permission, promote, see, see_linked,
+};
+
+/// A short timeout for links, because the links in these tests never come up.
+fn hasty(more: &str) -> String {
+    format!(
+        "{}\n{more}",
+        PLAIN.replace("link_within = '10s'", "link_within = '50ms'")
+    )
+}
+
+/// A server with a configuration file of its own.
+fn with_file() -> Server {
+    let mut server = Server::stopped(&[]);
+    let file = server.path().join("redis.conf");
+    std::fs::write(&file, "save \"\"\n").unwrap();
+    server.configured_by(&file);
+    server.launch();
+    server
+}
+
+/// Waits until Redis has tried to reconnect by itself, and was refused.
+async fn refused(replica: &Server) {
+    let until = Instant::now() + BOUND;
+    while !replica.log().contains("Unable to AUTH to MASTER") {
+        assert!(Instant::now() < until, "{}", replica.log());
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// A new driver of a replica. Waits until the earlier driver has saved whom it follows.
+async fn restarted(replica: &Server, settings: &str) -> Box<dyn Driver> {
+    let read = |name| std::fs::read_to_string(replica.path().join("agent").join(name));
+    let until = Instant::now() + BOUND;
+    while !read("redis-server.journal").is_ok_and(|text| text.contains("\"at\":[")) {
+        assert!(Instant::now() < until, "the driver has saved nothing");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    driver(replica, settings)
+}
+
+async fn follows_no_more(driver: &mut dyn Driver, primary: &Server) -> String {
+    let refused = driver.act(following(1, primary)).await;
+    refused
+        .expect_err("no agent has checked the restarted primary")
+        .to_string()
+}
+
+/// A rewrite of the file removes the fence, and leaves the replicas' accounts in it.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn an_empty_primary_without_its_agent_empties_no_replica_after_its_file_was_rewritten() {
+    let servers = (0..3).map(|_| with_file()).collect();
+    let group = Group::of(servers, &hasty("on_restart = 'leave'")).await;
+    group.write("a", "1");
+    let Group {
+        mut servers,
+        mut drivers,
+    } = group;
+    assert!(servers[0].client().ask(&["CONFIG", "REWRITE"]).is("OK"));
+    let text = std::fs::read_to_string(servers[0].path().join("redis.conf")).unwrap();
+    assert!(text.contains("user tenure-replica@"), "{text}");
+    let primary = drivers.remove(0);
+    drop(primary);
+    servers[0].kill();
+    servers[0].launch();
+    // One replica has no agent either. The other replica's agent still has the directive to follow.
+    drop(drivers.remove(1));
+    let probe = Action::Probe {
+        primary: endpoint(&servers[0]),
+    };
+    assert_eq!(drivers[0].act(probe).await, Ok(ActionResult::Sees(false)));
+    for _ in 0..3 {
+        let why = follows_no_more(&mut *drivers[0], &servers[0]).await;
+        assert!(why.contains("no agent has let this instance in"), "{why}");
+        drivers[0].observe().await;
+    }
+    for replica in &servers[1..] {
+        refused(replica).await;
+        assert!(replica.client().ask(&["GET", "a"]).is("1"));
+    }
+    // The primary's agent observes it, and promotes it with the data that it has.
+    let mut primary = driver(&servers[0], PLAIN);
+    primary.observe().await;
+    promote(&mut *primary, 1).await;
+    assert!(primary.act(permission(&servers)).await.is_ok());
+    let action_result = drivers[0].act(following(1, &servers[0])).await;
+    assert!(
+        matches!(action_result, Ok(ActionResult::Follows(_))),
+        "{action_result:?}"
+    );
+    see_linked(&mut *drivers[0]).await;
+}
+
+/// With a shared login, no account shows whether the primary's agent has seen the restart.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn with_a_shared_login_a_restarted_primary_with_less_data_is_not_followed() {
+    let settings = "replication_username = 'all'\nreplication_password = 'x'";
+    let user = [
+        "ACL",
+        "SETUSER",
+        "all",
+        "on",
+        ">x",
+        "+psync",
+        "+replconf",
+        "+ping",
+    ];
+    let servers: Vec<Server> = (0..2).map(|_| Server::start()).collect();
+    for server in &servers {
+        assert!(server.client().ask(&user).is("OK"));
+    }
+    let group = Group::of(servers, &hasty(settings)).await;
+    group.write("a", "1");
+    let Group {
+        mut servers,
+        mut drivers,
+    } = group;
+    servers[0].kill();
+    servers[0].launch();
+    assert!(servers[0].client().ask(&user).is("OK"));
+    refused(&servers[1]).await;
+    let why = follows_no_more(&mut *drivers[1], &servers[0]).await;
+    assert!(why.contains("was restarted and has less"), "{why}");
+    drivers[1] = restarted(&servers[1], &hasty(settings)).await;
+    let why = follows_no_more(&mut *drivers[1], &servers[0]).await;
+    assert!(why.contains("was restarted and has less"), "{why}");
+    assert!(servers[1].client().ask(&["GET", "a"]).is("1"));
+    // A new epoch is a new decision of the leader, so the replica follows.
+    let action_result = drivers[1].act(following(2, &servers[0])).await;
+    assert!(
+        matches!(action_result, Ok(ActionResult::Follows(_))),
+        "{action_result:?}"
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_replica_that_left_its_history_answers_no_survey_before_it_counts_as_restarted() {
+    for restarts_agent in [false, true] {
+        let mut group = Group::start(2, PLAIN).await;
+        let mut agent = group.drivers.remove(1);
+        let replica = &group.servers[1];
+        let before = agent.observe().await.run;
+        if restarts_agent {
+            agent = restarted(replica, PLAIN).await;
+        }
+        assert!(replica.client().ask(&["REPLICAOF", "NO", "ONE"]).is("OK"));
+        let why = agent.act(Action::Detach).await.unwrap_err().to_string();
+        assert!(why.contains("has lost writes"), "{why}");
+        assert_ne!(agent.observe().await.run, before);
+        assert!(agent.act(Action::Detach).await.is_ok());
+    }
+}
+
+/// The commands of the promotion reached Redis, but the agent ended before it saved the new role.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_promotion_that_the_agent_has_not_saved_is_no_loss() {
+    let mut group = Group::start(2, PLAIN).await;
+    let before = group.drivers.remove(1).observe().await.run;
+    let replica = &group.servers[1];
+    let mut agent = restarted(replica, PLAIN).await;
+    let open = ["CONFIG", "SET", "min-replicas-to-write", "0"];
+    assert!(replica.client().ask(&open).is("OK"));
+    assert!(replica.client().ask(&["REPLICAOF", "NO", "ONE"]).is("OK"));
+    assert_eq!(agent.observe().await.run, before);
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn the_agent_of_a_replica_repairs_a_link_without_the_agent_of_the_primary() {
+    let Group {
+        servers,
+        mut drivers,
+    } = Group::start(2, PLAIN).await;
+    drop(drivers.remove(0));
+    for round in 1..4 {
+        let mut client = servers[0].client();
+        let killed = client.ask(&["CLIENT", "KILL", "TYPE", "replica"]);
+        assert_eq!(killed.number(), 1);
+        let down = |seen: &Observation| seen.note.as_str().contains("is down");
+        see(&mut *drivers[0], "the broken link", down).await;
+        let action_result = drivers[0].act(following(1, &servers[0])).await;
+        assert_eq!(action_result, Ok(ActionResult::Follows(None)));
+        see_linked(&mut *drivers[0]).await;
+        let log = servers[1].log();
+        let resumed = log.matches("Successful partial resynchronization").count();
+        assert_eq!(resumed, round, "{log}");
+    }
+}
+
+/// The agent may run as another user than Redis, or not see its file. Then Redis writes the fence
+/// itself.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn redis_writes_the_fence_where_the_agent_cannot() {
+    let mut server = with_file();
+    let file = server.path().join("redis.conf");
+    std::fs::remove_file(&file).unwrap();
+    let mut own = driver(&server, PLAIN);
+    promote(&mut *own, 1).await;
+    let fenced = |seen: &Observation| seen.attributes.get("restart") == Some("fenced");
+    see(&mut *own, "the fence", fenced).await;
+    let mut client = server.client();
+    assert!(client.ask(&["SET", "a", "1"]).is("OK"));
+    let text = std::fs::read_to_string(&file).unwrap();
+    assert!(text.contains("min-replicas-to-write 2147483647"), "{text}");
+    drop(own);
+    server.kill();
+    server.launch();
+    let told = server.client().ask(&["SET", "a", "1"]);
+    assert!(
+        ["READONLY", "NOREPLICAS"]
+            .iter()
+            .any(|it| told.error().starts_with(it)),
+        "{told:?}"
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn an_unwritable_configuration_file_is_reported() {
+    let mut server = Server::stopped(&[]);
+    let folder = server.path().join("etc");
+    std::fs::create_dir(&folder).unwrap();
+    let file = folder.join("redis.conf");
+    std::fs::write(&file, "save \"\"\n").unwrap();
+    server.configured_by(&file);
+    server.launch();
+    std::fs::remove_dir_all(&folder).unwrap();
+    let mut own = driver(&server, PLAIN);
+    promote(&mut *own, 1).await;
+    let warned = |seen: &Observation| seen.attributes.get("warning").is_some();
+    let seen = see(&mut *own, "the warning", warned).await;
+    let said = seen.note.as_str();
+    assert!(
+        said.contains("if restarted without its agent, it takes writes at once"),
+        "{said}"
+    );
+    assert!(said.contains("CONFIG REWRITE failed"), "{said}");
+    assert_eq!(seen.health, Health::Healthy, "it serves as it should");
+    assert_eq!(seen.attributes.get("restart"), Some("unfenced"));
+}
+
+/// `CONFIG REWRITE` removes the fence. The next observation restores it.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn the_fence_is_back_in_the_file_right_after_a_rewrite() {
+    let server = with_file();
+    let file = server.path().join("redis.conf");
+    let mut own = driver(&server, PLAIN);
+    promote(&mut *own, 1).await;
+    let fenced = || {
+        let text = std::fs::read_to_string(&file).unwrap();
+        let mut lines = text.lines().rev();
+        let last = lines.find(|line| line.starts_with("min-replicas-to-write"));
+        last == Some("min-replicas-to-write 2147483647")
+    };
+    for _ in 0..3 {
+        let began = Instant::now();
+        while !fenced() {
+            assert!(
+                began.elapsed() < Duration::from_secs(5),
+                "each observation must check the file"
+            );
+            own.observe().await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        assert!(server.client().ask(&["CONFIG", "REWRITE"]).is("OK"));
+        assert!(!fenced());
+    }
+}

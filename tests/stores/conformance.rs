@@ -1,0 +1,400 @@
+//! What every driver must do, on three real stores and without servers.
+//!
+//! One lap takes the drivers through every change of goal. In each change, the proxy between a driver and its store
+//! spoils the k-th request. Or a person has typed something at the store just before. After each change an oracle asks
+//! the store itself. The gate tries some k, and `TENURE_CONFORMANCE=all` tries every k.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tempfile::TempDir;
+use tenure_agent::driver::{self, Driver, InstanceAt};
+use tenure_core::agent::{Action, ActionResult, Observed};
+use tenure_core::{Endpoint, Epoch, Millis, NodeId, ServiceName};
+use testkit::failover::trace::Outcome;
+use testkit::failover::writer::Protocol;
+use testkit::faulty_proxy::{Fault, FaultyProxy};
+use testkit::site::config::STORES;
+use tokio::time::timeout;
+
+use super::site::{Kind, Plan};
+
+/// The gate tries every so many k.
+const SAMPLE_EVERY: usize = 9;
+/// The probe writes once after each promotion, so that its requests are few among the counted ones.
+const SETTINGS: &str =
+    "probe_every = '60s'\nanswer_within = '5s'\nconnect_within = '5s'\nfence_within = '2s'";
+const QUIESCE: Action = Action::Quiesce {
+    lasting: Millis(60_000),
+};
+const FENCE: Action = Action::Fence { orderly: false };
+
+/// What a store says of itself to an oracle that shares no code with the driver.
+#[derive(Debug)]
+pub struct Truth {
+    pub takes_writes: bool,
+    /// Whether it receives from a primary, or tries to.
+    pub receives: bool,
+    /// How many replicas are attached.
+    pub replicas: u64,
+    /// How much it has of all writes, in the unit of its positions.
+    pub offset: u64,
+}
+
+pub trait Conforms: Kind {
+    /// What people type at a store. A store may refuse a command that does not fit its state.
+    const BY_HAND: &[&[&str]];
+    async fn truth(&self) -> Truth;
+    async fn type_in(&self, command: &str);
+}
+
+/// What spoils each change of goal in a lap.
+#[derive(Debug, Clone, Copy)]
+enum Trouble {
+    /// The fault, and the number of requests before it.
+    Request(Fault, usize),
+    /// The agent ends while that request is under way.
+    Restart(usize),
+    ByHand(&'static [&'static str]),
+}
+
+struct Node<S> {
+    driver: Box<dyn Driver>,
+    proxy: FaultyProxy,
+    store: S,
+}
+
+struct Trio<S> {
+    nodes: Vec<Node<S>>,
+    primary: usize,
+    epoch: Epoch,
+    trouble: Option<Trouble>,
+    /// How many changes of goal met their fault.
+    struck: usize,
+    acknowledged: Vec<u64>,
+    writes: u64,
+    folder: TempDir,
+}
+
+fn endpoint(address: SocketAddr) -> Endpoint {
+    Endpoint::new(&address.to_string()).expect("an endpoint")
+}
+
+fn driver_of<S: Kind>(store: &S, proxy: &FaultyProxy, folder: &TempDir) -> Box<dyn Driver> {
+    let config: toml::Table = store.agent_config(S::SERVICE).parse().expect("TOML");
+    let service = &config["services"][0];
+    let mut settings: toml::Table = format!("{SETTINGS}\nendpoint = '{}'", proxy.address)
+        .parse()
+        .expect("TOML");
+    settings.extend(
+        service
+            .get("settings")
+            .and_then(toml::Value::as_table)
+            .cloned()
+            .unwrap_or_default(),
+    );
+    // No change of goal here needs a copy of MariaDB. Without this setting, the driver cannot hide one.
+    settings.remove("start");
+    let instance = InstanceAt {
+        service: ServiceName::new(S::SERVICE).expect("a name"),
+        endpoint: endpoint(store.address()),
+        folder: folder
+            .path()
+            .join(format!("agent-{}", store.address().port())),
+    };
+    driver::parse(
+        &STORES,
+        service["driver"].as_str().expect("a name"),
+        instance,
+        settings,
+    )
+    .expect("valid")
+}
+
+impl<S: Conforms> Trio<S> {
+    async fn start(plan: Plan) -> Self {
+        super::site::log();
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut nodes = Vec::new();
+        for node in 1..=3 {
+            let mut store = S::prepare(
+                &plan,
+                folder.path(),
+                folder.path().join(format!("store-{node}")),
+                node,
+            );
+            store.start().expect("it starts");
+            let proxy = FaultyProxy::to(store.address()).await.expect("a port");
+            nodes.push(Node {
+                driver: driver_of(&store, &proxy, &folder),
+                proxy,
+                store,
+            });
+        }
+        for node in &mut nodes {
+            node.store.wait_until_up(S::WAIT).await.expect("it answers");
+            node.driver.observe().await;
+        }
+        let mut trio = Self {
+            nodes,
+            primary: 0,
+            epoch: Epoch(0),
+            trouble: None,
+            struck: 0,
+            acknowledged: Vec::new(),
+            writes: 0,
+            folder,
+        };
+        trio.hand_over_to(0).await;
+        trio
+    }
+
+    fn others(&self) -> [usize; 2] {
+        [(self.primary + 1) % 3, (self.primary + 2) % 3]
+    }
+
+    fn promotion(&self) -> Action {
+        Action::Promote {
+            epoch: self.epoch,
+            write_acks: 1,
+            strict: true,
+        }
+    }
+
+    fn following(&self) -> Action {
+        Action::Follow {
+            epoch: self.epoch,
+            primary: endpoint(self.nodes[self.primary].store.address()),
+        }
+    }
+
+    fn permission(&self, members: &[usize]) -> Action {
+        let member = |at: &usize| {
+            (
+                NodeId(*at as u64 + 1),
+                endpoint(self.nodes[*at].store.address()),
+            )
+        };
+        Action::Permit {
+            members: members.iter().map(member).collect(),
+        }
+    }
+
+    /// Tries an action once, with the trouble of this lap. None unless it has succeeded.
+    async fn attempt(&mut self, at: usize, action: &Action) -> Option<ActionResult> {
+        let node = &mut self.nodes[at];
+        let (fault, passing) = match self.trouble {
+            Some(Trouble::Request(fault, passing)) => (fault, passing),
+            Some(Trouble::Restart(passing)) => (Fault::Delay, passing),
+            Some(Trouble::ByHand(commands))
+                if matches!(action, Action::Promote { .. } | Action::Follow { .. }) =>
+            {
+                for command in commands {
+                    node.store.type_in(command).await;
+                }
+                return node.driver.act(action.clone()).await.ok();
+            }
+            Some(Trouble::ByHand(_)) | None => return node.driver.act(action.clone()).await.ok(),
+        };
+        node.proxy.arm(fault, passing);
+        // A delay lasts until the caller gives up.
+        let result = tokio::select! {
+            biased;
+            () = node.proxy.struck(), if fault == Fault::Delay => None,
+            result = node.driver.act(action.clone()) => result.ok(),
+        };
+        let is_struck = node.proxy.disarm();
+        self.struck += usize::from(is_struck);
+        if is_struck && matches!(self.trouble, Some(Trouble::Restart(_))) {
+            node.driver = driver_of(&node.store, &node.proxy, &self.folder);
+            node.driver.observe().await;
+            return None;
+        }
+        result
+    }
+
+    /// Reaches a goal, and checks it after all delayed requests have arrived.
+    async fn reach(&mut self, at: usize, action: Action) {
+        let result = self.attempt(at, &action).await;
+        let (node, trouble) = (&mut self.nodes[at], self.trouble);
+        let retry = async || {
+            node.driver.observe().await;
+            node.driver
+                .act(action.clone())
+                .await
+                .map_err(|error| error.to_string())
+        };
+        let what = format!("{action:?} after {trouble:?}");
+        let result = match result {
+            Some(result) => result,
+            None => S::WAIT
+                .until(what, retry)
+                .await
+                .unwrap_or_else(|error| panic!("{error}")),
+        };
+        node.proxy.release().await;
+        let truth = node.store.truth().await;
+        let holds = match &action {
+            Action::Promote { .. } | Action::Resume | Action::Quiesce { .. } => {
+                truth.takes_writes && !truth.receives
+            }
+            Action::Fence { .. } => !truth.takes_writes,
+            Action::Follow { .. } => !truth.takes_writes && truth.receives,
+            Action::Detach => !truth.takes_writes && !truth.receives,
+            Action::Permit { members } => truth.replicas <= members.len() as u64,
+            Action::Measure | Action::Probe { .. } => true,
+        };
+        assert!(holds, "{action:?} after {trouble:?}: {truth:?}");
+        if let ActionResult::At(Some(position)) | ActionResult::Permits(Some(position)) = result {
+            assert!(
+                position.offset <= truth.offset,
+                "{action:?} after {trouble:?}: {position:?}, but {truth:?}"
+            );
+        }
+        if action == QUIESCE {
+            assert!(
+                !self.writes_within(Duration::from_millis(30)).await,
+                "a write during a pause, after {trouble:?}"
+            );
+        }
+    }
+
+    async fn writes_within(&mut self, within: Duration) -> bool {
+        self.writes += 1;
+        let Some(mut connection) =
+            S::Protocol::connect(self.nodes[self.primary].store.address()).await
+        else {
+            return false;
+        };
+        let written = timeout(within, S::PROTOCOL.write(&mut connection, "w", self.writes)).await;
+        let is_acknowledged = matches!(written, Ok(Outcome::Acknowledged));
+        self.acknowledged
+            .extend(is_acknowledged.then_some(self.writes));
+        is_acknowledged
+    }
+
+    /// Does what the core would do, until both replicas are linked.
+    async fn link(&mut self) -> Result<(), String> {
+        if self.nodes[self.primary].driver.observe().await.role == Observed::Fenced {
+            for action in [self.promotion(), self.permission(&self.others())] {
+                let done = self.nodes[self.primary].driver.act(action).await;
+                done.map_err(|error| error.to_string())?;
+            }
+        }
+        for at in self.others() {
+            let (seen, following) = (self.nodes[at].driver.observe().await, self.following());
+            if seen.role != (Observed::Following { linked: true }) {
+                return Err(format!(
+                    "{:?} after {seen:?}",
+                    self.nodes[at].driver.act(following).await
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until a new write is acknowledged, and every store has all acknowledged writes.
+    async fn settle(&mut self) {
+        let (what, before) = (
+            format!("a write everywhere after {:?}", self.trouble),
+            self.acknowledged.len(),
+        );
+        let settled = S::WAIT.until(what, async || {
+            self.link().await?;
+            if self.writes == 0 {
+                self.nodes[self.primary].store.admit_writers().await;
+            }
+            if self.acknowledged.len() == before
+                && !self.writes_within(Duration::from_millis(500)).await
+            {
+                return Err("no write is acknowledged".to_owned());
+            }
+            for node in &self.nodes {
+                let missing =
+                    S::Protocol::missing(node.store.address(), "w", &self.acknowledged).await;
+                if !missing.as_ref().is_ok_and(|it| it.is_empty()) {
+                    return Err(format!("{} lacks {missing:?}", node.store.address()));
+                }
+            }
+            Ok(())
+        });
+        settled.await.unwrap_or_else(|error| panic!("{error}"));
+    }
+
+    async fn hand_over_to(&mut self, next: usize) {
+        (self.primary, self.epoch) = (next, self.epoch.next());
+        self.reach(next, self.promotion()).await;
+        self.reach(next, self.permission(&self.others())).await;
+        for at in self.others() {
+            self.reach(at, self.following()).await;
+        }
+        self.settle().await;
+    }
+
+    async fn lap(&mut self, trouble: Trouble) {
+        self.trouble = Some(trouble);
+        // A switchover is cancelled, and a replica is left out for a while.
+        let (primary, [next, third]) = (self.primary, self.others());
+        self.attempt(primary, &QUIESCE).await;
+        self.reach(primary, Action::Resume).await;
+        self.reach(primary, self.permission(&[next])).await;
+        self.reach(primary, self.permission(&[next, third])).await;
+        self.settle().await;
+        // A switchover.
+        self.reach(primary, QUIESCE).await;
+        self.reach(next, Action::Measure).await;
+        self.reach(primary, Action::Fence { orderly: true }).await;
+        self.hand_over_to(next).await;
+        // A failover, with goals that the core gives up halfway.
+        let (primary, [next, third]) = (self.primary, self.others());
+        self.reach(next, Action::Detach).await;
+        self.attempt(next, &self.following()).await;
+        self.reach(next, Action::Detach).await;
+        self.reach(primary, FENCE).await;
+        self.reach(third, Action::Detach).await;
+        self.epoch = self.epoch.next();
+        self.attempt(third, &self.promotion()).await;
+        self.reach(third, FENCE).await;
+        self.hand_over_to(third).await;
+    }
+}
+
+#[allow(clippy::print_stdout, reason = "the figures of the run")]
+pub async fn a_driver_reaches_each_goal_whichever_request_is_spoilt<S: Conforms>(plan: Plan) {
+    let mut trio = Trio::<S>::start(plan).await;
+    let every = if std::env::var_os("TENURE_CONFORMANCE").is_some() {
+        1
+    } else {
+        SAMPLE_EVERY
+    };
+    let troubles: [fn(usize) -> Trouble; 4] = [
+        |k| Trouble::Request(Fault::DropAnswer, k),
+        |k| Trouble::Request(Fault::Delay, k),
+        Trouble::Restart,
+        |k| Trouble::Request(Fault::DropRequest, k),
+    ];
+    for (kind, trouble) in troubles.into_iter().enumerate() {
+        let (first, before) = (kind % every, trio.struck);
+        // Beyond this, an action only repeats its reads while it waits for a link.
+        for k in (first..32).step_by(every) {
+            let struck = trio.struck;
+            trio.lap(trouble(k)).await;
+            if trio.struck == struck {
+                break;
+            }
+        }
+        println!(
+            "{:?} and on: {} faults",
+            trouble(first),
+            trio.struck - before
+        );
+        assert!(trio.struck > before, "no fault has struck");
+    }
+}
+
+pub async fn a_driver_reaches_each_goal_from_a_state_made_by_hand<S: Conforms>(plan: Plan) {
+    let mut trio = Trio::<S>::start(plan).await;
+    for commands in S::BY_HAND {
+        trio.lap(Trouble::ByHand(commands)).await;
+    }
+}
