@@ -3,6 +3,7 @@
 
 use clap::Args;
 
+use crate::packages::Package;
 use crate::stage::{Cargo, Failure, new_seed, timed};
 use crate::tools::{self, Need};
 
@@ -187,6 +188,64 @@ impl Trials {
             .env("TENURE_AWAY_S", self.away_s.to_string())
             .env("TENURE_STRESS_S", self.stress_s.to_string());
         command.env("TENURE_STRESS_SEED", seed(self.seed))
+    }
+}
+
+/// Run each version of each store through its tests, with every request spoilt in turn.
+#[derive(Debug, Args)]
+pub struct Stores {
+    /// Run only these versions.
+    #[arg(value_parser = VERSIONS.map(|it| it.0))]
+    versions: Vec<String>,
+}
+
+/// Each version with the package of conda-forge that has it, unless the gate has it, and with its store's name in tests.
+const VERSIONS: [(&str, Option<&str>, &str); 7] = [
+    ("redis", None, "redis"),
+    ("redis-8", Some("redis-server=8.8.0"), "redis"),
+    ("valkey", Some("valkey-server=9.1.0"), "redis"),
+    ("mariadb", None, "mariadb"),
+    ("mysql-8.0", Some("mysql-server=8.0.33"), "mysql"),
+    ("mysql-8.4", Some("mysql-server=8.4.2"), "mysql"),
+    ("mysql", None, "mysql"),
+];
+
+impl Stores {
+    /// Runs the tests named `on_STORE` with `TENURE_CONFORMANCE`, and for Redis those of its crate.
+    ///
+    /// # Errors
+    /// When a version cannot be installed, or a test fails.
+    pub fn run(&self) -> Result<(), Failure> {
+        tools::ensure(Need::Tests)?;
+        let is_wanted =
+            |name: &str| self.versions.is_empty() || self.versions.iter().any(|it| it == name);
+        for (name, package, store) in VERSIONS.into_iter().filter(|it| is_wanted(it.0)) {
+            let mut commands =
+                vec![tests_named(&format!("on_{store}::")).env("TENURE_CONFORMANCE", "all")];
+            if store == "redis" {
+                commands.push(Cargo::new(&[
+                    "test",
+                    "--locked",
+                    "--test",
+                    "redis",
+                    "--",
+                    "--ignored",
+                ]));
+            }
+            for mut command in commands {
+                if let Some(package) = package.map(Package::Apart) {
+                    package.ensure()?;
+                    let folder = package.prefix().display().to_string();
+                    let path = std::env::var("PATH").unwrap_or_default();
+                    command = match store {
+                        "mysql" => command.env("TENURE_MYSQL", folder),
+                        _ => command.env("PATH", format!("{folder}/bin:{path}")),
+                    };
+                }
+                timed(name, || command.stage(name))?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -41,6 +41,8 @@ enum Chore {
     PowerLoss(long::PowerLoss),
     /// Partition, kill and stall real processes in network namespaces, for longer than the gate does.
     Trials(long::Trials),
+    /// Run each version of each store through its tests, with every request spoilt in turn.
+    Stores(long::Stores),
     /// Lose, drain, remove and join nodes of the example store under load, with more items than the gate.
     Copies(long::Copies),
     /// Test clients in Go, Ruby and PHP, Envoy and systemd-resolved through a failover.
@@ -91,6 +93,7 @@ fn run(chore: Chore) -> Result<(), Failure> {
         Chore::Alerts(alerts) => alerts.run(),
         Chore::PowerLoss(power_loss) => power_loss.run(),
         Chore::Trials(trials) => trials.run(),
+        Chore::Stores(stores) => stores.run(),
         Chore::Copies(copies) => copies.run(),
         Chore::Clients => xtask::clients::check(),
         Chore::Bench(bench) => bench.run(),

@@ -1,7 +1,7 @@
 //! Packages that checks need and the distribution lacks. They go into `target/tools`, which needs no root.
 //! Tests find them through `tests/src/tools.rs`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use crate::stage::{Failure, root};
@@ -15,13 +15,16 @@ pub enum Package {
     Npm(&'static str),
     /// `NAME=VERSION` of conda-forge, for `target/tools/conda`.
     Conda(&'static str),
+    /// Like `Conda`, in a folder of its own. So several versions of a program can stand side by side.
+    Apart(&'static str),
 }
 
 impl Package {
     /// The package's name and version.
     #[must_use]
     pub fn pinned(self) -> &'static str {
-        let (Self::Pip(pinned) | Self::Npm(pinned) | Self::Conda(pinned)) = self;
+        let (Self::Pip(pinned) | Self::Npm(pinned) | Self::Conda(pinned) | Self::Apart(pinned)) =
+            self;
         pinned
     }
 
@@ -29,6 +32,19 @@ impl Package {
     #[must_use]
     pub fn is_there(self) -> bool {
         self.mark().exists()
+    }
+
+    /// The folder into which a package of conda-forge goes.
+    #[must_use]
+    pub fn prefix(self) -> PathBuf {
+        root().join(self.place())
+    }
+
+    fn place(self) -> String {
+        match self {
+            Self::Apart(pinned) => format!("target/stores/{}", pinned.replace('=', "-")),
+            Self::Pip(_) | Self::Npm(_) | Self::Conda(_) => "target/tools/conda".to_owned(),
+        }
     }
 
     fn mark(self) -> PathBuf {
@@ -44,8 +60,7 @@ impl Package {
         if self.is_there() {
             return Ok(());
         }
-        let (folder, pinned) = (root().join("target/tools"), self.pinned());
-        let (program, arguments) = self.installer(&folder);
+        let (pinned, (program, arguments)) = (self.pinned(), self.installer());
         let repeat = format!("{program} {arguments} {pinned}");
         println!("==> {repeat}");
         let mut command = Command::new(program);
@@ -61,7 +76,7 @@ impl Package {
         })
     }
 
-    fn installer(self, folder: &Path) -> (&'static str, String) {
+    fn installer(self) -> (&'static str, String) {
         match self {
             Self::Pip(_) => (
                 "python3",
@@ -73,11 +88,11 @@ impl Package {
                  --ignore-scripts --prefix target/tools/node"
                     .into(),
             ),
-            Self::Conda(_) => {
-                let exists = folder.join("conda/conda-meta").exists();
+            Self::Conda(_) | Self::Apart(_) => {
+                let exists = self.prefix().join("conda-meta").exists();
                 let verb = if exists { "install" } else { "create" };
-                let rest = "--quiet --yes --channel conda-forge --prefix ./target/tools/conda";
-                ("micromamba", format!("{verb} {rest}"))
+                let rest = "--quiet --yes --channel conda-forge --prefix";
+                ("micromamba", format!("{verb} {rest} ./{}", self.place()))
             }
         }
     }
