@@ -252,7 +252,7 @@ fn forged_identities(world: &World) -> Vec<(&'static str, Login)> {
 }
 
 /// TLS settings that present this login but do not verify the server, as an attacker would.
-fn careless(login: &Login) -> Security {
+fn unverifying(login: &Login) -> Security {
     let credentials = LoginFile::read(login.path()).and_then(Credentials::new);
     Security::Mutual(
         credentials.expect("a login"),
@@ -291,7 +291,7 @@ async fn every_call_with_every_identity() {
         ("stranger", Security::Plain),
         ("stranger with TLS", Security::Pinned(line.pin)),
     ];
-    callers.extend(logins.iter().map(|(name, login)| (*name, careless(login))));
+    callers.extend(logins.iter().map(|(name, login)| (*name, unverifying(login))));
     let agent = Login::load(world.file("other")).expect("a login");
     let mut questions = pledge::serve_as(([127, 0, 0, 1], 0).into(), Some(&agent))
         .await

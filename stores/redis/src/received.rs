@@ -22,11 +22,8 @@ impl Received {
     pub(crate) fn note(&mut self, own: &Replication) {
         let track = &own.track;
         let linked = own.upstream.as_ref().is_some_and(|it| it.linked);
-        // A partial resync continues the previous history under a new id. So does a promotion by hand.
-        let before = track
-            .before
-            .as_ref()
-            .filter(|_| linked || own.upstream.is_none());
+        // A partial resync continues the previous history under a new id.
+        let before = track.before.as_ref().filter(|_| linked);
         let holds = |(history, offset): &(String, u64)| {
             let same = track.history == *history && track.offset >= *offset;
             let continued = before.is_some_and(|(of, upto)| of == history && upto >= offset);

@@ -54,15 +54,12 @@ async fn promotion_follows_the_policy_and_may_be_repeated() {
             .starts_with("NOREPLICAS")
     );
     let seen = see(&mut *drivers[0], "held back", |seen| {
-        seen.health != Health::Healthy
+        // The probe's write from before the promotion may fail first, with other words.
+        seen.note.as_str().contains("too few replicas acknowledge")
     })
     .await;
     assert_eq!(seen.health, Health::Degraded);
     assert_eq!(seen.stalled.0, 0, "too few replicas is not stuck: {seen:?}");
-    assert!(
-        seen.note.as_str().contains("too few replicas acknowledge"),
-        "{seen:?}"
-    );
     for _ in 0..2 {
         lead(&mut *drivers[0], 1, &servers).await;
     }

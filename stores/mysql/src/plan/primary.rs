@@ -118,15 +118,14 @@ pub(super) fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next
     if !facts.setup.is_empty() {
         return Next::Step(Step::RunUnlogged(facts.setup.clone()));
     }
-    if let Some(office) = facts
-        .notes
-        .office()
-        .filter(|it| it.is_adopting && own.semi.gap(it.acks).is_some())
-    {
-        return Next::Step(match own.pause() {
-            None => Step::Pause(ADOPTION_PAUSE),
-            Some(_) => Step::WaitForReplicas(office),
-        });
+    if let Some(office) = facts.notes.office().filter(|it| it.is_adopting) {
+        let has_gap = own.semi.gap(office.acks).is_some();
+        if own.pause().is_none() && (has_gap || !facts.strangers.is_empty()) {
+            return Next::Step(Step::Pause(ADOPTION_PAUSE));
+        }
+        if has_gap {
+            return Next::Step(Step::WaitForReplicas(office));
+        }
     }
     if facts.strangers.is_empty() {
         return Next::Reached(ActionResult::Permits(facts.position()));

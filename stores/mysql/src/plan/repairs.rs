@@ -94,7 +94,12 @@ fn of_the_wait(facts: &Facts, office: Office) -> Vec<Repair<Step>> {
     let steps = match (own.semi.gap(office.acks), office.is_adopting) {
         (Some(_), true) if upkeep.in_office < ALONE_FOR => Vec::new(),
         (Some(_), true) => vec![Step::PauseAndWait(ADOPTION_PAUSE, office)],
-        (None, true) if own.semi.clients == 0 && own.pause().is_some() => Vec::new(),
+        // The operator's replicas may reconnect and acknowledge, but they are about to be detached again.
+        (None, true)
+            if own.semi.clients <= facts.strangers.len() as u64 && own.pause().is_some() =>
+        {
+            Vec::new()
+        }
         (None, true) => vec![
             Step::Resume,
             Step::Assume(Office {

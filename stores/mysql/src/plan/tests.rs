@@ -377,3 +377,23 @@ fn a_primary_whose_commits_stop_waiting_is_closed() {
         (Step::Close { gently: true }, true)
     );
 }
+
+#[test]
+fn an_adoption_holds_writes_back_until_a_member_acknowledges() {
+    let mut facts = primary();
+    facts.notes.role = Some(Role::Primary(Office {
+        is_adopting: true,
+        ..OFFICE
+    }));
+    facts.strangers.push(Stranger {
+        id: 7,
+        name: "x".to_owned(),
+    });
+    let next = next_step(&facts, &Goal::Members(BTreeMap::new()), &Attempt::default());
+    assert!(matches!(next, Next::Step(Step::Pause(_))), "{next:?}");
+    facts.own.values = Row::of(&[("pause", "8")]);
+    let resumes = |facts: &Facts| repairs(facts).iter().any(|it| it.step == Step::Resume);
+    assert!(!resumes(&facts));
+    facts.strangers.clear();
+    assert!(resumes(&facts));
+}
