@@ -291,7 +291,11 @@ async fn every_call_with_every_identity() {
         ("stranger", Security::Plain),
         ("stranger with TLS", Security::Pinned(line.pin)),
     ];
-    callers.extend(logins.iter().map(|(name, login)| (*name, unverifying(login))));
+    callers.extend(
+        logins
+            .iter()
+            .map(|(name, login)| (*name, unverifying(login))),
+    );
     let agent = Login::load(world.file("other")).expect("a login");
     let mut questions = pledge::serve_as(([127, 0, 0, 1], 0).into(), Some(&agent))
         .await

@@ -111,12 +111,12 @@ pub async fn a_failover_waits_for_no_backup_and_no_long_statement(dialect: Diale
     let written = link::ask::<String>(
         site.address(primary),
         OPERATOR,
-        "SELECT written FROM tenure.progress",
+        "SELECT written FROM tenure.progress WHERE id = 1",
     )
     .await;
     site.shows(
         2,
-        "SELECT written FROM tenure.progress",
+        "SELECT written FROM tenure.progress WHERE id = 1",
         &written.expect("it answers")[0],
     )
     .await;

@@ -97,7 +97,7 @@ pub async fn settings_tables_and_accounts_are_restored(dialect: Dialect) {
         "DROP DATABASE tenure",
     ] {
         site.tell(primary, &[change]).await;
-        let written = "SELECT written > 1 FROM tenure.progress";
+        let written = "SELECT written > 1 FROM tenure.progress WHERE id = 1";
         site.shows(primary, written, "1").await;
     }
     site.accounts_are_put_right(primary).await;

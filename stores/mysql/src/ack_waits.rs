@@ -7,10 +7,9 @@
 //!   clients and goes on waiting, and the agent kills it.
 //! * A copy of all data waits for running commits. If these wait for the replica that the copy is for, this
 //!   is a deadlock. The agent disconnects the clients once, and the copy continues.
-//! * A MariaDB replica acknowledges a transaction only on the connection over which it received it. If that connection
-//!   breaks first, the acknowledgement is lost. The next commit would make up for it, but that commit waits behind the
-//!   first. This deadlock stops every write, so the agent disconnects the clients. MySQL counts what a replica already
-//!   has as acknowledged.
+//! * A replica acknowledges a transaction only on the connection over which it received it. If that connection breaks
+//!   first, the acknowledgement is lost. The next commit makes up for it, so in MySQL the agent sends one. In MariaDB that
+//!   commit would wait behind the first. This deadlock stops every write, so the agent disconnects the clients.
 
 use std::time::Duration;
 
@@ -37,6 +36,13 @@ const COPIES: &str = "SELECT SUM(STATE LIKE '%semi-sync ACK%') AS commits, \
      SUM(COMMAND = 'clone' AND STATE = 'starting' \
      OR INFO LIKE 'BACKUP STAGE%' AND STATE LIKE 'Waiting for%') AS copies \
      FROM information_schema.PROCESSLIST";
+
+/// Why commits would wait for ever.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Deadlock {
+    Copy,
+    LostAcks,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct AckWaits {
@@ -85,26 +91,24 @@ impl AckWaits {
         own: &Status,
         acks: u32,
         members: &[Endpoint],
-    ) -> Option<&'static str> {
+    ) -> Option<Deadlock> {
         if !self.check.is_due(CHECK_EVERY) {
             return None;
         }
-        let logged = &own.replication.done;
-        let (is_found, why) = if own.semi.clients < u64::from(acks) {
-            (
-                blocks_a_copy(lines).await,
-                "commits that waited for a replica blocked its copy",
-            )
-        } else {
-            let is_lost =
-                own.dialect == Dialect::MariaDb && is_delivered(lines, logged, members).await;
-            (
-                is_lost,
-                "acknowledgements were lost when the replicas reconnected",
-            )
+        let logged = own.data().gtids;
+        let (is_found, deadlock) = match own.semi.clients < u64::from(acks) {
+            true => (blocks_a_copy(lines).await, Deadlock::Copy),
+            false => (
+                is_delivered(lines, own.dialect, &logged, members).await,
+                Deadlock::LostAcks,
+            ),
         };
-        self.is_confirmed(is_found.then(|| logged.clone()))
-            .then_some(why)
+        // One more commit harms nobody, so it needs no second check.
+        if deadlock == Deadlock::LostAcks && own.dialect == Dialect::MySql {
+            return is_found.then_some(deadlock);
+        }
+        let done = is_found.then(|| own.replication.done.clone());
+        self.is_confirmed(done).then_some(deadlock)
     }
 
     /// Records a check. True if the previous one found the same.
@@ -143,10 +147,15 @@ async fn blocks_a_copy(lines: &mut Lines) -> bool {
 
 /// Whether the replicas have received these transactions. A replica that lacks some will still acknowledge them.
 /// Replicas that do not answer or do not acknowledge do not count.
-async fn is_delivered(lines: &mut Lines, logged: &Gtids, members: &[Endpoint]) -> bool {
+async fn is_delivered(
+    lines: &mut Lines,
+    dialect: Dialect,
+    logged: &Gtids,
+    members: &[Endpoint],
+) -> bool {
     let mut is_delivered = false;
     for member in members {
-        let seen = lines.glance(member, Dialect::MariaDb).await;
+        let seen = lines.glance(member, dialect).await;
         match seen.filter(|it| it.semi.acknowledges && it.replica().is_some_and(|it| it.receives()))
         {
             Some(seen) if seen.replication.all().has_all_of(logged) => is_delivered = true,

@@ -7,6 +7,7 @@ use tenure_agent::driver::store::Verdict;
 use tenure_core::agent::Observed;
 use tenure_core::{Endpoint, Epoch, Position};
 
+use super::ack_waits::Deadlock;
 use super::connection::Statement;
 use super::errant::ErrantTransactions;
 use super::gtid::Gtids;
@@ -133,7 +134,7 @@ pub(crate) struct Upkeep {
     pub(crate) is_copying: bool,
     /// How many replicas MySQL must wait for now.
     pub(crate) count: Option<u64>,
-    pub(crate) deadlock: Option<&'static str>,
+    pub(crate) deadlock: Option<Deadlock>,
     pub(crate) retry: Option<Retry>,
     /// The agent's tables that somebody has dropped or changed.
     pub(crate) broken_tables: Vec<&'static str>,

@@ -52,6 +52,8 @@ pub(crate) enum Step {
     WaitForReplicas(Office),
     /// The same during a pause. If the pause fails, a commit may get stuck. That is better than commits that never wait.
     PauseAndWait(Duration, Office),
+    /// Its acknowledgement covers all earlier commits.
+    CommitOnceMore(Epoch),
     ListEvents(Statement),
     /// A refusal does not end the action. A repair names the events that stay on.
     TurnEventsOff(Vec<Statement>),

@@ -33,6 +33,14 @@ pub(crate) fn wait(state: &str, attached: bool) -> Wait {
     Wait { why, excused }
 }
 
+/// The statement that writes a row of the probe's table.
+pub(crate) fn writing(row: u8, epoch: Epoch) -> String {
+    format!(
+        "INSERT INTO tenure.progress (id, epoch, written) VALUES ({row}, {epoch}, 1) \
+         ON DUPLICATE KEY UPDATE epoch = {epoch}, written = written + 1"
+    )
+}
+
 /// Writes the probe's row. Its connections use the probe's account.
 #[derive(Clone)]
 pub(crate) struct RowWriter(pub(crate) Connector);
@@ -47,11 +55,7 @@ impl Writer for RowWriter {
     }
 
     async fn write(&mut self, mut conn: Connection, epoch: Epoch) -> (Outcome, Option<Connection>) {
-        let text = format!(
-            "INSERT INTO tenure.progress (id, epoch, written) VALUES (1, {epoch}, 1) \
-             ON DUPLICATE KEY UPDATE epoch = {epoch}, written = written + 1"
-        );
-        match conn.ask(&text, Duration::MAX).await {
+        match conn.ask(&writing(1, epoch), Duration::MAX).await {
             Ok(_) => (Outcome::Written, Some(conn)),
             Err(StoreError::Server { code, message }) => (classify(code, &message), Some(conn)),
             // A fence ends the probe's connection. That is not a fault of the instance.

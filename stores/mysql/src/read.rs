@@ -33,8 +33,9 @@ const COMPARED_FOR: Duration = Duration::from_millis(250);
 const COPY_PATIENCE: Duration = Duration::from_millis(500);
 /// How long a client's pool may still reconnect to a former primary by a cached address. Java caches one for 30 s.
 const CACHES_LAST: Duration = Duration::from_secs(35);
+/// A replica that logged in before its account was locked may ask for the binary log a moment later.
 const ATTACHED: &str = "SELECT ID AS id, USER AS user, HOST AS host FROM information_schema.PROCESSLIST \
-                        WHERE COMMAND LIKE 'Binlog Dump%'";
+                        WHERE COMMAND LIKE 'Binlog Dump%' OR USER LIKE 'tenure-replica-%'";
 const SCHEMAS: &str = "SELECT SCHEMA_NAME AS name FROM information_schema.SCHEMATA \
                        WHERE SCHEMA_NAME NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
 

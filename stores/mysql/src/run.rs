@@ -24,7 +24,7 @@ use super::plan::Step;
 use super::process::Process;
 use super::status::Status;
 use super::tail::{self, TailSpec};
-use super::{Mysql, lineage, swap, tls};
+use super::{Mysql, lineage, probe, swap, tls};
 
 /// A statement at a replica counts as blocked after this time. Clients of a replica have no writes to lose.
 const REPLICA_HELD_UP_AFTER: Duration = Duration::from_millis(400);
@@ -79,6 +79,7 @@ impl Mysql {
                 ("the promotion", self.promote(*office, own).await)
             }
             Step::WaitForReplicas(office) => return self.wait_for_replicas(*office, own).await,
+            Step::CommitOnceMore(epoch) => ("one more commit", self.commit_once_more(*epoch).await),
             Step::ListEvents(listing) => {
                 self.run(&listing.what, &listing.text).await?;
                 self.checks.listed_events_in = facts.notes.office().map(|it| it.epoch);
@@ -294,6 +295,21 @@ impl Mysql {
         self.assume(office);
         let text = own.semi.waiting_for(own.dialect, office.acks);
         self.run("making commits wait for replicas", &text).await
+    }
+
+    /// On the connection for steps, a commit that waits would hold up a fence. The probe's own row may be locked.
+    async fn commit_once_more(&self, epoch: Epoch) -> Result<(), StoreError> {
+        let connector = self
+            .lines
+            .connector
+            .by(accounts::probe_login(&self.settings));
+        let text = probe::writing(2, epoch);
+        connector
+            .open()
+            .await?
+            .ask(&text, self.lines.within)
+            .await
+            .map(drop)
     }
 
     async fn begin_pause(&mut self, lasting: Duration) -> Result<(), StoreError> {

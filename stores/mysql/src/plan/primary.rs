@@ -74,6 +74,10 @@ pub(super) fn as_primary(
     // report success for commits that still wait for a replica.
     Next::Step(match () {
         () if own.read_only => Step::Open(office),
+        // The epoch's commit would wait for replicas, and they attach only after the promotion.
+        () if !own.lineage.has(epoch.0) && own.semi.waits && own.semi.clients < own.semi.count => {
+            Step::Close { gently: false }
+        }
         () if !own.lineage.has(epoch.0) => Step::WriteEpoch(office),
         // A wait that has fallen back to asynchronous starts again only with writes kept out.
         () if own.offline

@@ -9,6 +9,7 @@ use tenure_agent::driver::reconcile::Repair;
 
 use super::Step;
 use super::primary::ADOPTION_PAUSE;
+use crate::ack_waits::Deadlock;
 use crate::connection::Statement;
 use crate::dialect::Dialect;
 use crate::facts::{Facts, Office};
@@ -121,10 +122,9 @@ fn of_the_wait(facts: &Facts, office: Office) -> Vec<Repair<Step>> {
                     own.semi.counting(it),
                 )
             });
-            let ending = upkeep.deadlock.map(|why| {
-                Repair::new(why, Step::Close { gently: false })
-                    .telling([format!("the agent has ended the commits: {why}")])
-            });
+            let ending = upkeep
+                .deadlock
+                .map(|it| of_deadlock(it, own.dialect, office));
             return count.into_iter().chain(ending).collect();
         }
     };
@@ -132,6 +132,18 @@ fn of_the_wait(facts: &Facts, office: Office) -> Vec<Repair<Step>> {
         .into_iter()
         .map(|step| Repair::new(TROUBLE, step))
         .collect()
+}
+
+fn of_deadlock(deadlock: Deadlock, dialect: Dialect, office: Office) -> Repair<Step> {
+    let why = match deadlock {
+        Deadlock::Copy => "commits that waited for a replica blocked its copy",
+        Deadlock::LostAcks => "acknowledgements were lost when the replicas reconnected",
+    };
+    if (deadlock, dialect) == (Deadlock::LostAcks, Dialect::MySql) {
+        return Repair::new(why, Step::CommitOnceMore(office.epoch));
+    }
+    Repair::new(why, Step::Close { gently: false })
+        .telling([format!("the agent has ended the commits: {why}")])
 }
 
 fn of_upkeep(facts: &Facts, office: Option<Office>) -> Vec<Repair<Step>> {

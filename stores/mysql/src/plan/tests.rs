@@ -292,6 +292,7 @@ fn towards_a_primary() {
     let of_primary: &[Case] = &[
         ("it is one", |_| (), "Reached(Done"),
         ("its epoch is missing", |it| it.own.lineage = lineage(&["1"]), "Step(WriteEpoch"),
+        ("its commit would wait", |it| (it.own.lineage, it.own.semi.clients) = (lineage(&["1"]), 0), "Step(Close"),
         ("commits do not wait", |it| it.own.semi.enabled = false, "Step(WaitForReplicas"),
         ("their wait can end", |it| it.own.semi.timeout = 10_000, "Step(WaitForReplicas"),
         ("half a fence", |it| it.own.offline = true, "Step(Close"),
@@ -396,4 +397,13 @@ fn an_adoption_holds_writes_back_until_a_member_acknowledges() {
     assert!(!resumes(&facts));
     facts.strangers.clear();
     assert!(resumes(&facts));
+}
+
+#[test]
+fn lost_acknowledgements_cost_mysql_no_client() {
+    let mut facts = primary();
+    facts.upkeep.deadlock = Some(crate::ack_waits::Deadlock::LostAcks);
+    assert_eq!(repairs(&facts)[0].step, Step::CommitOnceMore(OFFICE.epoch));
+    facts.own.dialect = Dialect::MariaDb;
+    assert_eq!(repairs(&facts)[0].step, Step::Close { gently: false });
 }
