@@ -24,6 +24,7 @@ driver = "peer"
 endpoint = "10.0.0.11:6379"
 preference = 100
 on_stop = "leave"
+settings = { check = "tcp" }
 
 [[services]]
 name = "cache"
@@ -145,8 +146,8 @@ const MISTAKES: &[(&str, &str, &str)] = &[
         "services[0] (redis-server): driver = \"reddis\" is not known",
     ),
     (
-        "on_stop = \"leave\"",
-        "on_stop = \"leave\"\nsettings = { pasword = \"x\" }",
+        "check = \"tcp\"",
+        "check = \"tcp\", pasword = \"x\"",
         "services[0] (redis-server): unknown field `pasword`",
     ),
     (

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use tenure_client::{Client, Sessions};
 use tenure_core::agent::{
-    Action, ActionResult, Agent, Input, Observation, Observed, Output, PersistentState, Start,
+    Action, ActionResult, Agent, Failure, Input, Observation, Observed, Output, PersistentState,
+    Start,
 };
 use tenure_core::{
     Health, Incarnation, Member, Millis, Moment, NodeId, Note, Position, Presence, ServiceName,
@@ -116,9 +117,9 @@ impl LightMember {
                 {
                     let (result, role) = obey(&what);
                     let runs = !self.exited.contains(&service);
-                    let result = runs
-                        .then_some(result)
-                        .ok_or_else(|| "it has exited".to_owned());
+                    let result = runs.then_some(result).ok_or_else(|| {
+                        Failure::Refused(tenure_core::Note::truncated("it has exited"))
+                    });
                     let seen = role
                         .filter(|_| runs)
                         .map(|role| running(service.clone(), role));
