@@ -49,7 +49,12 @@ impl Package {
 
     fn mark(self) -> PathBuf {
         let name = self.pinned().replace('/', "-");
-        root().join(format!("target/tools/{name}.installed"))
+        // With one mark for both places, tests would run the system's Redis and report it as Valkey.
+        let folder = match self {
+            Self::Apart(_) => self.prefix(),
+            Self::Pip(_) | Self::Npm(_) | Self::Conda(_) => root().join("target/tools"),
+        };
+        folder.join(format!("{name}.installed"))
     }
 
     /// Installs the package, unless this version is installed. Retrying is safe.
