@@ -15,7 +15,7 @@ use super::comparison::Comparison;
 use super::connection::{Statement, quoted, rows, unlogged};
 use super::copy::Job;
 use super::dialect::Dialect;
-use super::facts::{Facts, Office, Role};
+use super::facts::{Doubt, Facts, Office, Role};
 use super::fence::{BACKUP_LOCK, HELD_UP_AFTER};
 use super::gtid::{BinlogState, Gtids};
 use super::lines::{NO_TABLE, On};
@@ -600,8 +600,12 @@ impl Mysql {
         {
             return Box::pin(self.take(&Step::StopApplier, facts)).await;
         }
-        if !facts.terms.keeps_old_data {
-            self.keep_logs_if_readable(own).await?;
+        // No tail was saved, so these logs are the only record of the commits after the reset.
+        let needs_logs = facts.was_primary() && facts.notes.doubt == Some(Doubt::Shrunk);
+        match (facts.terms.keeps_old_data, needs_logs) {
+            (true, _) => {}
+            (false, true) => drop(self.keep_logs(own).await?),
+            (false, false) => self.keep_logs_if_readable(own).await?,
         }
         self.copier.start(job)?;
         // The agent reports the result when the instance follows again, with its new data.
