@@ -1,7 +1,7 @@
 //! Writes the fence into Redis's configuration file. Without it, an instance that is started without its
 //! agent takes writes.
 //!
-//! The last line on a parameter wins, so the agent appends the lines that are missing. `CONFIG REWRITE` or an
+//! The last line on a parameter wins, so the agent adds the missing lines at the end. `CONFIG REWRITE` or an
 //! operator can remove them again. So each observation of the instance checks whether the file has changed.
 
 use std::fs::{File, OpenOptions};
