@@ -144,11 +144,16 @@ impl Trial {
     async fn break_the_service(&mut self) {
         let [first, ..] = self.site.whole().await;
         self.site.redis.store(first).kill().expect("killed");
-        self.fires(&["PrimaryMoved", "FailoverNotAcknowledged"])
-            .await;
+        // After one more loss, no replica would be left to confirm a write.
+        self.fires(&[
+            "PrimaryMoved",
+            "FailoverNotAcknowledged",
+            "FailoverWouldFail",
+        ])
+        .await;
         self.site.redis.store(first).start().expect("started");
         self.run("service ack redis-server").await;
-        self.ends("PrimaryMoved").await;
+        self.ends("PrimaryMoved|FailoverWouldFail").await;
 
         let [primary, ..] = self.site.whole().await;
         self.run("service set redis-server loss=available").await;
