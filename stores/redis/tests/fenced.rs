@@ -67,13 +67,14 @@ async fn writes_acknowledged_after_waking(early: bool) -> (usize, usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
-async fn a_thawed_primary_acknowledges_no_write_sent_after_its_replicas_left() {
+async fn a_thawed_primary_acknowledges_only_writes_that_lay_in_its_sockets() {
     let early = writes_acknowledged_after_waking(true).await;
     let late = writes_acknowledged_after_waking(false).await;
     println!("with min-replicas-to-write 1, of 50 writes queued in its sockets, and then for 4 s:");
     println!("  sent before its replicas left: {early:?}; sent after they left: {late:?}");
-    assert_eq!(late, (0, 0));
-    assert_eq!(early.1, 0);
+    // A replica reports its offset once a second. If such a report is unread, Redis sees the end of the link only after
+    // it has answered the waiting clients.
+    assert_eq!((early.1, late.1), (0, 0));
 }
 
 #[tokio::test]
