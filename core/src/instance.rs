@@ -105,6 +105,11 @@ pub struct Report {
     #[n(4)] pub attributes: Attributes,
 }
 
+impl Report {
+    /// The attribute that names the agent's latest destructive act. Each new value enters the history.
+    pub const DESTROYED: &str = "destroyed";
+}
+
 /// One service on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]

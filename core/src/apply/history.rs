@@ -3,7 +3,8 @@
 use crate::access::AccessCommand;
 use crate::copies::CopiesCommand;
 use crate::{
-    Command, Detail, Envelope, HistoryEntry, HistoryEvent as Event, NodeRef, Note, State, Subject,
+    Command, Detail, Envelope, HistoryEntry, HistoryEvent as Event, NodeRef, Note, Report, State,
+    Subject,
 };
 
 /// The entry for a command that has changed the state.
@@ -73,13 +74,18 @@ fn event(state: &State, command: &Command) -> Option<Event> {
             Event::Emptied { holder, accept_loss: *accept_loss }
         }
         Command::Acknowledge { service, epoch } => Event::Acknowledged { service: service.clone(), epoch: *epoch },
+        // An agent repeats its latest act in each report, so that no change of leader loses it.
+        Command::ReportInstance { service, member, report, .. } => {
+            let what = Note::truncated(report.attributes.get(Report::DESTROYED)?);
+            let event = Event::Destroyed { instance: instance(service, &NodeRef::Id(member.node)), what };
+            return state.history().values().rev().all(|it| it.what != event).then_some(event);
+        }
         Command::Access(what) => return access_event(state, what),
         Command::Batch(_)
         | Command::Copies { .. }
         | Command::OpenClient
         | Command::CloseClient { .. }
         | Command::BindServer { .. }
-        | Command::ReportInstance { .. }
         | Command::SetInSync { .. }
         | Command::SetMembers { .. }
         | Command::CompleteReceipt { .. }

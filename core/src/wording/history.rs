@@ -66,6 +66,7 @@ impl fmt::Display for HistoryEvent {
             Self::Acknowledged { service, epoch } => {
                 write!(f, "epoch {epoch} of {service} was acknowledged")
             }
+            Self::Destroyed { instance, what } => write!(f, "the agent of {instance} began {what}"),
             Self::RotationFinished => write!(f, "the old authorities were retired"),
             Self::Emptied {
                 holder,

@@ -48,7 +48,7 @@ impl<'a> Event<'a> {
 
     fn service(&self) -> Option<&ServiceName> {
         use HistoryEvent::{
-            Acknowledged, Added, Changed, Emptied, Paused, Promoted, Removed, Resumed,
+            Acknowledged, Added, Changed, Destroyed, Emptied, Paused, Promoted, Removed, Resumed,
         };
         let what = &self.entry.what;
         if let Added(of)
@@ -56,6 +56,7 @@ impl<'a> Event<'a> {
         | Removed(of)
         | Paused(of)
         | Resumed(of)
+        | Destroyed { instance: of, .. }
         | Emptied { holder: of, .. } = what
             && let Subject::Service(service)
             | Subject::Policy(service)

@@ -147,10 +147,7 @@ impl Members {
         // Sorted for the binary search in `status`. With thousands of instances, a linear search for each
         // takes seconds.
         beat.statuses.sort_by(|a, b| a.service.cmp(&b.service));
-        let same = known
-            .as_ref()
-            .filter(|known| known.beat.heard == beat.heard);
-        let hears_at = same.map_or(now, |known| known.hears_at);
+        let hears_at = known.as_ref().map_or(now, |known| known.hears_at);
         let track = |status: &InstanceStatus| {
             let before = known.as_ref().and_then(|it| it.tracked(&status.service));
             Track::next(before, status, now)

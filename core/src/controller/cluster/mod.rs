@@ -68,12 +68,18 @@ impl Cluster {
         let (_, heartbeat) = ctx.tempo(is_fast);
         let is_silent = silence >= Millis(heartbeat.0.saturating_mul(3));
         let deaf = self.lease.deaf;
+        let heard_before = self.members.member(member).map(|it| it.beat.heard);
         let taken = self
             .members
             .hear(ctx.now, via, member, beat, deaf, is_silent);
         if taken == Taken::News
             && let Some(known) = self.members.member_mut(member)
         {
+            // A deposed leader may still answer the member. Its grants do not show that this leader's arrive.
+            let is_of_deposed = (1..self.term).contains(&known.beat.heard.0);
+            if heard_before.is_none_or(|it| it != known.beat.heard && !is_of_deposed) {
+                known.hears_at = ctx.now;
+            }
             known.is_fast = is_fast;
             if is_fast {
                 self.fast.insert(member.node);

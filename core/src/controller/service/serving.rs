@@ -29,7 +29,12 @@ fn reported(view: &View<'_>, status: &InstanceStatus) -> Writes {
 fn unheard(view: &View<'_>, primary: NodeId) -> Writes {
     let may_confirm = |node: &NodeId| view.status(*node).is_none_or(|it| it.linked);
     let lacks_replicas = view.others().filter(may_confirm).count() < acks_needed(view);
-    let is_gone = view.witnesses(true).is_empty() && !view.witnesses(false).is_empty();
+    // The witnesses may be cut off from a primary whose writes the silent replicas confirm.
+    let members = view.assignment.acknowledgers();
+    let silent = members.filter(|it| view.status(*it).is_none());
+    let may_go_on = (1..=silent.count()).contains(&acks_needed(view));
+    let is_gone =
+        view.witnesses(true).is_empty() && !view.witnesses(false).is_empty() && !may_go_on;
     let is_reported = view.ctx.state.unheard_health(view.name, primary) == Health::Failing;
     match is_gone || is_reported || (lacks_replicas && view.primary().is_some()) {
         true => Writes::Failing,

@@ -5,7 +5,8 @@ use super::{begun, done, world};
 use crate::failover::world::{Place, Setup, World, policy, service};
 use tenure_core::{
     Attributes, Command, Completeness, Endpoint, Epoch, Health, Kind, Lifecycle, LossPolicy,
-    Millis, NodeId, NodeRef, Note, Outcome, Policy, PrimaryPolicy, RejectCode, controller::Hold,
+    Millis, NodeId, NodeRef, Note, Outcome, Policy, PrimaryPolicy, RejectCode, Report,
+    controller::Hold,
 };
 
 #[track_caller]
@@ -117,6 +118,47 @@ fn peers_count_only_while_they_report_and_take_load() {
         Some(Lifecycle::Draining),
         "a restart forgets no drain"
     );
+}
+
+#[test]
+fn one_witness_does_not_prove_that_a_primary_fails() {
+    let mut world = world(320);
+    world.kill_agent(1);
+    world.cut_from_servers(2);
+    world.net.cut_both(Place::Node(1), Place::Node(3));
+    world.run(Millis(10_000));
+    assert_eq!(world.works(0), Some(true));
+    comes_to_say(&mut world, "UNKNOWN writes_unknown");
+}
+
+#[test]
+fn a_replica_that_hears_only_a_deposed_leader_is_no_successor() {
+    let mut world = world(321);
+    let deposed = world.leader().expect("a leader");
+    for other in (1..=3).filter(|it| *it != deposed) {
+        world
+            .net
+            .cut_both(Place::Server(deposed), Place::Server(other));
+        world.net.cut(Place::Server(other), Place::Node(2));
+    }
+    world.run(Millis(10_000));
+    assert_ne!(world.leader(), Some(deposed));
+    comes_to_say(&mut world, "WARNING unguarded");
+}
+
+#[test]
+fn each_destructive_act_stands_in_the_history_once() {
+    let mut world = world(322);
+    // A restarted agent first reports no attribute, and then the same act again.
+    for act in [Some("one"), None, Some("one"), Some("two")] {
+        let act = act.map(|it| (Report::DESTROYED.to_owned(), it.to_owned()));
+        world.store_mut(3).attributes = Attributes::new(act.into_iter().collect()).unwrap();
+        world.run(Millis(6_000));
+    }
+    let said = world.state.history().values().map(|it| it.what.to_string());
+    let acts = Vec::from_iter(said.filter(|it| it.starts_with("the agent")));
+    let began = |act| format!("the agent of redis-server on n3 began {act}");
+    assert_eq!(acts, ["one", "two"].map(began));
 }
 
 #[test]
