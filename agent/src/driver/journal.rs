@@ -1,6 +1,9 @@
 //! The one file in which a driver keeps what the store cannot tell it: its notes, and what it is about to destroy.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tenure_core::Timestamp;
 
 use super::store::StateFile;
 use super::{DriverError, InstanceAt};
@@ -9,6 +12,8 @@ use super::{DriverError, InstanceAt};
 const TIMES_MAX: usize = 2;
 /// How many earlier intents the journal keeps.
 const KEPT: usize = 32;
+/// How long the agent reports an act, in milliseconds. A server that has forgotten an old act would take it for new.
+const REPORTED_FOR: u64 = 600_000;
 
 /// What a step is about to destroy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +44,8 @@ struct Entries<N> {
     open: Option<Intent>,
     /// The acts that have begun, the latest last.
     begun: Vec<Intent>,
+    /// When the latest of them began.
+    begun_at: Option<Timestamp>,
 }
 
 /// The file `SERVICE.journal`. A missing or damaged file counts as empty.
@@ -85,6 +92,20 @@ impl<N: Notes> Journal<N> {
         self.change(|it| it.open = None);
     }
 
+    /// Takes the open act back, because the store has refused to begin it.
+    pub(super) fn withdraw(&mut self) {
+        self.change(|it| {
+            it.begun.pop();
+            (it.open, it.begun_at) = (None, None);
+        });
+    }
+
+    /// The latest act with its reason and its time, if it is recent.
+    pub(super) fn recent(&self) -> Option<String> {
+        let (Intent { what, why, .. }, at) = (self.entries.begun.last()?, self.entries.begun_at?);
+        (now().0.abs_diff(at.0) < REPORTED_FOR).then(|| format!("{what} at {at}, because {why}"))
+    }
+
     /// Forgets how often each act was done, because an operator has looked at the instance.
     pub(super) fn forgive(&mut self) {
         self.change(|it| it.begun.clear());
@@ -103,7 +124,10 @@ impl<N: Notes> Journal<N> {
         }
         self.change(|it| {
             it.open = Some(intent.clone());
-            it.begun.extend(is_new.then(|| intent.clone()));
+            if is_new {
+                it.begun.push(intent.clone());
+                it.begun_at = Some(now());
+            }
             it.begun.drain(..it.begun.len().saturating_sub(KEPT));
         });
         self.flush().await?;
@@ -117,4 +141,9 @@ impl<N: Notes> Journal<N> {
             self.file.keep(self.entries.clone());
         }
     }
+}
+
+fn now() -> Timestamp {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    Timestamp(u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX))
 }

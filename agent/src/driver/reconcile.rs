@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::agent::{Action, ActionResult, Observation};
-use tenure_core::{Endpoint, Epoch, Millis, NodeId, Note, Position};
+use tenure_core::{Endpoint, Epoch, Millis, NodeId, Note, Position, Report};
 use tokio::time::{Instant, sleep};
 
 pub use super::journal::{Intent, Journal, Notes};
-use super::store::{Supervisor, warn};
+use super::store::{Supervisor, add_attributes, warn};
 use super::{CopyDriver, Driver, DriverError, DriverFuture, PresenceWatch, ProbeTimes};
 
 /// An action ends after this many steps, because its steps have no effect then.
@@ -65,7 +65,8 @@ pub enum Goal {
 pub enum Next<Step> {
     /// Take this step.
     Step(Step),
-    /// Write the intent into the journal, and then take this step.
+    /// Write the intent into the journal, and then take this step. The store closes the journal's entry when the act
+    /// has ended. In maintenance the loop takes no such step.
     Destroy(Intent, Step),
     /// The facts prove the goal.
     Reached(ActionResult),
@@ -313,12 +314,7 @@ impl<S: Store> Reconciler<S> {
         self.store
             .ended(goal, reached.as_ref().map(|(_, facts)| facts));
         match reached {
-            Ok((result, _)) => {
-                if matches!(goal, Goal::Primary { .. } | Goal::Replica { .. }) {
-                    self.store.journal().close();
-                }
-                Ok(result)
-            }
+            Ok((result, _)) => Ok(result),
             Err(error) if attempt.taken.is_empty() => Err(error),
             Err(error) => Err(error.after_a_step()),
         }
@@ -346,6 +342,10 @@ impl<S: Store> Reconciler<S> {
                     continue;
                 }
                 Next::Step(step) => step,
+                Next::Destroy(Intent { what, .. }, _) if self.in_maintenance => {
+                    let what = format!("{what} waits until its node leaves maintenance");
+                    return Err(DriverError::UnderWay { what });
+                }
                 Next::Destroy(intent, step) => {
                     let is_new = self.store.journal().begin(&intent).await?;
                     told = is_new.then(|| format!("{}, because {}", intent.what, intent.why));
@@ -365,8 +365,10 @@ impl<S: Store> Reconciler<S> {
                     .for_each(|it| self.tell(it));
             }
             attempt.taken.push(step);
-            if let Some(told) = told.filter(|_| !matches!(ran, Err(DriverError::Held(_)))) {
-                self.tell(told);
+            match (told, &ran) {
+                (Some(_), Err(DriverError::Held(_))) => self.store.journal().withdraw(),
+                (Some(told), _) => self.tell(told),
+                (None, _) => {}
             }
             ran?;
             stepped = Instant::now();
@@ -430,7 +432,12 @@ impl<S: Store> Reconciler<S> {
 
 impl<S: Store> Driver for Reconciler<S> {
     fn observe(&mut self) -> DriverFuture<'_, Observation> {
-        Box::pin(async { self.observe_and_repair().await.unwrap_or_else(|seen| *seen) })
+        Box::pin(async {
+            let mut seen = self.observe_and_repair().await.unwrap_or_else(|seen| *seen);
+            let act = self.store.journal().recent().map(|it| Note::truncated(&it));
+            add_attributes(&mut seen, act.map(|it| (Report::DESTROYED, it.to_string())));
+            seen
+        })
     }
 
     fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {

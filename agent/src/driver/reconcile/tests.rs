@@ -73,7 +73,11 @@ impl Store for Counter {
         Ok(())
     }
 
-    fn ended(&mut self, _: &Goal, _: Result<&(u32, bool), &DriverError>) {}
+    fn ended(&mut self, _: &Goal, result: Result<&(u32, bool), &DriverError>) {
+        if result.is_ok() {
+            self.journal.close();
+        }
+    }
 
     async fn fence(&mut self, _: bool) -> Result<Option<Position>, DriverError> {
         Ok(None)
@@ -175,4 +179,20 @@ async fn in_maintenance_only_the_fence_is_repaired() {
         driver.observe().await;
         assert_eq!(driver.store.value, steps);
     }
+}
+
+#[tokio::test]
+async fn a_destruction_waits_for_the_end_of_maintenance_and_a_restarted_agent_reports_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let reported = async || {
+        let seen = counter(&folder, 3).observe().await;
+        seen.attributes.get(Report::DESTROYED).map(str::to_owned)
+    };
+    let mut driver = counter(&folder, 0);
+    driver.set_maintenance(true);
+    assert!(driver.act(PROMOTE).await.unwrap_err().retry_helps());
+    assert_eq!((driver.store.value, reported().await), (0, None));
+    driver.set_maintenance(false);
+    driver.act(PROMOTE).await.unwrap();
+    assert!(reported().await.unwrap().starts_with("a reset at 20"));
 }

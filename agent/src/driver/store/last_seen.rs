@@ -165,6 +165,19 @@ pub fn warn(seen: &mut Observation, warning: Option<String>) {
     }
 }
 
+/// Adds attributes to an observation. It keeps only its own if the total would be too large.
+pub(crate) fn add_attributes(
+    seen: &mut Observation,
+    more: impl IntoIterator<Item = (&'static str, String)>,
+) {
+    let known = seen.attributes.iter();
+    let known = known.map(|(key, it)| (key.to_owned(), it.to_owned()));
+    let more = more.into_iter().map(|(key, it)| (key.to_owned(), it));
+    if let Ok(all) = tenure_core::Attributes::new(known.chain(more).collect()) {
+        seen.attributes = all;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::Denial;

@@ -24,6 +24,7 @@ pub use connection_limit::{ConnectionLimit, LimitAction};
 pub(super) use dns::by_address;
 pub use error::{Denial, StoreError};
 pub use exit::Canary;
+pub(crate) use last_seen::add_attributes;
 pub use last_seen::warn;
 pub(crate) use prefetch::prefetch_addresses;
 pub use probe::{CONFIRMED_WITHIN, Outcome, Probe, ProbeStatus, Wait, Writer};

@@ -1,11 +1,10 @@
 //! Checks now what only a failover would show otherwise (promise 10), and that no other agent has the instance
 //! (promise 11).
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tenure_core::Health;
 use tenure_core::agent::Observation;
-use tenure_core::{Attributes, Health};
 use tokio::time::Instant;
 
 use super::super::DriverError;
@@ -62,18 +61,8 @@ impl Readiness {
             warn(seen, Some(TAKEN.to_owned()));
             seen.health = Health::Failing;
         }
-        let known = seen.attributes.iter();
-        let mut all: BTreeMap<_, _> = known
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .collect();
-        all.extend(
-            self.unfit
-                .as_ref()
-                .map(|_| ("unfit".to_owned(), "rights".to_owned())),
-        );
-        all.extend(self.logins.clone().map(|it| ("logins".to_owned(), it)));
-        if let Ok(all) = Attributes::new(all) {
-            seen.attributes = all;
-        }
+        let unfit = self.unfit.as_ref().map(|_| ("unfit", "rights".to_owned()));
+        let logins = self.logins.clone().map(|it| ("logins", it));
+        super::add_attributes(seen, unfit.into_iter().chain(logins));
     }
 }
