@@ -30,6 +30,9 @@ pub(crate) enum Restart {
     /// It takes writes at once. The text says why, and follows the name of the configuration file in a
     /// sentence.
     Unfenced(String),
+    /// The same, and `CONFIG REWRITE` would spoil the file. It replaces a link, and repeats the users of an included
+    /// file, after which Redis does not start.
+    Fragile(String),
     /// The agent has not read the file yet.
     Unknown,
 }
@@ -39,7 +42,7 @@ impl Restart {
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Fenced => "fenced",
-            Self::Unfenced(_) => "unfenced",
+            Self::Unfenced(_) | Self::Fragile(_) => "unfenced",
             Self::Unknown => "unknown",
         }
     }
@@ -179,7 +182,11 @@ fn check(path: &Path, writes: bool) -> io::Result<(Restart, bool)> {
     if refuses_writes(&text) {
         return Ok((Restart::Fenced, false));
     }
-    Ok((Restart::Unfenced(why), false))
+    let includes = |line| words(line).first().is_some_and(|it| it == "include");
+    match path.is_symlink() || text.lines().any(includes) {
+        true => Ok((Restart::Fragile(why), false)),
+        false => Ok((Restart::Unfenced(why), false)),
+    }
 }
 
 /// Replaces the file as a whole. An append to a full disk would leave half a line, and Redis would not start again.
@@ -282,7 +289,12 @@ mod tests {
         assert_eq!(std::fs::read(&path).unwrap(), text);
         let included = [&text[..], b"include other.conf\n"].concat();
         std::fs::write(&path, included).unwrap();
-        unfenced(check(&path, false));
+        let is_fragile = |path| matches!(check(path, false), Ok((Restart::Fragile(_), _)));
+        assert!(is_fragile(&path));
+        let link = folder.path().join("link");
+        std::os::unix::fs::symlink(&path, &link).unwrap();
+        std::fs::write(&path, own).unwrap();
+        assert!(is_fragile(&link));
         assert!(check(&folder.path().join("none"), true).is_err());
     }
 

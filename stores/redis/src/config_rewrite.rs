@@ -62,7 +62,7 @@ impl RestartFence {
 
     /// The warning about an instance that takes writes as soon as it is started without its agent.
     pub(crate) fn warning(&self, restart: Restart, file: &str) -> Option<String> {
-        let Restart::Unfenced(why) = restart else {
+        let (Restart::Unfenced(why) | Restart::Fragile(why)) = restart else {
             return None;
         };
         let file = match file {

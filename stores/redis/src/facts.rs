@@ -88,6 +88,9 @@ pub(crate) struct Notes {
     pub(crate) received: Received,
     pub(crate) fork: Option<Fork>,
     pub(crate) verdict: Verdict,
+    /// [`Status::rejected`] for the present data. `CONFIG RESETSTAT` and a restart reset Redis's own count.
+    #[serde(default)]
+    pub(crate) rejected: u64,
 }
 
 impl Notes {

@@ -10,13 +10,13 @@ mod tests;
 
 use std::time::Duration;
 
-use tenure_agent::driver::reconcile::{Attempt, Goal, Next, Repair};
+use tenure_agent::driver::reconcile::{Attempt, Goal, Intent, Next, Repair};
 use tenure_agent::driver::store::{OnDiverged, RejoinResult, host_and_port};
 use tenure_core::agent::ActionResult;
 use tenure_core::{Endpoint, Epoch, Millis, Rejoin};
 
 use super::FENCED;
-use super::facts::{Facts, Fork, Primary, Role};
+use super::facts::{Facts, Fork, Primary};
 use super::history::{compare, has_lost};
 use super::members::Admission;
 use super::tail::Tail;
@@ -192,28 +192,14 @@ fn before_attach(
              discard its data with REPLICAOF {host} {port}"
         ));
     }
-    let attach = |rejoin, said: &str| {
-        let (primary, compared) = (primary.clone(), (rejoin, said.to_owned()));
-        Next::Step(Step::Attach {
-            epoch,
-            primary,
-            compared,
-        })
+    let attaching = |rejoin, said: &str| Step::Attach {
+        epoch,
+        primary: primary.clone(),
+        compared: (rejoin, said.to_owned()),
     };
+    let attach = |rejoin, said| Next::Step(attaching(rejoin, said));
     let (own, track) = (&facts.own.replication.track, &theirs.replication.track);
-    let is_of = |fork: &&Fork| {
-        // A primary without a backlog begins a new history when it is asked for all its data.
-        let is_whole = fork.offset.is_none() && facts.own.replication.upstream.is_none();
-        is_whole
-            || own.history == fork.history
-            || own.before.as_ref().is_some_and(|it| it.0 == fork.history)
-    };
-    let noted = facts
-        .notes
-        .fork
-        .as_ref()
-        .filter(|it| it.epoch == epoch)
-        .filter(is_of);
+    let noted = noted_fork(facts, epoch);
     let found = facts.position().and_then(|_| compare(own, track));
     let fork = match (noted, found) {
         (Some(noted), _) => noted.clone(),
@@ -221,8 +207,8 @@ fn before_attach(
             return attach(found.rejoin, "it has no extra writes");
         }
         (None, None) if facts.own.is_empty() => return attach(Rejoin::Behind, "it has no data"),
-        // A replica has its data from a primary, even if the agent no longer knows which. So there is nothing to save.
-        (None, None) if facts.notes.role == Some(Role::Replica) => {
+        // It has its data from this primary. A later primary may have started empty, and then these data are the last copy.
+        (None, None) if !facts.was_primary() && facts.notes.follows(epoch, primary) => {
             return attach(Rejoin::Behind, "it was a replica before");
         }
         (None, found) => Fork {
@@ -246,7 +232,29 @@ fn before_attach(
         ));
     }
     let has_moved_on = fork.offset.is_none_or(|fork| track.offset > fork);
-    attach(rejoin(is_harmless, has_moved_on), &said_of(tail))
+    let step = attaching(rejoin(is_harmless, has_moved_on), &said_of(tail));
+    match is_harmless {
+        true => Next::Step(step),
+        false => Next::Destroy(resync(epoch), step),
+    }
+}
+
+/// The fork that an earlier comparison with this epoch's primary has found, if it is about the present data.
+fn noted_fork(facts: &Facts, epoch: Epoch) -> Option<&Fork> {
+    let (own, track) = (&facts.own.replication, &facts.own.replication.track);
+    let fork = facts.notes.fork.as_ref().filter(|it| it.epoch == epoch)?;
+    // A primary without a backlog begins a new history when it is asked for all its data.
+    let is_whole = fork.offset.is_none() && own.upstream.is_none();
+    let was_replaced = track.before.as_ref().is_some_and(|it| it.0 == fork.history);
+    (is_whole || track.history == fork.history || was_replaced).then_some(fork)
+}
+
+fn resync(epoch: Epoch) -> Intent {
+    Intent {
+        what: "replacing all its data".to_owned(),
+        why: format!("it may have writes that the primary lacks (epoch {epoch})"),
+        detail: String::new(),
+    }
 }
 
 /// How an instance with a tail returns. `has_moved_on` says whether the primary has written since the fork.

@@ -62,7 +62,16 @@ impl Redis {
                 .look_for_commands(&mut self.lines, &self.settings)
                 .await;
         }
+        self.journal.note(|notes| {
+            if own.keys == 0 && !own.persistence.loading && !own.is_linked() {
+                notes.rejected = 0;
+            }
+            if own.replication.upstream.is_some() {
+                notes.rejected = notes.rejected.max(own.rejected);
+            }
+        });
         if own.is_linked() && self.supervisor.managed {
+            self.journal.close();
             self.journal
                 .note(|notes| (notes.role, notes.fork) = (Some(Role::Replica), None));
         }
@@ -155,12 +164,12 @@ impl Redis {
             remarks.extend(self.restart.warning(restart, &own.process.file));
             attributes.extend(remarks.first().map(|it| ("warning", it.clone())));
         }
-        let has_rejected = own.rejected > 0 && own.replication.upstream.is_some();
+        let has_rejected = facts.notes.rejected > 0;
         if has_rejected {
             let said = format!(
                 "it has rejected {} commands of its primary, so it lacks writes and is never promoted: mend the cause \
                  that its log names, and start it without data",
-                own.rejected
+                facts.notes.rejected
             );
             attributes.push(("warning", said.clone()));
             remarks.push(said);

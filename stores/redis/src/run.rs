@@ -25,6 +25,17 @@ const SAVE_PATIENCE: Duration = Duration::from_millis(500);
 const ACKS: usize = 4;
 const INFO: usize = 5;
 
+/// How long a former primary stays paused, unless it gets its next role sooner.
+const STILL_FOR_MS: u64 = 5_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fence {
+    Whole,
+    /// The two halves of an orderly fence.
+    Answering,
+    Still,
+}
+
 fn set(pipe: &mut Pipeline, name: &str, value: &str) {
     pipe.cmd("CONFIG").arg("SET").arg(name).arg(value);
 }
@@ -100,7 +111,7 @@ impl Redis {
             Step::AbortFailover => pipe = commands(&["FAILOVER ABORT"]),
             Step::Detach => detach(&mut pipe),
             Step::Fence => {
-                let answers = self.lines.send(&self.fencing(false)).await?;
+                let answers = self.lines.send(&self.fencing(Fence::Whole)).await?;
                 return self.proven(&answers).map(drop);
             }
             Step::RefuseWrites => {
@@ -235,20 +246,27 @@ impl Redis {
     /// clients know from any failover. It accepts no replicas, and disconnects clients that wait for an
     /// acknowledgement. If an operator makes it a primary by hand, it still refuses writes.
     ///
-    /// In a switchover (`orderly`), the instance refuses writes as a primary without replicas does. Redis
+    /// In a switchover, the instance refuses writes as a primary without replicas does. Redis
     /// tells writers that were held back at once that it did nothing. Clients that wait for an
     /// acknowledgement of an earlier write still get it, because the replicas stay attached. Redis asks
-    /// replicas for acknowledgements only while it is not paused, so the fence ends the pause.
-    fn fencing(&self, orderly: bool) -> Pipeline {
+    /// replicas for acknowledgements only while it is not paused, so the fence ends the pause. Then it begins
+    /// another one. Otherwise keys would go on expiring, and these deletions would cost a full resync.
+    fn fencing(&self, fence: Fence) -> Pipeline {
         let mut pipe = self.refusing();
-        if orderly {
-            pipe.cmd("CLIENT").arg("UNPAUSE");
-        } else {
-            detach(&mut pipe);
+        match fence {
+            Fence::Whole => detach(&mut pipe),
+            Fence::Answering => _ = pipe.cmd("CLIENT").arg("UNPAUSE"),
+            Fence::Still => {
+                _ = pipe
+                    .cmd("CLIENT")
+                    .arg("PAUSE")
+                    .arg(STILL_FOR_MS)
+                    .arg("WRITE")
+            }
         }
         pipe.cmd("CONFIG").arg("GET").arg("min-replicas-to-write");
         pipe.cmd("INFO").arg("replication");
-        if !orderly {
+        if fence == Fence::Whole {
             pipe.cmd("CLIENT").arg("KILL").arg("TYPE").arg("replica");
             pipe.cmd("CLIENT").arg("UNPAUSE");
         }
@@ -261,12 +279,17 @@ impl Redis {
     ) -> Result<Option<Position>, DriverError> {
         self.supervisor.probe().turn(None);
         self.members = None;
-        let mut told = self.fence_by_command(orderly).await;
+        let first = if orderly {
+            Fence::Answering
+        } else {
+            Fence::Whole
+        };
+        let mut told = self.fence_by_command(first).await;
         if orderly && told.is_ok() {
             // After the pause, the primary asks its replicas for the acknowledgements that clients wait for.
             // This request moves its position. If a replica has the request and the successor does not, the
             // replica needs a resync. So the agent reads the position once more, after the request.
-            told = self.fence_by_command(orderly).await;
+            told = self.fence_by_command(Fence::Still).await;
         }
         match told {
             Ok(own) => {
@@ -281,11 +304,8 @@ impl Redis {
     }
 
     /// None if no process runs, so that nothing can take writes.
-    async fn fence_by_command(
-        &mut self,
-        orderly: bool,
-    ) -> Result<Option<Replication>, DriverError> {
-        let pipe = self.fencing(orderly);
+    async fn fence_by_command(&mut self, fence: Fence) -> Result<Option<Replication>, DriverError> {
+        let pipe = self.fencing(fence);
         let until = Instant::now() + self.settings.fence_within;
         // The open connection may be dead without an error. So one attempt gets only half of the time.
         let half = self.settings.fence_within / 2;

@@ -285,6 +285,8 @@ async fn a_replica_that_rejects_a_write_is_never_promoted() {
     let is_barred = |seen: &Observation| seen.attributes.get("preference") == Some("0");
     see(drivers[1].as_mut(), "the rejection", is_barred).await;
     assert_eq!(setting(&servers[1], "replica-ignore-maxmemory"), "yes");
+    assert!(servers[1].client().ask(&["CONFIG", "RESETSTAT"]).is("OK"));
+    assert!(is_barred(&drivers[1].observe().await));
 }
 
 #[tokio::test]

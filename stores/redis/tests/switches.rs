@@ -9,7 +9,7 @@ use tenure_core::agent::{Action, ActionResult, Observed};
 use tenure_core::{Millis, Position};
 
 use super::client::{Client, Reply};
-use super::setup::{BOUND, Group, ORDERLY, PLAIN, following, lead, position, see_linked};
+use super::setup::{BOUND, Group, ORDERLY, PLAIN, following, lead, position, see, see_linked};
 
 const LONG: Action = Action::Quiesce {
     lasting: Millis(60_000),
@@ -40,6 +40,21 @@ async fn writers_wait_while_held_back_and_readers_do_not() {
         writer.ask(&["SET", "a", "2"]).is("OK"),
         "the pause expires by itself"
     );
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn no_key_expires_behind_an_orderly_fence() {
+    let mut group = Group::start(1, PLAIN).await;
+    let mut client = group.servers[0].client();
+    assert!(client.ask(&["SET", "short", "1", "PX", "300"]).is("OK"));
+    position(group.drivers[0].act(LONG).await);
+    let fenced = position(group.drivers[0].act(ORDERLY).await);
+    // A read deletes a key whose time is over, unless Redis is paused.
+    let is_over = |_: &_| !group.servers[0].client().ask(&["GET", "short"]).is("1");
+    let seen = see(group.drivers[0].as_mut(), "the end of the key", is_over).await;
+    let measured = position(group.drivers[0].act(Action::Measure).await);
+    assert_eq!(measured, fenced, "{seen:?}");
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::CLOSED;
-use crate::facts::{Followed, Notes, Status, Terms};
+use crate::facts::{Followed, Notes, Role, Status, Terms};
 use crate::info::{Attached, HistoryPosition, Process, Replication, Upstream};
 use crate::members::{Attachments, clients};
 use crate::stream::Counted;
@@ -148,11 +148,17 @@ fn a_replica_is_attached_only_after_its_own_writes_are_safe() {
         ("not promoted", |it| { follow(it, "connect", CLOSED); theirs(it).replication = it.own.replication.clone(); }),
         ("SaveTail", |it| it.own.replication.track.offset = 110),
         ("Diverged", |it| saved(it, 1)),
+        ("Destroy", |it| saved(it, 1)),
+        ("Step(Attach", |it| saved(it, 0)),
         ("Behind", |it| saved(it, 0)),
         ("Held", |it| { saved(it, 1); it.terms.on_diverged = OnDiverged::Hold; }),
         ("offset: None", |it| it.own.replication = at("x", 9, None)),
         ("it has no data", |it| (it.own.replication, it.own.keys) = (at("x", 9, None), 1)),
-        ("a replica before", |it| (it.own.replication, it.notes.role) = (at("x", 9, None), Some(Role::Replica))),
+        ("SaveTail", |it| (it.own.replication, it.notes.role) = (at("x", 9, None), Some(Role::Replica))),
+        ("a replica before", |it| {
+            (it.own.replication, it.notes.role) = (at("x", 9, None), Some(Role::Replica));
+            it.notes.followed = Some(Followed { epoch: Epoch(2), primary: endpoint("new"), run: "p".to_owned() });
+        }),
         // Reading the tail has replaced the only id that the primary knows. Then the agent has restarted.
         ("SaveTail", |it| {
             (it.own.replication, it.notes.role) = (at("y", 110, Some(("x", 110))), Some(Role::Replica));
