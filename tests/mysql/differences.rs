@@ -149,6 +149,51 @@ pub async fn in_maintenance_a_stopped_replica_stays_stopped(dialect: Dialect) {
     site.finish(load).await;
 }
 
+/// MariaDB's GTIDs show no hole afterwards.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn a_replica_that_was_made_to_skip_transactions_is_copied_and_the_history_says_so() {
+    let site = Site::of_store(Dialect::MariaDb).await;
+    let load = site.busy().await;
+    site.set_lifecycle(3, Lifecycle::Maintenance).await;
+    load.outlasts(1).await;
+    site.tell(3, &["STOP SLAVE"]).await;
+    site.names(3, "is down").await;
+    load.acknowledged(20).await;
+    site.tell(3, &["SET GLOBAL sql_slave_skip_counter = 1", "START SLAVE"])
+        .await;
+    site.names(3, "made it skip transactions").await;
+    assert!(!site.has_destroyed(3), "in maintenance");
+    site.set_lifecycle(3, Lifecycle::Active).await;
+    site.in_history("db-3 began replacing all its data").await;
+    site.whole().await;
+    assert_eq!(ALL.map(|it| site.has_destroyed(it)), [false, false, true]);
+    site.finish(load).await;
+}
+
+pub async fn the_servers_defaults_for_sessions_do_not_reach_the_agent(dialect: Dialect) {
+    let mut site = Site::of_store(dialect).await;
+    let mode = match dialect {
+        Dialect::MariaDb => "ORACLE,NO_BACKSLASH_ESCAPES,EMPTY_STRING_IS_NULL",
+        Dialect::MySql => "ANSI,NO_BACKSLASH_ESCAPES",
+    };
+    let odd =
+        format!("SET GLOBAL completion_type = 'CHAIN', sql_safe_updates = 1, sql_mode = '{mode}'");
+    for node in [2, 3] {
+        site.tell(node, &[&odd]).await;
+    }
+    site.restart_agents(&[2, 3]).await;
+    site.whole().await;
+    site.guarded().await;
+    let (primary, epoch) = site.primary().await;
+    site.kill(primary);
+    site.serves_after(epoch).await;
+    let load = site.load().await;
+    load.acknowledged(20).await;
+    site.nothing_lost(load).await;
+    site.stop().await;
+}
+
 /// An errant GTID may be the only sign that a row is missing.
 pub async fn an_errant_transaction_that_no_log_has_is_never_erased(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;

@@ -22,6 +22,7 @@ macro_rules! table {
             rows! { #[$tier] $dialect =>
                 differences::a_primary_whose_gtids_are_reset_is_replaced_and_copied,
                 differences::broken_links_cause_no_copy,
+                differences::the_servers_defaults_for_sessions_do_not_reach_the_agent,
                 differences::a_failover_waits_for_no_backup_and_no_long_statement,
                 differences::in_maintenance_a_stopped_replica_stays_stopped,
                 differences::an_errant_transaction_that_no_log_has_is_never_erased,

@@ -19,8 +19,13 @@ use tenure_agent::driver::store::{Address, ConnectionLimit, Tls, unconnected};
 pub(crate) use tenure_agent::driver::store::{Denial, StoreError, host_and_port};
 
 /// The first statements on each connection. They keep the server from closing it while it is idle. They also
-/// limit how long a statement waits for a lock.
-const GREETING: &str = "SET SESSION wait_timeout = 31536000, lock_wait_timeout = 5, autocommit = 1; \
+/// limit how long a statement waits for a lock. The other settings would change what the agent's statements mean, if the
+/// session took them from the server. Only MariaDB reads the comment.
+const GREETING: &str = "SET SESSION wait_timeout = 31536000, lock_wait_timeout = 5, autocommit = 1, \
+                        completion_type = 0, sql_safe_updates = 0, sql_big_selects = 1, \
+                        sql_select_limit = 18446744073709551615, sql_mode = 'STRICT_TRANS_TABLES,NO_ENGINE_SUBSTITUTION' \
+                        /*M! , sql_mode = 'STRICT_TRANS_TABLES,NO_ENGINE_SUBSTITUTION,NO_AUTO_CREATE_USER', \
+                        max_statement_time = 0 */; \
                         SHOW GLOBAL STATUS LIKE 'Uptime'; \
                         SELECT @@version AS version, @@version_comment AS comment, @@pid_file AS pid_file";
 

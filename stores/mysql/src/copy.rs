@@ -22,10 +22,10 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::DriverError;
-use super::connection::{Connector, StoreError, host_and_port};
+use super::connection::{Connector, Row, StoreError, host_and_port};
 use super::dialect::Dialect;
 use super::settings::Settings;
-use super::swap::{Options, beside, remove, remove_old, replace};
+use super::swap::{Options, beside, remove, remove_old, replace, set_logs_aside};
 use tenure_agent::driver::run::{CommandSpec, run};
 
 const CHUNK: usize = 256 * 1024;
@@ -35,6 +35,16 @@ const COMPLAINT_BYTES_MAX: usize = 300;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How long a server may take to load a plug-in.
 const PLUGIN_WITHIN: Duration = Duration::from_secs(5);
+
+/// Where MariaDB has files that belong to its data. `mariadb-backup` puts InnoDB's into the data folder.
+pub(crate) const PLACES: &str = "SELECT @@log_bin_basename AS logs, @@log_bin_index AS log_index, \
+    @@innodb_log_group_home_dir AS innodb_log_group_home_dir, @@innodb_data_home_dir AS innodb_data_home_dir, \
+    @@innodb_undo_directory AS innodb_undo_directory";
+const OF_INNODB: [&str; 3] = [
+    "innodb_log_group_home_dir",
+    "innodb_data_home_dir",
+    "innodb_undo_directory",
+];
 
 /// The progress of a copy.
 #[derive(Debug, Default)]
@@ -54,6 +64,8 @@ pub(crate) struct Job {
     /// Whether the primary runs on this machine.
     pub(crate) beside: bool,
     pub(crate) datadir: PathBuf,
+    /// The answer to [`PLACES`].
+    pub(crate) places: Row,
     pub(crate) service: String,
     pub(crate) progress: Arc<Progress>,
 }
@@ -76,6 +88,12 @@ impl Job {
     pub(crate) fn impossible(&self) -> Option<String> {
         if self.settings.reclone.is_some() || self.dialect == Dialect::MySql {
             return None;
+        }
+        if let Some(setting) = misplaced(&self.datadir, &self.places) {
+            return Some(format!(
+                "the agent cannot copy all data, because {setting} names another folder than its data folder: set \
+                 `reclone` to a program that replaces the data"
+            ));
         }
         if !self.beside && self.settings.backup.is_none() {
             return Some(format!(
@@ -201,7 +219,12 @@ impl Job {
             return Err(failed(&argv, &prepared.complaint));
         }
         self.stop().await?;
-        replace(&self.datadir, &copy)
+        replace(&self.datadir, &copy)?;
+        let [logs, index] = ["logs", "log_index"].map(|it| self.datadir.join(self.places.text(it)));
+        match logs.starts_with(&self.datadir) {
+            true => Ok(()),
+            false => set_logs_aside(&logs, &index),
+        }
     }
 
     /// Estimates how many bytes there are to copy. It adds up the sizes of files: the agent may lack the
@@ -321,9 +344,38 @@ impl Job {
     }
 }
 
+/// A setting with which the server would not start on a copy.
+fn misplaced(datadir: &Path, places: &Row) -> Option<&'static str> {
+    let logs = datadir.join(places.text("logs"));
+    let is_in_subfolder = logs.starts_with(datadir) && logs.parent() != Some(datadir);
+    let mut of_innodb = OF_INNODB.into_iter();
+    let other = of_innodb.find(|it| datadir.join(places.text(it)) != datadir);
+    other.or(is_in_subfolder.then_some("log_bin"))
+}
+
 fn failed(argv: &[String], why: &str) -> DriverError {
     DriverError::Local {
         what: format!("{} failed", argv.first().map_or("", String::as_str)),
         why: why.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_needs_all_files_of_innodb_in_the_data_folder() {
+        let redo = Some("innodb_log_group_home_dir");
+        for (logs, folder, wrong) in [
+            ("/data/bin", "./", None),
+            ("/logs/bin", "/data", None),
+            ("/data/logs/bin", "", Some("log_bin")),
+            ("/data/bin", "/redo", redo),
+            ("/data/bin", "redo", redo),
+        ] {
+            let places = Row::of(&[("logs", logs), ("innodb_log_group_home_dir", folder)]);
+            assert_eq!(misplaced(Path::new("/data/"), &places), wrong, "{places:?}");
+        }
     }
 }

@@ -58,6 +58,7 @@ mod run;
 mod scheduled_events;
 mod semisync;
 mod settings;
+mod skips;
 mod status;
 mod stuck;
 mod swap;
@@ -187,6 +188,7 @@ impl Store for Mysql {
         self.supervisor.fence_due = false;
         self.saving.forget();
         self.keeping.forget();
+        self.journal.close();
         self.journal
             .note(|notes| notes.verdict = Default::default());
         if matches!(goal, Goal::Primary { .. }) {

@@ -331,10 +331,15 @@ impl Mysql {
             .earlier
             .done_when_observed
             .replace(own.replication.done.clone());
-        if facts.notes.doubt == Some(Doubt::Shrunk) {
-            return Some(
-                "somebody has reset its GTID set, so it needs a copy of all data".to_owned(),
-            );
+        let act = match facts.notes.doubt {
+            Some(Doubt::Shrunk) => Some("reset its GTID set"),
+            Some(Doubt::Skipped) => Some("made it skip transactions"),
+            Some(Doubt::Filtered(_)) | None => None,
+        };
+        if let Some(act) = act {
+            return Some(format!(
+                "somebody has {act}, so it needs a copy of all data"
+            ));
         }
         if facts.has_hole() {
             return Some(

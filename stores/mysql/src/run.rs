@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::accounts::{self, quoted_secret};
 use super::comparison::Comparison;
 use super::connection::{Statement, quoted, rows, unlogged};
-use super::copy::Job;
+use super::copy::{self, Job};
 use super::dialect::Dialect;
 use super::facts::{Doubt, Facts, Office, Role};
 use super::fence::{BACKUP_LOCK, HELD_UP_AFTER};
@@ -263,9 +263,11 @@ impl Mysql {
         }
         let text = all.join("; ");
         let done = match own.read_only || !office.is_adopting {
+            // MariaDB's applier may still run the first phase of an `ALTER` that the old primary never committed.
             true => {
+                let ends_appliers = own.read_only && dialect == Dialect::MariaDb;
                 self.lines
-                    .send_despite_locks(&text, HELD_UP_AFTER, false)
+                    .send_despite_locks(&text, HELD_UP_AFTER, ends_appliers)
                     .await
             }
             // An adoption must fail no commit.
@@ -577,7 +579,12 @@ impl Mysql {
         result: Option<RejoinResult>,
     ) -> Result<(), DriverError> {
         let (own, port) = (&facts.own, host_and_port(primary).1);
+        let places = match own.dialect {
+            Dialect::MariaDb => self.lines.send("finding its files", copy::PLACES).await?,
+            Dialect::MySql => Vec::new(),
+        };
         let job = Job {
+            places: rows(&places, 0).first().cloned().unwrap_or_default(),
             settings: Arc::clone(&self.settings),
             dialect: own.dialect,
             connector: self.lines.connector.clone(),

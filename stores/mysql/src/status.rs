@@ -35,6 +35,8 @@ pub(crate) struct Replica {
     pub(crate) filter: Option<String>,
     /// Whether it applies each transaction only after a delay.
     pub(crate) is_delayed: bool,
+    /// In MariaDB: the applier's position, and how many transactions it has begun since the server's start.
+    pub(crate) applied: Option<(Gtids, u64)>,
 }
 
 /// The error of a login with a wrong password, or by an account that does not exist.
@@ -57,6 +59,15 @@ const FILTERS: [&str; 10] = [
 fn filter(row: &Row) -> Option<String> {
     let name = FILTERS.iter().find(|name| !row.text(name).is_empty())?;
     Some(format!("{name} = {}", row.text(name)))
+}
+
+fn applied(row: &Row) -> Option<(Gtids, u64)> {
+    let begun = row.number("slave_transactional_groups")?;
+    let begun = begun.saturating_add(row.number("slave_non_transactional_groups")?);
+    Some((
+        Gtids::read(Dialect::MariaDb, row.text("gtid_slave_pos"))?,
+        begun,
+    ))
 }
 
 /// A column, by its name in either dialect.
@@ -100,6 +111,7 @@ impl Replica {
             is_denied: row.number("last_io_errno") == Some(ACCESS_DENIED),
             filter: filter(row),
             is_delayed: row.number("sql_delay") > Some(0),
+            applied: applied(row),
         })
     }
 

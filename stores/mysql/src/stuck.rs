@@ -51,13 +51,8 @@ impl Stuck {
         })
     }
 
-    /// Whether a retry is due. If so, this call records the retry.
-    fn tries_after(&mut self, now: Instant, pause: Duration) -> bool {
-        let due = self.tried.is_none_or(|tried| now >= tried + pause);
-        if due {
-            self.tried = Some(now);
-        }
-        due
+    fn is_due(&self, now: Instant, pause: Duration) -> bool {
+        self.tried.is_none_or(|tried| now >= tried + pause)
     }
 
     /// Why the replica will not catch up by itself.
@@ -99,11 +94,12 @@ impl Stuck {
             .filter(|it| !it.applies && !it.apply_error.is_empty())?;
         let discards = replica.discards_at_start(own.dialect);
         let pause = if discards { ANEW_AFTER } else { AGAIN_AFTER };
-        if (discards && !self.may_discard(lines, &own.replication, replica).await)
-            || !self.tries_after(Instant::now(), pause)
+        if !self.is_due(Instant::now(), pause)
+            || (discards && !self.may_discard(lines, &own.replication, replica).await)
         {
             return None;
         }
+        self.tried = Some(Instant::now());
         if own.dialect == Dialect::MySql {
             self.of_worker = error_of_worker(lines).await;
         }
@@ -120,9 +116,12 @@ impl Stuck {
         own: &Replication,
         replica: &Replica,
     ) -> bool {
-        match self.at_primary {
-            Some((at, has_all)) if has_all || at.elapsed() < AGAIN_AFTER => return has_all,
-            Some(_) | None => {}
+        // An earlier yes proves nothing: the primary may have died since.
+        if self
+            .at_primary
+            .is_some_and(|(at, has_all)| !has_all && at.elapsed() < AGAIN_AFTER)
+        {
+            return false;
         }
         let mut has_all = own.unapplied().is_none();
         if !has_all && let Some(primary) = replica.primary() {
@@ -167,8 +166,8 @@ mod tests {
         let row = Row::of(&[
             ("slave_io_running", "Yes"),
             ("slave_sql_running", applies),
-            ("master_host", "10.0.0.1"),
-            ("master_port", "3306"),
+            ("master_host", "127.0.0.1"),
+            ("master_port", "1"),
             ("last_sql_error", error),
             ("using_gtid", "Slave_Pos"),
             ("gtid_io_pos", "0-1-9"),
@@ -198,14 +197,31 @@ mod tests {
         );
     }
 
+    #[tokio::test]
+    async fn a_relay_log_is_not_discarded_on_what_a_dead_primary_once_said() {
+        let instance = tenure_agent::driver::InstanceAt {
+            service: "s".parse().unwrap(),
+            endpoint: "127.0.0.1:2".parse().unwrap(),
+            folder: "/nowhere".into(),
+        };
+        let table = "password = 'a'".parse().unwrap();
+        let settings = crate::settings::Settings::parse(&instance, table).unwrap();
+        let own = seen("No", "no such table", "0-1-7");
+        let mut stuck = Stuck::after(None, &own).unwrap();
+        stuck.at_primary = Some((Instant::now(), true));
+        let (mut lines, replica) = (Lines::new(&settings, None), own.replica.clone().unwrap());
+        assert!(!stuck.may_discard(&mut lines, &own, &replica).await);
+    }
+
     #[test]
     fn a_stuck_replica_is_retried_at_intervals() {
         let stopped = seen("No", "no such table", "0-1-7");
         let mut stuck = Stuck::after(None, &stopped).unwrap();
         let now = Instant::now();
-        assert!(stuck.tries_after(now, AGAIN_AFTER));
-        let mut stuck = Stuck::after(Some(stuck), &stopped).unwrap();
-        assert!(!stuck.tries_after(now + AGAIN_AFTER / 2, AGAIN_AFTER));
-        assert!(stuck.tries_after(now + AGAIN_AFTER, AGAIN_AFTER));
+        assert!(stuck.is_due(now, AGAIN_AFTER));
+        stuck.tried = Some(now);
+        let stuck = Stuck::after(Some(stuck), &stopped).unwrap();
+        assert!(!stuck.is_due(now + AGAIN_AFTER / 2, AGAIN_AFTER));
+        assert!(stuck.is_due(now + AGAIN_AFTER, AGAIN_AFTER));
     }
 }

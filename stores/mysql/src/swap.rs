@@ -105,6 +105,30 @@ pub(crate) fn replace(datadir: &Path, copy: &Path) -> Result<(), DriverError> {
     synced.map_err(|error| DriverError::file("cannot sync", parent, error))
 }
 
+/// Moves binary logs that lie outside the data folder into `BASE-tenure-old`. The copy would otherwise start with the
+/// GTIDs of the old data. `base` is `log_bin_basename`.
+pub(crate) fn set_logs_aside(base: &Path, index: &Path) -> Result<(), DriverError> {
+    let name = base.file_name().unwrap_or_default().to_string_lossy();
+    let (old, prefix) = (
+        base.with_file_name(format!("{name}-{OLD}")),
+        format!("{name}."),
+    );
+    remove(&old)?;
+    let set_aside = || {
+        fs::create_dir(&old)?;
+        for entry in fs::read_dir(base.parent().unwrap_or(base))? {
+            let file = entry?.file_name();
+            let ending = file.to_str().and_then(|it| it.strip_prefix(&prefix));
+            if ending.is_some_and(|it| it == "state" || it.parse::<u32>().is_ok()) {
+                fs::rename(base.with_file_name(&file), old.join(&file))?;
+            }
+        }
+        fs::remove_file(index)
+    };
+    set_aside()
+        .map_err(|error| DriverError::file("cannot move the old binary logs to", &old, error))
+}
+
 /// Promise 11: keeps log files that the server is about to delete, in a new folder `PREFIX-SECONDS`. Deletes all but the
 /// latest [`KEPT_FOLDERS`] of these folders.
 ///

@@ -83,6 +83,7 @@ fn replica() -> Facts {
         is_denied: false,
         filter: None,
         is_delayed: false,
+        applied: None,
     });
     let theirs = status("1", A, false);
     Facts {
