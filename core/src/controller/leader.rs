@@ -152,6 +152,14 @@ impl LeaderState {
         let (session, sequence) = (beat.session, beat.sequence);
         match self.cluster.on_heartbeat(ctx, via, member, beat) {
             Taken::News => {}
+            Taken::Late
+                if self
+                    .cluster
+                    .members
+                    .reroute(member, via, (session, sequence)) =>
+            {
+                return self.grant(ctx, member.node, &[]);
+            }
             Taken::Late => return,
             Taken::Double => return self.cluster.members.double(ctx.now, member),
             // A heartbeat that confirms this grant was sent after the grant. That proves that the sender is alive.

@@ -16,8 +16,10 @@ const STEPPED_MAX: usize = 8;
 pub(in crate::controller) struct MemberState {
     pub member: Member,
     pub beat: Heartbeat,
-    /// The server that relayed the heartbeat first.
+    /// The server through which grants go: the first that relayed the heartbeat, unless that one is `avoided`.
     pub via: ServerId,
+    /// A server through which a grant has not arrived, and until when the leader prefers another one.
+    pub avoided: Option<(ServerId, Moment)>,
     pub heard_at: Moment,
     /// When the member last confirmed a new grant. This shows that grants reach it.
     pub hears_at: Moment,
@@ -161,6 +163,10 @@ impl Members {
             member,
             beat,
             via,
+            avoided: known
+                .as_ref()
+                .and_then(|it| it.avoided)
+                .filter(|it| now < it.1),
             heard_at: now,
             hears_at,
             tracks,
@@ -178,6 +184,19 @@ impl Members {
         };
         self.0.insert(member.node, next);
         Taken::News
+    }
+
+    /// Takes a copy of the latest heartbeat that another server has relayed. True if grants go that way from now on.
+    ///
+    /// A member may reach a server that does not reach it. If that server always relayed first, no grant would arrive.
+    pub fn reroute(&mut self, member: Member, via: ServerId, beat: (u64, u64)) -> bool {
+        let is_better = |it: &&mut MemberState| {
+            (it.beat.session, it.beat.sequence) == beat
+                && it.via != via
+                && it.avoided.is_some_and(|(server, _)| server == it.via)
+        };
+        let known = self.member_mut(member).filter(is_better);
+        known.map(|it| it.via = via).is_some()
     }
 
     /// The session's connection with this server has ended, so its process may be gone.

@@ -16,6 +16,9 @@ use leader_lease::LeaderLease;
 use members::Members;
 use std::collections::BTreeSet;
 
+/// How long the leader sends a member's grants through a second server too, after one grant was lost.
+const AVOIDED_FOR: Millis = Millis(10_000);
+
 #[derive(Debug, Clone)]
 pub(super) struct Cluster {
     pub term: u64,
@@ -68,7 +71,10 @@ impl Cluster {
         let (_, heartbeat) = ctx.tempo(is_fast);
         let is_silent = silence >= Millis(heartbeat.0.saturating_mul(3));
         let deaf = self.lease.deaf;
-        let heard_before = self.members.member(member).map(|it| it.beat.heard);
+        let before = self
+            .members
+            .member(member)
+            .map(|it| (it.beat.heard, it.via, it.heard_at));
         let taken = self
             .members
             .hear(ctx.now, via, member, beat, deaf, is_silent);
@@ -77,8 +83,13 @@ impl Cluster {
         {
             // A deposed leader may still answer the member. Its grants do not show that this leader's arrive.
             let is_of_deposed = (1..self.term).contains(&known.beat.heard.0);
-            if heard_before.is_none_or(|it| it != known.beat.heard && !is_of_deposed) {
-                known.hears_at = ctx.now;
+            match before.filter(|it| it.0 == known.beat.heard || is_of_deposed) {
+                None => known.hears_at = ctx.now,
+                // Heartbeats with news follow each other faster than a grant travels.
+                Some((_, via, at)) if ctx.now.since(at) >= Millis(heartbeat.0 / 2) => {
+                    known.avoided = Some((via, ctx.now.after(AVOIDED_FOR)));
+                }
+                Some(_) => {}
             }
             known.is_fast = is_fast;
             if is_fast {

@@ -147,6 +147,17 @@ fn a_replica_that_hears_only_a_deposed_leader_is_no_successor() {
 }
 
 #[test]
+fn grants_take_another_way_to_a_node_that_does_not_hear_the_leader() {
+    let mut world = world(323);
+    let leader = Place::Server(world.leader().expect("a leader"));
+    (1..=3).for_each(|node| world.net.cut(leader, Place::Node(node)));
+    world.run(Millis(25_000));
+    assert_eq!((world.epoch(), world.verdict()), (1, Vec::new()));
+    world.power_off(1);
+    world.run_until(Millis(2_000), |it| it.works(0) == Some(true));
+}
+
+#[test]
 fn each_destructive_act_stands_in_the_history_once() {
     let mut world = world(322);
     // A restarted agent first reports no attribute, and then the same act again.

@@ -103,7 +103,7 @@ impl World {
             if !self.runs(node) {
                 continue;
             }
-            let number = self.next_write;
+            let (number, has_agent) = (self.next_write, self.node(node).agent.is_some());
             let Some(store) = &mut self.node_mut(node).stores[service] else {
                 continue;
             };
@@ -116,6 +116,7 @@ impl World {
                     number,
                     epoch,
                     when,
+                    has_agent,
                 });
                 self.next_write += 1;
             }

@@ -18,6 +18,8 @@ pub(super) struct Taken {
     pub number: u64,
     pub epoch: Epoch,
     pub when: Moment,
+    /// Whether an agent ran that could have stopped the primary.
+    pub has_agent: bool,
 }
 
 #[derive(Clone, Default)]
@@ -152,6 +154,7 @@ impl World {
         let outlived = receipt.from.is_some_and(|it| {
             let mut unfenced = self.prober.unfenced.iter();
             self.node(it.node.0).agent.is_none()
+                || taken.last().is_some_and(|it| !it.has_agent)
                 || unfenced.any(|at| (at.0, at.1, at.2.next()) == (it.node.0, service, epoch))
         });
         let stopped = matches!(
