@@ -159,6 +159,14 @@ async fn a_replica_that_was_made_to_skip_transactions_is_copied_and_the_history_
     load.outlasts(1).await;
     site.tell(3, &["STOP SLAVE"]).await;
     site.names(3, "is down").await;
+    // Node 2 skips nothing. Its applier only starts with statements that it counts apart.
+    site.set_lifecycle(2, Lifecycle::Maintenance).await;
+    site.tell(2, &["STOP SLAVE SQL_THREAD"]).await;
+    for n in 0..5 {
+        site.tell(1, &[&format!("CREATE DATABASE added_{n}")]).await;
+    }
+    site.tell(2, &["START SLAVE SQL_THREAD"]).await;
+    site.set_lifecycle(2, Lifecycle::Active).await;
     load.acknowledged(20).await;
     site.tell(3, &["SET GLOBAL sql_slave_skip_counter = 1", "START SLAVE"])
         .await;

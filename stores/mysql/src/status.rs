@@ -62,8 +62,11 @@ fn filter(row: &Row) -> Option<String> {
 }
 
 fn applied(row: &Row) -> Option<(Gtids, u64)> {
-    let begun = row.number("slave_transactional_groups")?;
-    let begun = begun.saturating_add(row.number("slave_non_transactional_groups")?);
+    // The applier counts each transaction under exactly one of these kinds.
+    let mut kinds = ["transactional", "non_transactional", "ddl"].iter();
+    let begun = kinds.try_fold(0, |sum: u64, kind| {
+        Some(sum.saturating_add(row.number(&format!("slave_{kind}_groups"))?))
+    })?;
     Some((
         Gtids::read(Dialect::MariaDb, row.text("gtid_slave_pos"))?,
         begun,
