@@ -25,7 +25,7 @@ use super::DriverError;
 use super::connection::{Connector, Row, StoreError, host_and_port};
 use super::dialect::Dialect;
 use super::settings::Settings;
-use super::swap::{Options, beside, remove, remove_old, replace, set_logs_aside};
+use super::swap::{Options, beside, remove, remove_log_index, remove_old, replace, set_logs_aside};
 use tenure_agent::driver::run::{CommandSpec, run};
 
 const CHUNK: usize = 256 * 1024;
@@ -221,10 +221,10 @@ impl Job {
         self.stop().await?;
         replace(&self.datadir, &copy)?;
         let [logs, index] = ["logs", "log_index"].map(|it| self.datadir.join(self.places.text(it)));
-        match logs.starts_with(&self.datadir) {
-            true => Ok(()),
-            false => set_logs_aside(&logs, &index),
+        if !logs.starts_with(&self.datadir) {
+            set_logs_aside(&logs)?;
         }
+        remove_log_index(&index)
     }
 
     /// Estimates how many bytes there are to copy. It adds up the sizes of files: the agent may lack the

@@ -201,7 +201,7 @@ mod tests {
     async fn a_relay_log_is_not_discarded_on_what_a_dead_primary_once_said() {
         let instance = tenure_agent::driver::InstanceAt {
             service: "s".parse().unwrap(),
-            endpoint: "127.0.0.1:2".parse().unwrap(),
+            endpoint: tenure_core::Endpoint::new("127.0.0.1:2").unwrap(),
             folder: "/nowhere".into(),
         };
         let table = "password = 'a'".parse().unwrap();

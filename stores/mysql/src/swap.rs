@@ -107,14 +107,14 @@ pub(crate) fn replace(datadir: &Path, copy: &Path) -> Result<(), DriverError> {
 
 /// Moves binary logs that lie outside the data folder into `BASE-tenure-old`. The copy would otherwise start with the
 /// GTIDs of the old data. `base` is `log_bin_basename`.
-pub(crate) fn set_logs_aside(base: &Path, index: &Path) -> Result<(), DriverError> {
+pub(crate) fn set_logs_aside(base: &Path) -> Result<(), DriverError> {
     let name = base.file_name().unwrap_or_default().to_string_lossy();
     let (old, prefix) = (
         base.with_file_name(format!("{name}-{OLD}")),
         format!("{name}."),
     );
     remove(&old)?;
-    let set_aside = || {
+    let set_aside = || -> io::Result<()> {
         fs::create_dir(&old)?;
         for entry in fs::read_dir(base.parent().unwrap_or(base))? {
             let file = entry?.file_name();
@@ -123,10 +123,20 @@ pub(crate) fn set_logs_aside(base: &Path, index: &Path) -> Result<(), DriverErro
                 fs::rename(base.with_file_name(&file), old.join(&file))?;
             }
         }
-        fs::remove_file(index)
+        Ok(())
     };
     set_aside()
         .map_err(|error| DriverError::file("cannot move the old binary logs to", &old, error))
+}
+
+/// Deletes the list of the old binary logs. The server does not start while it names a file that is gone.
+pub(crate) fn remove_log_index(index: &Path) -> Result<(), DriverError> {
+    match fs::remove_file(index) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(DriverError::file("cannot remove", index, error))
+        }
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 /// Promise 11: keeps log files that the server is about to delete, in a new folder `PREFIX-SECONDS`. Deletes all but the
