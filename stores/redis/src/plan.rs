@@ -218,7 +218,13 @@ fn before_attach(
         },
     };
     let Some((_, tail)) = facts.tail.as_ref().filter(|(saved, _)| *saved == fork) else {
-        return Next::Step(Step::SaveTail(fork));
+        // Saving may ask the instance for all its data, which only its own failover justifies in maintenance.
+        return match attempt.in_maintenance && !facts.was_primary() {
+            true => Next::NotYet(format!(
+                "comparing {here} with {primary} waits until its node leaves maintenance"
+            )),
+            false => Next::Step(Step::SaveTail(fork)),
+        };
     };
     let is_harmless = tail.counted.is_some_and(|counted| counted.changes == 0);
     if !is_harmless && facts.terms.on_diverged == OnDiverged::Hold {
