@@ -42,7 +42,7 @@ impl Reports {
             return;
         }
         let member = known.member;
-        let mut due = Vec::new();
+        let (mut due, mut has_act) = (Vec::new(), false);
         for status in &known.beat.statuses {
             let Some(now) = ctx.state.instance(&status.service, member.node) else {
                 continue;
@@ -55,7 +55,12 @@ impl Reports {
             // The log would reject an oversized batch at every retry. So the remaining reports wait for the next
             // heartbeat.
             let fits = due.len() < BATCH_COMMANDS_MAX;
-            if differs && fits && !self.proposed.contains(&key) {
+            // The history names only the first event of a batch. So a second destructive act waits too.
+            let [before, act] =
+                [&now.report, &status.report].map(|it| it.attributes.get(Report::DESTROYED));
+            let is_new_act = act.is_some() && act != before;
+            if differs && fits && !(is_new_act && has_act) && !self.proposed.contains(&key) {
+                has_act |= is_new_act;
                 self.proposed_at.insert(key.clone(), ctx.now);
                 let command = Command::ReportInstance {
                     service: status.service.clone(),
