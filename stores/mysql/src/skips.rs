@@ -1,8 +1,8 @@
 //! Notices that somebody has made a replica of MariaDB skip transactions, by `gtid_slave_pos` or
 //! `sql_slave_skip_counter`. Its GTIDs show no hole, because they name only the latest transaction.
 //!
-//! The applier counts the transactions that it begins. Its position minus this count is its *lead*. Only two things raise
-//! the lead: a skip, and a gap in the primary's own numbers. A skip needs a restart of the applier.
+//! The applier counts the transactions that it begins. Its position minus this count is its *lead*. Three things raise the
+//! lead: a skip, a gap in the primary's numbers, and the instance's own transactions. A skip needs a restart of the applier.
 
 use super::status::Status;
 
@@ -79,7 +79,11 @@ impl Skips {
             return (anew, was_restarted);
         }
         let next = Self {
-            lead_max: before.lead_max.min(most),
+            // A stopped applier's limit includes what the instance has logged itself. The agent moves the position there.
+            lead_max: match now.is_running || has_jumped {
+                true => before.lead_max.min(most),
+                false => most,
+            },
             starts: match now.is_idle && has_worked {
                 true => now.starts,
                 false => before.starts,
@@ -95,13 +99,14 @@ mod tests {
     use super::*;
 
     /// Each reading is position, limit, begun transactions and starts. An idle applier's limit is its position plus one.
+    /// A stopped one's is its position, or smaller to stand for an own log that is as much ahead.
     fn skips(readings: &[[u64; 4]]) -> bool {
         let mut known = None;
         readings.iter().any(|&[position, limit, begun, starts]| {
             let is_idle = limit == position + 1;
             let now = Applier {
                 position,
-                limit,
+                limit: position + position.abs_diff(limit),
                 begun,
                 starts,
                 is_running: limit > position,
@@ -117,7 +122,9 @@ mod tests {
     #[rustfmt::skip]
     fn only_a_jump_across_a_restart_is_a_skip() {
         const IDLE: [u64; 4] = [60, 61, 10, 1];
-        let table: [(&str, &[[u64; 4]], bool); 9] = [
+        let table: [(&str, &[[u64; 4]], bool); 11] = [
+            ("two transactions of its own", &[IDLE, [60, 58, 10, 1], [62, 63, 10, 2]], false),
+            ("a skip beyond these", &[IDLE, [60, 58, 10, 1], [65, 66, 10, 2]], true),
             ("a restart", &[IDLE, [62, 62, 12, 1], [70, 90, 22, 2], [90, 91, 40, 2]], false),
             ("transactions that were tried again", &[IDLE, [62, 62, 20, 5], [90, 91, 48, 6]], false),
             ("a later position", &[IDLE, [99, 99, 12, 1], [105, 106, 18, 2]], true),
