@@ -58,6 +58,12 @@ impl Bug {
                 ));
             }
         }
+        // Such a bug would break the build of all others, and only a run of `planted` would show that.
+        if bug.hunks.iter().any(|hunk| hunk.old.ends_with(['{', ','])) {
+            return Err(format!(
+                "{name}: replace a whole expression, or whole statements"
+            ));
+        }
         let whole = !bug.breaks.is_empty() && bug.hunks.iter().all(|hunk| !hunk.old.is_empty());
         if whole && !bug.hunks.is_empty() {
             Ok(bug)
@@ -116,7 +122,13 @@ mod unit {
 
     #[test]
     fn an_invalid_bug_file_is_refused() {
-        for text in ["", "breaks: x\n", "breaks: x\nfile: a\n+y\n", "what\n"] {
+        for text in [
+            "",
+            "breaks: x\n",
+            "breaks: x\nfile: a\n+y\n",
+            "what\n",
+            "breaks: x\nfile: a\n-if y {\n",
+        ] {
             let why = Bug::parse("n", text).unwrap_err();
             assert!(why.starts_with('n'), "{why}");
         }
