@@ -75,6 +75,21 @@ fn a_primary_that_may_hold_writes_back_is_resumed() {
 }
 
 #[test]
+fn a_pause_that_a_refused_fence_has_replaced_is_ended() {
+    let mut bench = Bench::new();
+    bench.promoted(1);
+    let answers = bench.beats();
+    let _never_answered = one(&bench.granted(answers, quiesced()));
+    let (fence, what) = one(&bench.pass(1_100));
+    assert!(matches!(what, Action::Fence { .. }), "{what:?}");
+    let answers = bench.beats();
+    bench.acted(fence, Err(Failure::Refused(Note::default())));
+    let mut out = bench.granted(answers, primary(1));
+    out.extend(bench.pass(300));
+    assert_eq!(one(&out).1, Action::Resume);
+}
+
+#[test]
 fn a_failed_action_does_not_delay_a_fence() {
     let mut bench = Bench::new();
     bench.promoted(1);
