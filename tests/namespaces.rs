@@ -4,6 +4,7 @@
 #![allow(clippy::print_stdout, reason = "the tests print their timings")]
 
 mod cuts;
+mod durable;
 mod losses;
 mod stress;
 mod traffic;

@@ -64,7 +64,9 @@ async fn bench(options: &Options) -> Result<(), Error> {
     let direct = site.store(primary).address();
 
     let (local, other) = (host.free_address()?, host.free_address()?);
-    let table = config::proxy(local, Redis::SERVICE, "primary");
+    let durable = host.free_address()?;
+    let [first, second] = [durable, local].map(|it| config::proxy(it, Redis::SERVICE, "primary"));
+    let table = format!("{first}{second}durable = false\n");
     let app = config::AgentConfig::new(NODES + 1, &apis, data.path());
     let terms = Terms::new(Role::Node, app.node.as_str());
     secure::enrol(&site.client, &terms, &app.state_dir.join("login.pem")).await?;
@@ -82,7 +84,8 @@ async fn bench(options: &Options) -> Result<(), Error> {
     let tuned = haproxy("haproxy-1.cfg", "nbthread 1", single)?;
     let paths = [
         ("direct", direct, None),
-        ("Tenure", local, agent.pid()),
+        ("Tenure, plain", local, agent.pid()),
+        ("Tenure, durable", durable, agent.pid()),
         ("HAProxy", other, usual.pid()),
         ("HAProxy, 1 thread", single, tuned.pid()),
     ];
@@ -97,7 +100,7 @@ async fn bench(options: &Options) -> Result<(), Error> {
     let speed = speed::measure(&paths, options.turns, options.requests).await?;
     let _closed = writeln!(
         std::io::stdout(),
-        "GET by redis-benchmark, medians of {} turns\n{speed}",
+        "redis-benchmark, medians of {} turns\n{speed}",
         options.turns
     );
     site.stop().await

@@ -10,15 +10,16 @@ use testkit::redis::link;
 type Path = (&'static str, SocketAddr, Option<u32>);
 
 /// The name, the arguments of `redis-benchmark`, and the requests in percent of `--requests`.
-const CASES: [(&str, &str, u32); 5] = [
-    ("1 client", "-c 1 GET small", 100),
-    ("50 clients", "-c 50 GET small", 400),
+const CASES: [(&str, &str, u32); 6] = [
+    ("1 client", "-c 1 SET small value", 100),
+    ("50 clients", "-c 50 SET small value", 400),
+    ("200 clients", "-c 200 SET small value", 400),
     (
         "50 clients, pipelines of 16",
-        "-c 50 -P 16 GET small",
+        "-c 50 -P 16 SET small value",
         2_400,
     ),
-    ("8 clients, 100 kB", "-c 8 GET large", 25),
+    ("8 clients read 100 kB", "-c 8 GET large", 25),
     ("a connection for each", "-c 8 -k 0 GET small", 5),
 ];
 
@@ -45,7 +46,7 @@ pub async fn measure(paths: &[Path], turns: usize, requests: u32) -> Result<Stri
     let head = [
         "",
         "requests/s",
-        "mean µs",
+        "p50 µs",
         "p99 µs",
         "proxy's CPU µs/request",
     ];
@@ -64,10 +65,10 @@ async fn turn((_, address, pid): &Path, arguments: &str, requests: u32) -> Resul
     let used = pid.map_or(0.0, processor_us) - before;
     let text = String::from_utf8_lossy(&output.stdout);
     let figures: Vec<f64> = text.split('"').filter_map(|it| it.parse().ok()).collect();
-    let [rate, mean, _min, _p50, _p95, p99, _max] = figures[..] else {
+    let [rate, _mean, _min, p50, _p95, p99, _max] = figures[..] else {
         return Err(Error::failed("redis-benchmark")(format!("{output:?}")));
     };
-    Ok([rate, mean * 1e3, p99 * 1e3, used / f64::from(requests)])
+    Ok([rate, p50 * 1e3, p99 * 1e3, used / f64::from(requests)])
 }
 
 /// The processor time of all threads of a process.

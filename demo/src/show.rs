@@ -89,8 +89,16 @@ impl Show<'_> {
         })
         .await?;
         self.settled().await?;
-        let mut writer = Writer::start(self.site.ports.proxy());
-        say("A writer writes through the proxy. It counts a write once a replica has it (WAIT 1).");
+        let waits = self.site.redis.is_none();
+        let mut writer = Writer::start(self.site.ports.proxy(), waits);
+        say(match waits {
+            true => {
+                "A writer writes through the proxy. It counts a write once a replica has it (WAIT 1)."
+            }
+            false => {
+                "A plain client writes through the proxy. The proxy holds each answer until a replica has the write."
+            }
+        });
         let enough = writer.acknowledged.wait_for(|it| *it >= WRITES_BEFORE);
         within("the first writes", async { enough.await.ok().map(drop) }).await?;
         Ok(writer)

@@ -1,6 +1,6 @@
 //! The writer: an application that knows nothing of Tenure, and connects to the proxy.
 //!
-//! It counts up one key. A write is acknowledged once `WAIT` says that a replica has it. Each write replaces the one
+//! It counts up one key. With Redis the proxy is durable, so the writer sends no `WAIT`. Each write replaces the one
 //! before, and stores replicate in order. So a primary that has the last acknowledged write has lost none.
 
 use crate::line::{Answer, Line};
@@ -45,7 +45,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    pub fn start(proxy: SocketAddr) -> Self {
+    /// With `waits`, a write counts only once `WAIT` says that a replica has it.
+    pub fn start(proxy: SocketAddr, waits: bool) -> Self {
         let (count, acknowledged) = watch::channel(0);
         let (ended, gaps) = mpsc::channel(64);
         let mut writing = Writing {
@@ -58,7 +59,7 @@ impl Writer {
         _task.spawn(async move {
             loop {
                 // Every error has the same remedy: the proxy leads a new connection to the primary.
-                let Err(_broken) = writing.connection(proxy).await;
+                let Err(_broken) = writing.connection(proxy, waits).await;
                 sleep(PAUSE).await;
             }
         });
@@ -80,7 +81,7 @@ struct Writing {
 }
 
 impl Writing {
-    async fn connection(&mut self, proxy: SocketAddr) -> io::Result<Infallible> {
+    async fn connection(&mut self, proxy: SocketAddr, waits: bool) -> io::Result<Infallible> {
         let mut line = Line::connect(&proxy.to_string()).await?;
         let Answer::Value(value) = line.ask(&format!("GET {KEY}"), ANSWER_WITHIN).await? else {
             return Err(io::Error::other("the store refuses to read"));
@@ -90,13 +91,12 @@ impl Writing {
         loop {
             let acknowledged = *self.count.borrow();
             let write = format!("SET {KEY} {}", acknowledged + 1);
-            line.send(&[&write, "WAIT 1 1000"]).await?;
-            let written = line.answer(ANSWER_WITHIN).await?;
-            let replicated = line.answer(ANSWER_WITHIN).await?;
-            if !matches!(
-                (written, replicated),
-                (Answer::Done(_), Answer::Number(1..))
-            ) {
+            let commands = [&write, "WAIT 1 1000"];
+            line.send(&commands[..=usize::from(waits)]).await?;
+            let is_written = matches!(line.answer(ANSWER_WITHIN).await?, Answer::Done(_));
+            let is_replicated =
+                !waits || matches!(line.answer(ANSWER_WITHIN).await?, Answer::Number(1..));
+            if !(is_written && is_replicated) {
                 return Err(io::Error::other("the write is not acknowledged"));
             }
             let before = self.last.replace(Instant::now());
@@ -122,7 +122,7 @@ mod tests {
     #[tokio::test]
     async fn a_loss_is_seen_even_if_an_unacknowledged_write_covers_it() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut writer = Writer::start(listener.local_addr().unwrap());
+        let mut writer = Writer::start(listener.local_addr().unwrap(), true);
         let connections: [&[&str]; 3] = [
             &["$-1", "+OK", ":1", "+OK", ":2"],
             &["$1\r\n1", "+OK", ":0"],

@@ -60,7 +60,7 @@ pub struct Trial {
     site: Site<Redis>,
     pub servers: Vec<Process>,
     pub network: Network,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 /// Starts a settled site and runs `body`, on a thread in a new network namespace.
@@ -113,7 +113,7 @@ impl Trial {
             site,
             servers,
             network,
-            _dir: dir,
+            dir,
         };
         for service in &trial.services {
             trial.settled(service).await;
@@ -150,6 +150,18 @@ impl Trial {
     /// The leader's explanation of a service.
     pub async fn explained(&self, service: &ServiceName) -> String {
         operator::diagnosis(&self.client, service).await
+    }
+
+    /// Kills a node's agent, and starts it with more tables in its file.
+    pub fn restart_agent_with(&mut self, node: usize, tables: &str) {
+        let file = self.dir.path().join(format!("agent-{}.toml", node + 1));
+        let text = std::fs::read_to_string(&file).expect("the agent's file");
+        std::fs::write(file, text + tables).expect("written");
+        let agent = &mut self.nodes[node].agent;
+        agent
+            .kill()
+            .and_then(|()| agent.start())
+            .expect("restarted");
     }
 
     /// Kills all servers.

@@ -47,7 +47,8 @@ async fn a_plain_client_sees_no_refusal_and_loses_nothing() {
     let mut site = Site::start().await;
     let address = Host::LOOPBACK.free_address().expect("a port");
     site.start_proxies(address).await;
-    let (protocol, pace) = (Set::replicated(60_000), Duration::from_millis(1));
+    let (wait_ms, timeout, pace) = (None, BOUND, Duration::from_millis(1));
+    let protocol = Set { wait_ms, timeout };
     let mut writers = Writers::start(protocol, Follower::fixed(address), ["plain"], pace).resting();
     writers.acknowledged(100, BOUND).await.expect("writes");
     for fault in ["switched", "killed", "stopped"] {

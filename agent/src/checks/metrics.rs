@@ -67,6 +67,10 @@ const TIMED_OUT: Name = (
     "proxy_timed_out_total",
     "Connections that timed out waiting for an instance.",
 );
+const UNCONFIRMED: Name = (
+    "proxy_unconfirmed_total",
+    "Connections that were reset because the replicas did not confirm an answer.",
+);
 const WAITS: Name = (
     "proxy_wait_seconds",
     "Histogram of the waits for an instance.",
@@ -126,6 +130,7 @@ impl Page {
             (REFUSED, &proxy.refused),
             (CUT, &proxy.cut),
             (TIMED_OUT, &proxy.timed_out),
+            (UNCONFIRMED, &proxy.unconfirmed),
         ] {
             self.put(name, &of, ConstCounter::new(count.load(Relaxed)));
         }

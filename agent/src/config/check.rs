@@ -195,6 +195,8 @@ impl Checker<'_> {
                 wait: wait.between(1, 600_000).or_else(out_of_range)?,
                 connections_max: connections,
                 delay_refusals: proxy.delay_refusals.unwrap_or(true),
+                durable: proxy.durable.unwrap_or(true),
+                settings: proxy.settings.clone(),
             });
         }
         Ok(checked)

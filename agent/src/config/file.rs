@@ -52,6 +52,9 @@ pub(super) struct Proxy {
     pub(super) wait: Option<Period>,
     pub(super) connections_max: Option<u64>,
     pub(super) delay_refusals: Option<bool>,
+    pub(super) durable: Option<bool>,
+    #[serde(default)]
+    pub(super) settings: toml::Table,
 }
 
 #[derive(Debug, Deserialize)]

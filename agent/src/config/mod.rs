@@ -7,11 +7,14 @@ mod file;
 pub(crate) use check::instance_at;
 pub(crate) use file::Page;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tenure_core::{Attributes, Endpoint, NodeName, Role, ServiceName, Zone};
+
+use crate::driver::Barriers;
 
 /// Why a configuration was not accepted. A retry cannot help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -81,7 +84,7 @@ pub(crate) struct PledgeAddress {
 }
 
 /// One local proxy.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq)]
 pub(crate) struct ProxyConfig {
     /// `IP:PORT`, or else the path of a Unix socket.
     pub(crate) listen: String,
@@ -91,6 +94,16 @@ pub(crate) struct ProxyConfig {
     pub(crate) wait: Duration,
     pub(crate) connections_max: u64,
     pub(crate) delay_refusals: bool,
+    pub(crate) durable: bool,
+    /// The settings of the barriers.
+    pub(crate) settings: toml::Table,
+}
+
+/// Leaves out the settings, which may hold a password.
+impl std::fmt::Debug for ProxyConfig {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} ({} of {})", self.listen, self.role, self.service)
+    }
 }
 
 /// One service of the node.
@@ -156,7 +169,9 @@ impl Config {
             why: error.to_string(),
         })?;
         let config = Config::parse(path, &text)?;
-        let mut keys = config.services.iter().flat_map(|it| it.settings.keys());
+        let tables = config.services.iter().map(|it| &it.settings);
+        let tables = tables.chain(config.proxies.iter().map(|it| &it.settings));
+        let mut keys = tables.flat_map(toml::Table::keys);
         if keys.any(|key| key.ends_with("password")) {
             tenure_proto::secret::read(path)
                 .map_err(|why| ConfigError::Exposed(why.to_string()))?;
@@ -191,7 +206,39 @@ impl Config {
             let key = format!("services[{at}]");
             check::check_driver(&self.path, &key, &self.state_dir, service, &self.kinds)?;
         }
+        for proxy in &self.proxies {
+            self.barriers(proxy)?;
+        }
         Ok(self)
+    }
+
+    /// The barriers that a proxy can send, by the name of the driver. A proxy without a login of its own has that of this
+    /// node's instance.
+    pub(crate) fn barriers(
+        &self,
+        proxy: &ProxyConfig,
+    ) -> Result<BTreeMap<&'static str, Barriers>, ConfigError> {
+        const LOGIN: [&str; 3] = ["username", "password", "password_file"];
+        let has_login = LOGIN.iter().any(|key| proxy.settings.contains_key(*key));
+        let is_taken_over = |key: &str| key == "tls" || (LOGIN.contains(&key) && !has_login);
+        let own = self.services.iter().find(|it| it.name == proxy.service);
+        let mut barriers = BTreeMap::new();
+        for kind in &self.kinds {
+            let Some(make) = kind.barriers else {
+                continue;
+            };
+            let own = own.filter(|it| it.driver == kind.name);
+            let mut settings = own.map(|it| it.settings.clone()).unwrap_or_default();
+            settings.retain(|key, _| is_taken_over(key));
+            settings.extend(proxy.settings.clone());
+            let made = make(settings).map_err(|why| ConfigError::Driver {
+                path: self.path.clone(),
+                key: format!("the proxy at {}", proxy.listen),
+                why: why.to_string(),
+            });
+            barriers.insert(kind.name, made?);
+        }
+        Ok(barriers)
     }
 
     /// The cluster's name.

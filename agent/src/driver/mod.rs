@@ -8,6 +8,7 @@
 //! * needs no timeout, because the driver's settings limit how long each call takes;
 //! * awaits a [`PresenceWatch`] at the same time, which reports an exit of the process at once.
 
+mod barrier;
 mod command;
 mod error;
 mod journal;
@@ -20,6 +21,7 @@ pub mod settings;
 mod start;
 pub mod store;
 
+pub use barrier::{Barrier, Barriers, MakeBarriers, Unconfirmed};
 pub use error::{ConfigError, DriverError, millis};
 pub use presence::{PresenceSender, PresenceWatch};
 pub(crate) use store::{connect, prefetch_addresses};
@@ -122,7 +124,12 @@ pub struct Kind {
     /// Checks the table `settings`, and makes the driver. It connects to nothing yet. The error names the key, the
     /// value and the right form.
     pub make: Make,
+    /// Checks a proxy's table `settings`. None for a store that answers a write only when its replicas have it.
+    pub barriers: Option<MakeBarriers>,
 }
+
+/// The attribute by which an instance tells proxies that its answers need barriers. Its value is a [`Kind::name`].
+pub const BARRIER: &str = "barrier";
 
 /// The type of [`Kind::make`].
 pub type Make = fn(InstanceAt, toml::Table) -> Result<Box<dyn Driver>, ConfigError>;
@@ -137,6 +144,7 @@ impl PartialEq for Kind {
 pub const BUILT_IN: [Kind; 2] = [
     Kind {
         name: "command",
+        barriers: None,
         make: |at, table| {
             Ok(Box::new(reconcile::Reconciler::new(
                 command::Command::parse(at, table)?,
@@ -145,6 +153,7 @@ pub const BUILT_IN: [Kind; 2] = [
     },
     Kind {
         name: "peer",
+        barriers: None,
         make: |at, table| Ok(Box::new(peer::Peer::parse(at, table)?)),
     },
 ];

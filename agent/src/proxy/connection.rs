@@ -1,9 +1,10 @@
 //! Accepts a proxy's connections, and forwards each to an instance.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsFd as _;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -12,13 +13,15 @@ use serde::Serialize;
 use tenure_core::{Endpoint, Role, ServiceName, buckets};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::flow::Flow;
+use super::flow::{Flow, Held};
+use super::gate::Gate;
 use super::listener::{Listener, Socket, keep_alive, reset};
 use super::refusal::{Hold, is_refusal};
 use super::routes::Routes;
 use crate::config::ProxyConfig;
+use crate::driver::Barriers;
 
 /// The timeout for connecting to one instance. After it, the proxy tries the next instance.
 const CONNECT_WITHIN: Duration = Duration::from_millis(500);
@@ -45,6 +48,8 @@ pub(crate) struct Counters {
     pub(crate) waits: Histogram,
     /// Connections that timed out while they waited for an instance.
     pub(crate) timed_out: AtomicU64,
+    /// Connections that were reset because no barrier covered an answer.
+    pub(crate) unconfirmed: AtomicU64,
 }
 
 impl Counters {
@@ -61,6 +66,7 @@ impl Counters {
             waited_us: 0.into(),
             waits: Histogram::new(buckets::outage().map(|it| it.as_secs_f64())),
             timed_out: 0.into(),
+            unconfirmed: 0.into(),
         })
     }
 
@@ -86,11 +92,22 @@ pub(super) struct Proxy {
     routes: watch::Receiver<Routes>,
     counters: Arc<Counters>,
     hold: Hold,
+    barriers: BTreeMap<&'static str, Barriers>,
+    /// The gate that new connections use, and its primary.
+    gate: Mutex<Option<(Endpoint, Arc<Gate>)>>,
+}
+
+/// The instance's side of one connection.
+struct Upstream {
+    target: Endpoint,
+    stream: TcpStream,
+    gate: Option<Arc<Gate>>,
 }
 
 impl Proxy {
     pub(super) fn new(
         config: ProxyConfig,
+        barriers: BTreeMap<&'static str, Barriers>,
         routes: watch::Receiver<Routes>,
         counters: Arc<Counters>,
     ) -> Arc<Self> {
@@ -99,6 +116,8 @@ impl Proxy {
             routes,
             counters,
             hold: Hold::default(),
+            barriers,
+            gate: Mutex::new(None),
         })
     }
 
@@ -134,37 +153,44 @@ impl Proxy {
         if obstacle.is_some() {
             self.counters.note_wait(began.elapsed());
         }
-        let Ok((target, mut instance)) = connected else {
+        let Ok(Upstream {
+            target,
+            mut stream,
+            gate,
+        }) = connected
+        else {
             let why = obstacle.as_deref().unwrap_or("no instance answers");
             self.counters.note_failure(&self.counters.timed_out, why);
             return None;
         };
         let ended = tokio::select! {
             biased;
-            () = self.dropped(&target) => {
+            () = self.dropped(&target, gate.is_some()) => {
                 self.counters.cut.fetch_add(1, Relaxed);
                 None
             }
-            copied = self.copy(client, &mut instance) => copied.ok(),
+            copied = self.copy(client, &mut stream, gate.as_deref()) => copied.ok(),
         };
         if ended.is_none() {
-            reset(instance.as_fd());
+            reset(stream.as_fd());
         }
         ended
     }
 
     /// Tries the targets until one accepts. `obstacle` says why the connection has to wait.
-    async fn connect(&self, number: usize, obstacle: &mut Option<String>) -> (Endpoint, TcpStream) {
+    async fn connect(&self, number: usize, obstacle: &mut Option<String>) -> Upstream {
         let (mut routes, mut tried) = (self.routes.clone(), 0);
         loop {
             if routes.has_changed().unwrap_or(false) {
                 tried = 0;
             }
-            let target = routes
-                .borrow_and_update()
-                .targets(number)
-                .nth(tried)
-                .cloned();
+            let (target, durability) = {
+                let routes = routes.borrow_and_update();
+                (
+                    routes.targets(number).nth(tried).cloned(),
+                    routes.durability.clone(),
+                )
+            };
             let Some(target) = target else {
                 obstacle.get_or_insert_with(|| format!("no {} serves", self.config.role));
                 tokio::select! {
@@ -174,34 +200,90 @@ impl Proxy {
                 tried = 0;
                 continue;
             };
+            let driver = durability.as_ref().map(|it| it.driver.as_str());
             let connected = tokio::select! {
-                connected = crate::driver::connect(&target, Instant::now() + CONNECT_WITHIN) => connected,
-                () = self.dropped(&target) => Err("it no longer serves".to_owned()),
+                connected = self.connect_to(&target, driver, obstacle) => connected,
+                () = self.dropped(&target, driver.is_some()) => Err("it no longer serves".to_owned()),
             };
             match connected {
-                Ok(stream) => {
-                    let _works_without = keep_alive(stream.as_fd());
-                    return (target, stream);
-                }
+                Ok(upstream) => return upstream,
                 Err(why) => *obstacle = Some(format!("{target}: {why}")),
             }
             tried += 1;
         }
     }
 
-    /// Waits until connections to this instance must end.
-    async fn dropped(&self, target: &Endpoint) {
-        let mut routes = self.routes.clone();
-        // An error means that the agent ends.
-        let _ends = routes.wait_for(|it| !it.kept.contains(target)).await;
+    /// A barrier before the connection and one after an answer are of one reign. So the answer is of that reign too.
+    async fn connect_to(
+        &self,
+        target: &Endpoint,
+        driver: Option<&str>,
+        obstacle: &mut Option<String>,
+    ) -> Result<Upstream, String> {
+        let gate = match driver {
+            Some(driver) => Some(self.passed_gate(target, driver, obstacle).await?),
+            None => None,
+        };
+        let stream = crate::driver::connect(target, Instant::now() + CONNECT_WITHIN).await?;
+        let _works_without = keep_alive(stream.as_fd());
+        let target = target.clone();
+        Ok(Upstream {
+            target,
+            stream,
+            gate,
+        })
     }
 
-    async fn copy(&self, client: &mut dyn Socket, instance: &mut TcpStream) -> io::Result<()> {
+    /// Waits until a barrier shows that the primary can confirm answers.
+    async fn passed_gate(
+        &self,
+        target: &Endpoint,
+        driver: &str,
+        obstacle: &mut Option<String>,
+    ) -> Result<Arc<Gate>, String> {
+        let barriers = self.barriers.get(driver).ok_or_else(|| {
+            format!("its answers need barriers, and this program lacks the driver {driver}: add it, or set durable = false")
+        })?;
+        loop {
+            let gate = {
+                let mut latest = crate::lock(&self.gate);
+                latest.take_if(|(at, gate)| at != target || gate.is_closed());
+                let new = || Arc::new(Gate::new(barriers(target), self.routes.clone()));
+                latest
+                    .get_or_insert_with(|| (target.clone(), new()))
+                    .1
+                    .clone()
+            };
+            let mut passing = std::pin::pin!(gate.pass());
+            loop {
+                match timeout(AGAIN_AFTER, &mut passing).await {
+                    Ok(Some(())) => return Ok(gate.clone()),
+                    Ok(None) => break,
+                    Err(_) => *obstacle = Some(format!("{target}: {}", gate.trouble())),
+                }
+            }
+        }
+    }
+
+    /// Waits until connections to this instance must end. So must those that are not as durable as the policy says now.
+    async fn dropped(&self, target: &Endpoint, is_durable: bool) {
+        let mut routes = self.routes.clone();
+        let must_end =
+            |it: &Routes| !it.kept.contains(target) || it.durability.is_some() != is_durable;
+        // An error means that the agent ends.
+        let _ends = routes.wait_for(must_end).await;
+    }
+
+    async fn copy(
+        &self,
+        client: &mut dyn Socket,
+        instance: &mut TcpStream,
+        gate: Option<&Gate>,
+    ) -> io::Result<()> {
         let (mut answers, mut requests) = (Flow::default(), Flow::default());
         let hold = |answer: &[u8]| {
-            (self.config.delay_refusals && is_refusal(answer)).then_some(())?;
-            let epoch = self.routes.borrow().epoch?;
-            self.hold.until(epoch, Instant::now())
+            let until = self.refusal_held_until(answer);
+            (until.is_some() || gate.is_some()).then(|| self.held(until, gate))
         };
         std::future::poll_fn(|context| {
             let answered = answers.poll(context, instance, client, hold)?;
@@ -212,5 +294,30 @@ impl Proxy {
             }
         })
         .await
+    }
+
+    fn refusal_held_until(&self, answer: &[u8]) -> Option<Instant> {
+        (self.config.delay_refusals && is_refusal(answer)).then_some(())?;
+        let epoch = self.routes.borrow().epoch?;
+        self.hold.until(epoch, Instant::now())
+    }
+
+    fn held<'a>(&'a self, until: Option<Instant>, gate: Option<&'a Gate>) -> Held<'a> {
+        Box::pin(async move {
+            if let Some(until) = until {
+                sleep_until(until).await;
+            }
+            let Some(gate) = gate else {
+                return Ok(());
+            };
+            let why = match timeout(self.config.wait, gate.pass()).await {
+                Ok(Some(())) => return Ok(()),
+                Ok(None) => "the primary was restarted or replaced".to_owned(),
+                Err(_) => gate.trouble(),
+            };
+            let why = format!("an answer is not confirmed: {why}");
+            self.counters.note_failure(&self.counters.unconfirmed, &why);
+            Err(io::Error::other(why))
+        })
     }
 }

@@ -6,7 +6,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
-use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::listener::Socket;
 
@@ -18,28 +17,30 @@ thread_local! {
     static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_BYTES]);
 }
 
-/// One direction of a connection.
+/// Ends when a chunk may go on. After an error the chunk must never arrive.
+pub(super) type Held<'a> = Pin<Box<dyn Future<Output = io::Result<()>> + Send + 'a>>;
+
+/// One direction of a connection. It holds at most one chunk.
 #[derive(Default)]
-pub(super) struct Flow {
+pub(super) struct Flow<'a> {
     /// The bytes that the receiver has not taken yet. The flow reads no more until they are gone.
     unsent: Vec<u8>,
-    held: Option<Pin<Box<Sleep>>>,
+    held: Option<Held<'a>>,
     has_ended: bool,
 }
 
-impl Flow {
-    /// Copies until the sender closes, and forwards the EOF. `hold` sees each chunk, and may delay it until the time
-    /// that it returns.
+impl<'a> Flow<'a> {
+    /// Copies until the sender closes, and forwards the EOF. `hold` sees each chunk, and may hold it back.
     pub(super) fn poll(
         &mut self,
         context: &mut Context<'_>,
         mut from: &mut dyn Socket,
         mut to: &mut dyn Socket,
-        hold: impl Fn(&[u8]) -> Option<Instant>,
+        hold: impl Fn(&[u8]) -> Option<Held<'a>>,
     ) -> Poll<io::Result<()>> {
         while !self.has_ended {
             if let Some(held) = &mut self.held {
-                ready!(held.as_mut().poll(context));
+                ready!(held.as_mut().poll(context))?;
                 self.held = None;
             }
             while !self.unsent.is_empty() {
@@ -53,8 +54,8 @@ impl Flow {
                 if bytes.is_empty() {
                     ready!(Pin::new(&mut to).poll_shutdown(context))?;
                     self.has_ended = true;
-                } else if let Some(until) = hold(bytes) {
-                    self.held = Some(Box::pin(sleep_until(until)));
+                } else if let Some(held) = hold(bytes) {
+                    self.held = Some(held);
                 } else if let Poll::Ready(sent) = Pin::new(&mut to).poll_write(context, bytes)? {
                     bytes = &bytes[sent..];
                 }

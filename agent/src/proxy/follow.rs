@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tenure_client::Client;
-use tenure_core::{Endpoint, Filter, NodeName, RecordKind, Role, ServiceName};
+use tenure_core::{Filter, NodeName, RecordKind, Role, ServiceName};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::routes::{Routes, View};
+use super::routes::{Durability, Routes, View};
 use crate::config::{Config, ProxyConfig};
 
 /// How long new connections wait for a new primary to take writes. After that the proxy connects them anyway. The
@@ -19,12 +19,13 @@ const SAVED_AFTER: Duration = Duration::from_secs(1);
 /// The pause after the servers have refused the watch.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The version of the saved routes.
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 
 pub(super) struct Follower {
     service: ServiceName,
     role: Role,
     node: NodeName,
+    may_be_durable: bool,
     file: PathBuf,
     publish: watch::Sender<Routes>,
 }
@@ -40,6 +41,7 @@ impl Follower {
             service: proxy.service.clone(),
             role: proxy.role,
             node: config.node.clone(),
+            may_be_durable: proxy.durable && proxy.role == Role::Primary,
             file: config.state_dir.join("proxies").join(name),
             publish,
         }
@@ -69,7 +71,7 @@ impl Follower {
         let mut is_first = true;
         loop {
             let news = tokio::select! {
-                records = mirror.next() => records.map(|records| View { records, service }.routes(self.role, &self.node)),
+                records = mirror.next() => records.map(|records| self.routes(&View { records, service })),
                 () = sleep_until(early_until), if routes.is_early => Ok(Routes { is_early: false, ..routes.clone() }),
             };
             match news {
@@ -95,6 +97,22 @@ impl Follower {
         }
     }
 
+    fn routes(&self, view: &View<'_>) -> Routes {
+        let mut routes = view.routes(self.role, &self.node);
+        let acks = view.replicas_needed();
+        // An agent that has just started reports no attributes. That must not let answers pass.
+        let known = self.publish.borrow().durability.clone();
+        let driver = view
+            .barrier()
+            .map(str::to_owned)
+            .or(known.map(|it| it.driver));
+        if let Some(driver) = driver.filter(|_| self.may_be_durable && acks > 0) {
+            // A new connection waits for a barrier instead, which shows sooner that the primary is ready.
+            (routes.durability, routes.is_early) = (Some(Durability { driver, acks }), false);
+        }
+        routes
+    }
+
     /// Saves the routes. Otherwise an agent that restarts while all servers are down would cut its clients off.
     /// An outdated route is safe, because a former primary is fenced.
     async fn keep_saved(&self, mut routes: watch::Receiver<Routes>) {
@@ -104,8 +122,12 @@ impl Follower {
         {
             let bytes = tokio::fs::read(&self.file).await.unwrap_or_default();
             match serde_json::from_slice(&bytes) {
-                Ok((VERSION, groups)) if !routes.borrow().has_changed() => {
-                    self.publish.send_replace(Routes::to(groups));
+                Ok((VERSION, groups, durability)) if !routes.borrow().has_changed() => {
+                    let durability = Option::filter(durability, |_| self.may_be_durable);
+                    self.publish.send_replace(Routes {
+                        durability,
+                        ..Routes::to(groups)
+                    });
                 }
                 Ok(_) | Err(_) => {
                     tracing::warn!(service = %self.service, "a proxy knows no instance yet")
@@ -113,8 +135,8 @@ impl Follower {
             }
         }
         loop {
-            let (file, groups) = (self.file.clone(), routes.borrow_and_update().groups.clone());
-            if let Ok(Err(why)) = tokio::task::spawn_blocking(move || save(&file, &groups)).await {
+            let (file, now) = (self.file.clone(), routes.borrow_and_update().clone());
+            if let Ok(Err(why)) = tokio::task::spawn_blocking(move || save(&file, &now)).await {
                 tracing::warn!(%why, "cannot save the routes of a proxy");
             }
             let _never_closed = routes.changed().await;
@@ -123,7 +145,10 @@ impl Follower {
 }
 
 /// The file is only a hint, so it needs no sync. The reader ignores a damaged one.
-fn save(file: &Path, groups: &[Vec<Endpoint>]) -> std::io::Result<()> {
+fn save(file: &Path, routes: &Routes) -> std::io::Result<()> {
     crate::driver::store::create_private_folder(file.parent().unwrap_or(file))?;
-    std::fs::write(file, serde_json::to_vec(&(VERSION, groups))?)
+    std::fs::write(
+        file,
+        serde_json::to_vec(&(VERSION, &routes.groups, &routes.durability))?,
+    )
 }

@@ -6,6 +6,7 @@
 mod connection;
 mod flow;
 mod follow;
+mod gate;
 mod listener;
 mod refusal;
 mod routes;
@@ -74,7 +75,11 @@ impl Proxies {
             proxy.connections_max = (proxy.connections_max * possible).div_ceil(wanted);
             let (publish, routes) = watch::channel(Routes::default());
             handle.spawn(Follower::new(config, &proxy, publish).run(client.clone()));
-            handle.spawn(Proxy::new(proxy, routes, counters.clone()).serve(listener));
+            let barriers = config.barriers(&proxy).map_err(|why| Error::Driver {
+                service: proxy.service.clone(),
+                why: why.to_string(),
+            })?;
+            handle.spawn(Proxy::new(proxy, barriers, routes, counters.clone()).serve(listener));
         }
         Ok(proxies)
     }

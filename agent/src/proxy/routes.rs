@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
 use tenure_core::{
     Assignment, Endpoint, Epoch, Instance, Key, Lifecycle, LossPolicy, Node, NodeName, PinKind,
     Policy, Record, Role, ServiceName,
@@ -18,6 +19,17 @@ pub(super) struct Routes {
     pub(super) epoch: Option<Epoch>,
     /// The primary may still refuse writes, so new connections wait.
     pub(super) is_early: bool,
+    /// None if answers pass at once.
+    pub(super) durability: Option<Durability>,
+}
+
+/// What an answer of the primary waits for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Durability {
+    /// The driver that makes the barriers.
+    pub(super) driver: String,
+    /// How many replicas must confirm each.
+    pub(super) acks: u32,
 }
 
 impl Routes {
@@ -64,19 +76,25 @@ impl View<'_> {
         let replicas = self.instances().filter(follows).count();
         Some(Routes {
             epoch: Some(epoch),
-            is_early: !confirmed || replicas < self.replicas_needed(),
+            is_early: !confirmed || replicas < self.replicas_needed() as usize,
             ..Routes::to(vec![vec![primary.endpoint.clone()]])
         })
     }
 
+    /// The driver whose barriers the instances need.
+    pub(super) fn barrier(&self) -> Option<&str> {
+        let mut all = self.instances();
+        all.find_map(|it| it.report.attributes.get(crate::driver::BARRIER))
+    }
+
     /// How many replicas must follow before the primary takes writes.
-    fn replicas_needed(&self) -> usize {
+    pub(super) fn replicas_needed(&self) -> u32 {
         if let Some(Record::Service(service)) =
             self.records.get(&Key::Service(self.service.clone()))
             && let Policy::Primary(policy) = service.policy
             && policy.loss == LossPolicy::Never
         {
-            return policy.write_acks as usize;
+            return policy.write_acks;
         }
         0
     }

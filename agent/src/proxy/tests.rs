@@ -12,10 +12,12 @@ use tenure_core::{
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
 use super::*;
 use crate::config::ProxyConfig;
+use crate::driver::{Barrier, Barriers, DriverFuture, Unconfirmed};
 
 const BOUND: Duration = Duration::from_secs(30);
 
@@ -23,6 +25,21 @@ struct Rig {
     address: SocketAddr,
     routes: watch::Sender<Routes>,
     counters: Arc<Counters>,
+    /// The barriers that are under way.
+    barriers: mpsc::UnboundedReceiver<Confirm>,
+}
+
+type Confirm = oneshot::Sender<Result<(), Unconfirmed>>;
+
+/// A barrier that the test answers.
+struct ByHand(mpsc::UnboundedSender<Confirm>);
+
+impl Barrier for ByHand {
+    fn confirm(&mut self, _: u32) -> DriverFuture<'_, Result<(), Unconfirmed>> {
+        let (confirm, answer) = oneshot::channel();
+        self.0.send(confirm).unwrap();
+        Box::pin(async { answer.await.unwrap_or(Err(Unconfirmed::Ended)) })
+    }
 }
 
 impl Rig {
@@ -35,19 +52,30 @@ impl Rig {
             wait,
             connections_max: 2,
             delay_refusals: true,
+            durable: true,
+            settings: toml::Table::new(),
         };
         let listener = Listener::bind(&config.listen).unwrap();
         let Listener::Tcp(tcp) = &listener else {
             panic!("not TCP")
         };
+        let (sent, barriers) = mpsc::unbounded_channel();
+        let by_hand: Barriers = Arc::new(move |_| Box::new(ByHand(sent.clone())));
         let rig = Self {
+            barriers,
             address: tcp.local_addr().unwrap(),
             routes: watch::Sender::default(),
             counters: Counters::new(&config),
         };
         rig.route(targets);
         tokio::spawn(
-            Proxy::new(config, rig.routes.subscribe(), rig.counters.clone()).serve(listener),
+            Proxy::new(
+                config,
+                [("by-hand", by_hand)].into(),
+                rig.routes.subscribe(),
+                rig.counters.clone(),
+            )
+            .serve(listener),
         );
         rig
     }
@@ -58,6 +86,26 @@ impl Rig {
             epoch: Some(Epoch(1)),
             ..routes
         });
+    }
+
+    fn make_durable(&self) {
+        let (driver, acks) = ("by-hand".to_owned(), 1);
+        self.routes
+            .send_modify(|it| it.durability = Some(routes::Durability { driver, acks }));
+    }
+
+    async fn barrier(&mut self) -> Confirm {
+        timeout(BOUND, self.barriers.recv()).await.unwrap().unwrap()
+    }
+
+    /// A client of a durable proxy that has read its greeting. That takes one barrier to connect, and one to read.
+    async fn greeted_client(&mut self) -> TcpStream {
+        let mut client = self.client();
+        for _ in 0..2 {
+            self.barrier().await.send(Ok(())).unwrap();
+        }
+        assert_eq!(next(&mut client).await, Ok(1));
+        client
     }
 
     /// Connects without a yield, so that the proxy cannot reset the connection before this returns.
@@ -112,6 +160,47 @@ async fn a_move_resets_old_connections_and_new_ones_wait() {
         [cut, refused, connections].map(|it| it.load(Relaxed)),
         [1, 1, 2]
     );
+}
+
+#[tokio::test]
+async fn a_barrier_releases_only_what_was_read_before_it_and_in_its_reign() {
+    let mut rig = Rig::start(BOUND, &[&instance(1).await]);
+    let mut plain = rig.client();
+    assert_eq!(next(&mut plain).await, Ok(1));
+    rig.make_durable();
+    assert_eq!(next(&mut plain).await, Err(ErrorKind::ConnectionReset));
+
+    let (mut early, mut late) = (rig.greeted_client().await, rig.greeted_client().await);
+    early.write_u8(7).await.unwrap();
+    let failed = Unconfirmed::NotYet("no replica".to_owned());
+    rig.barrier().await.send(Err(failed)).unwrap();
+    let under_way = rig.barrier().await;
+    late.write_u8(8).await.unwrap();
+    // The same path, begun later. So the proxy has read the late answer by the time that this one is back.
+    let echo = Rig::start(BOUND, &[&instance(1).await]);
+    assert_eq!(next(&mut echo.client()).await, Ok(1));
+    assert!(early.try_read(&mut [0]).is_err(), "nothing is confirmed");
+    under_way.send(Ok(())).unwrap();
+    assert_eq!(next(&mut early).await, Ok(7));
+
+    rig.barrier().await.send(Err(Unconfirmed::Ended)).unwrap();
+    assert_eq!(next(&mut late).await, Err(ErrorKind::ConnectionReset));
+    let _of_the_next_reign = rig.greeted_client().await;
+    early.write_u8(9).await.unwrap();
+    assert_eq!(next(&mut early).await, Err(ErrorKind::ConnectionReset));
+    assert_eq!(rig.counters.unconfirmed.load(Relaxed), 2);
+}
+
+#[tokio::test]
+async fn the_wait_for_a_barrier_is_bounded() {
+    let mut rig = Rig::start(BOUND, &[&instance(1).await]);
+    rig.make_durable();
+    let mut client = rig.greeted_client().await;
+    client.write_u8(7).await.unwrap();
+    let _never_answered = rig.barrier().await;
+    tokio::time::pause();
+    let reset = client.read_u8().await.map_err(|why| why.kind());
+    assert_eq!(reset, Err(ErrorKind::ConnectionReset));
 }
 
 #[tokio::test]

@@ -86,6 +86,7 @@ use settings::Settings;
 /// The driver `mysql`, for [`Config::with_stores`](tenure_agent::Config::with_stores).
 pub const KIND: Kind = Kind {
     name: "mysql",
+    barriers: None,
     make: |instance, table| Ok(Box::new(Reconciler::new(Mysql::parse(instance, table)?))),
 };
 

@@ -36,12 +36,25 @@ pub(crate) struct Connector {
 
 impl Connector {
     pub(crate) fn new(settings: &Settings) -> Self {
+        let (login, within) = (
+            Arc::new(settings.login.clone()),
+            settings.process.connect_within,
+        );
+        Self::at(&settings.endpoint, login, settings.tls.clone(), within)
+    }
+
+    pub(crate) fn at(
+        endpoint: &Endpoint,
+        login: Arc<Login>,
+        tls: Option<Tls>,
+        within: Duration,
+    ) -> Self {
         Self {
-            endpoint: settings.endpoint.clone(),
-            place: Address::of(&settings.endpoint),
-            login: Arc::new(settings.login.clone()),
-            tls: settings.tls.clone(),
-            within: settings.process.connect_within,
+            endpoint: endpoint.clone(),
+            place: Address::of(endpoint),
+            login,
+            tls,
+            within,
         }
     }
 

@@ -32,6 +32,7 @@
 
 mod account;
 mod answer;
+mod barrier;
 mod checks;
 mod config_file;
 mod config_rewrite;
@@ -60,8 +61,8 @@ use std::sync::{Arc, atomic::AtomicU32};
 use std::time::Duration;
 
 use tenure_agent::driver::reconcile::{Attempt, Goal, Journal, Next, Reconciler, Repair, Store};
-use tenure_agent::driver::store::{Recovery, Supervisor, TailSaver};
-use tenure_agent::driver::{ConfigError, DriverError, InstanceAt, Kind, PresenceWatch};
+use tenure_agent::driver::store::{Recovery, Supervisor, TailSaver, add_attributes};
+use tenure_agent::driver::{BARRIER, ConfigError, DriverError, InstanceAt, Kind, PresenceWatch};
 use tenure_core::agent::Observation;
 use tenure_core::{Endpoint, Position};
 
@@ -75,6 +76,7 @@ use settings::Settings;
 /// The driver `redis`, for [`Config::with_stores`](tenure_agent::Config::with_stores).
 pub const KIND: Kind = Kind {
     name: "redis",
+    barriers: Some(barrier::barriers),
     make: |instance, table| Ok(Box::new(Reconciler::new(Redis::parse(instance, table)?))),
 };
 
@@ -152,6 +154,12 @@ impl Redis {
     }
 }
 
+/// Every observation says it. A proxy that missed it would pass unreplicated answers on.
+fn with_barrier(mut seen: Observation) -> Observation {
+    add_attributes(&mut seen, [(BARRIER, KIND.name.to_owned())]);
+    seen
+}
+
 impl Store for Redis {
     type Facts = Facts;
     type Step = Step;
@@ -218,7 +226,9 @@ impl Store for Redis {
     }
 
     async fn look(&mut self, _: bool) -> Result<Facts, Box<Observation>> {
-        self.look_at().await
+        self.look_at()
+            .await
+            .map_err(|seen| Box::new(with_barrier(*seen)))
     }
 
     fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
@@ -226,7 +236,7 @@ impl Store for Redis {
     }
 
     async fn report(&mut self, facts: Facts, in_maintenance: bool) -> Observation {
-        self.observation(&facts, in_maintenance).await
+        with_barrier(self.observation(&facts, in_maintenance).await)
     }
 
     fn journal(&mut self) -> &mut Journal<Notes> {

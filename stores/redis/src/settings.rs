@@ -7,9 +7,7 @@ use serde::Deserialize;
 use tenure_core::{Endpoint, Period};
 
 use tenure_agent::driver::settings::{program, typed, within};
-use tenure_agent::driver::store::{
-    OnDiverged, ProcessSettings, Secret, Tls, TlsSettings, read_secret,
-};
+use tenure_agent::driver::store::{OnDiverged, ProcessSettings, Tls, TlsSettings, read_secret};
 use tenure_agent::driver::{ConfigError, InstanceAt, store};
 
 /// What the agent does if a restart would make the instance take writes without a promotion.
@@ -112,16 +110,6 @@ impl Settings {
     /// Reads the table.
     pub(crate) fn parse(instance: &InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
         let raw: RawSettings = typed(table)?;
-        let password = read_secret("password", raw.password, raw.password_file.as_ref())?;
-        let replication_password = read_secret(
-            "replication_password",
-            raw.replication_password,
-            raw.replication_password_file.as_ref(),
-        )?;
-        named("username", raw.username.as_ref(), password.as_ref())?;
-        let replicator = raw.replication_username;
-        let secret = replication_password.as_ref();
-        named("replication_username", replicator.as_ref(), secret)?;
         // With 0, Redis does not check replicas at all. Then no fence would work.
         let lag = within(
             "min_replicas_max_lag",
@@ -138,14 +126,13 @@ impl Settings {
         let argv = |key, argv: Option<Vec<String>>| argv.map(|argv| program(key, argv)).transpose();
         Ok(Self {
             endpoint: raw.endpoint.unwrap_or(instance.endpoint.clone()),
-            login: Login {
-                username: raw.username,
-                password,
-            },
-            replication: Login {
-                username: replicator,
-                password: replication_password,
-            },
+            login: login("", raw.username, raw.password, raw.password_file)?,
+            replication: login(
+                "replication_",
+                raw.replication_username,
+                raw.replication_password,
+                raw.replication_password_file,
+            )?,
             process: ProcessSettings {
                 start: argv("start", raw.start)?,
                 stop: argv("stop", raw.stop)?,
@@ -167,16 +154,20 @@ impl Settings {
     }
 }
 
-/// Refuses a user name without a password, because Redis would refuse the login.
-fn named(key: &str, name: Option<&String>, secret: Option<&Secret>) -> Result<(), ConfigError> {
-    match (name, secret) {
-        (Some(name), None) => {
-            let password = key.replace("username", "password");
-            Err(ConfigError(format!(
-                "{key} = {name:?} is set without {password}: set {password} or {password}_file too"
-            )))
-        }
-        (Some(_) | None, _) => Ok(()),
+/// Reads the keys of a login, which begin with `prefix`. Redis would refuse a user name without a password.
+pub(crate) fn login(
+    prefix: &str,
+    username: Option<String>,
+    password: Option<String>,
+    file: Option<PathBuf>,
+) -> Result<Login, ConfigError> {
+    let key = format!("{prefix}password");
+    let password = read_secret(&key, password, file.as_ref())?;
+    match (&username, &password) {
+        (Some(name), None) => Err(ConfigError(format!(
+            "{prefix}username = {name:?} is set without {key}: set {key} or {key}_file too"
+        ))),
+        (Some(_) | None, _) => Ok(Login { username, password }),
     }
 }
 

@@ -12,7 +12,7 @@ const SET: &[u8] = b"*3\r\n$3\r\nset\r\n$";
 pub(crate) struct Counted {
     /// Commands that may change data.
     pub(crate) changes: u64,
-    /// Commands that change no data of clients: pings, the agent's probes, and `SELECT`, `MULTI` and the
+    /// Commands that change no data of clients: pings, probes, barriers, and `SELECT`, `MULTI` and the
     /// like.
     pub(crate) others: u64,
 }
@@ -124,7 +124,8 @@ impl<'a> Counter<'a> {
             String::from_utf8_lossy(head).trim_end().to_owned()
         };
         let word = head(0).to_ascii_uppercase();
-        let own = word == "SET" && self.arguments <= 3 && head(1).starts_with(self.own_keys);
+        let is_probe = ["SET", "PUBLISH", "SPUBLISH"].contains(&word.as_str());
+        let own = is_probe && self.arguments <= 3 && head(1).starts_with(self.own_keys);
         let frame = ["PING", "REPLCONF", "SELECT", "MULTI", "EXEC"].contains(&word.as_str());
         if own || frame {
             self.counted.others += 1;

@@ -166,7 +166,7 @@ pub fn warn(seen: &mut Observation, warning: Option<String>) {
 }
 
 /// Adds attributes to an observation. It keeps only its own if the total would be too large.
-pub(crate) fn add_attributes(
+pub fn add_attributes(
     seen: &mut Observation,
     more: impl IntoIterator<Item = (&'static str, String)>,
 ) {

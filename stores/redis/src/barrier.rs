@@ -1,0 +1,128 @@
+//! The barrier of the durable proxy: a replicated message, `WAIT`, and a look at the replication id.
+//!
+//! The message moves the replication offset, so `WAIT` needs fresh acknowledgements. It is no write: Redis takes it while
+//! its memory or its disk is full, and reads go on. Each start and each promotion gives Redis a new replication id. So the
+//! same id before and after proves one reign.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::{Pipeline, Value};
+use serde::Deserialize;
+use tenure_agent::driver::settings::typed;
+use tenure_agent::driver::store::{Tls, TlsSettings};
+use tenure_agent::driver::{Barrier, Barriers, ConfigError, DriverFuture, Unconfirmed};
+use tenure_core::Endpoint;
+
+use super::answer::Answers;
+use super::connection::{Connection, Connector, ask};
+use super::settings::login;
+
+/// It begins like the probe's key, so a former primary's barriers do not count as writes of its own.
+const CHANNEL: &str = "tenure:probe:barrier";
+/// How long `WAIT` waits. The proxy then sends another barrier.
+const WAIT_MS: u64 = 1_000;
+/// After this time the proxy tries a new connection. It is longer than the pause of a switchover.
+const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+const CONNECT_WITHIN: Duration = Duration::from_millis(500);
+const WAIT: usize = 1;
+const INFO: usize = 2;
+
+/// The table `proxies.settings`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct RawSettings {
+    username: Option<String>,
+    password: Option<String>,
+    password_file: Option<PathBuf>,
+    tls: Option<TlsSettings>,
+    wait_aof: bool,
+}
+
+pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, ConfigError> {
+    let raw: RawSettings = typed(table)?;
+    let login = Arc::new(login("", raw.username, raw.password, raw.password_file)?);
+    let (tls, wait_aof) = (raw.tls.map(Tls::load).transpose()?, raw.wait_aof);
+    Ok(Arc::new(move |primary: &Endpoint| {
+        Box::new(Message {
+            connector: Connector::at(primary, login.clone(), tls.clone(), CONNECT_WITHIN),
+            warm: None,
+            command: "SPUBLISH",
+            wait_aof,
+            history: None,
+        })
+    }))
+}
+
+struct Message {
+    connector: Connector,
+    warm: Option<Connection>,
+    /// A subscriber of `*` would hear `PUBLISH`, and each message would need another barrier. Redis 6.2 has nothing else.
+    command: &'static str,
+    wait_aof: bool,
+    /// The replication id at the first confirmed barrier.
+    history: Option<String>,
+}
+
+impl Barrier for Message {
+    fn confirm(&mut self, acks: u32) -> DriverFuture<'_, Result<(), Unconfirmed>> {
+        Box::pin(async move {
+            let mut pipe = Pipeline::new();
+            pipe.cmd(self.command).arg(CHANNEL).arg("");
+            match self.wait_aof {
+                true => pipe.cmd("WAITAOF").arg(1).arg(acks).arg(WAIT_MS),
+                false => pipe.cmd("WAIT").arg(acks).arg(WAIT_MS),
+            };
+            pipe.cmd("INFO").arg("replication");
+            let answered = ask(&mut self.warm, &self.connector, &pipe, ANSWER_WITHIN).await;
+            let values = answered.map_err(not_yet)?;
+            self.judge(&Answers::new(&pipe, values), acks)
+        })
+    }
+}
+
+impl Message {
+    fn judge(&mut self, answers: &Answers, acks: u32) -> Result<(), Unconfirmed> {
+        let now = answers.replication(INFO).map_err(not_yet)?;
+        if self
+            .history
+            .as_ref()
+            .is_some_and(|it| *it != now.track.history)
+        {
+            return Err(Unconfirmed::Ended);
+        }
+        // A replica has the id of its primary.
+        if now.upstream.is_some() {
+            return Err(not_yet("it is a replica"));
+        }
+        if let Err(error) = answers.get(0) {
+            if error.to_string().contains("unknown command") {
+                self.command = "PUBLISH";
+            }
+            return Err(not_yet(error));
+        }
+        let have = match answers.get(WAIT).map_err(not_yet)? {
+            Value::Int(have) => *have,
+            Value::Array(both) => match both[..] {
+                [Value::Int(1..), Value::Int(have)] => have,
+                _ => return Err(not_yet("it has not synced its append-only file")),
+            },
+            _ => return Err(not_yet("the answer to WAIT is no number")),
+        };
+        if have < acks.into() {
+            return Err(not_yet(format!("{have} of {acks} replica(s) confirm")));
+        }
+        self.history.get_or_insert(now.track.history);
+        Ok(())
+    }
+}
+
+fn not_yet(why: impl ToString) -> Unconfirmed {
+    let why = why.to_string();
+    let is_denied = ["NOAUTH", "NOPERM", "WRONGPASS", "uthentication"];
+    Unconfirmed::NotYet(match is_denied.iter().any(|it| why.contains(it)) {
+        true => format!("{why}; give the proxy a login in proxies.settings, as docs/proxy.md says"),
+        false => why,
+    })
+}
