@@ -120,7 +120,7 @@ impl ServiceState {
         let held = self.held.as_ref().map(|(hold, _)| hold.clone());
         match verdict::judge(view, &self.observed) {
             Verdict::Failed(verdict::Failed { cause, .. }) => {
-                restraint::check(view)?;
+                restraint::check_after(view, &self.observed, cause)?;
                 held.map_or(Ok(Activity::FailoverDue { cause }), Err)
             }
             Verdict::Watching(hold) | Verdict::AgentGrace(hold) => {

@@ -1,7 +1,7 @@
 //! The conditions that block an automatic failover although the evidence is complete.
 
-use super::View;
-use crate::{Millis, Phase, PinKind, Scope, decision::Hold};
+use super::{View, candidates, failover::choose_automatically, observed::Observed};
+use crate::{Cause, LossPolicy, Millis, Phase, PinKind, Scope, decision::Hold};
 
 /// Whether an automatic failover may begin now.
 pub(super) fn check(view: &View<'_>) -> Result<(), Hold> {
@@ -23,6 +23,35 @@ pub(super) fn check(view: &View<'_>) -> Result<(), Hold> {
         return Err(Hold::PinnedUp { node, reason });
     }
     anti_flap(view)
+}
+
+/// As [`check`], for a primary that has failed.
+///
+/// An operator who restarts each store in turn meets the primary more than once. So the anti-flap window lets a lossless
+/// failover pass after a proven exit. It does so once for each node, and a crash loop still ends in a hold.
+pub(super) fn check_after(view: &View<'_>, observed: &Observed, cause: Cause) -> Result<(), Hold> {
+    let is_lossless = || {
+        view.policy.loss == LossPolicy::Never
+            || choose_automatically(view, candidates::input(view, observed, None, true))
+                .is_ok_and(|it| it.completeness.is_lossless())
+    };
+    match check(view) {
+        Err(Hold::AntiFlap { .. })
+            if cause == Cause::Exited && !has_failed_lately(view) && is_lossless() =>
+        {
+            Ok(())
+        }
+        checked => checked,
+    }
+}
+
+/// Whether a failover within the anti-flap window has replaced the present primary's node.
+fn has_failed_lately(view: &View<'_>) -> bool {
+    view.ctx.state.receipts(view.name).any(|receipt| {
+        receipt.account.cause.is_failover()
+            && receipt.from.map(|it| it.node) == view.primary_node()
+            && view.ctx.wall.0 < receipt.stamp.0.saturating_add(view.policy.anti_flap_ms.0)
+    })
 }
 
 /// Promises 1 and 11: an agent that has heard more than the log holds proves that the servers were set back. A
@@ -60,7 +89,7 @@ pub(super) fn later_epoch(view: &View<'_>) -> Result<(), Hold> {
 
 /// Holds a second automatic failover until the anti-flap window is over. An operator's acknowledgement of
 /// the first one ends the window. A wall clock that goes back only prolongs it.
-fn anti_flap(view: &View<'_>) -> Result<(), Hold> {
+pub(super) fn anti_flap(view: &View<'_>) -> Result<(), Hold> {
     let mut receipts = view.ctx.state.receipts(view.name).rev();
     let last = receipts.find(|receipt| receipt.account.cause.is_failover());
     let Some(last) = last.filter(|receipt| {

@@ -33,7 +33,7 @@ pub(super) fn on_failure(
     };
     let cause = failed.cause;
     if let Some(status) = verdict::may_go_on(view, observed) {
-        let other = restraint::check(view).and_then(|()| {
+        let other = restraint::check_after(view, observed, cause).and_then(|()| {
             choose_automatically(view, candidates::input(view, observed, None, true))
         });
         if is_held || !other.is_ok_and(|it| it.completeness.is_lossless()) {
@@ -43,7 +43,7 @@ pub(super) fn on_failure(
             }
         }
     }
-    restraint::check(view)?;
+    restraint::check_after(view, observed, cause)?;
     // A failover that cannot succeed would detach every replica on each retry. It would also fence a
     // stuck primary that still holds its role, and cut its clients off. So the leader first does a dry
     // run on the latest reports.
@@ -74,7 +74,7 @@ pub(super) fn on_failure(
     let change = Change::new(cause, primary, failed.base, None);
     Ok(Stage::Failover(Failover {
         fence: failed.fence.filter(|_| !may_serve),
-        lossless: view.is_storm(),
+        lossless: view.is_storm() || restraint::anti_flap(view).is_err(),
         ..Failover::new(change, failed.evidence, view.now)
     }))
 }

@@ -126,20 +126,24 @@ fn a_paused_node_is_not_promoted() {
 }
 
 #[test]
-fn a_second_failover_waits_for_the_window_or_for_an_operator() {
+fn each_store_may_exit_once_and_then_waits_for_the_window_or_for_an_operator() {
     let careful = PrimaryPolicy {
         anti_flap_ms: Millis(60_000),
         ..policy(LossPolicy::Never)
     };
     for acknowledged in [true, false] {
         let mut world = begun(&Setup::of(28, 3, careful));
+        for node in [1, 2] {
+            world.kill_store(node);
+            world.run_until(Millis(100), |world| world.moved_to(node + 1));
+            world.restart_store(node);
+            world.run_until(Millis(3_000), World::is_whole);
+            world.run(Millis(500));
+        }
+        assert_eq!(world.primary(), 1);
         world.kill_store(1);
-        world.run_until(Millis(100), |world| world.moved_to(2));
-        world.restart_store(1);
-        world.run_until(Millis(3_000), World::is_whole);
-        world.kill_store(2);
         world.run(Millis(5_000));
-        assert_eq!(world.epoch(), 2);
+        assert_eq!(world.epoch(), 3);
         let held = world.held().unwrap();
         assert_eq!(held.kind(), HoldCode::AntiFlap, "{held}");
         assert!(
@@ -149,13 +153,13 @@ fn a_second_failover_waits_for_the_window_or_for_an_operator() {
         if acknowledged {
             world.must(Command::Acknowledge {
                 service: world.services[0].clone(),
-                epoch: Epoch(2),
+                epoch: Epoch(3),
             });
-            world.run_until(Millis(700), |world| world.moved_to(3));
+            world.run_until(Millis(700), |world| world.moved_to(4));
         } else {
             world.run(Millis(50_000));
-            assert_eq!(world.epoch(), 2);
-            world.run_until(Millis(6_000), |world| world.moved_to(3));
+            assert_eq!(world.epoch(), 3);
+            world.run_until(Millis(6_000), |world| world.moved_to(4));
         }
         done(world);
     }
