@@ -18,6 +18,8 @@ use super::members::Members;
 /// How often the agent checks the account of each connection while all members are attached. Redis walks
 /// through all its clients for each check.
 const ATTACHMENTS_EVERY: Duration = Duration::from_secs(1);
+const SCRIPT_RUNS: &str =
+    "BUSY: a script runs; if it has written, only the end of Redis stops it (kill_when_stuck)";
 const MEMORY_FULL: &str =
     "its memory is full, and a primary then refuses writes (OOM): raise maxmemory";
 
@@ -129,6 +131,12 @@ impl Redis {
             Denial::Login(said)
         } else if has(&["NOPERM", "unknown command"]) {
             Denial::Rights(said)
+        } else if has(&["BUSY"]) {
+            // A script gets the patience of any long command. Redis only answers during it.
+            let silence = StoreError::Timeout(self.lines.within);
+            let mut seen = self.supervisor.unseen(self.run_number(), &silence);
+            warn(&mut seen, Some(SCRIPT_RUNS.to_owned()));
+            return seen;
         } else {
             return self
                 .supervisor

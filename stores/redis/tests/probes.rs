@@ -97,7 +97,7 @@ async fn a_disk_that_fails_stops_writes_and_is_seen() {
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
-async fn a_script_that_does_not_end_is_seen_and_a_fence_ends_it() {
+async fn a_long_script_is_named_and_no_stall_and_a_fence_ends_it() {
     let Group {
         servers,
         mut drivers,
@@ -110,13 +110,13 @@ async fn a_script_that_does_not_end_is_seen_and_a_fence_ends_it() {
     );
     drivers[0].observe().await;
     client.send(&["EVAL", "while true do end", "0"]);
-    let busy = see(&mut *drivers[0], "a stall", |seen| {
-        seen.stalled >= STALL && seen.note.as_str().contains("BUSY")
+    let busy = see(&mut *drivers[0], "a long script", |seen| {
+        seen.note.as_str().contains("BUSY") && seen.note.as_str().contains("no answer for 1 s")
     });
     let busy = busy.await;
     assert_eq!(
-        (busy.presence, busy.role),
-        (Presence::Running, Observed::Nothing)
+        (busy.presence, busy.role, busy.stalled),
+        (Presence::Unknown, Observed::Writable, Millis(0))
     );
     position(drivers[0].act(FENCE).await);
     let ended = client.answer();
