@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use redis::Value;
-use tenure_core::ControlLoss;
+use tenure_core::{ControlLoss, LossPolicy, Millis};
 
 use super::site::Load;
 use super::site::{Site, eventually};
@@ -91,5 +91,27 @@ async fn clients_of_a_primary_whose_lease_expired_are_told_that_nothing_was_done
     site.whole().await;
     site.nothing_lost(load).await;
     site.nothing_lost(beside).await;
+    site.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn the_successor_fences_a_primary_whose_agent_is_gone() {
+    let mut site = Site::start().await;
+    site.decide_by(|it| it.agent_grace = Millis(2_000)).await;
+    site.policy(|it| it.loss = LossPolicy::Available).await;
+    let (primary, epoch) = site.primary().await;
+    let port = site.port(primary);
+    let connected = tokio::spawn(async move { ask(port, &["BLPOP", "list", "0"]).await });
+    site.drop_agent(primary);
+    site.serves_after(epoch).await;
+    let ended = connected
+        .await
+        .expect("asked")
+        .expect_err("its connection ends");
+    assert!(ended.is_io_error(), "{ended}");
+    expect(port, &[&["SET", "a", "1"]], "READONLY").await;
+    site.start_agent(primary).await;
+    site.whole().await;
     site.stop().await;
 }

@@ -37,6 +37,7 @@ mod checks;
 mod config_file;
 mod config_rewrite;
 mod connection;
+mod depose;
 mod exit;
 mod facts;
 #[cfg(test)]
@@ -111,6 +112,8 @@ struct Redis {
     restart: config_rewrite::RestartFence,
     /// At a former primary: the state for ending the clients' connections. None elsewhere.
     old_clients: Option<old_clients::OldClients>,
+    /// After a promotion: the fence of the primary before.
+    deposing: Option<depose::Deposing>,
     checks: checks::Checks,
 }
 
@@ -146,6 +149,7 @@ impl Redis {
             resync: resync::Resync::default(),
             restart: config_rewrite::RestartFence::new(settings.on_restart),
             old_clients: None,
+            deposing: None,
             checks: checks::Checks::default(),
             journal,
             instance,

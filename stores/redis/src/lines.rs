@@ -115,7 +115,7 @@ impl Lines {
     }
 
     /// Opens the connection for steps, and closes all earlier ones.
-    async fn claim(&self, within: Duration) -> Result<(Connection, String), StoreError> {
+    pub(crate) async fn claim(&self, within: Duration) -> Result<(Connection, String), StoreError> {
         let mut conn = self.connector.open().await?;
         let pipe = commands(&["INFO server", "CLIENT LIST TYPE normal"]);
         let answers = Answers::new(&pipe, conn.ask(&pipe, within).await?);

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::account::{add_making, fresh_secret, without_right};
 use super::answer::{Answers, commands};
+use super::depose::Deposing;
 use super::facts::{Facts, Fork, Notes, Role};
 use super::info::Replication;
 use super::plan::Step;
@@ -57,6 +58,7 @@ impl Redis {
                     self.old_clients,
                     self.supervisor.quiesced_until,
                 ) = (None, None, None);
+                self.depose_former(facts);
                 self.saving.forget();
                 self.received.forget();
                 self.recovery.end();
@@ -149,6 +151,23 @@ impl Redis {
             .send_to(&facts.own.process.run, &pipe)
             .await?
             .all_done()
+    }
+
+    fn depose_former(&mut self, facts: &Facts) {
+        let is_replica = facts.own.replication.upstream.is_some();
+        if let Some(followed) = facts.notes.followed.as_ref().filter(|_| is_replica) {
+            let (former, history) = (
+                self.lines.connector.to(&followed.primary),
+                &facts.own.replication.track.history,
+            );
+            let fence = self.fencing(Fence::Whole);
+            self.deposing = Some(Deposing::start(
+                former,
+                self.lines.within,
+                history.clone(),
+                &fence,
+            ));
+        }
     }
 
     /// Sets how many replicas a write needs, and how recently Redis must have heard from them. Without the
