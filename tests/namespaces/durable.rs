@@ -7,9 +7,9 @@ mod oracle;
 use std::time::Duration;
 
 use tenure_core::controller::Hold;
-use tenure_core::{Note, ServiceName};
+use tenure_core::{Epoch, Note, ServiceName};
 use testkit::seeded::number;
-use testkit::site::config::proxy;
+use testkit::site::{config::proxy, operator};
 use testkit::store::Store as _;
 
 use super::trial::{NODES, SERVERS, Trial, WAIT, Wanted, nodes, run};
@@ -119,6 +119,18 @@ async fn guarded(trial: &Trial, service: &ServiceName) -> usize {
     }
 }
 
+async fn replaced(trial: &Trial, service: &ServiceName, epoch: Epoch) {
+    let moved = async || {
+        let resolved = operator::resolve(&trial.client, service).await.ok()?;
+        (resolved.assignment?.epoch > epoch).then_some(())
+    };
+    assert!(
+        WAIT.find(moved).await.is_some(),
+        "{}",
+        trial.explained(service).await
+    );
+}
+
 /// Causes a fault, waits until the clients of a healthy node are answered, and mends it.
 async fn inflict(
     trial: &mut Trial,
@@ -129,10 +141,8 @@ async fn inflict(
 ) {
     let [replica, healthy] = [1, 2].map(|it| (primary + it) % NODES);
     let (_, epoch) = trial.settled(service).await;
-    let victim = match fault {
-        Fault::KillReplicaNode | Fault::FreezeReplicaAgent => replica,
-        _ => primary,
-    };
+    let hits_replica = matches!(fault, Fault::KillReplicaNode | Fault::FreezeReplicaAgent);
+    let victim = if hits_replica { replica } else { primary };
     let links = (nodes([primary]), nodes([replica, healthy]));
     let node = &mut trial.nodes[victim];
     match fault {
@@ -167,26 +177,18 @@ async fn inflict(
         }
         Fault::FreezeReplicaAgent => node.agent.freeze().expect("frozen"),
     }
-    if victim == primary {
-        let moved = async || {
-            let resolved = testkit::site::operator::resolve(&trial.client, service)
-                .await
-                .ok()?;
-            (resolved.assignment?.epoch > epoch).then_some(())
-        };
-        assert!(
-            WAIT.find(moved).await.is_some(),
-            "{fault:?}: {}",
-            trial.explained(service).await
-        );
+    if !hits_replica {
+        replaced(trial, service, epoch).await;
     }
     clients.answered(healthy).await;
-    match fault {
-        Fault::CutPrimary => trial.network.heal(SERVERS + victim).expect("healed"),
-        Fault::CutPrimaryWithoutAgent | Fault::CutReplicasThenKillPrimary => {
-            trial.network.let_hear(&links.0, &links.1).expect("healed");
-        }
-        _ => {}
+    if matches!(fault, Fault::CutPrimary) {
+        trial.network.heal(SERVERS + victim).expect("healed");
+    }
+    if matches!(
+        fault,
+        Fault::CutPrimaryWithoutAgent | Fault::CutReplicasThenKillPrimary
+    ) {
+        trial.network.let_hear(&links.0, &links.1).expect("healed");
     }
     let node = &mut trial.nodes[victim];
     node.stores[0]

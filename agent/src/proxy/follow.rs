@@ -89,6 +89,16 @@ impl Follower {
                     continue;
                 }
             }
+            match (
+                self.publish.borrow().durability.is_some(),
+                routes.durability.is_some(),
+            ) {
+                (false, true) => tracing::info!(%service, "a proxy is durable now"),
+                (true, false) => {
+                    tracing::warn!(%service, "a proxy is no longer durable: the policy has changed")
+                }
+                (true, true) | (false, false) => {}
+            }
             // Publishing wakes every connection, so skip unchanged routes. Always publish the first answer, or
             // `keep_saved` would fall back to the saved routes.
             if std::mem::take(&mut is_first) || *self.publish.borrow() != routes {

@@ -15,6 +15,7 @@ use tenure_agent::driver::store::{Tls, TlsSettings};
 use tenure_agent::driver::{Barrier, Barriers, ConfigError, DriverFuture, Unconfirmed};
 use tenure_core::Endpoint;
 
+use super::FENCED;
 use super::answer::Answers;
 use super::connection::{Connection, Connector, ask};
 use super::settings::login;
@@ -26,8 +27,10 @@ const WAIT_MS: u64 = 1_000;
 /// After this time the proxy tries a new connection. It is longer than the pause of a switchover.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 const CONNECT_WITHIN: Duration = Duration::from_millis(500);
-const WAIT: usize = 1;
-const INFO: usize = 2;
+/// The places of the answers. That of `INFO` follows the last wait.
+const FENCE: usize = 0;
+const MESSAGE: usize = 1;
+const WAIT: usize = 2;
 
 /// The table `proxies.settings`.
 #[derive(Debug, Default, Deserialize)]
@@ -69,11 +72,13 @@ impl Barrier for Message {
     fn confirm(&mut self, acks: u32) -> DriverFuture<'_, Result<(), Unconfirmed>> {
         Box::pin(async move {
             let mut pipe = Pipeline::new();
+            pipe.cmd("CONFIG").arg("GET").arg("min-replicas-to-write");
             pipe.cmd(self.command).arg(CHANNEL).arg("");
-            match self.wait_aof {
-                true => pipe.cmd("WAITAOF").arg(1).arg(acks).arg(WAIT_MS),
-                false => pipe.cmd("WAIT").arg(acks).arg(WAIT_MS),
-            };
+            pipe.cmd("WAIT").arg(acks).arg(WAIT_MS);
+            // A replica acknowledges before it syncs. Only a second request for acknowledgements shows the sync at once.
+            if self.wait_aof {
+                pipe.cmd("WAITAOF").arg(1).arg(acks).arg(WAIT_MS);
+            }
             pipe.cmd("INFO").arg("replication");
             let answered = ask(&mut self.warm, &self.connector, &pipe, ANSWER_WITHIN).await;
             let values = answered.map_err(not_yet)?;
@@ -84,7 +89,8 @@ impl Barrier for Message {
 
 impl Message {
     fn judge(&mut self, answers: &Answers, acks: u32) -> Result<(), Unconfirmed> {
-        let now = answers.replication(INFO).map_err(not_yet)?;
+        let wait = WAIT + usize::from(self.wait_aof);
+        let now = answers.replication(wait + 1).map_err(not_yet)?;
         if self
             .history
             .as_ref()
@@ -96,19 +102,22 @@ impl Message {
         if now.upstream.is_some() {
             return Err(not_yet("it is a replica"));
         }
-        if let Err(error) = answers.get(0) {
+        // After a switchover, a replica without an agent may stay attached here while the successor takes writes.
+        if answers.parameter(FENCE).map_err(not_yet)? == FENCED {
+            return Err(not_yet("it is fenced"));
+        }
+        if let Err(error) = answers.get(MESSAGE) {
             if error.to_string().contains("unknown command") {
                 self.command = "PUBLISH";
             }
             return Err(not_yet(error));
         }
-        let have = match answers.get(WAIT).map_err(not_yet)? {
-            Value::Int(have) => *have,
-            Value::Array(both) => match both[..] {
-                [Value::Int(1..), Value::Int(have)] => have,
-                _ => return Err(not_yet("it has not synced its append-only file")),
-            },
-            _ => return Err(not_yet("the answer to WAIT is no number")),
+        // `WAITAOF` counts the primary's own file first.
+        let counts = answers.get(wait).map_err(not_yet)?;
+        let (&[Value::Int(have)] | &[Value::Int(1..), Value::Int(have)]) =
+            counts.as_sequence().unwrap_or(std::slice::from_ref(counts))
+        else {
+            return Err(not_yet("it has not synced its append-only file"));
         };
         if have < acks.into() {
             return Err(not_yet(format!("{have} of {acks} replica(s) confirm")));

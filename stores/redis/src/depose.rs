@@ -27,8 +27,8 @@ impl Drop for Deposing {
 }
 
 impl Deposing {
-    /// `history` is the replication id of the reign that has ended. A restart or a promotion changes it, so the task
-    /// leaves a later reign alone. `fence` are the commands of a whole fence.
+    /// `history` is the replication id of the reign that has ended. The task leaves any other alone. Drop
+    /// the task when this instance loses its role, because the former primary may then go on under that id. `fence` are the commands of a whole fence.
     pub(crate) fn start(
         former: Connector,
         within: Duration,

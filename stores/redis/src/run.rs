@@ -135,6 +135,7 @@ impl Redis {
                     .await?;
                 self.recovery.aim_at(theirs.replication.track.offset);
                 self.resync.begin();
+                self.deposing = None;
                 self.supervisor.quiesced_until = None;
                 self.journal.note(|notes| {
                     notes.followed = Some(theirs.followed(*epoch, primary));
@@ -297,7 +298,8 @@ impl Redis {
         orderly: bool,
     ) -> Result<Option<Position>, DriverError> {
         self.supervisor.probe().turn(None);
-        self.members = None;
+        // After this, the former primary may get its role back.
+        (self.members, self.deposing) = (None, None);
         let first = if orderly {
             Fence::Answering
         } else {

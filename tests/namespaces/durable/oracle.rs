@@ -56,7 +56,8 @@ pub enum Finding {
 }
 
 pub fn check(calls: &[Call], end: &End) -> Vec<Finding> {
-    let counts: [(fn(usize) -> Finding, usize); 4] = [
+    type Count = (fn(usize) -> Finding, usize);
+    let counts: [Count; 4] = [
         (Finding::Lost, lost(calls, end)),
         (Finding::Stale, stale(calls)),
         (Finding::OutOfOrder, out_of_order(calls, end)),
@@ -109,9 +110,11 @@ fn is_register(calls: &[Call], end: &End) -> bool {
 
 /// The answered pushes, by value.
 fn pushes(calls: &[Call]) -> BTreeMap<u64, &Call> {
-    let pushed = |it: &Call| match it.request {
-        Request::Push(value) => it.answer.map(|_| value),
-        _ => None,
+    let pushed = |it: &Call| {
+        let Request::Push(value) = it.request else {
+            return None;
+        };
+        it.answer.map(|_| value)
     };
     calls
         .iter()
