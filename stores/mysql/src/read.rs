@@ -141,10 +141,12 @@ impl Mysql {
     }
 
     fn check_skips(&mut self, applier: Option<Applier>) {
-        let after = applier.map(|it| Skips::after(self.earlier.skips, it));
+        let before = self.earlier.skips;
+        let applier = applier.filter(|it| before.is_some() || it.may_be_first());
+        let after = applier.map(|it| Skips::after(before, it));
         self.earlier.skips = after.map(|it| it.0);
         if after.is_some_and(|it| it.1) {
-            tracing::warn!("the replica has skipped transactions");
+            tracing::warn!(?before, now = ?applier, "the replica has skipped transactions");
             self.journal.note(|notes| {
                 notes.doubt.get_or_insert(Doubt::Skipped);
                 notes.next_run();

@@ -22,9 +22,12 @@ pub(crate) struct Applier {
 }
 
 impl Applier {
-    /// None for MySQL, and for an instance that follows nobody.
+    /// None for MySQL, and for an instance that follows nobody. None also after a transaction of the instance has taken a
+    /// number of the primary: the repair of that moves the position, and would look like a skip.
     pub(crate) fn of(own: &Status) -> Option<Self> {
-        let replica = own.replica()?;
+        let replica = own
+            .replica()
+            .filter(|it| !it.apply_error.contains("out-of-order"))?;
         let (position, begun) = replica.applied.as_ref()?;
         let starts = ["com_start_slave", "com_start_all_slaves"].map(|it| own.values.number(it));
         let done = position.with(&own.replication.done);
@@ -40,6 +43,11 @@ impl Applier {
             is_running: replica.applies,
             is_idle: replica.is_linked() && position.has_all_of(&replica.received),
         })
+    }
+
+    /// Whether a first reading may serve for later comparisons. The agent may still move the position of a stopped applier.
+    pub(crate) fn may_be_first(self) -> bool {
+        self.is_running
     }
 
     /// The least and the most that the lead can be.
