@@ -149,36 +149,6 @@ pub async fn in_maintenance_a_stopped_replica_stays_stopped(dialect: Dialect) {
     site.finish(load).await;
 }
 
-/// MariaDB's GTIDs show no hole afterwards.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs mariadbd"]
-async fn a_replica_that_was_made_to_skip_transactions_is_copied_and_the_history_says_so() {
-    let site = Site::of_store(Dialect::MariaDb).await;
-    let load = site.busy().await;
-    site.set_lifecycle(3, Lifecycle::Maintenance).await;
-    load.outlasts(1).await;
-    site.tell(3, &["STOP SLAVE"]).await;
-    site.names(3, "is down").await;
-    // Node 2 skips nothing. Its applier only starts with statements that it counts apart.
-    site.set_lifecycle(2, Lifecycle::Maintenance).await;
-    site.tell(2, &["STOP SLAVE SQL_THREAD"]).await;
-    for n in 0..5 {
-        site.tell(1, &[&format!("CREATE DATABASE added_{n}")]).await;
-    }
-    site.tell(2, &["START SLAVE SQL_THREAD"]).await;
-    site.set_lifecycle(2, Lifecycle::Active).await;
-    load.acknowledged(20).await;
-    site.tell(3, &["SET GLOBAL sql_slave_skip_counter = 1", "START SLAVE"])
-        .await;
-    site.names(3, "made it skip transactions").await;
-    assert!(!site.has_destroyed(3), "in maintenance");
-    site.set_lifecycle(3, Lifecycle::Active).await;
-    site.in_history("db-3 began replacing all its data").await;
-    site.whole().await;
-    assert_eq!(ALL.map(|it| site.has_destroyed(it)), [false, false, true]);
-    site.finish(load).await;
-}
-
 pub async fn the_servers_defaults_for_sessions_do_not_reach_the_agent(dialect: Dialect) {
     let mut site = Site::of_store(dialect).await;
     let mode = match dialect {

@@ -358,23 +358,6 @@ impl<S: Kind> Site<S> {
         }
     }
 
-    /// Waits for an entry of the history that has these words.
-    pub async fn in_history(&self, words: &str) {
-        let found = self.until(words, async || {
-            let entries = self
-                .client
-                .admin()
-                .history(100, Consistency::Linearizable)
-                .await
-                .ok()?;
-            entries
-                .iter()
-                .find(|it| it.what.to_string().contains(words))
-                .map(drop)
-        });
-        found.await;
-    }
-
     async fn timed_out(&self, what: &str) -> ! {
         let diagnosis = operator::diagnosis(&self.client, &self.service).await;
         panic!("not within {:?}: {what}; {diagnosis}", S::WAIT.bound);

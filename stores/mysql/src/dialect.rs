@@ -46,8 +46,7 @@ impl Dialect {
                      SELECT @@gtid_binlog_pos AS done, @@gtid_binlog_state AS written, @@server_id AS author, \
                      1 AS sealed, 1 AS rpl_semi_sync_master_wait_for_slave_count, {semi}, {common}; \
                      SELECT VARIABLE_NAME AS name, VARIABLE_VALUE AS value FROM information_schema.GLOBAL_STATUS \
-                     WHERE VARIABLE_NAME IN ('RPL_SEMI_SYNC_MASTER_STATUS', 'RPL_SEMI_SYNC_MASTER_CLIENTS', 'COM_START_SLAVE', \
-                     'COM_START_ALL_SLAVES')"
+                     WHERE VARIABLE_NAME IN ('RPL_SEMI_SYNC_MASTER_STATUS', 'RPL_SEMI_SYNC_MASTER_CLIENTS')"
                 )
             }
             // A commit moves from `gtid_owned` to `gtid_executed`. In the other order, both could miss it. The

@@ -41,8 +41,6 @@ pub(crate) enum Doubt {
     Filtered(String),
     /// Somebody has reset the GTIDs, as `RESET MASTER` does. The server gives the same ones to other transactions.
     Shrunk,
-    /// Somebody has made it skip transactions, but the GTIDs include them.
-    Skipped,
 }
 
 /// What a restarted agent must still know.
@@ -243,7 +241,7 @@ impl Facts {
     /// The transactions whose number says how much of the primary's history the instance has. None if no number does.
     fn countable(&self, gtids: &Gtids) -> Option<Gtids> {
         let is_doubted = match self.notes.doubt {
-            Some(Doubt::Filtered(_) | Doubt::Skipped) => !self.was_primary(),
+            Some(Doubt::Filtered(_)) => !self.was_primary(),
             Some(Doubt::Shrunk) => true,
             None => self.has_hole(),
         };

@@ -58,7 +58,6 @@ mod run;
 mod scheduled_events;
 mod semisync;
 mod settings;
-mod skips;
 mod status;
 mod stuck;
 mod swap;

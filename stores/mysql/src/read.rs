@@ -21,7 +21,6 @@ use super::lines::On;
 use super::plan::{COPY, REWIND};
 use super::relay_log::RelayLog;
 use super::scheduled_events::Events;
-use super::skips::{Applier, Skips};
 use super::status::Status;
 use super::stuck::Stuck;
 use super::{Mysql, swap};
@@ -46,7 +45,6 @@ pub(crate) struct Earlier {
     pub(crate) source: Option<Source>,
     pub(crate) attached_at: Option<Instant>,
     relay_log: RelayLog,
-    skips: Option<Skips>,
     pub(crate) stuck: Option<Stuck>,
     /// The applied transactions at the previous reading, and at the previous observation.
     done: Option<Gtids>,
@@ -66,7 +64,6 @@ impl Mysql {
         }
         if self.supervisor.managed {
             self.check_gtids(&own);
-            self.check_skips(Applier::of(&own).filter(|_| is_replica));
             // The next run of the server may have no filter.
             if let Some(filter) = own
                 .replica()
@@ -137,20 +134,6 @@ impl Mysql {
         }
         if has_shrunk || self.earlier.noting.is_due(NOTE_GTIDS_EVERY) {
             self.journal.note(|notes| notes.had = done.to_string());
-        }
-    }
-
-    fn check_skips(&mut self, applier: Option<Applier>) {
-        let before = self.earlier.skips;
-        let applier = applier.filter(|it| before.is_some() || it.may_be_first());
-        let after = applier.map(|it| Skips::after(before, it));
-        self.earlier.skips = after.map(|it| it.0);
-        if after.is_some_and(|it| it.1) {
-            tracing::warn!(?before, now = ?applier, "the replica has skipped transactions");
-            self.journal.note(|notes| {
-                notes.doubt.get_or_insert(Doubt::Skipped);
-                notes.next_run();
-            });
         }
     }
 

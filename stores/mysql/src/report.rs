@@ -333,7 +333,6 @@ impl Mysql {
             .replace(own.replication.done.clone());
         let act = match facts.notes.doubt {
             Some(Doubt::Shrunk) => Some("reset its GTID set"),
-            Some(Doubt::Skipped) => Some("made it skip transactions"),
             Some(Doubt::Filtered(_)) | None => None,
         };
         if let Some(act) = act {

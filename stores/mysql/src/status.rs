@@ -35,8 +35,6 @@ pub(crate) struct Replica {
     pub(crate) filter: Option<String>,
     /// Whether it applies each transaction only after a delay.
     pub(crate) is_delayed: bool,
-    /// In MariaDB: the applier's position, and how many transactions it has begun since the server's start.
-    pub(crate) applied: Option<(Gtids, u64)>,
 }
 
 /// The error of a login with a wrong password, or by an account that does not exist.
@@ -59,18 +57,6 @@ const FILTERS: [&str; 10] = [
 fn filter(row: &Row) -> Option<String> {
     let name = FILTERS.iter().find(|name| !row.text(name).is_empty())?;
     Some(format!("{name} = {}", row.text(name)))
-}
-
-fn applied(row: &Row) -> Option<(Gtids, u64)> {
-    // The applier counts each transaction under exactly one of these kinds.
-    let mut kinds = ["transactional", "non_transactional", "ddl"].iter();
-    let begun = kinds.try_fold(0, |sum: u64, kind| {
-        Some(sum.saturating_add(row.number(&format!("slave_{kind}_groups"))?))
-    })?;
-    Some((
-        Gtids::read(Dialect::MariaDb, row.text("gtid_slave_pos"))?,
-        begun,
-    ))
 }
 
 /// A column, by its name in either dialect.
@@ -114,7 +100,6 @@ impl Replica {
             is_denied: row.number("last_io_errno") == Some(ACCESS_DENIED),
             filter: filter(row),
             is_delayed: row.number("sql_delay") > Some(0),
-            applied: applied(row),
         })
     }
 

@@ -211,7 +211,6 @@ impl Choice<'_> {
                  need, and set it up as a new server",
                 facts.terms.endpoint
             )),
-            Doubt::Skipped => self.copy("somebody has made it skip transactions"),
             Doubt::Shrunk => self.copy("somebody has reset its GTID set"),
         }
     }

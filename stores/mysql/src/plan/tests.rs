@@ -83,7 +83,6 @@ fn replica() -> Facts {
         is_denied: false,
         filter: None,
         is_delayed: false,
-        applied: None,
     });
     let theirs = status("1", A, false);
     Facts {
