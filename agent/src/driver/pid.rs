@@ -112,11 +112,6 @@ pub struct Work {
 }
 
 impl Work {
-    #[cfg(test)]
-    pub(super) fn runs(self) -> bool {
-        self.runs
-    }
-
     /// Whether the process runs now, or has run for a fifth of the time since an earlier sample.
     pub fn is_busy_since(self, before: Option<Self>) -> bool {
         let busy = before.is_some_and(|before| {
@@ -141,6 +136,14 @@ pub fn work(of: &str) -> Option<Work> {
         ticks: number(USER_TICKS)?.saturating_add(number(SYSTEM_TICKS)?),
         at: Instant::now(),
     })
+}
+
+/// Whether a small program has finished loading: it waits for input, or has computed for a tenth of a second.
+#[cfg(test)]
+pub(super) fn has_started(id: i32) -> bool {
+    let stat = Stat::read(id).unwrap();
+    let ticks: u64 = stat.field(USER_TICKS).unwrap().parse().unwrap();
+    stat.field(STATE) == Some("S") || ticks >= TICKS / 10
 }
 
 /// Fields of `/proc/ID/stat`, as proc(5) counts them.
@@ -224,8 +227,17 @@ mod tests {
 
     #[test]
     fn a_process_is_known_by_its_age() {
+        let began = Instant::now();
+        let mut child = std::process::Command::new("sleep")
+            .arg("60")
+            .spawn()
+            .unwrap();
+        let id = i32::try_from(child.id()).unwrap();
+        let ages = [began.elapsed().as_secs(), 1_000].map(|age| has_run_for(id, age));
+        child.kill().unwrap();
+        child.wait().unwrap();
+        assert_eq!(ages, [true, false]);
         let own = i32::try_from(std::process::id()).unwrap();
-        assert!(has_run_for(own, 0) && !has_run_for(own, 1_000) && !has_run_for(1, 0));
         assert!(name(own).and_then(|name| work(&name)).is_some());
         assert_eq!(name(own).and_then(|name| work(&format!("{name}0"))), None);
     }

@@ -255,13 +255,8 @@ mod tests {
             let mut last_seen = last_seen(folder.path());
             let id = i32::try_from(child.id()).unwrap();
             let until = Instant::now() + Duration::from_secs(20);
-            // Any shell is busy while it starts.
-            while pid::name(id)
-                .and_then(|name| pid::work(&name))
-                .unwrap()
-                .runs()
-                != busy
-            {
+            // A shell that starts runs and waits for the disk in turn, whatever its program is.
+            while !pid::has_started(id) {
                 assert!(Instant::now() < until, "{program}");
                 tokio::task::yield_now().await;
             }
