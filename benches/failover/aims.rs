@@ -35,7 +35,7 @@ pub const REDIS: &[Aim] = &[
     Aim(&[Fault::Cut], Metric::Stale, Limit::Zero),
     Aim(&[Fault::ServerLoss], Metric::Changes, Limit::Zero),
     Aim(&[Fault::ServerLoss], Metric::GapAfter, NO_GAP),
-    Aim(&[Fault::Switchover], Metric::Unknown, Limit::Zero),
+    Aim(&[Fault::Switchover], Metric::Refused, Limit::Zero),
     Aim(
         &[Fault::Switchover],
         Metric::Pause,

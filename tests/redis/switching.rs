@@ -4,7 +4,8 @@ use tenure_core::Note;
 use tenure_core::controller::HoldCode;
 
 use super::site::node;
-use super::site::{Site, service};
+use super::site::{Site, ask, service};
+use crate::stores::site::rounds;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
@@ -48,5 +49,48 @@ async fn a_switchover_is_aborted_if_the_candidate_stalls_and_refused_if_it_lags(
     assert_eq!(moved.expect("moved").node.0, candidate);
     load.acknowledged(200).await;
     site.nothing_lost(load).await;
+    site.stop().await;
+}
+
+/// Increments until the connection fails. Returns how often that was answered, and the failure.
+async fn count_up(mut connection: redis::aio::MultiplexedConnection) -> (i64, redis::RedisError) {
+    let mut count = 0;
+    loop {
+        match redis::cmd("INCR")
+            .arg("n")
+            .exec_async(&mut connection)
+            .await
+        {
+            Ok(()) => count += 1,
+            Err(error) => return (count, error),
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn plain_clients_see_only_a_close_and_no_write_is_left_in_doubt() {
+    let mut site = Site::start().await;
+    let mut answered = 0;
+    for _ in 0..rounds(3) {
+        let (primary, epoch) = site.primary().await;
+        let mut writers = Vec::new();
+        for _ in 0..4 {
+            let connection = testkit::redis::link::patient(site.address(primary)).await;
+            writers.push(tokio::spawn(count_up(connection.expect("a connection"))));
+        }
+        site.settled().await;
+        site.switchover(None).await.expect("moved");
+        for writer in writers {
+            let (count, error) = writer.await.expect("a writer");
+            assert!(error.is_io_error(), "{error}");
+            answered += count;
+        }
+        let (next, _) = site.serves_after(epoch).await;
+        site.whole().await;
+        let found = ask(site.port(next), &["INCRBY", "n", "0"]).await;
+        assert_eq!(found.expect("a number"), redis::Value::Int(answered));
+    }
     site.stop().await;
 }

@@ -75,7 +75,7 @@ pub async fn a_switchover_under_load_fails_no_write<S: Kind>(mut site: Site<S>) 
         assert_eq!(rest, "it has no extra writes");
         assert!(S::AFTER_SWITCHOVER.contains(&verdict), "{said}");
     }
-    assert_eq!(load.unknown_since(begun), 0);
+    assert!(S::CLOSES_AT_SWITCHOVER || load.unknown_since(begun) == 0);
     let mut unreplicated = load.seen().into_iter().flat_map(|it| it.unreplicated);
     assert!(unreplicated.all(|at| at < begun));
     site.finish(load).await;

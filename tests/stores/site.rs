@@ -89,6 +89,8 @@ pub trait Kind: Store + Sized {
     const WAIT: Wait = Wait::DEFAULT;
     /// The verdicts that an old primary may get after a switchover.
     const AFTER_SWITCHOVER: &[&str] = &["identical", "behind"];
+    /// Whether a switchover closes the connections of paused writers. Other stores refuse their writes.
+    const CLOSES_AT_SWITCHOVER: bool = false;
 
     /// Prepares a node's store with its files in `data`. `logs` is on another disk, because a test may fill the first.
     fn prepare(plan: &Plan, logs: &Path, data: PathBuf, node: u64) -> Self;

@@ -53,6 +53,11 @@ pub trait Driver: Send {
     /// Says whether the node is in maintenance. There a driver keeps the fence, and repairs nothing else.
     fn set_maintenance(&mut self, _in_maintenance: bool) {}
 
+    /// The longest pause before the next observation, while clients wait for something that only an observation shows.
+    fn look_again_within(&self) -> Option<std::time::Duration> {
+        None
+    }
+
     /// The interface for copies of items. None if the instance holds no copies. The agent calls this once.
     fn copy_driver(&mut self) -> Option<Arc<dyn CopyDriver>> {
         None

@@ -239,6 +239,11 @@ pub trait Store: Send + 'static {
     /// As [`Driver::presence`].
     fn presence(&mut self) -> PresenceWatch;
 
+    /// As [`Driver::look_again_within`].
+    fn look_again_within(&self) -> Option<Duration> {
+        None
+    }
+
     /// As [`Driver::copy_driver`].
     fn copy_driver(&mut self) -> Option<Arc<dyn CopyDriver>> {
         None
@@ -452,6 +457,10 @@ impl<S: Store> Driver for Reconciler<S> {
 
     fn copy_driver(&mut self) -> Option<Arc<dyn CopyDriver>> {
         self.store.copy_driver()
+    }
+
+    fn look_again_within(&self) -> Option<Duration> {
+        self.store.look_again_within()
     }
 
     fn probe_times(&mut self) -> Option<ProbeTimes> {

@@ -138,7 +138,8 @@ impl Instance {
                 order = slot.take() => Some(order),
                 () = sleep_until(look_at) => self.look().instrument(span.clone()).await,
             };
-            look_at = Instant::now() + self.context.pace();
+            let hurry = self.driver.look_again_within().unwrap_or(Duration::MAX);
+            look_at = Instant::now() + self.context.pace().min(hurry);
             while let Some(next) = order {
                 span = self.span(Some(next.epoch));
                 order = self.carry_out(next).instrument(span.clone()).await;

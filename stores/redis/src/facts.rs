@@ -21,7 +21,7 @@ use super::old_clients::OldClients;
 use super::probe::KEY_PREFIX;
 use super::received::Received;
 use super::tail::Tail;
-use super::{CLOSED, FENCED, Redis};
+use super::{CLOSED, EARLY_FOR, FENCED, Redis};
 
 /// The sections of `INFO` that each reading has, in this order.
 const SECTIONS: [&str; 6] = [
@@ -178,6 +178,12 @@ impl Status {
         self.get("min-replicas-to-write") == FENCED
     }
 
+    /// Whether this many replicas are attached.
+    pub(crate) fn has_replicas(&self, count: u32) -> bool {
+        let attached = self.replication.attached.iter().filter(|it| !it.waits);
+        attached.count() >= count as usize
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.keys <= u64::from(self.is_probed)
     }
@@ -256,6 +262,8 @@ pub(crate) struct Facts {
     pub(crate) is_managed: bool,
     /// Whether the process was restarted, and is not fenced yet.
     pub(crate) is_fence_due: bool,
+    /// Whether its promotion still pauses writers.
+    pub(crate) is_early: bool,
 }
 
 impl Facts {
@@ -314,6 +322,11 @@ impl Redis {
             .run_number(self.journal.notes().run.as_deref())
     }
 
+    /// For how long the promotion has paused writers. None if it does not any more.
+    pub(crate) fn early_for(&self) -> Option<Duration> {
+        Some(self.paused_at?.elapsed()).filter(|paused| *paused < EARLY_FOR)
+    }
+
     /// Puts the notes beside a reading. Counts a loss if the replica lacks writes that it had received.
     pub(crate) fn facts(&mut self, own: Status) -> Facts {
         let notes = self.journal.notes();
@@ -338,6 +351,7 @@ impl Redis {
             },
             is_managed: self.supervisor.managed,
             is_fence_due: self.supervisor.fence_due,
+            is_early: self.early_for().is_some(),
         }
     }
 

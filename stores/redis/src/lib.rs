@@ -10,6 +10,8 @@
 //! * **Nowhere.** Outside a switchover, a fence also makes the instance a replica of an address where nothing
 //!   listens. No replica can attach to it then. Redis also disconnects clients that wait for an
 //!   acknowledgement.
+//! * **Switchover.** Most applications end at an error, but connect again after a close. So writers stay paused at the
+//!   old primary until their connections end, and at the new one until it has its replicas.
 //! * **Position.** A position is a replication id and an offset. A detached replica keeps both, because it
 //!   becomes a replica of nowhere. `REPLICAOF NO ONE` would give it a new replication id.
 //! * **Addresses.** Each replica announces the address that the service has for it (`replica-announce-ip` and
@@ -66,6 +68,7 @@ use tenure_agent::driver::store::{Recovery, Supervisor, TailSaver, add_attribute
 use tenure_agent::driver::{BARRIER, ConfigError, DriverError, InstanceAt, Kind, PresenceWatch};
 use tenure_core::agent::Observation;
 use tenure_core::{Endpoint, Position};
+use tokio::time::Instant;
 
 use connection::Connector;
 use facts::{Facts, Notes, Role};
@@ -93,6 +96,9 @@ const CLOSED: &str = "tenure-closed";
 /// to run the same command.
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// How long a new primary pauses its writers at most, while too few replicas are attached.
+const EARLY_FOR: Duration = Duration::from_millis(500);
+
 /// One instance of Redis.
 struct Redis {
     instance: InstanceAt,
@@ -114,6 +120,8 @@ struct Redis {
     old_clients: Option<old_clients::OldClients>,
     /// After a promotion: the fence of the primary before.
     deposing: Option<depose::Deposing>,
+    /// When a promotion began a pause that the agent has not ended. Redis does not show a pause.
+    paused_at: Option<Instant>,
     checks: checks::Checks,
 }
 
@@ -150,6 +158,7 @@ impl Redis {
             restart: config_rewrite::RestartFence::new(settings.on_restart),
             old_clients: None,
             deposing: None,
+            paused_at: None,
             checks: checks::Checks::default(),
             journal,
             instance,
@@ -241,6 +250,10 @@ impl Store for Redis {
 
     async fn report(&mut self, facts: Facts, in_maintenance: bool) -> Observation {
         with_barrier(self.observation(&facts, in_maintenance).await)
+    }
+
+    fn look_again_within(&self) -> Option<Duration> {
+        self.early_for().map(|paused| paused / 8)
     }
 
     fn journal(&mut self) -> &mut Journal<Notes> {

@@ -21,9 +21,13 @@ pub(crate) type Members = BTreeSet<(String, u16)>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Client {
     pub(crate) id: u64,
-    host: String,
+    pub(crate) host: String,
     user: String,
     pub(crate) name: String,
+    /// Its latest command, in lower case.
+    pub(crate) command: String,
+    /// Whether that command waits, as in a pause.
+    pub(crate) is_blocked: bool,
 }
 
 /// The attached replicas of a primary, and its accounts.
@@ -129,6 +133,8 @@ pub(crate) fn clients(list: &str) -> Vec<Client> {
             host: host.trim_matches(['[', ']']).to_owned(),
             user: field("user=").unwrap_or_default().to_owned(),
             name: field("name=").unwrap_or_default().to_owned(),
+            command: field("cmd=").unwrap_or_default().to_owned(),
+            is_blocked: field("flags=").is_some_and(|it| it.contains('b')),
         })
     };
     let mut found: Vec<Client> = list.lines().filter_map(client).collect();

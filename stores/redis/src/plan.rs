@@ -329,6 +329,10 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
         return Vec::new();
     }
     let mut repairs = Vec::new();
+    let acks = facts.notes.as_primary().map(|(_, acks)| acks);
+    if facts.is_early && acks.is_some_and(|acks| facts.own.has_replicas(acks)) {
+        repairs.push(Repair::new("its promotion still pauses writers", Step::Unpause).of_fence());
+    }
     if facts.own.is_failing_over {
         let told = "the agent has aborted a FAILOVER: use `tenure switchover` instead".to_owned();
         let abort = Repair::new("a FAILOVER holds writes back", Step::AbortFailover);

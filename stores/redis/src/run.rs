@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use redis::Pipeline;
-use tenure_agent::driver::DriverError;
 use tenure_agent::driver::store::{OnDiverged, StoreError, host_and_port};
+use tenure_agent::driver::{DriverError, millis};
 use tenure_core::{Endpoint, Position};
 use tokio::time::{Instant, sleep};
 
@@ -14,9 +14,10 @@ use super::answer::{Answers, commands};
 use super::depose::Deposing;
 use super::facts::{Facts, Fork, Notes, Role};
 use super::info::Replication;
+use super::members::clients;
 use super::plan::Step;
 use super::tail::{self, Tail, TailSpec};
-use super::{CLOSED, FENCED, NOWHERE, Redis};
+use super::{CLOSED, EARLY_FOR, FENCED, NOWHERE, Redis};
 
 /// The pause before the agent retries a fence.
 const FENCE_AGAIN_AFTER: Duration = Duration::from_millis(5);
@@ -28,12 +29,15 @@ const INFO: usize = 5;
 
 /// How long a former primary stays paused, unless it gets its next role sooner.
 const STILL_FOR_MS: u64 = 5_000;
+/// The commands with which a durable proxy or a client waits for replicas.
+const AWAITS_REPLICAS: [&str; 4] = ["spublish", "publish", "wait", "waitaof"];
+/// How many paused writers a fence closes one by one. Redis walks all its clients for each.
+const CLOSED_MAX: usize = 1_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fence {
     Whole,
-    /// The two halves of an orderly fence.
-    Answering,
+    /// An orderly fence.
     Still,
 }
 
@@ -82,6 +86,12 @@ impl Redis {
                 self.set_acks(&mut pipe, &acks.to_string());
                 pipe.cmd("REPLICAOF").arg("NO").arg("ONE");
                 pipe.cmd("CLIENT").arg("UNPAUSE");
+                // Without this pause, Redis would answer `NOREPLICAS` until its replicas have attached.
+                let is_early = *acks > 0 && facts.own.replication.upstream.is_some();
+                self.paused_at = is_early.then(Instant::now);
+                if is_early {
+                    self.pause(&mut pipe, EARLY_FOR);
+                }
             }
             Step::Admit(admission) => {
                 for account in &admission.accounts {
@@ -100,13 +110,11 @@ impl Redis {
                 return answers.all_done().map_err(without_right);
             }
             Step::Pause(lasting) => {
-                // From now on Redis may hold the probe's write, which must not count as a stall.
-                self.supervisor.quiesced_until =
-                    Some(Instant::now() + Duration::from_millis(lasting.0));
-                pipe.cmd("CLIENT").arg("PAUSE").arg(lasting.0).arg("WRITE");
+                self.paused_at = None;
+                self.pause(&mut pipe, Duration::from_millis(lasting.0));
             }
             Step::Unpause => {
-                self.supervisor.quiesced_until = None;
+                (self.supervisor.quiesced_until, self.paused_at) = (None, None);
                 self.supervisor.probe().forgive();
                 pipe.cmd("CLIENT").arg("UNPAUSE");
             }
@@ -131,7 +139,7 @@ impl Redis {
                     return Ok(());
                 };
                 pipe = self
-                    .attaching(primary, theirs.user.as_deref().unwrap_or(CLOSED))
+                    .attaching(facts, primary, theirs.user.as_deref().unwrap_or(CLOSED))
                     .await?;
                 self.recovery.aim_at(theirs.replication.track.offset);
                 self.resync.begin();
@@ -152,6 +160,15 @@ impl Redis {
             .send_to(&facts.own.process.run, &pipe)
             .await?
             .all_done()
+    }
+
+    fn pause(&mut self, pipe: &mut Pipeline, lasting: Duration) {
+        // From now on Redis may hold the probe's write, which must not count as a stall.
+        self.supervisor.quiesced_until = Some(Instant::now() + lasting);
+        pipe.cmd("CLIENT")
+            .arg("PAUSE")
+            .arg(millis(lasting).0)
+            .arg("WRITE");
     }
 
     fn depose_former(&mut self, facts: &Facts) {
@@ -189,7 +206,12 @@ impl Redis {
     }
 
     /// The commands that attach the instance. An account gets a new password each time.
-    async fn attaching(&mut self, primary: &Endpoint, user: &str) -> Result<Pipeline, DriverError> {
+    async fn attaching(
+        &mut self,
+        facts: &Facts,
+        primary: &Endpoint,
+        user: &str,
+    ) -> Result<Pipeline, DriverError> {
         let shared = &self.settings.replication;
         // The agent would never notice an outdated password, because only Redis logs in with it.
         let _read_again = shared.has_changed();
@@ -209,11 +231,15 @@ impl Redis {
         set(&mut pipe, "masterauth", &secret);
         set(&mut pipe, "replica-announce-ip", &own_host);
         set(&mut pipe, "replica-announce-port", &own_port.to_string());
+        if facts.was_primary() && facts.own.replication.upstream.is_none() {
+            // Its paused writers would get `READONLY`.
+            pipe.cmd("CLIENT").arg("KILL").arg("TYPE").arg("normal");
+        }
         // Redis ignores `REPLICAOF` for the primary that it follows already.
         detach(&mut pipe);
         let (host, port) = host_and_port(primary);
         pipe.cmd("REPLICAOF").arg(host).arg(port);
-        // End any pause, so that waiting writers get the error that this instance is a replica.
+        // A paused replica would apply nothing.
         pipe.cmd("CLIENT").arg("UNPAUSE");
         Ok(pipe)
     }
@@ -266,16 +292,13 @@ impl Redis {
     /// clients know from any failover. It accepts no replicas, and disconnects clients that wait for an
     /// acknowledgement. If an operator makes it a primary by hand, it still refuses writes.
     ///
-    /// In a switchover, the instance refuses writes as a primary without replicas does. Redis
-    /// tells writers that were held back at once that it did nothing. Clients that wait for an
-    /// acknowledgement of an earlier write still get it, because the replicas stay attached. Redis asks
-    /// replicas for acknowledgements only while it is not paused, so the fence ends the pause. Then it begins
-    /// another one. Otherwise keys would go on expiring, and these deletions would cost a full resync.
+    /// In a switchover, the instance stays a primary, and its replicas stay attached. It would refuse writes as a
+    /// primary without replicas does, but it is paused. Otherwise keys would also go on expiring, and these deletions
+    /// would cost a full resync.
     fn fencing(&self, fence: Fence) -> Pipeline {
         let mut pipe = self.refusing();
         match fence {
             Fence::Whole => detach(&mut pipe),
-            Fence::Answering => _ = pipe.cmd("CLIENT").arg("UNPAUSE"),
             Fence::Still => {
                 _ = pipe
                     .cmd("CLIENT")
@@ -299,14 +322,10 @@ impl Redis {
     ) -> Result<Option<Position>, DriverError> {
         self.supervisor.probe().turn(None);
         // After this, the former primary may get its role back.
-        (self.members, self.deposing) = (None, None);
-        let first = if orderly {
-            Fence::Answering
-        } else {
-            Fence::Whole
-        };
+        (self.members, self.deposing, self.paused_at) = (None, None, None);
+        let first = if orderly { Fence::Still } else { Fence::Whole };
         let mut told = self.fence_by_command(first).await;
-        if orderly && told.is_ok() {
+        if orderly && told.is_ok() && self.let_replicas_confirm().await.is_some() {
             // After the pause, the primary asks its replicas for the acknowledgements that clients wait for.
             // This request moves its position. If a replica has the request and the successor does not, the
             // replica needs a resync. So the agent reads the position once more, after the request.
@@ -322,6 +341,25 @@ impl Redis {
                 .await
                 .map(|()| None),
         }
+    }
+
+    /// Ends the pause of an orderly fence, if somebody waits for replicas to confirm a write that is done. Redis asks
+    /// them only while it is not paused. None if the pause goes on.
+    async fn let_replicas_confirm(&mut self) -> Option<()> {
+        let asking = commands(&["CLIENT LIST TYPE normal"]);
+        let list = self.lines.send(&asking).await.ok()?.text(0).ok()?;
+        let blocked = clients(&list).into_iter().filter(|it| it.is_blocked);
+        let (waiting, writers): (Vec<_>, Vec<_>) =
+            blocked.partition(|it| AWAITS_REPLICAS.contains(&it.command.as_str()));
+        waiting.first()?;
+        // The paused writers would get `NOREPLICAS`.
+        let mut pipe = Pipeline::new();
+        for writer in writers.iter().take(CLOSED_MAX) {
+            pipe.cmd("CLIENT").arg("KILL").arg("ID").arg(writer.id);
+        }
+        pipe.cmd("CLIENT").arg("UNPAUSE");
+        let _proven_by_the_next_fence = self.lines.send(&pipe).await;
+        Some(())
     }
 
     /// None if no process runs, so that nothing can take writes.

@@ -14,7 +14,7 @@ enum Kind {
     Nothing,
     /// The driver's fence when a primary's authority ends.
     Fence,
-    /// The driver's fence during a switchover.
+    /// The driver's fence during a switchover, after its pause has run out.
     Orderly,
     /// The pause of writes before an orderly fence.
     Pause,
@@ -109,6 +109,9 @@ async fn survey(kind: Kind) -> Vec<Row> {
     } = group;
     let before = Before::begin(&servers[0]);
     fence(&mut *drivers[0], kind).await;
+    if kind == Kind::Orderly {
+        assert!(servers[0].client().ask(&["CLIENT", "UNPAUSE"]).is("OK"));
+    }
     let rows = commands.into_iter();
     let rows = rows.map(|(what, commands)| (what, answer_to(&servers[0], commands)));
     let mut rows: Vec<Row> = rows.collect();
@@ -137,7 +140,7 @@ async fn what_clients_can_still_do() {
     });
     expect(&all[2], "NOREPLICAS", |what| match what {
         "WAIT 1 after a SET" | "a WAIT 9 blocked before" => Some("2"),
-        "a BLPOP blocked before" => Some("waits"),
+        "a BLPOP blocked before" => Some("connection ended"),
         _ => None,
     });
 }

@@ -6,10 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tenure_core::agent::{Action, ActionResult, Observed};
-use tenure_core::{Millis, Position};
+use tenure_core::{Epoch, Millis, Position};
 
 use super::client::{Client, Reply};
-use super::setup::{BOUND, Group, ORDERLY, PLAIN, following, lead, position, see, see_linked};
+use super::setup::{
+    BOUND, Group, ORDERLY, PLAIN, endpoint, following, lead, permission, position, see, see_linked,
+};
 
 const LONG: Action = Action::Quiesce {
     lasting: Millis(60_000),
@@ -70,7 +72,7 @@ async fn a_replica_is_not_held_back() {
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
-async fn blocked_writers_of_a_demoted_primary_get_an_error_and_write_nothing() {
+async fn blocked_writers_of_a_demoted_primary_are_closed_and_write_nothing() {
     let Group {
         servers,
         mut drivers,
@@ -103,13 +105,9 @@ async fn blocked_writers_of_a_demoted_primary_get_an_error_and_write_nothing() {
         matches!(action_result, Ok(ActionResult::Follows(Some(_)))),
         "{action_result:?}"
     );
-    for client in &mut blocked {
-        let told = client.answer();
-        assert!(told.error().starts_with("NOREPLICAS"), "{told:?}");
+    for client in blocked.iter_mut().chain([&mut multi, &mut listening]) {
+        assert_eq!(client.answer(), Reply::Ended);
     }
-    let told = multi.answer();
-    assert!(told.error().starts_with("EXECABORT"), "{told:?}");
-    assert!(listening.answer().error().starts_with("UNBLOCKED"));
     see_linked(&mut *drivers[0]).await;
     for server in &servers {
         assert_eq!(server.client().ask(&["GET", "held"]), Reply::Nothing);
@@ -184,10 +182,7 @@ async fn a_handover_under_load_loses_nothing_and_leaves_nothing_in_doubt() {
     let mut acknowledged = BTreeSet::new();
     for writer in writers {
         let (values, told) = writer.join().unwrap();
-        let refused = ["READONLY", "NOREPLICAS"]
-            .iter()
-            .any(|it| told.error().starts_with(it));
-        assert!(refused, "{told:?}");
+        assert_eq!(told, Reply::Ended);
         acknowledged.extend(values);
     }
     let Reply::Many(found) = servers[1].client().ask(&["SMEMBERS", "written"]) else {
@@ -230,4 +225,55 @@ async fn writes_resume_after_a_handover_is_rolled_back() {
     let seen = drivers[0].observe().await;
     assert_eq!(seen.role, Observed::Writable);
     see_linked(&mut *drivers[1]).await;
+}
+
+/// Redis ends the pause by itself after a while. So a slow machine may see the refusal, but never early.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_successor_pauses_its_writers_until_it_has_a_replica() {
+    const PAUSE: Duration = Duration::from_millis(490);
+    let Group {
+        servers,
+        mut drivers,
+    } = Group::start(2, PLAIN).await;
+    position(drivers[0].act(ORDERLY).await);
+    let (mut writer, began) = (servers[1].client(), Instant::now());
+    let strict = Action::Promote {
+        epoch: Epoch(2),
+        write_acks: 1,
+        strict: true,
+    };
+    drivers[1].act(strict).await.unwrap();
+    writer.send(&["SET", "a", "1"]);
+    position(drivers[1].act(permission(&servers)).await);
+    drivers[1].observe().await;
+    drivers[0].act(following(2, &servers[1])).await.unwrap();
+    drivers[1].observe().await;
+    assert_eq!(drivers[1].look_again_within(), None);
+    let told = writer.answer();
+    assert!(told.is("OK") || began.elapsed() > PAUSE, "{told:?}");
+}
+
+/// Behind the barrier wait answers to requests that are done, such as a job that `BRPOP` has taken.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn an_orderly_fence_confirms_a_paused_barrier_and_refuses_no_paused_writer() {
+    let Group {
+        servers,
+        mut drivers,
+    } = Group::start(2, PLAIN).await;
+    let barriers = tenure_redis::KIND.barriers.unwrap()(toml::Table::new()).unwrap();
+    let mut barrier = barriers(&endpoint(&servers[0]));
+    position(drivers[0].act(LONG).await);
+    let mut writer = servers[0].client();
+    writer.send(&["INCR", "a"]);
+    let confirmed = tokio::spawn(async move { barrier.confirm(1).await });
+    let are_paused = |_: &_| {
+        let list = servers[0].client().ask(&["CLIENT", "LIST"]);
+        list.text().contains("cmd=spublish") && list.text().contains("cmd=incr")
+    };
+    see(&mut *drivers[0], "both paused", are_paused).await;
+    position(drivers[0].act(ORDERLY).await);
+    assert_eq!(confirmed.await.unwrap(), Ok(()));
+    assert_eq!(writer.answer(), Reply::Ended);
 }
