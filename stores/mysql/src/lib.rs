@@ -36,6 +36,7 @@ mod comparison;
 mod connection;
 mod connection_limit;
 mod copy;
+mod depose;
 mod dialect;
 mod errant;
 mod exit;
@@ -69,7 +70,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_agent::driver::reconcile::{Attempt, Goal, Journal, Next, Reconciler, Repair, Store};
-use tenure_agent::driver::store::{Recovery, StoreError, Supervisor, TailSaver};
+use tenure_agent::driver::store::{Deposing, Recovery, StoreError, Supervisor, TailSaver};
 use tenure_agent::driver::{ConfigError, DriverError, InstanceAt, Kind, PresenceWatch};
 use tenure_core::agent::Observation;
 use tenure_core::{Endpoint, Epoch, Position};
@@ -106,6 +107,8 @@ struct Mysql {
     waits: ack_waits::AckWaits,
     /// At a former primary: the successor's epoch, and when the agent must still end the clients' connections.
     successor: Option<(Epoch, Vec<Instant>)>,
+    /// After a promotion: the fence of the primary before.
+    deposing: Option<Deposing>,
     earlier: read::Earlier,
     recovery: Recovery<Gtids>,
     /// Saves the transactions that only this instance has, by their fork and their GTIDs.
@@ -142,6 +145,7 @@ impl Mysql {
             pause: None,
             waits: ack_waits::AckWaits::default(),
             successor: None,
+            deposing: None,
             earlier: read::Earlier::default(),
             recovery: Recovery::after(notes.run),
             saving: TailSaver::new("transactions"),

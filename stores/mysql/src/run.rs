@@ -22,9 +22,9 @@ use super::lines::{NO_TABLE, On};
 use super::pause::Pause;
 use super::plan::Step;
 use super::process::Process;
-use super::status::Status;
+use super::status::{Replica, Status};
 use super::tail::{self, TailSpec};
-use super::{Mysql, lineage, probe, swap, tls};
+use super::{Mysql, depose, lineage, probe, swap, tls};
 
 /// A statement at a replica counts as blocked after this time. Clients of a replica have no writes to lose.
 const REPLICA_HELD_UP_AFTER: Duration = Duration::from_millis(400);
@@ -241,8 +241,22 @@ impl Mysql {
     /// In this order no client's write is acknowledged by fewer replicas than asked for. The agent's own
     /// write comes before the wait, because no replica can acknowledge it yet.
     async fn promote(&mut self, office: Office, own: &Status) -> Result<(), StoreError> {
-        self.assume(office);
         let dialect = own.dialect;
+        // A primary may still have the settings of an older replication.
+        let was_replica = self.journal.notes().role == Some(Role::Replica);
+        if let Some(former) = own
+            .replica()
+            .filter(|_| was_replica)
+            .and_then(Replica::primary)
+        {
+            self.deposing = Some(depose::start(
+                self.settings.clone(),
+                former,
+                dialect,
+                office.epoch,
+            ));
+        }
+        self.assume(office);
         let mut all = Vec::new();
         if own.read_only {
             all.extend(own.replica().map(|_| dialect.stop_replication().to_owned()));
@@ -342,6 +356,7 @@ impl Mysql {
 
     /// Notes that the instance is a replica. If it is about to discard what it has acknowledged, it counts as a new store.
     fn become_replica(&mut self, own: &Status, discards_relay_log: bool) {
+        self.deposing = None;
         self.journal.note(|notes| {
             notes.role = Some(Role::Replica);
             if discards_relay_log && own.replication.unapplied().is_some() {
@@ -632,7 +647,7 @@ impl Mysql {
         &mut self,
         orderly: bool,
     ) -> Result<Option<Position>, DriverError> {
-        self.members = None;
+        (self.members, self.deposing) = (None, None);
         let own = match self.fence_by_statement(orderly).await {
             Ok(own) => own,
             // An orderly stop may report success for commits that no replica has. A killed process reports

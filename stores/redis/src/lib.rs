@@ -64,7 +64,7 @@ use std::sync::{Arc, atomic::AtomicU32};
 use std::time::Duration;
 
 use tenure_agent::driver::reconcile::{Attempt, Goal, Journal, Next, Reconciler, Repair, Store};
-use tenure_agent::driver::store::{Recovery, Supervisor, TailSaver, add_attributes};
+use tenure_agent::driver::store::{Deposing, Recovery, Supervisor, TailSaver, add_attributes};
 use tenure_agent::driver::{BARRIER, ConfigError, DriverError, InstanceAt, Kind, PresenceWatch};
 use tenure_core::agent::Observation;
 use tenure_core::{Endpoint, Position};
@@ -119,7 +119,7 @@ struct Redis {
     /// At a former primary: the state for ending the clients' connections. None elsewhere.
     old_clients: Option<old_clients::OldClients>,
     /// After a promotion: the fence of the primary before.
-    deposing: Option<depose::Deposing>,
+    deposing: Option<Deposing>,
     /// When a promotion began a pause that the agent has not ended. Redis does not show a pause.
     paused_at: Option<Instant>,
     checks: checks::Checks,

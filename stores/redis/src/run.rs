@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::account::{add_making, fresh_secret, without_right};
 use super::answer::{Answers, commands};
-use super::depose::Deposing;
+use super::depose;
 use super::facts::{Facts, Fork, Notes, Role};
 use super::info::Replication;
 use super::members::clients;
@@ -179,7 +179,7 @@ impl Redis {
                 &facts.own.replication.track.history,
             );
             let fence = self.fencing(Fence::Whole);
-            self.deposing = Some(Deposing::start(
+            self.deposing = Some(depose::start(
                 former,
                 self.lines.within,
                 history.clone(),

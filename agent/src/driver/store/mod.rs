@@ -2,6 +2,7 @@
 
 mod address;
 mod connection_limit;
+mod deposing;
 mod dns;
 mod error;
 mod exit;
@@ -21,6 +22,7 @@ mod verdict;
 pub(crate) use address::connect;
 pub use address::{Address, host_and_port, unconnected};
 pub use connection_limit::{ConnectionLimit, LimitAction};
+pub use deposing::Deposing;
 pub(super) use dns::by_address;
 pub use error::{Denial, StoreError};
 pub use exit::Canary;

@@ -1,0 +1,57 @@
+//! Fences a former primary whose own agent has not done so, and ends the connections of its clients.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_agent::driver::store::{Deposing, MARK, StoreError};
+use tenure_core::{Endpoint, Epoch};
+use tokio::time::sleep;
+
+use super::dialect::Dialect;
+use super::lines::{Lines, On};
+use super::settings::Settings;
+
+/// How long a connected agent gets for its own fence. Two agents that fence would end each other's statements.
+const OWN_AGENT_WITHIN: Duration = Duration::from_secs(2);
+
+/// `epoch` is that of the new primary. The task leaves an instance alone whose data have reached it.
+pub(crate) fn start(
+    settings: Arc<Settings>,
+    former: Endpoint,
+    dialect: Dialect,
+    epoch: Epoch,
+) -> Deposing {
+    Deposing::start(former.clone(), move || {
+        let mut lines = Lines::new(&settings, None);
+        lines.connector = lines.connector.to(&former);
+        depose(lines, dialect, epoch, settings.fence_within)
+    })
+}
+
+async fn depose(
+    mut lines: Lines,
+    dialect: Dialect,
+    epoch: Epoch,
+    patience: Duration,
+) -> Result<bool, StoreError> {
+    let marked = format!("SELECT IS_FREE_LOCK('{MARK}') = 0 AS taken");
+    let answers = lines.ask(On::Watching, &marked).await?;
+    if answers.iter().flatten().any(|row| row.is_on("taken")) {
+        sleep(OWN_AGENT_WITHIN).await;
+    }
+    // The second reading takes the lock for steps, which would disturb an agent that is at work there.
+    for on in [On::Watching, On::Acting] {
+        let own = lines.status(on, dialect).await?.map_err(refused)?;
+        if own.read_only || own.lineage.epoch() >= Some(epoch.0) {
+            return Ok(false);
+        }
+    }
+    lines.close(dialect, false, patience).await?;
+    lines.prove_fence(dialect, false).await.map_err(refused)?;
+    lines.end_applications().await.map(|()| true)
+}
+
+fn refused(why: impl ToString) -> StoreError {
+    let message = why.to_string();
+    StoreError::Server { code: 0, message }
+}
