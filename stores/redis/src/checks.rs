@@ -38,6 +38,7 @@ pub(crate) struct Checks {
     pub(crate) process: Option<Option<i32>>,
     /// When the accounts of the attached replicas are read.
     pub(crate) attachments: Every,
+    pub(crate) relinking: super::relink::Relinking,
     missing_commands: Vec<String>,
     /// Why the instance recently did not answer, and when it answered again.
     slow: Option<(String, Instant)>,

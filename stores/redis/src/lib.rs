@@ -53,6 +53,7 @@ mod old_clients;
 mod plan;
 mod probe;
 mod received;
+mod relink;
 mod report;
 mod resync;
 mod run;

@@ -18,7 +18,7 @@ use super::info::Process;
 use super::members::clients;
 
 /// The name of the connection for steps.
-const STEPS: &str = "tenure-steps";
+pub(crate) const STEPS: &str = "tenure-steps";
 /// How long a primary may take to answer another instance's agent.
 const SEES_WITHIN: Duration = Duration::from_millis(150);
 

@@ -156,6 +156,9 @@ impl Redis {
         self.supervisor.keep_probing(takes_writes.then_some(epoch));
         (self.supervisor.writable, self.supervisor.position) =
             (role == Observed::Writable, facts.position());
+        if takes_writes && !in_maintenance {
+            self.relink_members(facts);
+        }
         let mut attributes = attributes(facts);
         let mut remarks = Vec::new();
         if facts.is_managed {

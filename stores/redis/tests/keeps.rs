@@ -300,3 +300,24 @@ async fn a_failover_command_that_waits_is_aborted() {
     see(group.drivers[0].as_mut(), "the abort", is_told).await;
     assert!(client.ask(&["SET", "k", "2"]).is("OK"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn a_replica_without_its_agent_reconnects_and_forgets_the_login_again() {
+    let Group {
+        servers,
+        mut drivers,
+    } = Group::start(2, PLAIN).await;
+    drivers.truncate(1);
+    let mut client = servers[0].client();
+    assert_eq!(
+        client.ask(&["CLIENT", "KILL", "TYPE", "replica"]).number(),
+        1
+    );
+    assert!(client.ask(&["SET", "later", "1"]).is("OK"));
+    let is_back = |_: &_| {
+        servers[1].client().ask(&["GET", "later"]).is("1")
+            && setting(&servers[1], "masteruser") == "tenure-closed"
+    };
+    see(&mut *drivers[0], "the replica's return", is_back).await;
+}

@@ -1,0 +1,160 @@
+//! Lets a member whose agent is gone reconnect its link.
+//!
+//! A replica forgets its login once its link is up. If it kept the login, it would copy a primary that was rolled back, or
+//! restarted with accounts that `CONFIG REWRITE` had saved. So the primary's agent does what the replica's would: it
+//! compares the histories, and lends a login for one attempt. It never changes whom the replica follows.
+
+use std::time::Duration;
+
+use redis::Pipeline;
+use tenure_agent::driver::DriverError;
+use tenure_agent::driver::store::{Every, MARK};
+use tenure_core::Endpoint;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use super::account::{account_of, fresh_secret};
+use super::answer::commands;
+use super::facts::{Facts, Status};
+use super::info::Replication;
+use super::lines::{Lines, STEPS};
+use super::members::clients;
+use super::settings::Login;
+use super::{CLOSED, Redis};
+
+const TRY_EVERY: Duration = Duration::from_millis(500);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// Redis tries to connect once a second.
+const CONNECTS_WITHIN: Duration = Duration::from_secs(2);
+/// A full resync may need the login until its end.
+const LENT_FOR: Duration = Duration::from_secs(60);
+
+/// The latest round of help. Its task outlives a change of role, because it must take the login back.
+#[derive(Debug, Default)]
+pub(crate) struct Relinking {
+    every: Every,
+    tasks: Vec<JoinHandle<()>>,
+}
+
+impl Redis {
+    /// At a primary that takes writes: helps each member that is not attached.
+    pub(crate) fn relink_members(&mut self, facts: &Facts) {
+        let (own, helping) = (&facts.own, &mut self.checks.relinking);
+        helping.tasks.retain(|task| !task.is_finished());
+        let is_away = |member: &&(String, u16)| {
+            **member != facts.terms.announced
+                && own
+                    .replication
+                    .attached
+                    .iter()
+                    .all(|it| it.address() != **member)
+        };
+        let away = Vec::from_iter(self.members.iter().flatten().filter(is_away));
+        if away.is_empty() || !helping.tasks.is_empty() || !helping.every.is_due(TRY_EVERY) {
+            return;
+        }
+        for (host, port) in away {
+            let bracketed = if host.contains(':') {
+                format!("[{host}]")
+            } else {
+                host.clone()
+            };
+            let Ok(replica) = Endpoint::new(&format!("{bracketed}:{port}")) else {
+                continue;
+            };
+            let lines = |connector| Lines::new(connector, self.lines.within);
+            let loan = Loan {
+                primary: lines(self.lines.connector.clone()),
+                replica: lines(self.lines.connector.to(&replica)),
+                account: account_of(host, *port, &own.process.run),
+                shared: self.settings.replication.clone(),
+            };
+            helping.tasks.push(tokio::spawn(async move {
+                if let Err(why) = loan.run().await {
+                    tracing::debug!(%replica, %why, "cannot help a replica to reconnect");
+                }
+            }));
+        }
+    }
+}
+
+struct Loan {
+    primary: Lines,
+    replica: Lines,
+    account: String,
+    shared: Login,
+}
+
+/// Sends commands on the connection for observations. That for steps belongs to the instance's own agent.
+async fn ask(lines: &mut Lines, pipe: &Pipeline) -> Result<super::answer::Answers, DriverError> {
+    let answers = lines.ask(pipe).await;
+    answers.map_err(|trouble| trouble.about(&lines.connector.endpoint, "lending a login"))
+}
+
+/// Whether the replica has lost its link to this reign, and has nothing that the primary lacks.
+fn may_reconnect(replica: &Replication, primary: &Replication) -> bool {
+    replica.upstream.as_ref().is_some_and(|it| it.is_down())
+        && primary.upstream.is_none()
+        && replica.track.history == primary.track.history
+        && replica.track.offset <= primary.track.offset
+}
+
+impl Loan {
+    async fn run(mut self) -> Result<(), DriverError> {
+        let asking = commands(&["INFO replication"]);
+        let theirs = ask(&mut self.replica, &asking).await?.replication(0)?;
+        if !may_reconnect(
+            &theirs,
+            &ask(&mut self.primary, &asking).await?.replication(0)?,
+        ) {
+            return Ok(());
+        }
+        let list = ask(&mut self.replica, &commands(&["CLIENT LIST TYPE normal"]))
+            .await?
+            .text(0)?;
+        if clients(&list)
+            .iter()
+            .any(|it| [MARK, STEPS].contains(&it.name.as_str()))
+        {
+            return Ok(());
+        }
+        let lent = self.lend().await;
+        self.set_login(CLOSED, CLOSED).await.and(lent)
+    }
+
+    async fn lend(&mut self) -> Result<(), DriverError> {
+        let secret = self.shared.secret().map_or_else(fresh_secret, Ok)?;
+        let user = self.shared.username.clone().unwrap_or(self.account.clone());
+        if self.shared.username.is_none() {
+            let mut pipe = Pipeline::new();
+            pipe.cmd("ACL")
+                .arg("SETUSER")
+                .arg(&user)
+                .arg("resetpass")
+                .arg(format!(">{secret}"));
+            ask(&mut self.primary, &pipe).await?.all_done()?;
+        }
+        self.set_login(&user, &secret).await?;
+        let began = Instant::now();
+        while began.elapsed() < LENT_FOR {
+            sleep(LOOK_EVERY).await;
+            let now = Status::read(&ask(&mut self.replica, &Status::asking()).await?)?;
+            let is_to_come = now.link == "connect" && began.elapsed() < CONNECTS_WITHIN;
+            if !now.follows()
+                || now.get("masteruser") != user
+                || (now.has_spare_login() && !is_to_come)
+            {
+                break;
+            }
+        }
+        tracing::warn!(replica = %self.replica.connector.endpoint, "lent a login to a replica whose agent is gone");
+        Ok(())
+    }
+
+    async fn set_login(&mut self, user: &str, secret: &str) -> Result<(), DriverError> {
+        let mut pipe = Pipeline::new();
+        pipe.cmd("CONFIG").arg("SET").arg("masteruser").arg(user);
+        pipe.cmd("CONFIG").arg("SET").arg("masterauth").arg(secret);
+        ask(&mut self.replica, &pipe).await?.all_done()
+    }
+}
