@@ -220,7 +220,8 @@ impl Config {
     ) -> Result<BTreeMap<&'static str, Barriers>, ConfigError> {
         const LOGIN: [&str; 3] = ["username", "password", "password_file"];
         let has_login = LOGIN.iter().any(|key| proxy.settings.contains_key(*key));
-        let is_taken_over = |key: &str| key == "tls" || (LOGIN.contains(&key) && !has_login);
+        let is_taken_over =
+            |key: &str| ["tls", "renamed"].contains(&key) || (LOGIN.contains(&key) && !has_login);
         let own = self.services.iter().find(|it| it.name == proxy.service);
         let mut barriers = BTreeMap::new();
         for kind in &self.kinds {

@@ -12,13 +12,20 @@ pub(crate) struct Answers {
     values: Vec<Value>,
 }
 
+/// The name and the arguments of a command.
+pub(crate) fn words(command: &redis::Cmd) -> impl Iterator<Item = &[u8]> {
+    command.args_iter().filter_map(|it| match it {
+        redis::Arg::Simple(word) => Some(word),
+        redis::Arg::Cursor | _ => None,
+    })
+}
+
 /// The first words of a command. Further ones may be secrets.
 pub(crate) fn name(command: &redis::Cmd) -> String {
-    let words = command.args_iter().filter_map(|it| match it {
-        redis::Arg::Simple(word) => Some(String::from_utf8_lossy(word)),
-        redis::Arg::Cursor | _ => None,
-    });
-    let words: Vec<_> = words.take(3).collect();
+    let words: Vec<_> = words(command)
+        .take(3)
+        .map(String::from_utf8_lossy)
+        .collect();
     let count = if words.first().is_some_and(|it| it == "CONFIG") {
         3
     } else {
@@ -31,7 +38,7 @@ pub(crate) fn name(command: &redis::Cmd) -> String {
 pub(crate) fn refusal(error: &ServerError) -> String {
     match error.details() {
         Some(details) if details.starts_with("unknown command") => format!(
-            "{} {details}; the agent needs it: remove its rename-command from redis.conf",
+            "{} {details}; the agent needs it: give its new name in the setting `renamed`, or remove its rename-command",
             error.code()
         ),
         Some(details) => format!("{} {details}", error.code()),

@@ -17,7 +17,7 @@ use tenure_core::Endpoint;
 
 use super::FENCED;
 use super::answer::Answers;
-use super::connection::{Connection, Connector, ask};
+use super::connection::{Connection, Connector, Renamed, ask};
 use super::settings::login;
 
 /// It begins like the probe's key, so a former primary's barriers do not count as writes of its own.
@@ -40,6 +40,7 @@ struct RawSettings {
     password: Option<String>,
     password_file: Option<PathBuf>,
     tls: Option<TlsSettings>,
+    renamed: Renamed,
     wait_aof: bool,
 }
 
@@ -47,9 +48,11 @@ pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, ConfigError> {
     let raw: RawSettings = typed(table)?;
     let login = Arc::new(login("", raw.username, raw.password, raw.password_file)?);
     let (tls, wait_aof) = (raw.tls.map(Tls::load).transpose()?, raw.wait_aof);
+    let renamed = raw.renamed;
     Ok(Arc::new(move |primary: &Endpoint| {
         Box::new(Message {
-            connector: Connector::at(primary, login.clone(), tls.clone(), CONNECT_WITHIN),
+            connector: Connector::at(primary, login.clone(), tls.clone(), CONNECT_WITHIN)
+                .knowing(&renamed),
             warm: None,
             command: "SPUBLISH",
             wait_aof,

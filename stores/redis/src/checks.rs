@@ -66,7 +66,7 @@ impl Checks {
         warn(seen, self.slow.as_ref().map(|(said, _)| said.clone()));
         for name in &self.missing_commands {
             let said = format!(
-                "the agent needs {name}, which this Redis does not have: remove its rename-command from redis.conf"
+                "the agent needs {name}, which this Redis does not have: give its new name in the setting `renamed`, or remove its rename-command"
             );
             warn(seen, Some(said));
         }
@@ -84,7 +84,8 @@ impl Checks {
     pub(crate) async fn look_for_commands(&mut self, lines: &mut Lines, settings: &Settings) {
         let needed = &NEEDED[..NEEDED.len() - usize::from(settings.replication.username.is_some())];
         let mut pipe = Pipeline::new();
-        pipe.cmd("COMMAND").arg("INFO").arg(needed);
+        let names = needed.iter().map(|it| settings.renamed.name(it));
+        pipe.cmd("COMMAND").arg("INFO").arg(Vec::from_iter(names));
         // If the agent lacks the right to ask, it notices a missing command only when it needs it.
         let Ok(answers) = lines.ask(&pipe).await else {
             return;

@@ -1,5 +1,6 @@
 //! Connections to instances: plain or TLS, for commands or raw.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::{self, pki_types::ServerName};
 
+use super::answer::words;
 use super::settings::{Login, Settings};
 use tenure_agent::driver::store::{Address, Tls, days_left};
 pub(crate) use tenure_agent::driver::store::{Denial, StoreError};
@@ -24,6 +26,30 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Wire for T {}
 /// Part of the error that Redis sends to a new client when `maxclients` is reached.
 pub(crate) const TOO_MANY: &str = "max number of clients";
 
+/// The names that `rename-command` has given, by the usual name.
+#[derive(Debug, Clone, Default, serde::Deserialize)]
+pub(crate) struct Renamed(BTreeMap<String, String>);
+
+impl Renamed {
+    /// The name under which Redis knows a command.
+    pub(crate) fn name<'a>(&'a self, usual: &'a str) -> &'a str {
+        let found = self.0.iter().find(|(it, _)| it.eq_ignore_ascii_case(usual));
+        found.map_or(usual, |(_, name)| name)
+    }
+
+    /// None if no command is renamed.
+    fn apply(&self, pipe: &Pipeline) -> Option<Pipeline> {
+        self.0.first_key_value()?;
+        let mut renamed = Pipeline::new();
+        for command in pipe.cmd_iter() {
+            let mut words = words(command);
+            renamed.cmd(self.name(&String::from_utf8_lossy(words.next()?)));
+            words.for_each(|word| _ = renamed.arg(word));
+        }
+        Some(renamed)
+    }
+}
+
 /// How to connect to an instance.
 #[derive(Debug, Clone)]
 pub(crate) struct Connector {
@@ -31,6 +57,7 @@ pub(crate) struct Connector {
     place: Address,
     login: Arc<Login>,
     tls: Option<Tls>,
+    pub(crate) renamed: Arc<Renamed>,
     pub(crate) within: Duration,
 }
 
@@ -40,7 +67,12 @@ impl Connector {
             Arc::new(settings.login.clone()),
             settings.process.connect_within,
         );
-        Self::at(&settings.endpoint, login, settings.tls.clone(), within)
+        Self::at(&settings.endpoint, login, settings.tls.clone(), within).knowing(&settings.renamed)
+    }
+
+    pub(crate) fn knowing(self, renamed: &Renamed) -> Self {
+        let renamed = Arc::new(renamed.clone());
+        Self { renamed, ..self }
     }
 
     pub(crate) fn at(
@@ -54,6 +86,7 @@ impl Connector {
             place: Address::of(endpoint),
             login,
             tls,
+            renamed: Arc::default(),
             within,
         }
     }
@@ -199,6 +232,7 @@ impl Connector {
             Ok(Ok((connection, driving))) => Ok(Connection {
                 connection,
                 driving: tokio::spawn(driving),
+                renamed: self.renamed.clone(),
             }),
             Ok(Err(error)) => {
                 let why = error.to_string();
@@ -228,6 +262,7 @@ impl Connector {
 pub(crate) struct Connection {
     connection: MultiplexedConnection,
     driving: JoinHandle<()>,
+    renamed: Arc<Renamed>,
 }
 
 impl Drop for Connection {
@@ -248,6 +283,8 @@ impl Connection {
         pipe: &Pipeline,
         within: Duration,
     ) -> Result<Vec<Value>, StoreError> {
+        let renamed = self.renamed.apply(pipe);
+        let pipe = renamed.as_ref().unwrap_or(pipe);
         let asking = self.connection.send_packed_commands(pipe, 0, pipe.len());
         match tokio::time::timeout(within, asking).await {
             Ok(Ok(answers)) => Ok(answers),

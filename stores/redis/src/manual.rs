@@ -21,7 +21,7 @@ const SETTINGS: [(&str, Treatment, &str); 17] = [
     ("maxmemory", Named, "A replica that would refuse writes is promoted last."),
     ("databases", Named, "A replica that has rejected a command of its primary is never promoted. An older release can cause that too."),
     ("tls-replication", Named, "It must be `yes` if the agent uses TLS."),
-    ("rename-command", Named, "The agent names each command that it misses."),
+    ("rename-command", Named, "The agent names each command that it misses. Give it the new names in `renamed`."),
 ];
 
 /// The table of these settings in `docs/redis.md`, as Markdown.

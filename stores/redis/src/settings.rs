@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use tenure_core::{Endpoint, Period};
 
+use super::connection::Renamed;
 use tenure_agent::driver::settings::{program, typed, within};
 use tenure_agent::driver::store::{OnDiverged, ProcessSettings, Tls, TlsSettings, read_secret};
 use tenure_agent::driver::{ConfigError, InstanceAt, store};
@@ -35,6 +36,7 @@ struct RawSettings {
     replication_password: Option<String>,
     replication_password_file: Option<PathBuf>,
     tls: Option<TlsSettings>,
+    renamed: Renamed,
     start: Option<Vec<String>>,
     stop: Option<Vec<String>>,
     kill_when_stuck: bool,
@@ -61,6 +63,7 @@ impl Default for RawSettings {
             replication_password: None,
             replication_password_file: None,
             tls: None,
+            renamed: Renamed::default(),
             start: None,
             stop: None,
             kill_when_stuck: false,
@@ -91,6 +94,7 @@ pub(crate) struct Settings {
     /// How the instance logs in at its primary.
     pub(crate) replication: Login,
     pub(crate) tls: Option<Tls>,
+    pub(crate) renamed: Renamed,
     pub(crate) process: ProcessSettings,
     /// How long one round trip may take.
     pub(crate) answer_within: Duration,
@@ -143,6 +147,7 @@ impl Settings {
                 needs_host_names: raw.tls.is_some(),
             },
             tls: raw.tls.map(Tls::load).transpose()?,
+            renamed: raw.renamed,
             answer_within: within("answer_within", raw.answer_within, 10, 10_000)?,
             fence_within: within("fence_within", raw.fence_within, 10, 60_000)?,
             link_within: within("link_within", raw.link_within, 1, 10_000)?,

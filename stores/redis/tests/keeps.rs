@@ -321,3 +321,24 @@ async fn a_replica_without_its_agent_reconnects_and_forgets_the_login_again() {
     };
     see(&mut *drivers[0], "the replica's return", is_back).await;
 }
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn commands_work_under_the_names_that_the_settings_give() {
+    let names = [
+        "--rename-command",
+        "CONFIG",
+        "c0nf",
+        "--rename-command",
+        "REPLICAOF",
+        "f0llow",
+    ];
+    let servers = vec![Server::with(&names), Server::with(&names)];
+    let settings = format!("{PLAIN}\nrenamed = {{ CONFIG = 'c0nf', replicaof = 'f0llow' }}");
+    let mut group = Group::of(servers, &settings).await;
+    position(group.drivers[0].act(super::setup::FENCE).await);
+    let seen = group.drivers[1].observe().await;
+    assert!(!seen.note.as_str().contains("the agent needs"), "{seen:?}");
+    let refused = group.servers[0].client().ask(&["SET", "a", "1"]);
+    assert!(refused.error().starts_with("READONLY"), "{refused:?}");
+}
