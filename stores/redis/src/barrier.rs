@@ -4,6 +4,7 @@
 //! its memory or its disk is full, and reads go on. Each start and each promotion gives Redis a new replication id. So the
 //! same id before and after proves one reign.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,17 +12,25 @@ use std::time::Duration;
 use redis::{Pipeline, Value};
 use serde::Deserialize;
 use tenure_agent::driver::settings::typed;
-use tenure_agent::driver::store::{Tls, TlsSettings};
+use tenure_agent::driver::store::{Every, Tls, TlsSettings};
 use tenure_agent::driver::{Barrier, Barriers, ConfigError, DriverFuture, Unconfirmed};
 use tenure_core::Endpoint;
 
 use super::FENCED;
 use super::answer::Answers;
 use super::connection::{Connection, Connector, Renamed, ask};
+use super::members::Client;
 use super::settings::login;
 
 /// It begins like the probe's key, so a former primary's barriers do not count as writes of its own.
 const CHANNEL: &str = "tenure:probe:barrier";
+/// The name of the barrier's connection. By it the primary's agent knows the machines of proxies.
+const NAME: &str = "tenure-barrier";
+/// A connection may have been opened again meanwhile.
+const NAME_EVERY: Duration = Duration::from_secs(1);
+/// The commands of agents, of monitoring, and of clients that wait for replicas themselves.
+const HARMLESS: &str =
+    "NULL acl auth client command config hello info latency memory ping role slowlog wait waitaof";
 /// How long `WAIT` waits. The proxy then sends another barrier.
 const WAIT_MS: u64 = 1_000;
 /// After this time the proxy tries a new connection. It is longer than the pause of a switchover.
@@ -57,6 +66,7 @@ pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, ConfigError> {
             command: "SPUBLISH",
             wait_aof,
             history: None,
+            naming: Every::default(),
         })
     }))
 }
@@ -69,6 +79,7 @@ struct Message {
     wait_aof: bool,
     /// The replication id at the first confirmed barrier.
     history: Option<String>,
+    naming: Every,
 }
 
 impl Barrier for Message {
@@ -83,6 +94,9 @@ impl Barrier for Message {
                 pipe.cmd("WAITAOF").arg(1).arg(acks).arg(WAIT_MS);
             }
             pipe.cmd("INFO").arg("replication");
+            if self.naming.is_due(NAME_EVERY) {
+                pipe.cmd("CLIENT").arg("SETNAME").arg(NAME);
+            }
             let answered = ask(&mut self.warm, &self.connector, &pipe, ANSWER_WITHIN).await;
             let values = answered.map_err(not_yet)?;
             self.judge(&Answers::new(&pipe, values), acks)
@@ -130,6 +144,25 @@ impl Message {
     }
 }
 
+/// The machines whose clients use the primary past the durable proxies. Empty if no proxy is connected. Redis shows only
+/// a client's address, so this misses clients on the machine of a proxy or of the agent.
+pub(crate) fn past_the_proxies(clients: &[Client]) -> BTreeSet<String> {
+    if clients.iter().all(|it| it.name != NAME) {
+        return BTreeSet::new();
+    }
+    let ours = clients.iter().filter(|it| it.name.starts_with("tenure-"));
+    let ours = BTreeSet::from_iter(ours.map(|it| &it.host));
+    let is_harmless = |client: &Client| {
+        HARMLESS
+            .split(' ')
+            .any(|it| client.command.split('|').next() == Some(it))
+    };
+    let others = clients
+        .iter()
+        .filter(|it| !ours.contains(&it.host) && !is_harmless(it));
+    others.map(|it| it.host.clone()).collect()
+}
+
 fn not_yet(why: impl ToString) -> Unconfirmed {
     let why = why.to_string();
     let is_denied = ["NOAUTH", "NOPERM", "WRONGPASS", "uthentication"];
@@ -137,4 +170,23 @@ fn not_yet(why: impl ToString) -> Unconfirmed {
         true => format!("{why}; give the proxy a login in proxies.settings, as docs/proxy.md says"),
         false => why,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::members::clients;
+
+    #[test]
+    fn only_clients_on_machines_without_a_proxy_are_named() {
+        let list = "id=1 addr=10.0.0.1:1 name=tenure-agent cmd=role\nid=2 addr=10.0.0.1:2 name= cmd=set\n\
+            id=3 addr=10.0.0.2:1 name= cmd=acl|users\nid=4 addr=10.0.0.3:1 name= cmd=wait\n\
+            id=5 addr=10.0.0.4:1 name= cmd=lpush\nid=6 addr=10.0.0.5:1 name= cmd=set\n";
+        assert_eq!(past_the_proxies(&clients(list)), [].into());
+        let list = format!("{list}id=7 addr=10.0.0.5:2 name={NAME} cmd=info\n");
+        assert_eq!(
+            past_the_proxies(&clients(&list)),
+            ["10.0.0.4".to_owned()].into()
+        );
+    }
 }

@@ -1,5 +1,6 @@
 //! Checks now what only a failover would show otherwise: commands, rights, certificates and free connections.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use redis::{Pipeline, Value};
@@ -10,8 +11,10 @@ use tenure_core::agent::Observation;
 use tokio::time::Instant;
 
 use super::answer::{Answers, commands, refusal, text};
+use super::barrier::past_the_proxies;
 use super::connection::ask;
 use super::lines::Lines;
+use super::members::clients;
 use super::settings::Settings;
 
 /// The commands that a change of role needs. The last one is only for accounts.
@@ -31,6 +34,9 @@ const NAMED_FOR: Duration = Duration::from_secs(60);
 /// The shortest timeout of the query for a slow command. The agent asks only once, while Redis is still busy.
 const NAMED_WITHIN: Duration = Duration::from_secs(1);
 
+/// How often a primary's agent lists all clients, if a durable proxy is in use. Redis serves nobody meanwhile.
+const CLIENTS_EVERY: Duration = Duration::from_secs(5);
+
 /// What the agent has found out about one process of Redis.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
@@ -44,6 +50,9 @@ pub(crate) struct Checks {
     slow: Option<(String, Instant)>,
     tls: TlsCheck,
     room: ConnectionLimit,
+    listing: Every,
+    /// The machines that were past the proxies at the two latest listings. One listing may miss a proxy that reconnects.
+    direct: [BTreeSet<String>; 2],
 }
 
 impl Checks {
@@ -78,6 +87,19 @@ impl Checks {
             self.keep_room(lines).await;
         }
         warn(seen, self.room.said());
+    }
+
+    /// The warning about clients of this primary that do not use a durable proxy.
+    pub(crate) async fn direct_clients(&mut self, lines: &mut Lines) -> Option<String> {
+        if self.listing.is_due(CLIENTS_EVERY) {
+            self.direct.swap(0, 1);
+            self.direct[1] = list_direct(lines).await.unwrap_or_default();
+        }
+        let [before, now] = &self.direct;
+        let named = Vec::from_iter(before.intersection(now).take(3).map(String::as_str)).join(", ");
+        (!named.is_empty()).then(|| {
+            format!("clients at {named} go past the durable proxy, so a failover can lose their last writes: connect them through a proxy")
+        })
     }
 
     /// Finds commands that `rename-command` has removed. Redis renames commands only when it starts.
@@ -162,6 +184,16 @@ impl Checks {
         self.room.looked("maxclients", taken, limit);
         Some(())
     }
+}
+
+async fn list_direct(lines: &mut Lines) -> Option<BTreeSet<String>> {
+    let stats = lines.ask(&commands(&["INFO commandstats"])).await.ok()?;
+    stats.text(0).ok()?.find("cmdstat_spublish:")?;
+    let list = lines
+        .ask(&commands(&["CLIENT LIST TYPE normal"]))
+        .await
+        .ok()?;
+    Some(past_the_proxies(&clients(&list.text(0).ok()?)))
 }
 
 fn slowest(slowlog: &Answers) -> Option<String> {

@@ -161,6 +161,9 @@ impl Redis {
         }
         let mut attributes = attributes(facts);
         let mut remarks = Vec::new();
+        if takes_writes && facts.is_managed {
+            remarks.extend(self.checks.direct_clients(&mut self.lines).await);
+        }
         if facts.is_managed {
             self.lines.warm_up().await;
             let restart = self
@@ -173,7 +176,7 @@ impl Redis {
                 .await;
             attributes.push(("restart", restart.name().to_owned()));
             remarks.extend(self.restart.warning(restart, &own.process.file));
-            attributes.extend(remarks.first().map(|it| ("warning", it.clone())));
+            attributes.extend(remarks.last().map(|it| ("warning", it.clone())));
         }
         let has_rejected = facts.notes.rejected > 0;
         if has_rejected {
