@@ -21,7 +21,7 @@ use crate::error::Error;
 use crate::instance::{Instance, InstanceMessage, Slot};
 use crate::join::{self, Membership};
 use crate::proxy::{Counters, Proxies};
-use crate::runner::{Control, EffectRunner, Effects, Runner, RunnerParts, pace};
+use crate::runner::{Control, EffectRunner, Effects, Runner, RunnerParts, Servers, pace};
 use crate::shared_state::SharedState;
 use crate::state::{Folder, StateFile, StateWriter, boot_id};
 
@@ -214,7 +214,7 @@ impl Startup {
         };
         let runner = Runner::new(RunnerParts {
             shared,
-            link,
+            link: Servers(link, self.config.published()),
             effect_runner: EffectRunner::new(effects).asking_as(client.login()),
             told,
             questions,

@@ -108,6 +108,8 @@ pub struct Report {
 impl Report {
     /// The attribute that names the agent's latest destructive act. Each new value enters the history.
     pub const DESTROYED: &str = "destroyed";
+    /// The attribute with the `HOST:PORT` that clients get in place of the instance's endpoint, while it is primary.
+    pub const PUBLISHED: &str = "published";
 }
 
 /// One service on one node.

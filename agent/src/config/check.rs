@@ -196,10 +196,28 @@ impl Checker<'_> {
                 connections_max: connections,
                 delay_refusals: proxy.delay_refusals.unwrap_or(true),
                 durable: proxy.durable.unwrap_or(true),
+                publish: self.published(&key("publish"), proxy, services)?,
                 settings: proxy.settings.clone(),
             });
         }
         Ok(checked)
+    }
+
+    fn published(
+        &self,
+        key: &str,
+        proxy: &file::Proxy,
+        services: &[file::Service],
+    ) -> Checked<Option<Endpoint>> {
+        let Some(text) = &proxy.publish else {
+            return Ok(None);
+        };
+        let is_beside = services.iter().any(|it| it.name == proxy.service);
+        if !is_beside || proxy.role.is_some_and(|it| it != Role::Primary) {
+            let why = "only a proxy to the primary, on a node with an instance of its service, can be published";
+            return self.wrong(key, quoted(text), why);
+        }
+        self.named(key, text, Endpoint::new(text)).map(Some)
     }
 
     fn services(

@@ -53,6 +53,7 @@ pub(super) struct Proxy {
     pub(super) connections_max: Option<u64>,
     pub(super) delay_refusals: Option<bool>,
     pub(super) durable: Option<bool>,
+    pub(super) publish: Option<String>,
     #[serde(default)]
     pub(super) settings: toml::Table,
 }

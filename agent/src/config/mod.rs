@@ -95,6 +95,8 @@ pub(crate) struct ProxyConfig {
     pub(crate) connections_max: u64,
     pub(crate) delay_refusals: bool,
     pub(crate) durable: bool,
+    /// The proxy's address, if clients get it in place of that of this node's instance.
+    pub(crate) publish: Option<Endpoint>,
     /// The settings of the barriers.
     pub(crate) settings: toml::Table,
 }
@@ -240,6 +242,12 @@ impl Config {
             barriers.insert(kind.name, made?);
         }
         Ok(barriers)
+    }
+
+    /// The published address of each service that has one.
+    pub(crate) fn published(&self) -> BTreeMap<ServiceName, Endpoint> {
+        let published = |it: &ProxyConfig| Some((it.service.clone(), it.publish.clone()?));
+        self.proxies.iter().filter_map(published).collect()
     }
 
     /// The cluster's name.

@@ -46,6 +46,7 @@ impl Rig {
     /// Starts a proxy with a limit of two connections.
     fn start(wait: Duration, targets: &[&Endpoint]) -> Self {
         let config = ProxyConfig {
+            publish: None,
             listen: "127.0.0.1:0".to_owned(),
             service: ServiceName::new("a").unwrap(),
             role: Role::Primary,

@@ -13,10 +13,11 @@ use std::sync::Arc;
 use tenure_client::Sessions;
 use tenure_client::pledge::{IncomingPledge, PledgeListener};
 use tenure_core::agent::{Input, Output};
-use tenure_core::{Grant, Heartbeat, Millis, Moment};
+use tenure_core::{Endpoint, Grant, Heartbeat, Millis, Moment, Report, ServiceName};
 use tokio::sync::{mpsc, watch};
 
 use crate::clock::{self, Alarm};
+use crate::driver::store::extend;
 use crate::instance::{InstanceEvent, InstanceMessage};
 use crate::shared_state::SharedState;
 
@@ -39,13 +40,28 @@ pub(crate) trait Link: Send {
     fn grant(&mut self) -> impl Future<Output = Option<Grant>> + Send;
 }
 
-impl Link for Sessions {
-    fn beat(&self, beat: Heartbeat) {
-        Sessions::heartbeat(self, beat);
+/// The sessions with all servers, and the published address of each service that has one.
+pub(crate) struct Servers(
+    pub(crate) Sessions,
+    pub(crate) BTreeMap<ServiceName, Endpoint>,
+);
+
+impl Link for Servers {
+    /// Even the first heartbeat names the published address. Otherwise a restart would send clients past the proxy.
+    fn beat(&self, mut beat: Heartbeat) {
+        for status in &mut beat.statuses {
+            if let Some(address) = self.1.get(&status.service) {
+                extend(
+                    &mut status.report.attributes,
+                    [(Report::PUBLISHED, address.to_string())],
+                );
+            }
+        }
+        self.0.heartbeat(beat);
     }
 
     async fn grant(&mut self) -> Option<Grant> {
-        self.next().await
+        self.0.next().await
     }
 }
 

@@ -170,11 +170,18 @@ pub fn add_attributes(
     seen: &mut Observation,
     more: impl IntoIterator<Item = (&'static str, String)>,
 ) {
-    let known = seen.attributes.iter();
+    extend(&mut seen.attributes, more);
+}
+
+pub(crate) fn extend(
+    attributes: &mut tenure_core::Attributes,
+    more: impl IntoIterator<Item = (&'static str, String)>,
+) {
+    let known = attributes.iter();
     let known = known.map(|(key, it)| (key.to_owned(), it.to_owned()));
     let more = more.into_iter().map(|(key, it)| (key.to_owned(), it));
     if let Ok(all) = tenure_core::Attributes::new(known.chain(more).collect()) {
-        seen.attributes = all;
+        *attributes = all;
     }
 }
 

@@ -26,6 +26,7 @@ pub use deposing::Deposing;
 pub(super) use dns::by_address;
 pub use error::{Denial, StoreError};
 pub use exit::Canary;
+pub(crate) use last_seen::extend;
 pub use last_seen::{add_attributes, warn};
 pub(crate) use prefetch::prefetch_addresses;
 pub use probe::{CONFIRMED_WITHIN, Outcome, Probe, ProbeStatus, Wait, Writer};

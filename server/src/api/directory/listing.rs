@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use tenure_core::{
-    Endpoint, Epoch, Instance, Kind, Lifecycle, Millis, NodeName, Role, ServiceName, State, Zone,
+    Endpoint, Epoch, Instance, Kind, Lifecycle, Millis, NodeName, Report, Role, ServiceName, State,
+    Zone,
 };
 use tokio::time::Instant;
 
@@ -124,7 +125,7 @@ impl Listing {
         let named = last.or_else(|| assigned.and_then(|(node, epoch, _)| place(node, epoch)));
         Some(Self {
             kind,
-            primary: named.map(|(at, epoch)| (others.remove(at), epoch)),
+            primary: named.map(|(at, epoch)| (published(state, name, others.remove(at)), epoch)),
             standing,
             others,
             lease: state.automation().fast_lease,
@@ -152,6 +153,18 @@ impl Listing {
             (Group::Primary | Group::Replicas, false) => Vec::new(),
         }
     }
+}
+
+/// A primary's entry, with the address of its published proxy if it has one.
+fn published(state: &State, name: &ServiceName, mut entry: Entry) -> Entry {
+    let instance = state
+        .instances(name)
+        .find(|it| it.endpoint == entry.endpoint);
+    let address = instance.and_then(|it| it.report.attributes.get(Report::PUBLISHED));
+    if let Some(Ok(address)) = address.map(Endpoint::new) {
+        entry.endpoint = address;
+    }
+    entry
 }
 
 /// The assigned primary, its epoch, and whether it serves.
