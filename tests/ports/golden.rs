@@ -14,6 +14,7 @@ use super::rig::{ADDRESS, Raw, Rig, SERVICE, WAIT, dig, free, plain, shows};
 const REQUESTS: &str = "PING|ping x|PING a b|ROLE|ROLE x|AUTH x|AUTH default x|AUTH u x|AUTH a b c|AUTH|HELLO|HELLO 4|\
     HELLO x|HELLO 2 FOO|CLIENT|CLIENT GETNAME|CLIENT SETNAME app|CLIENT GETNAME|CLIENT SETNAME|\
     CLIENT MAINT_NOTIFICATIONS on|SELECT 0|GET a\nb|CONFIG GET *|INFO sentinel|INFO nothing|SENTINEL|SENTINEL nothing|\
+    ACL WHOAMI|SENTINEL FLUSHCONFIG|SENTINEL PENDING-SCRIPTS|SENTINEL RESET other*|\
     SENTINEL MYID|SENTINEL CONFIG GET announce-*|SENTINEL MASTERS|sentinel master mymaster|SENTINEL MASTER|\
     SENTINEL MASTER other|SENTINEL REPLICAS mymaster|SENTINEL SLAVES mymaster|SENTINEL REPLICAS other|\
     SENTINEL SENTINELS mymaster|SENTINEL SENTINELS other|SENTINEL CKQUORUM other|SENTINEL FAILOVER other|\
@@ -108,6 +109,10 @@ async fn the_answers_are_those_of_a_real_sentinel_and_go_on_without_a_quorum() {
     rig.servers[1].kill().expect("killed");
     shows("status: SERVFAIL", || dig(rig.dns[0], "new.service.tenure")).await;
     assert!(ours.ask(quorum).starts_with("-NOQUORUM"));
+    shows("flags s_down,sentinel", || {
+        plain(&ours.ask("SENTINEL SENTINELS mymaster"))
+    })
+    .await;
     assert_eq!(ours.ask(ADDRESS), real.ask(ADDRESS));
     assert_eq!(ours.ask("SENTINEL MASTERS"), primaries);
     assert_eq!(

@@ -14,11 +14,14 @@ mod session;
 mod subscriptions;
 mod verb;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
-use tenure_core::ServiceName;
-use tokio::sync::{Semaphore, broadcast};
+use tenure_core::{ServerId, ServiceName};
+use tokio::sync::{Semaphore, broadcast, watch};
+use tokio::time::{Instant, sleep};
 
 use super::accept;
 use crate::api::directory::{Catalog, Directory, Listing};
@@ -33,6 +36,9 @@ const CHANGES_MAX: usize = 8_192;
 /// The maximum number of subscribers that receive their messages at the same time.
 const TURNS: usize = 16;
 
+/// How often the port greets each other server. A follower hears nothing from other followers by itself.
+const GREET_EVERY: Duration = Duration::from_secs(2);
+
 /// A channel and a message.
 type Event = (&'static str, String);
 
@@ -43,6 +49,11 @@ struct Port {
     /// The events of each change of a service.
     events: broadcast::Sender<Arc<[Event]>>,
     turns: Semaphore,
+    /// The other servers that do not answer, and since when.
+    down: watch::Sender<BTreeMap<ServerId, Instant>>,
+    opened: Instant,
+    /// Each connection holds a clone.
+    clients: Arc<()>,
 }
 
 /// Opens the port and serves it on the current runtime, with at most `files` connections.
@@ -55,8 +66,12 @@ pub(crate) fn start(config: Sentinel, directory: Directory, files: usize) -> io:
         directory,
         events: broadcast::Sender::new(CHANGES_MAX),
         turns: Semaphore::new(TURNS),
+        down: watch::Sender::default(),
+        opened: Instant::now(),
+        clients: Arc::new(()),
     });
     tokio::spawn(events::publish(port.clone()));
+    tokio::spawn(greet_others(port.clone()));
     let mut id = 0;
     let slots = (temporary, files - temporary);
     tokio::spawn(accept::accept(listener, slots, move |stream, permit| {
@@ -70,6 +85,28 @@ pub(crate) fn start(config: Sentinel, directory: Directory, files: usize) -> io:
         ))
     }));
     Ok(())
+}
+
+/// Finds the servers that are down. Otherwise monitoring would count them as good Sentinels.
+async fn greet_others(port: Arc<Port>) {
+    let consensus = &port.directory.consensus;
+    while !consensus.is_shutting_down() {
+        sleep(GREET_EVERY).await;
+        let mut down = BTreeMap::new();
+        for peer in consensus.group().servers.into_iter().map(|it| it.peer) {
+            if peer.id != consensus.id()
+                && consensus
+                    .links()
+                    .hello(peer.id.0, &peer.raft)
+                    .await
+                    .is_err()
+            {
+                let since = port.down.borrow().get(&peer.id).copied();
+                down.insert(peer.id, since.unwrap_or_else(Instant::now));
+            }
+        }
+        port.down.send_replace(down);
+    }
 }
 
 impl Port {

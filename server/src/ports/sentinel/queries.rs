@@ -129,11 +129,13 @@ pub(super) async fn about(
         Question::Primary => Ok(records::primary(name, &listing, counts(port))),
         Question::Replicas => Ok(records::replicas(&listing)),
         Question::Servers => {
-            let others = other_servers(port).into_iter();
+            let down = port.down.borrow().clone();
+            let record = |(own, at): (String, String)| {
+                let since = down.iter().find(|(server, _)| id(port, **server) == own);
+                records::server(&listing, &own, &at, since.map(|(_, it)| it.elapsed()))
+            };
             Ok(Reply::Array(
-                others
-                    .map(|(id, at)| records::server(&listing, &id, &at))
-                    .collect(),
+                other_servers(port).into_iter().map(record).collect(),
             ))
         }
         Question::Quorum => quorum(port).await,
@@ -143,14 +145,14 @@ pub(super) async fn about(
     }
 }
 
-/// A confirmation proves a majority and no more. So the reply counts only the majority.
 async fn quorum(port: &Port) -> Result<Reply, String> {
     if !port.directory.confirm(Instant::now() + QUORUM_WITHIN).await {
         return Err(
             "NOQUORUM this server reaches no leader with a quorum; see `tenure status`".into(),
         );
     }
-    let usable = counts(port).quorum;
+    let Counts { others, quorum } = counts(port);
+    let usable = quorum.max((others + 1).saturating_sub(port.down.borrow().len()));
     Ok(Reply::Status(format!(
         "OK {usable} usable Sentinels. Quorum and failover authorization can be reached"
     )))
@@ -159,6 +161,16 @@ async fn quorum(port: &Port) -> Result<Reply, String> {
 pub(super) fn role(port: &Port) -> Reply {
     let names = listed(port).into_iter().map(|(name, _)| text(name));
     Reply::Array(vec![text("sentinel"), Reply::Array(names.collect())])
+}
+
+/// `SENTINEL RESET` counts the matching services. Tenure remembers nothing that a reset would clear.
+pub(super) fn reset(port: &Port, pattern: &[u8]) -> Reply {
+    let names = listed(port).into_iter().map(|(name, _)| name);
+    Reply::Number(
+        names
+            .filter(|it| glob::matches(pattern, it.as_bytes()))
+            .count(),
+    )
 }
 
 pub(super) fn info(port: &Port, asked: &[Word]) -> Reply {
@@ -171,11 +183,18 @@ pub(super) fn info(port: &Port, asked: &[Word]) -> Reply {
     let mut sections = Vec::new();
     if all || is_asked("server") {
         sections.push(format!(
-            "# Server\nredis_version:{VERSION}\nredis_mode:sentinel\ntenure_version:{}\nrun_id:{}\ntcp_port:{}\n",
+            "# Server\nredis_version:{VERSION}\nredis_mode:sentinel\ntenure_version:{}\nrun_id:{}\ntcp_port:{}\n\
+             process_id:{}\nuptime_in_seconds:{}\n",
             env!("CARGO_PKG_VERSION"),
             own_id(port),
-            port.config.listen.port()
+            port.config.listen.port(),
+            std::process::id(),
+            port.opened.elapsed().as_secs()
         ));
+    }
+    if all || is_asked("clients") {
+        let count = Arc::strong_count(&port.clients) - 1;
+        sections.push(format!("# Clients\nconnected_clients:{count}\n"));
     }
     if all || is_asked("sentinel") {
         sections.push(sentinel_section(port));

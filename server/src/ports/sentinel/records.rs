@@ -4,6 +4,7 @@
 //! The fields about Sentinel's own pings are constants.
 
 use std::fmt::Display;
+use std::time::Duration;
 
 use super::resp::{Reply, text};
 use crate::api::directory::{Listing, Standing, host_and_port};
@@ -111,10 +112,20 @@ pub(super) fn replicas(listing: &Listing) -> Reply {
     Reply::Array(records.collect())
 }
 
-pub(super) fn server(listing: &Listing, id: &str, endpoint: &str) -> Reply {
-    Fields::new(listing, [id, endpoint, id, "sentinel"], &[], 0)
-        .and("last-hello-message", &0)
-        .and("voted-leader", &"?")
-        .and("voted-leader-epoch", &0)
-        .end()
+/// `down` is how long the server has not answered.
+pub(super) fn server(listing: &Listing, id: &str, endpoint: &str, down: Option<Duration>) -> Reply {
+    let (flags, fields): (_, &[_]) = match down {
+        None => ("sentinel", &[]),
+        Some(_) => ("s_down,sentinel,disconnected", &["s-down-time"]),
+    };
+    Fields::new(
+        listing,
+        [id, endpoint, id, flags],
+        fields,
+        down.unwrap_or_default().as_millis(),
+    )
+    .and("last-hello-message", &0)
+    .and("voted-leader", &"?")
+    .and("voted-leader-epoch", &0)
+    .end()
 }

@@ -24,10 +24,14 @@ const NO_PASSWORD: &str = "ERR AUTH <password> called without any password confi
 const WHILE_SUBSCRIBED: &str =
     "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
 
+/// An `OK` would let a tool believe that it has changed how Tenure fails over.
+const NO_SETTINGS: &str = "ERR Tenure has none of Sentinel's settings; use `tenure service set`";
+
 pub(super) struct Session {
     port: Arc<Port>,
     credentials: Arc<Credentials>,
     permit: Permit,
+    _counted: Arc<()>,
     from: IpAddr,
     id: usize,
     name: Option<Word>,
@@ -48,6 +52,7 @@ impl Session {
     ) -> Self {
         Self {
             is_authenticated: !credentials.has_password(),
+            _counted: port.clients.clone(),
             port,
             credentials,
             permit,
@@ -109,7 +114,13 @@ impl Session {
                 self.name = first;
                 Reply::ok()
             }
-            Verb::SetInfo => Reply::ok(),
+            Verb::SetInfo | Verb::FlushConfig => Reply::ok(),
+            Verb::ClientInfo => self.description(),
+            Verb::WhoAmI => text(self.username()),
+            Verb::CommandCount => verb::count(),
+            Verb::Nothing => Reply::Array(Vec::new()),
+            Verb::Reset => queries::reset(port, &first.unwrap_or_default()),
+            Verb::Set => return Err(NO_SETTINGS.into()),
             Verb::Role => queries::role(port),
             Verb::Info => queries::info(port, arguments),
             Verb::MyId => text(queries::own_id(port)),
@@ -118,6 +129,23 @@ impl Session {
             Verb::Address => queries::address(port, &service).await,
             Verb::About(question) => queries::about(port, question, &service, self.from).await?,
         })
+    }
+
+    fn username(&self) -> &str {
+        self.port.config.username.as_deref().unwrap_or("default")
+    }
+
+    /// This connection, as `CLIENT INFO` shows it.
+    fn description(&self) -> Reply {
+        let name = String::from_utf8_lossy(self.name.as_deref().unwrap_or_default());
+        let (id, from, user) = (
+            self.id,
+            std::net::SocketAddr::new(self.from, 0),
+            self.username(),
+        );
+        text(format!(
+            "id={id} addr={from} name={name} flags=N db=0 user={user}\n"
+        ))
     }
 
     async fn auth(&mut self, arguments: &[Word]) -> Result<Reply, String> {

@@ -15,6 +15,14 @@ pub(super) enum Verb {
     SetInfo,
     Subscribe(Topic),
     Unsubscribe(Topic),
+    ClientInfo,
+    WhoAmI,
+    CommandCount,
+    /// The answer is an empty list.
+    Nothing,
+    FlushConfig,
+    Reset,
+    Set,
     Role,
     Info,
     MyId,
@@ -61,6 +69,16 @@ const VERBS: &[(&str, usize, usize, Verb)] = &[
     ("client|getname", 0, 0, Verb::GetName),
     ("client|setname", 1, 1, Verb::SetName),
     ("client|setinfo", 2, 2, Verb::SetInfo),
+    ("client|info", 0, 0, Verb::ClientInfo),
+    ("client|list", 0, MANY, Verb::ClientInfo),
+    ("acl|whoami", 0, 0, Verb::WhoAmI),
+    ("command|count", 0, 0, Verb::CommandCount),
+    ("command|docs", 0, MANY, Verb::Nothing),
+    ("sentinel|pending-scripts", 0, 0, Verb::Nothing),
+    ("sentinel|info-cache", 0, MANY, Verb::Nothing),
+    ("sentinel|flushconfig", 0, 0, Verb::FlushConfig),
+    ("sentinel|reset", 1, 1, Verb::Reset),
+    ("sentinel|set", 3, MANY, Verb::Set),
     ("sentinel|help", 0, 0, Verb::Help),
     ("sentinel|myid", 0, 0, Verb::MyId),
     ("sentinel|config", 2, MANY, Verb::Config),
@@ -87,33 +105,40 @@ pub(super) fn find<'a>(
     let lower = first.to_ascii_lowercase();
     let row = |name: &str| VERBS.iter().find(|row| row.0.eq_ignore_ascii_case(name));
     let miscounted = |name: &str| format!("ERR wrong number of arguments for '{name}' command");
-    let (&(name, least, most, verb), arguments) = if matches!(&*lower, "client" | "sentinel") {
-        let (second, arguments) = rest.split_first().ok_or_else(|| miscounted(&lower))?;
-        let (second, upper) = (String::from_utf8_lossy(second), first.to_ascii_uppercase());
-        let unknown = || format!("ERR unknown subcommand '{second:.128}'. Try {upper} HELP.");
-        (
-            row(&format!("{lower}|{second}")).ok_or_else(unknown)?,
-            arguments,
-        )
-    } else {
-        let unknown = || {
-            let quoted = rest
-                .iter()
-                .map(|it| format!("'{}' ", String::from_utf8_lossy(it)));
-            let quoted = quoted.collect::<Vec<_>>().concat();
-            format!("ERR unknown command '{first:.128}', with args beginning with: {quoted:.128}")
+    let (&(name, least, most, verb), arguments) =
+        if matches!(&*lower, "acl" | "client" | "command" | "sentinel") {
+            let (second, arguments) = rest.split_first().ok_or_else(|| miscounted(&lower))?;
+            let (second, upper) = (String::from_utf8_lossy(second), first.to_ascii_uppercase());
+            let unknown = || format!("ERR unknown subcommand '{second:.128}'. Try {upper} HELP.");
+            (
+                row(&format!("{lower}|{second}")).ok_or_else(unknown)?,
+                arguments,
+            )
+        } else {
+            let unknown = || {
+                let quoted = rest
+                    .iter()
+                    .map(|it| format!("'{}' ", String::from_utf8_lossy(it)));
+                let quoted = quoted.collect::<Vec<_>>().concat();
+                format!(
+                    "ERR unknown command '{first:.128}', with args beginning with: {quoted:.128}"
+                )
+            };
+            (
+                row(&lower)
+                    .filter(|_| !lower.contains('|'))
+                    .ok_or_else(unknown)?,
+                rest,
+            )
         };
-        (
-            row(&lower)
-                .filter(|_| !lower.contains('|'))
-                .ok_or_else(unknown)?,
-            rest,
-        )
-    };
     if !(least..=most).contains(&arguments.len()) {
         return Err(miscounted(name));
     }
     Ok((name, verb, arguments))
+}
+
+pub(super) fn count() -> Reply {
+    Reply::Number(VERBS.len())
 }
 
 pub(super) fn help() -> Reply {
