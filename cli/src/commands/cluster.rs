@@ -91,7 +91,7 @@ pub(super) async fn run(command: ClusterCommand, context: &Context) -> Result<Ex
             Ok(Exit::ok_if(plan.steps.is_empty() && plan.holds.is_empty()))
         }
         ClusterCommand::Apply { wanted, yes } => apply(&wanted, yes, context).await,
-        ClusterCommand::Import(command) => import::run(&command, context),
+        ClusterCommand::Import(command) => import::run(&command, context).await,
     }
 }
 

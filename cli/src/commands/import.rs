@@ -1,6 +1,7 @@
 //! `import`: translates the configuration of another system.
 
 mod files;
+mod live;
 mod sentinel;
 #[cfg(test)]
 mod tests;
@@ -20,7 +21,7 @@ pub enum ImportCommand {
     /// Print the topology and the configuration of servers and agents that replace Redis Sentinel
     #[command(after_help = "\
 Use the file of a running Sentinel: it names the current primary, the replicas and the other Sentinels.
-This command changes nothing, and prints no password.
+This command asks those Sentinels which instances are up. It changes nothing, and prints no password.
 
 Example:
   tenure cluster import sentinel /etc/redis/sentinel.conf --host 10.0.0.1")]
@@ -36,16 +37,20 @@ Example:
     },
 }
 
-pub(super) fn run(command: &ImportCommand, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(command: &ImportCommand, context: &Context) -> Result<Exit, Failure> {
     let ImportCommand::Sentinel {
         file,
         host,
         cluster,
     } = command;
-    let text = std::fs::read_to_string(file).map_err(|why| why.to_string());
-    let setup = text.and_then(|text| sentinel::parse(&text, host.as_deref()));
-    let setup = setup.map_err(|why| Failure::invalid(format!("{}: {why}", file.display())))?;
-    let imported = files::of(&setup, cluster.as_str());
+    // Comments may be in any encoding.
+    let bytes = std::fs::read(file).map_err(|why| why.to_string());
+    let setup =
+        bytes.and_then(|it| sentinel::parse(&String::from_utf8_lossy(&it), host.as_deref()));
+    let mut setup = setup.map_err(|why| Failure::invalid(format!("{}: {why}", file.display())))?;
+    let notes = live::correct(&mut setup).await.map_err(Failure::fatal)?;
+    let mut imported = files::of(&setup, cluster.as_str());
+    imported.notes.splice(..0, notes);
     context.out.show(&imported, || {
         let notes = imported
             .notes

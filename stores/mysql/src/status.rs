@@ -105,11 +105,7 @@ impl Replica {
 
     /// The address of the replica's primary.
     pub(crate) fn primary(&self) -> Option<Endpoint> {
-        let (host, port) = (&self.host, self.port);
-        match host.contains(':') {
-            true => Endpoint::new(&format!("[{host}]:{port}")).ok(),
-            false => Endpoint::new(&format!("{host}:{port}")).ok(),
-        }
+        tenure_agent::driver::store::endpoint_of(&self.host, self.port)
     }
 
     pub(crate) fn is_at(&self, primary: &Endpoint) -> bool {

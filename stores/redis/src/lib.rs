@@ -57,6 +57,7 @@ mod relink;
 mod report;
 mod resync;
 mod run;
+mod sentinels;
 mod settings;
 mod stream;
 mod tail;
@@ -76,6 +77,7 @@ use facts::{Facts, Notes, Role};
 use lines::Lines;
 pub use manual::settings_table;
 use plan::Step;
+pub use sentinels::{SentinelView, ask_sentinel};
 use settings::Settings;
 
 /// The driver `redis`, for [`Config::with_stores`](tenure_agent::Config::with_stores).

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use redis::Pipeline;
 use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::{Every, MARK};
-use tenure_core::Endpoint;
+use tenure_agent::driver::store::{Every, MARK, endpoint_of};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
@@ -54,12 +53,7 @@ impl Redis {
             return;
         }
         for (host, port) in away {
-            let bracketed = if host.contains(':') {
-                format!("[{host}]")
-            } else {
-                host.clone()
-            };
-            let Ok(replica) = Endpoint::new(&format!("{bracketed}:{port}")) else {
+            let Some(replica) = endpoint_of(host, *port) else {
                 continue;
             };
             let lines = |connector| Lines::new(connector, self.lines.within);

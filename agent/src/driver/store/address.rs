@@ -26,6 +26,15 @@ pub fn host_and_port(endpoint: &Endpoint) -> (String, u16) {
     (host.to_owned(), port.parse().unwrap_or(0))
 }
 
+/// The reverse of [`host_and_port`]. None if the host is not valid, or the port is 0.
+#[must_use]
+pub fn endpoint_of(host: &str, port: u16) -> Option<Endpoint> {
+    match host.contains(':') {
+        true => Endpoint::new(&format!("[{host}]:{port}")).ok(),
+        false => Endpoint::new(&format!("{host}:{port}")).ok(),
+    }
+}
+
 impl Address {
     /// The address of an endpoint.
     pub fn of(endpoint: &Endpoint) -> Self {

@@ -20,7 +20,7 @@ mod tls;
 mod verdict;
 
 pub(crate) use address::connect;
-pub use address::{Address, host_and_port, unconnected};
+pub use address::{Address, endpoint_of, host_and_port, unconnected};
 pub use connection_limit::{ConnectionLimit, LimitAction};
 pub use deposing::Deposing;
 pub(super) use dns::by_address;

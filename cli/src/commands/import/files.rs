@@ -12,11 +12,10 @@ const PORT_STEP: usize = 100;
 
 /// Settings of one primary that the files leave out, and what to do about each.
 #[rustfmt::skip]
-const LEFT_OUT: [(&str, &str); 4] = [
+const LEFT_OUT: [(&str, &str); 3] = [
     ("down-after-milliseconds", "Tenure replaces a silent primary after its lease; see `tenure cluster show`"),
     ("notification-script", "use a hook"),
     ("client-reconfig-script", "use a hook"),
-    ("rename-command", "the agent needs the commands under their usual names; restrict them by ACL instead"),
 ];
 
 /// The result of an import.
@@ -159,11 +158,22 @@ impl Plan<'_> {
             .map(|(id, at)| format!("{id} = \"{at}\""));
         let mut text = format!(
             "# Add this table to the file of the server that replaces the Sentinel at {own}.\n\
-             [sentinel]\n{}names = {{ {} }}\naddresses = {{ {} }}\n",
+             [sentinel]\n{}names = {{ {} }}\n",
             listen(own.as_str()),
             names.collect::<Vec<_>>().join(", "),
-            addresses.collect::<Vec<_>>().join(", ")
         );
+        let port = |it: &Endpoint| it.as_str()[host(it).len()..].to_owned();
+        if setup.sentinels.iter().any(|it| port(it) != port(own)) {
+            let addresses = addresses.collect::<Vec<_>>().join(", ");
+            text += &format!(
+                "# The numbers must be the servers' ids.\naddresses = {{ {addresses} }}\n"
+            );
+        }
+        if setup.is_half_open() {
+            return text
+                + "# The Sentinels asked clients for no password.\npublic = true\n"
+                + &self.port_tls();
+        }
         if let Some(user) = setup.users.first().filter(|it| *it != "default") {
             text += &format!("username = {}\n", quoted(user));
         }
@@ -173,10 +183,18 @@ impl Plan<'_> {
         } else {
             "# The Sentinels asked for no password.\npublic = true\n"
         };
-        if setup.get("tls-port").is_some() {
-            text += &self.tls(setup.get("tls-auth-clients").is_none_or(|it| it == "yes"));
-        }
-        text
+        text + &self.port_tls()
+    }
+
+    fn port_tls(&self) -> String {
+        let with_ca = self
+            .setup
+            .get("tls-auth-clients")
+            .is_none_or(|it| it == "yes");
+        self.setup
+            .get("tls-port")
+            .map(|_| self.tls(with_ca))
+            .unwrap_or_default()
     }
 
     fn tls(&self, with_ca: bool) -> String {
@@ -211,6 +229,7 @@ impl Plan<'_> {
             Monitored {
                 instances,
                 settings,
+                renamed,
                 ..
             },
         ) in &self.services
@@ -233,6 +252,12 @@ impl Plan<'_> {
                     "# Put the value of auth-pass into this file.\npassword_file = \"/etc/tenure/{service}-password\"\n"
                 );
             }
+            if !renamed.is_empty() {
+                let names = renamed
+                    .iter()
+                    .map(|it| format!("{} = \"NAME THIS COMMAND\"", quoted(it)));
+                text += &format!("renamed = {{ {} }}\n", Vec::from_iter(names).join(", "));
+            }
             if self.setup.get("tls-replication") == Some("yes") {
                 text += &self.tls(true);
             }
@@ -240,12 +265,12 @@ impl Plan<'_> {
         text
     }
 
-    fn notes(&self) -> Vec<String> {
+    fn general_notes(&self) -> Vec<String> {
         let setup = self.setup;
         let general = [
             (
                 true,
-                "Stop all Sentinels before you start the agents. docs/sentinel.md has the steps.",
+                "Each agent needs a login: `tenure invite node`, then `tenure join` there. docs/sentinel.md has the steps.",
             ),
             (
                 true,
@@ -264,6 +289,18 @@ impl Plan<'_> {
                 "Tenure's Sentinel port has one user. Check sentinel.username.",
             ),
             (
+                setup.is_half_open(),
+                "Tenure's Sentinel port has one user. These files keep the one without a password.",
+            ),
+            (
+                setup.get("tls-key-file-pass").is_some(),
+                "Tenure reads no encrypted key (tls-key-file-pass). Give it a decrypted copy that only it can read.",
+            ),
+            (
+                setup.monitored.iter().any(|it| !it.renamed.is_empty()),
+                "The names of rename-command are secrets, too. Put them into `renamed` in each agent's file.",
+            ),
+            (
                 setup.get("tls-port").and(setup.get("port")).is_some(),
                 "Tenure has one Sentinel port. These files keep the one with TLS.",
             ),
@@ -275,16 +312,18 @@ impl Plan<'_> {
                 "These files listen at the announced addresses. Behind NAT, correct each key `listen`.",
             ),
         ];
-        let mut notes: Vec<String> = general
-            .iter()
-            .filter(|it| it.0)
-            .map(|it| it.1.to_owned())
-            .collect();
+        let due = general.iter().filter(|it| it.0);
+        due.map(|it| it.1.to_owned()).collect()
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let mut notes = self.general_notes();
         for Monitored {
             name,
             instances,
             settings,
-        } in &setup.monitored
+            ..
+        } in &self.setup.monitored
         {
             notes.push(match instances.len() {
                 1 => format!("{name} has no known replica. Import the file of a running Sentinel."),

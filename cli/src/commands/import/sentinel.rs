@@ -1,6 +1,9 @@
 //! Reads a `sentinel.conf`.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 use tenure_core::Endpoint;
 
 /// The arguments of each setting, by its name in lower case.
@@ -12,6 +15,8 @@ pub(super) struct Monitored {
     /// The primary, then its replicas.
     pub(super) instances: Vec<Endpoint>,
     pub(super) settings: Settings,
+    /// The usual names of the renamed commands.
+    pub(super) renamed: BTreeSet<String>,
 }
 
 #[derive(Default)]
@@ -22,6 +27,8 @@ pub(super) struct Setup {
     pub(super) settings: Settings,
     /// The users with a password.
     pub(super) users: Vec<String>,
+    /// The users without one.
+    pub(super) open_users: Vec<String>,
 }
 
 /// `host` overrides the address of this Sentinel. No error repeats a line, because it may hold a password.
@@ -71,6 +78,7 @@ impl Setup {
                     name: name.to_owned(),
                     instances: vec![endpoint(host, port)?],
                     settings: Settings::new(),
+                    renamed: BTreeSet::new(),
                 });
             }
             [
@@ -81,6 +89,11 @@ impl Setup {
                 port,
             ] => {
                 add(&mut self.find(name)?.instances, endpoint(host, port)?);
+            }
+            // Sentinel marks an address that another Sentinel has taken over by the port 0.
+            ["sentinel", "known-sentinel", _, _, "0", ..] | [] => {}
+            ["sentinel", "rename-command", name, usual, _] => {
+                self.find(name)?.renamed.insert(usual.to_uppercase());
             }
             ["sentinel", "known-sentinel", _, host, port, ..] => {
                 add(&mut self.sentinels, endpoint(host, port)?)
@@ -99,17 +112,26 @@ impl Setup {
                     .settings
                     .insert(key.to_owned(), owned(&words[3..]));
             }
-            ["user", name, ref rules @ ..] => {
-                if rules.contains(&"on") && rules.iter().any(|it| it.starts_with(['>', '#'])) {
-                    self.users.push(name.to_owned());
-                }
-            }
+            ["user", name, ref rules @ ..] => self.take_user(name, rules),
             ["sentinel", key, ref rest @ ..] | [key, ref rest @ ..] => {
                 self.settings.insert(key.to_owned(), owned(rest));
             }
-            [] => {}
         }
         Ok(())
+    }
+
+    fn take_user(&mut self, name: &str, rules: &[&str]) {
+        if rules.contains(&"on") && rules.iter().any(|it| it.starts_with(['>', '#'])) {
+            self.users.push(name.to_owned());
+        } else if rules.contains(&"on") && rules.contains(&"nopass") {
+            self.open_users.push(name.to_owned());
+        }
+    }
+
+    /// Whether clients need no password, although a user with one exists.
+    pub(super) fn is_half_open(&self) -> bool {
+        let is_open = self.open_users.iter().any(|it| it == "default");
+        is_open && self.get("requirepass").is_none() && !self.users.is_empty()
     }
 
     fn find(&mut self, name: &str) -> Result<&mut Monitored, String> {

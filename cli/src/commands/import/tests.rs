@@ -64,6 +64,28 @@ fn tenure_accepts_every_file() {
     }
 }
 
+#[test]
+fn the_live_sentinels_decide_which_instances_exist() {
+    let at = |text: &str, is_up| (tenure_core::Endpoint::new(text).unwrap(), is_up);
+    let mut view = tenure_redis::SentinelView {
+        primary: at("10.0.0.11:6379", true),
+        replicas: vec![at("10.0.0.12:6379", true), at("10.0.0.11:6380", false)],
+        sentinels: vec![at("10.0.0.2:26380", false)],
+    };
+    let mut setup = parse(CONF, None).unwrap();
+    let notes = super::live::apply(&mut setup, 0, &[view.clone()]).unwrap();
+    assert_eq!(notes.len(), 2, "{notes:?}");
+    let imported = files::of(&setup, "site-1");
+    let notes = imported.notes.concat();
+    assert!(notes.contains("my-master --on node-10-0-0-11"), "{notes}");
+    assert!(notes.contains("My_Master has one replica"), "{notes}");
+    assert!(!imported.files[1].text.contains("addresses"));
+
+    let first = view.clone();
+    view.primary = at("10.0.0.12:6379", true);
+    assert!(super::live::apply(&mut setup, 0, &[first, view]).is_err());
+}
+
 proptest! {
     #[test]
     fn garbage_is_refused_or_becomes_toml(text in garbled_text(Just(CONF.to_owned()).boxed())) {
