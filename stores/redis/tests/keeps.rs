@@ -8,7 +8,7 @@ use tenure_core::{Epoch, Health};
 
 use super::client::Reply;
 use super::server::Server;
-use super::setup::{BOUND, Group, PLAIN, driver, following, lead, see, see_linked};
+use super::setup::{BOUND, Group, PLAIN, driver, following, lead, position, see, see_linked};
 
 fn setting(server: &Server, name: &str) -> String {
     let Reply::Many(pair) = server.client().ask(&["CONFIG", "GET", name]) else {
