@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 
 use super::setup::shown;
 use super::site::{Site, eventually};
+use crate::stores::conformance::Conforms as _;
 
 const WAITING: u64 = 10;
 /// The agent needs longer to end this many connections than MariaDB needs to answer them.
@@ -188,4 +189,35 @@ pub async fn two_replicas_are_copied_from_a_primary_whose_commits_wait_for_them(
         .expect("both are copied");
     load.acknowledged(200).await;
     site.finish(load).await;
+}
+
+async fn the_successor_fences_a_primary_whose_agent_is_gone(dialect: Dialect) {
+    let mut site = Site::of_store(dialect).await;
+    site.decide_by(|it| it.agent_grace = tenure_core::Millis(2_000))
+        .await;
+    let (primary, epoch) = site.primary().await;
+    let (address, load) = (site.address(primary), site.busy().await);
+    let connected =
+        tokio::spawn(async move { link::tell(address, WRITER, &["DO SLEEP(600)"]).await });
+    site.drop_agent(primary);
+    let (_, next) = site.serves_after(epoch).await;
+    let is_fenced = async || {
+        (!site.stores[&primary].truth().await.takes_writes && connected.is_finished()).then_some(())
+    };
+    eventually("a fence, and the end of a client", is_fenced).await;
+    site.start_agent(primary).await;
+    site.rejoined(&site.receipt(next).await).await;
+    site.finish(load).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn the_successor_fences_mariadb() {
+    the_successor_fences_a_primary_whose_agent_is_gone(Dialect::MariaDb).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "nightly; needs mysqld"]
+async fn the_successor_fences_mysql() {
+    the_successor_fences_a_primary_whose_agent_is_gone(Dialect::MySql).await;
 }

@@ -4,7 +4,6 @@ use tenure_core::{Cause, Completeness, FenceProof, Millis, Phase};
 use testkit::failover::moment::Moment;
 use testkit::small_disk::SmallDisk;
 
-use super::conformance::Conforms;
 use super::load::Load;
 use super::site::{Kind, Plan, Site, rounds};
 
@@ -101,8 +100,8 @@ pub async fn an_agent_that_is_back_within_its_grace_moves_nothing<S: Kind>(mut s
     site.finish(load).await;
 }
 
-/// This primary acknowledges nothing once its replicas have detached. Its successor's agent then fences it.
-pub async fn a_primary_whose_agent_stays_away_is_replaced<S: Conforms>(mut site: Site<S>) {
+/// This primary acknowledges nothing once its replicas have detached, even before anybody fences it.
+pub async fn a_primary_whose_agent_stays_away_is_replaced<S: Kind>(mut site: Site<S>) {
     const GRACE: Millis = Millis(3_000);
     site.decide_by(|it| it.agent_grace = GRACE).await;
     let load = site.busy().await;
@@ -118,8 +117,6 @@ pub async fn a_primary_whose_agent_stays_away_is_replaced<S: Conforms>(mut site:
         assert!(account.timeline[&Phase::Detected] >= GRACE, "{account:?}");
         assert!(matches!(account.fence, FenceProof::LeaseOver { .. }));
         load.acknowledged(200).await;
-        let is_fenced = async || (!site.stores[&primary].truth().await.takes_writes).then_some(());
-        site.until("a fence by the successor", is_fenced).await;
         site.start_agent(primary).await;
         site.rejoined(&receipt).await;
         assert_eq!(beside.accepted_since(deposed), 0, "beside its successor");
