@@ -328,7 +328,7 @@ pub(super) async fn transfer(
             "server {to} is not a voter of this group: `tenure raft status` lists the voters"
         )));
     }
-    if !consensus.links().is_up(to.0) {
+    if !consensus.links().comes_up(to.0).await {
         return Err(MembershipError::Invalid(format!(
             "server {to} cannot be reached, so it cannot take over: start it, or choose another voter"
         )));

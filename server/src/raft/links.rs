@@ -20,6 +20,10 @@ use crate::lock;
 /// Time limit for asking the leader for a read index.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Twice the longest pause between two attempts to connect.
+const UP_WITHIN: Duration = Duration::from_secs(1);
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
 /// This server's links to the other servers.
 pub(crate) struct Links {
     pub(crate) peers: Arc<Peers>,
@@ -95,6 +99,17 @@ impl Links {
     pub(crate) fn is_up(&self, target: u64) -> bool {
         let links = lock(&self.links);
         links.get(&target).is_some_and(|link| link.is_up())
+    }
+
+    /// Whether the stream to a server is open, or opens soon. A server that has just started is still known as down
+    /// until the pause after the last attempt ends.
+    pub(crate) async fn comes_up(&self, target: u64) -> bool {
+        let up = async {
+            while !self.is_up(target) {
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+        };
+        tokio::time::timeout(UP_WITHIN, up).await.is_ok()
     }
 
     /// The highest feature level that a server supports. None for another server while no stream to it is
