@@ -53,7 +53,10 @@ async fn a_switchover_is_aborted_if_the_candidate_stalls_and_refused_if_it_lags(
 }
 
 /// Increments until the connection fails. Returns how often that was answered, and the failure.
-async fn count_up(mut connection: redis::aio::MultiplexedConnection) -> (i64, redis::RedisError) {
+async fn count_up(
+    mut connection: redis::aio::MultiplexedConnection,
+    pace_ms: u64,
+) -> (i64, redis::RedisError) {
     let mut count = 0;
     loop {
         match redis::cmd("INCR")
@@ -64,7 +67,7 @@ async fn count_up(mut connection: redis::aio::MultiplexedConnection) -> (i64, re
             Ok(()) => count += 1,
             Err(error) => return (count, error),
         }
-        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        tokio::time::sleep(std::time::Duration::from_millis(pace_ms)).await;
     }
 }
 
@@ -76,9 +79,13 @@ async fn plain_clients_see_only_a_close_and_no_write_is_left_in_doubt() {
     for _ in 0..rounds(3) {
         let (primary, epoch) = site.primary().await;
         let mut writers = Vec::new();
-        for _ in 0..4 {
+        // The slow ones send their write only after the fence.
+        for pace_ms in [1, 10, 20, 40] {
             let connection = testkit::redis::link::patient(site.address(primary)).await;
-            writers.push(tokio::spawn(count_up(connection.expect("a connection"))));
+            writers.push(tokio::spawn(count_up(
+                connection.expect("a connection"),
+                pace_ms,
+            )));
         }
         site.settled().await;
         site.switchover(None).await.expect("moved");

@@ -85,6 +85,7 @@ impl RestartFence {
         lines: &mut Lines,
         process: Option<LocalProcess>,
         file: &str,
+        counts_replicas: bool,
     ) -> Restart {
         let known = self.disk.look(process.as_ref(), file).await;
         let Restart::Unfenced(why) = &known else {
@@ -93,7 +94,8 @@ impl RestartFence {
         if file.is_empty() || self.on_restart == OnRestart::Leave {
             return known;
         }
-        if self.is_rewrite_due(lines).await {
+        // A file from the time of an orderly fence would have no fence.
+        if counts_replicas && self.is_rewrite_due(lines).await {
             let result = rewrite(lines).await;
             let count = times_written(lines).await;
             let now = Instant::now();

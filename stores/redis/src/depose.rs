@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use redis::Pipeline;
 use tenure_agent::driver::store::Deposing;
+use tokio::time::sleep;
 
-use super::FENCED;
 use super::answer::{Answers, commands};
 use super::connection::{Connection, Connector, StoreError};
+use super::facts::Status;
 use super::lines::Lines;
+use super::pause::Pause;
 
 /// `history` is the replication id of the reign that has ended. The task leaves any other alone. `fence` are the commands
 /// of a whole fence.
@@ -34,31 +36,49 @@ pub(crate) fn start(
 
 async fn depose(lines: &Lines, history: &str, fence: &Pipeline) -> Result<bool, StoreError> {
     // The claim would disturb an agent that is at work there. So look first.
-    if !still_reigns(&mut lines.connector.open().await?, history, lines.within).await? {
+    let mut conn = lines.connector.open().await?;
+    let mut found = read(&mut conn, history, lines.within).await?;
+    if found == Former::Still {
+        sleep(Pause::Still.patience() * 2).await;
+        found = read(&mut conn, history, lines.within).await?;
+    }
+    if found == Former::Ended {
         return Ok(false);
     }
     // Its own agent must claim the connection for steps before it promotes the instance again. That closes this one. So
     // a late fence cannot hit a later reign.
     let (mut conn, _) = lines.claim(lines.within).await?;
-    if !still_reigns(&mut conn, history, lines.within).await? {
+    if read(&mut conn, history, lines.within).await? == Former::Ended {
         return Ok(false);
     }
     let answers = Answers::new(fence, conn.ask(fence, lines.within).await?);
     answers.all_done().map(|()| true).map_err(refused)
 }
 
-async fn still_reigns(
+#[derive(PartialEq, Eq)]
+enum Former {
+    Reigns,
+    /// Its writers are paused. If its agent has died in the switchover, they would wait for ever.
+    Still,
+    Ended,
+}
+
+async fn read(
     conn: &mut Connection,
     history: &str,
     within: Duration,
-) -> Result<bool, StoreError> {
-    let pipe = commands(&["INFO replication", "CONFIG GET min-replicas-to-write"]);
-    let answers = Answers::new(&pipe, conn.ask(&pipe, within).await?);
-    let (now, acks) = (
-        answers.replication(0).map_err(refused)?,
-        answers.parameter(1).map_err(refused)?,
-    );
-    Ok(now.upstream.is_none() && now.track.history == history && acks != FENCED)
+) -> Result<Former, StoreError> {
+    let pipe = Status::asking();
+    let now =
+        Status::read(&Answers::new(&pipe, conn.ask(&pipe, within).await?)).map_err(refused)?;
+    Ok(match () {
+        () if now.replication.upstream.is_some() || now.replication.track.history != history => {
+            Former::Ended
+        }
+        () if !now.is_fenced() => Former::Reigns,
+        () if now.get("min-replicas-max-lag") == "0" => Former::Still,
+        () => Former::Ended,
+    })
 }
 
 fn refused(why: impl ToString) -> StoreError {

@@ -18,10 +18,11 @@ use super::info::{
 };
 use super::members::{Attachments, Members, clients};
 use super::old_clients::OldClients;
+use super::pause::Pause;
 use super::probe::KEY_PREFIX;
 use super::received::Received;
 use super::tail::Tail;
-use super::{CLOSED, EARLY_FOR, FENCED, Redis};
+use super::{CLOSED, FENCED, Redis};
 
 /// The sections of `INFO` that each reading has, in this order.
 const SECTIONS: [&str; 6] = [
@@ -262,8 +263,8 @@ pub(crate) struct Facts {
     pub(crate) is_managed: bool,
     /// Whether the process was restarted, and is not fenced yet.
     pub(crate) is_fence_due: bool,
-    /// Whether its promotion still pauses writers.
-    pub(crate) is_early: bool,
+    /// The pause that the agent has not ended, and whether it may go on.
+    pub(crate) paused: Option<(Pause, bool)>,
 }
 
 impl Facts {
@@ -291,11 +292,19 @@ impl Facts {
         }
     }
 
-    /// Whether the instance refuses every write, also as a primary.
+    pub(crate) fn is_early(&self) -> bool {
+        matches!(self.paused, Some((Pause::Early, _)))
+    }
+
+    pub(crate) fn is_still(&self) -> bool {
+        self.paused == Some((Pause::Still, true))
+    }
+
+    /// Whether the instance refuses or pauses every write, also as a primary.
     pub(crate) fn refuses_writes(&self) -> bool {
         let own = &self.own;
         own.is_fenced()
-            && own.get("min-replicas-max-lag") != "0"
+            && (own.get("min-replicas-max-lag") != "0" || self.is_still())
             && own.get("replica-read-only") == "yes"
     }
 
@@ -322,11 +331,6 @@ impl Redis {
             .run_number(self.journal.notes().run.as_deref())
     }
 
-    /// For how long the promotion has paused writers. None if it does not any more.
-    pub(crate) fn early_for(&self) -> Option<Duration> {
-        Some(self.paused_at?.elapsed()).filter(|paused| *paused < EARLY_FOR)
-    }
-
     /// Puts the notes beside a reading. Counts a loss if the replica lacks writes that it had received.
     pub(crate) fn facts(&mut self, own: Status) -> Facts {
         let notes = self.journal.notes();
@@ -351,7 +355,9 @@ impl Redis {
             },
             is_managed: self.supervisor.managed,
             is_fence_due: self.supervisor.fence_due,
-            is_early: self.early_for().is_some(),
+            paused: self
+                .paused
+                .map(|(pause, since)| (pause, since.elapsed() < pause.patience())),
         }
     }
 

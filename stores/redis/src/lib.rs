@@ -11,7 +11,7 @@
 //!   listens. No replica can attach to it then. Redis also disconnects clients that wait for an
 //!   acknowledgement.
 //! * **Switchover.** Most applications end at an error, but connect again after a close. So writers stay paused at the
-//!   old primary until their connections end, and at the new one until it has its replicas.
+//!   old primary until their connections end, and at the new one until it has its replicas (`pause.rs`).
 //! * **Position.** A position is a replication id and an offset. A detached replica keeps both, because it
 //!   becomes a replica of nowhere. `REPLICAOF NO ONE` would give it a new replication id.
 //! * **Addresses.** Each replica announces the address that the service has for it (`replica-announce-ip` and
@@ -50,6 +50,7 @@ mod lines;
 mod manual;
 mod members;
 mod old_clients;
+mod pause;
 mod plan;
 mod probe;
 mod received;
@@ -76,6 +77,7 @@ use connection::Connector;
 use facts::{Facts, Notes, Role};
 use lines::Lines;
 pub use manual::settings_table;
+use pause::Pause;
 use plan::Step;
 pub use sentinels::{SentinelView, ask_sentinel};
 use settings::Settings;
@@ -99,9 +101,6 @@ const CLOSED: &str = "tenure-closed";
 /// to run the same command.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// How long a new primary pauses its writers at most, while too few replicas are attached.
-const EARLY_FOR: Duration = Duration::from_millis(500);
-
 /// One instance of Redis.
 struct Redis {
     instance: InstanceAt,
@@ -123,8 +122,8 @@ struct Redis {
     old_clients: Option<old_clients::OldClients>,
     /// After a promotion: the fence of the primary before.
     deposing: Option<Deposing>,
-    /// When a promotion began a pause that the agent has not ended. Redis does not show a pause.
-    paused_at: Option<Instant>,
+    /// The pause that the agent has begun and not ended, and when.
+    paused: Option<(Pause, Instant)>,
     checks: checks::Checks,
 }
 
@@ -161,7 +160,7 @@ impl Redis {
             restart: config_rewrite::RestartFence::new(settings.on_restart),
             old_clients: None,
             deposing: None,
-            paused_at: None,
+            paused: None,
             checks: checks::Checks::default(),
             journal,
             instance,
@@ -256,7 +255,8 @@ impl Store for Redis {
     }
 
     fn look_again_within(&self) -> Option<Duration> {
-        self.early_for().map(|paused| paused / 8)
+        let (pause, since) = self.paused?;
+        (pause == Pause::Early).then(|| since.elapsed() / 8)
     }
 
     fn journal(&mut self) -> &mut Journal<Notes> {

@@ -19,6 +19,7 @@ use super::FENCED;
 use super::facts::{Facts, Fork, Primary};
 use super::history::{compare, has_lost};
 use super::members::Admission;
+use super::pause::Pause;
 use super::tail::Tail;
 
 /// How often one action detaches a replica that keeps reconnecting.
@@ -72,7 +73,8 @@ pub(crate) fn next_step(facts: &Facts, goal: &Goal, attempt: &Attempt<Step>) -> 
             strict,
         } => {
             let acks = if *strict { *write_acks } else { 0 };
-            match is_first || is_replica || own.get("min-replicas-to-write") != acks.to_string() {
+            let needed = if facts.is_early() { 0 } else { acks };
+            match is_first || is_replica || own.get("min-replicas-to-write") != needed.to_string() {
                 true => Next::Step(Step::Promote {
                     epoch: *epoch,
                     acks,
@@ -330,7 +332,8 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
     }
     let mut repairs = Vec::new();
     let acks = facts.notes.as_primary().map(|(_, acks)| acks);
-    if facts.is_early && acks.is_some_and(|acks| facts.own.has_replicas(acks)) {
+    let is_ready = facts.is_early() && acks.is_some_and(|acks| facts.own.has_replicas(acks));
+    if is_ready || facts.paused == Some((Pause::Early, false)) {
         repairs.push(Repair::new("its promotion still pauses writers", Step::Unpause).of_fence());
     }
     if facts.own.is_failing_over {
@@ -387,6 +390,9 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
 
 /// What should be set on the instance in its present role.
 fn wanted_settings(facts: &Facts) -> Vec<(&'static str, String)> {
+    if facts.is_early() || facts.is_still() {
+        return Vec::new();
+    }
     // With 0, Redis would ignore `min-replicas-to-write` and accept every write.
     let mut wanted = vec![("min-replicas-max-lag", facts.terms.max_lag.clone())];
     if facts.own.replication.upstream.is_none() {

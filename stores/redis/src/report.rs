@@ -48,7 +48,7 @@ impl Redis {
             self.supervisor.fence_due |= before.is_some() && self.supervisor.managed;
             // Replicas must not attach to a new process before its agent has checked it. So the agent makes
             // no accounts there yet.
-            self.members = None;
+            (self.members, self.paused) = (None, None);
             self.received.forget();
             self.saving.forget();
             self.journal
@@ -172,6 +172,7 @@ impl Redis {
                     &mut self.lines,
                     self.supervisor.process(),
                     &own.process.file,
+                    own.get("min-replicas-max-lag") != "0",
                 )
                 .await;
             attributes.push(("restart", restart.name().to_owned()));

@@ -15,20 +15,19 @@ use super::depose;
 use super::facts::{Facts, Fork, Notes, Role};
 use super::info::Replication;
 use super::members::clients;
+use super::pause::Pause;
 use super::plan::Step;
 use super::tail::{self, Tail, TailSpec};
-use super::{CLOSED, EARLY_FOR, FENCED, NOWHERE, Redis};
+use super::{CLOSED, FENCED, NOWHERE, Redis};
 
 /// The pause before the agent retries a fence.
 const FENCE_AGAIN_AFTER: Duration = Duration::from_millis(5);
 /// How long one step waits until the tail is saved.
 const SAVE_PATIENCE: Duration = Duration::from_millis(500);
 /// The places of the answers that prove a fence.
-const ACKS: usize = 4;
-const INFO: usize = 5;
+const ACKS: usize = 5;
+const INFO: usize = 6;
 
-/// How long a former primary stays paused, unless it gets its next role sooner.
-const STILL_FOR_MS: u64 = 5_000;
 /// The commands with which a durable proxy or a client waits for replicas.
 const AWAITS_REPLICAS: [&str; 4] = ["spublish", "publish", "wait", "waitaof"];
 /// How many paused writers a fence closes one by one. Redis walks all its clients for each.
@@ -54,6 +53,17 @@ impl Redis {
     #[expect(clippy::too_many_lines, reason = "a table with one row for each step")]
     pub(crate) async fn take(&mut self, step: &Step, facts: &Facts) -> Result<(), DriverError> {
         let mut pipe = Pipeline::new();
+        let replaces_pause = matches!(step, Step::Pause(_) | Step::Unpause | Step::Attach { .. });
+        match (
+            self.paused.filter(|_| replaces_pause),
+            facts.notes.as_primary(),
+        ) {
+            (Some((Pause::Early, _)), Some((_, acks))) => {
+                self.set_acks(&mut pipe, &acks.to_string())
+            }
+            (Some(_), _) => pipe = self.refusing(),
+            (None, _) => {}
+        }
         match step {
             Step::Promote { epoch, acks } => {
                 // After each promotion, the agent gets a new list of members.
@@ -83,14 +93,14 @@ impl Redis {
                         ..Notes::default()
                     }
                 });
+                let is_early = *acks > 0 && facts.own.replication.upstream.is_some();
+                self.paused = is_early.then(|| (Pause::Early, Instant::now()));
                 self.set_acks(&mut pipe, &acks.to_string());
                 pipe.cmd("REPLICAOF").arg("NO").arg("ONE");
                 pipe.cmd("CLIENT").arg("UNPAUSE");
-                // Without this pause, Redis would answer `NOREPLICAS` until its replicas have attached.
-                let is_early = *acks > 0 && facts.own.replication.upstream.is_some();
-                self.paused_at = is_early.then(Instant::now);
                 if is_early {
-                    self.pause(&mut pipe, EARLY_FOR);
+                    self.pause(&mut pipe, Pause::Early.limit());
+                    set(&mut pipe, "min-replicas-to-write", "0");
                 }
             }
             Step::Admit(admission) => {
@@ -110,17 +120,17 @@ impl Redis {
                 return answers.all_done().map_err(without_right);
             }
             Step::Pause(lasting) => {
-                self.paused_at = None;
                 self.pause(&mut pipe, Duration::from_millis(lasting.0));
             }
             Step::Unpause => {
-                (self.supervisor.quiesced_until, self.paused_at) = (None, None);
+                self.supervisor.quiesced_until = None;
                 self.supervisor.probe().forgive();
                 pipe.cmd("CLIENT").arg("UNPAUSE");
             }
             Step::AbortFailover => pipe = commands(&["FAILOVER ABORT"]),
             Step::Detach => detach(&mut pipe),
             Step::Fence => {
+                self.paused = None;
                 let answers = self.lines.send(&self.fencing(Fence::Whole)).await?;
                 return self.proven(&answers).map(drop);
             }
@@ -138,9 +148,8 @@ impl Redis {
                 let Some(theirs) = &facts.primary else {
                     return Ok(());
                 };
-                pipe = self
-                    .attaching(facts, primary, theirs.user.as_deref().unwrap_or(CLOSED))
-                    .await?;
+                let user = theirs.user.as_deref().unwrap_or(CLOSED);
+                self.add_attaching(&mut pipe, facts, primary, user).await?;
                 self.recovery.aim_at(theirs.replication.track.offset);
                 self.resync.begin();
                 self.deposing = None;
@@ -159,7 +168,9 @@ impl Redis {
         self.lines
             .send_to(&facts.own.process.run, &pipe)
             .await?
-            .all_done()
+            .all_done()?;
+        self.paused.take_if(|_| replaces_pause);
+        Ok(())
     }
 
     fn pause(&mut self, pipe: &mut Pipeline, lasting: Duration) {
@@ -205,13 +216,14 @@ impl Redis {
         pipe
     }
 
-    /// The commands that attach the instance. An account gets a new password each time.
-    async fn attaching(
+    /// Adds the commands that attach the instance. An account gets a new password each time.
+    async fn add_attaching(
         &mut self,
+        pipe: &mut Pipeline,
         facts: &Facts,
         primary: &Endpoint,
         user: &str,
-    ) -> Result<Pipeline, DriverError> {
+    ) -> Result<(), DriverError> {
         let shared = &self.settings.replication;
         // The agent would never notice an outdated password, because only Redis logs in with it.
         let _read_again = shared.has_changed();
@@ -225,23 +237,22 @@ impl Redis {
                 .arg(format!(">{secret}"));
             self.lines.ask_primary(primary, &pipe).await?.all_done()?;
         }
-        let mut pipe = Pipeline::new();
         let (own_host, own_port) = host_and_port(&self.instance.endpoint);
-        set(&mut pipe, "masteruser", user);
-        set(&mut pipe, "masterauth", &secret);
-        set(&mut pipe, "replica-announce-ip", &own_host);
-        set(&mut pipe, "replica-announce-port", &own_port.to_string());
+        set(pipe, "masteruser", user);
+        set(pipe, "masterauth", &secret);
+        set(pipe, "replica-announce-ip", &own_host);
+        set(pipe, "replica-announce-port", &own_port.to_string());
         if facts.was_primary() && facts.own.replication.upstream.is_none() {
             // Its paused writers would get `READONLY`.
             pipe.cmd("CLIENT").arg("KILL").arg("TYPE").arg("normal");
         }
         // Redis ignores `REPLICAOF` for the primary that it follows already.
-        detach(&mut pipe);
+        detach(pipe);
         let (host, port) = host_and_port(primary);
         pipe.cmd("REPLICAOF").arg(host).arg(port);
         // A paused replica would apply nothing.
         pipe.cmd("CLIENT").arg("UNPAUSE");
-        Ok(pipe)
+        Ok(())
     }
 
     /// Saves the writes after the fork to a file. With `on_diverged = "hold"` it only counts them.
@@ -292,25 +303,26 @@ impl Redis {
     /// clients know from any failover. It accepts no replicas, and disconnects clients that wait for an
     /// acknowledgement. If an operator makes it a primary by hand, it still refuses writes.
     ///
-    /// In a switchover, the instance stays a primary, and its replicas stay attached. It would refuse writes as a
-    /// primary without replicas does, but it is paused. Otherwise keys would also go on expiring, and these deletions
-    /// would cost a full resync.
+    /// In a switchover, the instance stays a primary, and its replicas stay attached. The fence is then a pause without
+    /// an end, as in Redis's own `FAILOVER`. No key expires in it either; these deletions would cost a full resync.
     fn fencing(&self, fence: Fence) -> Pipeline {
         let mut pipe = self.refusing();
         match fence {
-            Fence::Whole => detach(&mut pipe),
+            Fence::Whole => {
+                detach(&mut pipe);
+                pipe.cmd("CLIENT").arg("KILL").arg("TYPE").arg("replica");
+            }
             Fence::Still => {
-                _ = pipe
-                    .cmd("CLIENT")
+                pipe.cmd("CLIENT")
                     .arg("PAUSE")
-                    .arg(STILL_FOR_MS)
-                    .arg("WRITE")
+                    .arg(millis(Pause::Still.limit()).0)
+                    .arg("WRITE");
+                set(&mut pipe, "min-replicas-max-lag", "0");
             }
         }
         pipe.cmd("CONFIG").arg("GET").arg("min-replicas-to-write");
         pipe.cmd("INFO").arg("replication");
         if fence == Fence::Whole {
-            pipe.cmd("CLIENT").arg("KILL").arg("TYPE").arg("replica");
             pipe.cmd("CLIENT").arg("UNPAUSE");
         }
         pipe
@@ -322,7 +334,7 @@ impl Redis {
     ) -> Result<Option<Position>, DriverError> {
         self.supervisor.probe().turn(None);
         // After this, the former primary may get its role back.
-        (self.members, self.deposing, self.paused_at) = (None, None, None);
+        (self.members, self.deposing, self.paused) = (None, None, None);
         let first = if orderly { Fence::Still } else { Fence::Whole };
         let mut told = self.fence_by_command(first).await;
         if orderly && told.is_ok() && self.let_replicas_confirm().await.is_some() {
@@ -333,6 +345,7 @@ impl Redis {
         }
         match told {
             Ok(own) => {
+                self.paused = orderly.then(|| (Pause::Still, Instant::now()));
                 Ok(own.and_then(|it| it.position(self.journal.notes().as_primary().is_some())))
             }
             Err(failed) => self
@@ -353,7 +366,7 @@ impl Redis {
             blocked.partition(|it| AWAITS_REPLICAS.contains(&it.command.as_str()));
         waiting.first()?;
         // The paused writers would get `NOREPLICAS`.
-        let mut pipe = Pipeline::new();
+        let mut pipe = self.refusing();
         for writer in writers.iter().take(CLOSED_MAX) {
             pipe.cmd("CLIENT").arg("KILL").arg("ID").arg(writer.id);
         }

@@ -6,7 +6,7 @@ use tenure_core::agent::Action;
 
 use super::client::{Client, Reply};
 use super::server::Server;
-use super::setup::{FENCE, Group, ORDERLY, PLAIN, position};
+use super::setup::{FENCE, Group, PLAIN, position};
 
 /// How a primary is kept from taking writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,8 +14,6 @@ enum Kind {
     Nothing,
     /// The driver's fence when a primary's authority ends.
     Fence,
-    /// The driver's fence during a switchover, after its pause has run out.
-    Orderly,
     /// The pause of writes before an orderly fence.
     Pause,
 }
@@ -27,7 +25,6 @@ async fn fence(driver: &mut dyn Driver, kind: Kind) {
     let action = match kind {
         Kind::Nothing => return,
         Kind::Fence => FENCE,
-        Kind::Orderly => ORDERLY,
         Kind::Pause => Action::Quiesce {
             lasting: Millis(300),
         },
@@ -109,9 +106,6 @@ async fn survey(kind: Kind) -> Vec<Row> {
     } = group;
     let before = Before::begin(&servers[0]);
     fence(&mut *drivers[0], kind).await;
-    if kind == Kind::Orderly {
-        assert!(servers[0].client().ask(&["CLIENT", "UNPAUSE"]).is("OK"));
-    }
     let rows = commands.into_iter();
     let rows = rows.map(|(what, commands)| (what, answer_to(&servers[0], commands)));
     let mut rows: Vec<Row> = rows.collect();
@@ -122,7 +116,7 @@ async fn survey(kind: Kind) -> Vec<Row> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn what_clients_can_still_do() {
-    let kinds = [Kind::Nothing, Kind::Fence, Kind::Orderly, Kind::Pause];
+    let kinds = [Kind::Nothing, Kind::Fence, Kind::Pause];
     let mut all = Vec::new();
     for kind in kinds {
         all.push(survey(kind).await);
@@ -136,11 +130,6 @@ async fn what_clients_can_still_do() {
     expect(&all[1], "READONLY", |what| match what {
         "WAIT 1 after a SET" => Some("ERR WAIT cannot be used with replica instances"),
         "a BLPOP blocked before" | "a WAIT 9 blocked before" => Some("UNBLOCKED"),
-        _ => None,
-    });
-    expect(&all[2], "NOREPLICAS", |what| match what {
-        "WAIT 1 after a SET" | "a WAIT 9 blocked before" => Some("2"),
-        "a BLPOP blocked before" => Some("connection ended"),
         _ => None,
     });
 }

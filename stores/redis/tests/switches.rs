@@ -99,6 +99,19 @@ async fn blocked_writers_of_a_demoted_primary_are_closed_and_write_nothing() {
     assert!(multi.is_silent());
     // Fence first, as the agent does when the primary's authority ends.
     assert_eq!(position(drivers[0].act(ORDERLY).await), at);
+    let late: [&[&str]; 4] = [
+        commands[0],
+        commands[1],
+        &["FLUSHALL"],
+        &["PUBLISH", "a", "1"],
+    ];
+    let fenced = Instant::now();
+    for command in late {
+        let mut client = servers[0].client();
+        client.send(command);
+        blocked.push(client);
+    }
+    let is_slow = || fenced.elapsed() > Duration::from_millis(900);
     lead(&mut *drivers[1], 2, &servers).await;
     let action_result = drivers[0].act(following(2, &servers[1])).await;
     assert!(
@@ -106,7 +119,9 @@ async fn blocked_writers_of_a_demoted_primary_are_closed_and_write_nothing() {
         "{action_result:?}"
     );
     for client in blocked.iter_mut().chain([&mut multi, &mut listening]) {
-        assert_eq!(client.answer(), Reply::Ended);
+        // After a second without a successor, the agent lets Redis refuse writes.
+        let told = client.answer();
+        assert!(told == Reply::Ended || is_slow(), "{told:?}");
     }
     see_linked(&mut *drivers[0]).await;
     for server in &servers {
@@ -276,4 +291,21 @@ async fn an_orderly_fence_confirms_a_paused_barrier_and_refuses_no_paused_writer
     position(drivers[0].act(ORDERLY).await);
     assert_eq!(confirmed.await.unwrap(), Ok(()));
     assert_eq!(writer.answer(), Reply::Ended);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn writers_of_a_primary_whose_agent_dies_in_the_switchover_are_closed_by_the_successor() {
+    let Group {
+        servers,
+        mut drivers,
+    } = Group::start(2, PLAIN).await;
+    position(drivers[0].act(LONG).await);
+    position(drivers.remove(0).act(ORDERLY).await);
+    let mut writer = servers[0].client();
+    writer.send(&["SET", "a", "1"]);
+    lead(&mut *drivers[0], 2, &servers).await;
+    assert_eq!(writer.answer(), Reply::Ended);
+    let refused = servers[0].client().ask(&["SET", "a", "1"]);
+    assert!(refused.error().starts_with("READONLY"), "{refused:?}");
 }

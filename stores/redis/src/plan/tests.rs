@@ -76,7 +76,7 @@ fn facts() -> Facts {
         },
         is_managed: true,
         is_fence_due: false,
-        is_early: false,
+        paused: None,
     }
 }
 
