@@ -50,6 +50,19 @@ scenarios!(on_redis, Site::<Redis>::start(), #[ignore = "needs redis-server"], #
 scenarios!(on_mariadb, Site::<Mariadb>::start(), #[ignore = "needs mariadbd"], #[ignore = "needs mariadbd"]);
 scenarios!(on_mysql, Site::of_store(Dialect::MySql), #[ignore = "needs mysqld"], #[ignore = "nightly; needs mysqld"]);
 
+mod released_redis {
+    use super::*;
+    rows! { #[ignore = "needs redis-server"] Site::<Redis>::start().await => scenarios::a_released_service_goes_on_without_tenure, }
+}
+mod released_mariadb {
+    use super::*;
+    rows! { #[ignore = "needs mariadbd"] Site::<Mariadb>::start().await => scenarios::a_released_service_goes_on_without_tenure, }
+}
+mod released_mysql {
+    use super::*;
+    rows! { #[ignore = "nightly; needs mysqld"] Site::of_store(Dialect::MySql).await => scenarios::a_released_service_goes_on_without_tenure, }
+}
+
 /// Makes a module that runs the conformance suite of drivers.
 macro_rules! conformance {
     ($module:ident, $store:ty, $dialect:expr, #[$tier:meta]) => {

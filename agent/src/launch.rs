@@ -108,6 +108,25 @@ impl Launch {
         }
     }
 
+    /// Gives this node's instance of a service back to the operator, as [`Driver::release`] says. Starts no agent.
+    ///
+    /// # Errors
+    /// [`Error`] if an agent runs in this folder, the service is not configured, or the store refuses. A retry is safe.
+    pub async fn release(mut self, service: &ServiceName) -> Result<Vec<String>, Error> {
+        let failed = |why: String| Error::Driver {
+            service: service.clone(),
+            why,
+        };
+        let driver = self.drivers()?.remove(service);
+        let mut driver =
+            driver.ok_or_else(|| failed("the agent's file does not name it".to_owned()))?;
+        let _locked = Folder::open(self.config.state_dir())?;
+        driver
+            .release()
+            .await
+            .map_err(|why| failed(why.to_string()))
+    }
+
     /// Refuses a loopback endpoint in a cluster of several machines. Every other agent would take its own store for this
     /// one, and make that store follow itself.
     fn check_endpoints(&self) -> Result<(), Error> {

@@ -23,6 +23,9 @@ SIGTERM or SIGINT stops the agent as `on_stop` in the configuration says. The de
 the node's primaries away first. SIGUSR2 stops the agent for an upgrade and leaves every instance as it is.
 Start the new version within the cluster's agent_grace. A second signal ends the agent at once and leaves
 every instance as it is.
+To move a service out of Tenure, pause it. Then, on the primary's node first and on each other node: stop
+the agent with SIGUSR2, and run `tenure agent --release SERVICE`. docs/operating.md has the details.
+
 Exit codes: 0 stopped, 2 the agent could not start or failed, 3 the configuration is invalid.
 
 Example:
@@ -31,6 +34,9 @@ Example:
 pub struct AgentArgs {
     #[command(flatten)]
     config: ConfigArgs,
+    /// Undo the agent's settings at this node's instance of a service, and exit; the agent must be stopped
+    #[arg(long, value_name = "SERVICE", conflicts_with = "check")]
+    release: Option<tenure_core::ServiceName>,
     #[command(flatten)]
     daemon: DaemonArgs,
 }
@@ -46,6 +52,18 @@ pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, Failure> {
     if args.config.check {
         crate::output::remark(&format!(
             "{}: keys and values are valid; the login and the data are read only at a start",
+            file.display()
+        ));
+        return Ok(Exit::Ok);
+    }
+    if let Some(service) = &args.release {
+        let said = Launch::new(config)
+            .release(service)
+            .await
+            .map_err(failure)?;
+        said.iter().for_each(|it| crate::output::remark(it));
+        crate::output::remark(&format!(
+            "{service} is released here: remove it from {} before you start the agent again",
             file.display()
         ));
         return Ok(Exit::Ok);

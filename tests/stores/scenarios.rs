@@ -169,3 +169,19 @@ pub async fn the_disk_fills<S: Kind>(plan: Plan, mib: u32, causes: &[Cause]) {
     load.acknowledged(300).await;
     site.finish(load).await;
 }
+
+/// Node 1 is the primary, and comes first.
+pub async fn a_released_service_goes_on_without_tenure<S: Kind>(mut site: Site<S>) {
+    let (primary, _) = site.primary().await;
+    let load = Load::<S>::at(site.address(primary));
+    load.acknowledged(100).await;
+    site.decide_by(|it| it.agent_grace = Millis(600_000)).await;
+    for node in super::site::ALL {
+        site.stop_agent(node).await;
+        site.release(node).await;
+    }
+    site.servers.stop_all().await;
+    load.acknowledged(200).await;
+    assert_eq!(load.lost_at(site.address(primary)).await, [].into());
+    site.all_alike().await;
+}

@@ -235,6 +235,17 @@ impl<S: Kind> Site<S> {
         self.launch_agent(node, config).await;
     }
 
+    /// Gives a node's store back. Its agent must be stopped.
+    pub async fn release(&self, node: u64) {
+        let table = self.stores[&node].agent_config(S::SERVICE) + &self.plan.agent;
+        let config = self.agent_config(node).parse(&table);
+        let released = self.stores[&node]
+            .launch(config)
+            .release(&self.service)
+            .await;
+        released.expect("released");
+    }
+
     /// Kills the agents of these nodes, and then starts them.
     pub async fn restart_agents(&mut self, nodes: &[u64]) {
         nodes.iter().for_each(|node| self.drop_agent(*node));

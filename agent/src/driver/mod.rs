@@ -53,6 +53,15 @@ pub trait Driver: Send {
     /// Says whether the node is in maintenance. There a driver keeps the fence, and repairs nothing else.
     fn set_maintenance(&mut self, _in_maintenance: bool) {}
 
+    /// Undoes the agent's settings, and leaves the instance in its present role. No agent runs meanwhile. Returns
+    /// sentences on what was done, and on what is left for the operator.
+    ///
+    /// # Errors
+    /// [`DriverError`]. A retry is safe.
+    fn release(&mut self) -> DriverFuture<'_, Result<Vec<String>, DriverError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     /// The longest pause before the next observation, while clients wait for something that only an observation shows.
     fn look_again_within(&self) -> Option<std::time::Duration> {
         None

@@ -239,6 +239,14 @@ pub trait Store: Send + 'static {
     /// As [`Driver::presence`].
     fn presence(&mut self) -> PresenceWatch;
 
+    /// As [`Driver::release`].
+    ///
+    /// # Errors
+    /// As there.
+    fn release(&mut self) -> impl Future<Output = Result<Vec<String>, DriverError>> + Send {
+        async { Ok(Vec::new()) }
+    }
+
     /// As [`Driver::look_again_within`].
     fn look_again_within(&self) -> Option<Duration> {
         None
@@ -461,6 +469,10 @@ impl<S: Store> Driver for Reconciler<S> {
 
     fn look_again_within(&self) -> Option<Duration> {
         self.store.look_again_within()
+    }
+
+    fn release(&mut self) -> DriverFuture<'_, Result<Vec<String>, DriverError>> {
+        Box::pin(self.store.release())
     }
 
     fn probe_times(&mut self) -> Option<ProbeTimes> {

@@ -55,6 +55,8 @@ pub(crate) struct Notes {
     /// GTIDs that this process had some seconds ago.
     pub(crate) had: String,
     pub(crate) verdict: Verdict,
+    #[serde(default)]
+    pub(crate) former: super::release::Former,
 }
 
 impl Notes {

@@ -54,6 +54,7 @@ mod process;
 mod read;
 mod reclone;
 mod relay_log;
+mod release;
 mod report;
 mod run;
 mod scheduled_events;
@@ -219,6 +220,10 @@ impl Store for Mysql {
 
     async fn report(&mut self, facts: Facts, in_maintenance: bool) -> Observation {
         self.observation(&facts, in_maintenance).await
+    }
+
+    async fn release(&mut self) -> Result<Vec<String>, DriverError> {
+        self.give_back().await
     }
 
     fn journal(&mut self) -> &mut Journal<Notes> {

@@ -83,6 +83,9 @@ impl Mysql {
     async fn answered(&mut self, own: Status, in_maintenance: bool) -> Facts {
         self.supervisor.note_running();
         self.note_process(&own);
+        if let Some(former) = own.semi.former().filter(|_| !self.supervisor.managed) {
+            self.journal.note(|notes| notes.former = former);
+        }
         if self.has_new_data(&own) {
             self.note_new_data();
         }

@@ -2,6 +2,7 @@
 
 use super::connection::{Row, Statement};
 use super::dialect::Dialect;
+use super::release::Former;
 
 /// In milliseconds: the longest timeout that both dialects accept.
 const SEMI_TIMEOUT: u64 = 4_294_967_295;
@@ -87,6 +88,24 @@ impl SemiSync {
         format!(
             "SET GLOBAL rpl_semi_sync_{}_enabled = {on}",
             self.plugins.1.unwrap_or(NEW).1
+        )
+    }
+
+    /// The operator's settings. None without a plug-in, or if an earlier agent has made them.
+    pub(crate) fn former(&self) -> Option<Former> {
+        (self.plugins.0.is_some() && self.timeout < SEMI_TIMEOUT).then_some(Former {
+            enabled: self.enabled,
+            timeout: self.timeout,
+            acknowledges: self.acknowledges,
+        })
+    }
+
+    pub(crate) fn restoring(&self, former: Former) -> String {
+        let timeout = self.source(&format!("timeout = {}", former.timeout));
+        let enabled = self.source(&format!("enabled = {}", u8::from(former.enabled)));
+        format!(
+            "{timeout}; {enabled}; {}",
+            self.replica(former.acknowledges.into())
         )
     }
 

@@ -4,6 +4,7 @@
 //! The last line on a parameter wins, so the agent adds the missing lines at the end. `CONFIG REWRITE` or an
 //! operator can remove them again. So each observation of the instance checks whether the file has changed.
 
+use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
@@ -13,6 +14,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use super::account::PREFIX;
 use super::{FENCED, NOWHERE};
 use tenure_agent::driver::pid::LocalProcess;
 
@@ -21,6 +23,8 @@ const AGAIN_AFTER: Duration = Duration::from_secs(10);
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// The parameter that refuses every write when it is [`FENCED`].
 const FENCE: &str = "min-replicas-to-write";
+
+const HEADING: &str = "# By the agent of Tenure: without its agent, this instance takes no writes.";
 
 /// How the instance will start if it is started without its agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -189,12 +193,92 @@ fn check(path: &Path, writes: bool) -> io::Result<(Restart, bool)> {
     }
 }
 
-/// Replaces the file as a whole. An append to a full disk would leave half a line, and Redis would not start again.
 fn append(path: &Path, old: &[u8], missing: &[String]) -> io::Result<()> {
-    let block = format!(
-        "\n# By the agent of Tenure: without its agent, this instance takes no writes.\n{}\n",
-        missing.join("\n")
+    let block = format!("\n{HEADING}\n{}\n", missing.join("\n"));
+    replace(path, old, &[old, block.as_bytes()].concat())
+}
+
+/// Takes the agent's lines out of the file, and makes it name this primary and these settings. The error follows the
+/// file's name in a sentence.
+pub(crate) fn clean(
+    process: Option<&LocalProcess>,
+    file: &str,
+    primary: Option<(&str, u16)>,
+    settings: &BTreeMap<&str, String>,
+) -> Result<(), String> {
+    let path = path(process, file)?;
+    let old = std::fs::read(&path).map_err(|why| format!("cannot be read: {why}"))?;
+    let new = cleaned(&old, primary, settings);
+    match new == old {
+        true => Ok(()),
+        false => replace(&path, &old, &new).map_err(|why| format!("cannot be changed: {why}")),
+    }
+}
+
+fn cleaned(old: &[u8], primary: Option<(&str, u16)>, settings: &BTreeMap<&str, String>) -> Vec<u8> {
+    let mut wanted: BTreeMap<&str, Option<String>> = BTreeMap::new();
+    wanted.insert(
+        "replicaof",
+        primary.map(|(host, port)| format!("{host} {port}")),
     );
+    wanted.extend(
+        settings
+            .iter()
+            .map(|(name, value)| (*name, (!value.is_empty()).then(|| quoted(value)))),
+    );
+    let (mut kept, mut found, mut in_block) = (Vec::<&[u8]>::new(), Vec::new(), false);
+    for line in old.split_inclusive(|byte| *byte == b'\n') {
+        let text = String::from_utf8_lossy(line);
+        let (key, value) = text
+            .trim()
+            .split_once(char::is_whitespace)
+            .unwrap_or_default();
+        let key = key.to_ascii_lowercase().replace("slave", "replica");
+        in_block =
+            text.trim() == HEADING || (in_block && self::wanted().any(|it| it == text.trim()));
+        if text.trim() == HEADING {
+            kept.pop_if(|it| it.trim_ascii().is_empty());
+        }
+        let bare = |it: &str| it.trim().trim_matches(['"', '\'']).to_owned();
+        // `CONFIG REWRITE` moves the agent's values out of its block, and saves the replicas' accounts.
+        let is_right = wanted
+            .get(key.as_str())
+            .is_none_or(|it| it.as_deref().map(bare) == Some(bare(value)));
+        if !in_block && is_right && !(key == "user" && value.starts_with(PREFIX)) {
+            kept.push(line);
+            found.push(key);
+        }
+    }
+    let mut new = kept.concat();
+    let is_default = |name: &str| super::release::is_default(name, settings);
+    for (name, value) in wanted
+        .iter()
+        .filter(|(name, _)| !found.iter().any(|it| it == *name) && !is_default(name))
+    {
+        let gap = if new.is_empty() || new.ends_with(b"\n") {
+            ""
+        } else {
+            "\n"
+        };
+        new.extend(
+            value
+                .iter()
+                .flat_map(|value| format!("{gap}{name} {value}\n").into_bytes()),
+        );
+    }
+    new
+}
+
+/// A value as one word of the file.
+fn quoted(value: &str) -> String {
+    match value.bytes().all(|it| it.is_ascii_alphanumeric()) {
+        true => value.to_owned(),
+        false => format!("\"{}\"", value.as_bytes().escape_ascii()),
+    }
+}
+
+/// Replaces the file as a whole. An append to a full disk would leave half a line, and Redis would not start again.
+fn replace(path: &Path, old: &[u8], content: &[u8]) -> io::Result<()> {
     let about = std::fs::symlink_metadata(path)?;
     if !about.is_file() {
         return Err(io::Error::other("it is a link"));
@@ -211,7 +295,7 @@ fn append(path: &Path, old: &[u8], missing: &[String]) -> io::Result<()> {
             .open(&new)?;
         fchown(&file, Some(about.uid()), Some(about.gid()))?;
         file.set_permissions(about.permissions())?;
-        file.write_all(&[old, block.as_bytes()].concat())?;
+        file.write_all(content)?;
         file.sync_all()?;
         if std::fs::read(path)? != old {
             return Err(io::Error::other("somebody else has just changed it"));

@@ -92,6 +92,8 @@ pub(crate) struct Notes {
     /// [`Status::rejected`] for the present data. `CONFIG RESETSTAT` and a restart reset Redis's own count.
     #[serde(default)]
     pub(crate) rejected: u64,
+    #[serde(default)]
+    pub(crate) former: super::release::Former,
 }
 
 impl Notes {

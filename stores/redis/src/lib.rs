@@ -54,6 +54,7 @@ mod pause;
 mod plan;
 mod probe;
 mod received;
+mod release;
 mod relink;
 mod report;
 mod resync;
@@ -252,6 +253,10 @@ impl Store for Redis {
 
     async fn report(&mut self, facts: Facts, in_maintenance: bool) -> Observation {
         with_barrier(self.observation(&facts, in_maintenance).await)
+    }
+
+    async fn release(&mut self) -> Result<Vec<String>, DriverError> {
+        self.give_back().await
     }
 
     fn look_again_within(&self) -> Option<Duration> {

@@ -77,6 +77,9 @@ impl Redis {
             self.journal
                 .note(|notes| (notes.role, notes.fork) = (Some(Role::Replica), None));
         }
+        if !self.supervisor.managed {
+            self.note_former().await;
+        }
         let mut facts = self.facts(own);
         if self.are_attachments_due(&facts) {
             // The next observation retries.

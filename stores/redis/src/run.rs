@@ -90,6 +90,7 @@ impl Redis {
                         run,
                         role,
                         received,
+                        former: notes.former.clone(),
                         ..Notes::default()
                     }
                 });

@@ -16,6 +16,7 @@ mod old_clients;
 mod permits;
 mod probes;
 mod rejoins;
+mod releases;
 mod restarts;
 mod returns;
 mod roles;

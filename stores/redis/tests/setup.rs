@@ -119,6 +119,10 @@ impl Group {
             .iter()
             .map(|server| driver(server, settings))
             .collect();
+        Self::by(servers, drivers).await
+    }
+
+    pub async fn by(servers: Vec<Server>, drivers: Vec<Box<dyn Driver>>) -> Self {
         let mut group = Self { servers, drivers };
         lead(&mut *group.drivers[0], 1, &group.servers).await;
         for index in 1..group.servers.len() {

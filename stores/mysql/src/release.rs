@@ -1,0 +1,89 @@
+//! Gives an instance back to the operator. A replica goes on with its account, which needs no agent.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tenure_agent::driver::DriverError;
+
+use super::Mysql;
+use super::connection::Statement;
+use super::lines::On;
+use super::status::Status;
+
+/// The semi-synchronous settings before the agent's first step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Former {
+    pub(crate) enabled: bool,
+    pub(crate) timeout: u64,
+    pub(crate) acknowledges: bool,
+}
+
+impl Default for Former {
+    /// The defaults of both dialects.
+    fn default() -> Self {
+        Self {
+            enabled: false,
+            timeout: 10_000,
+            acknowledges: false,
+        }
+    }
+}
+
+/// MySQL takes up to a second to stop the thread that reads acknowledgements.
+const RESTORED_WITHIN: Duration = Duration::from_secs(10);
+
+const LEFT: &str = "remove read-only from the primary's option file, and skip-slave-start or skip-replica-start from each \
+     replica's; the accounts tenure-replica-* carry the replication; drop the agent's account and the schema tenure when you like";
+
+impl Mysql {
+    async fn own_status(&mut self) -> Result<Status, DriverError> {
+        let dialect = self.lines.dialect().await;
+        let dialect = dialect.map_err(|trouble| self.lines.about("reading its state", trouble))?;
+        let own = self.lines.status(On::Acting, dialect).await;
+        own.map_err(|trouble| self.lines.about("reading its state", trouble))?
+    }
+
+    pub(crate) async fn give_back(&mut self) -> Result<Vec<String>, DriverError> {
+        self.lines.process = None;
+        let own = self.own_status().await?;
+        let primary = own
+            .replica()
+            .filter(|it| own.read_only && it.has_receiver())
+            .and_then(|it| it.primary());
+        if own.read_only && primary.is_none() {
+            return Err(DriverError::Held(
+                "it is fenced, and follows no primary: start the agent until `tenure status` shows its role".to_owned(),
+            ));
+        }
+        let former = self.journal.notes().former;
+        if let Some(primary) = &primary {
+            let theirs = self.lines.status(On::Other(primary), own.dialect).await;
+            let theirs =
+                theirs.map_err(|trouble| trouble.about(primary, "reading its state"))??;
+            if theirs.semi.gap(1).is_none() && !former.acknowledges {
+                return Err(DriverError::Held(format!(
+                    "the commits of its primary {primary} wait for it: release the primary first"
+                )));
+            }
+        }
+        let mut all = vec![Statement::new(
+            "restoring its former settings",
+            own.semi.restoring(former),
+        )];
+        // A primary that was a replica once would follow its old primary again after a restart.
+        if primary.is_none() && own.replica().is_some() {
+            all.push(Statement::new(
+                "forgetting its old primary",
+                own.dialect.forget_primary().to_owned(),
+            ));
+        }
+        for Statement { what, text } in &all {
+            let done = self.lines.act(text, RESTORED_WITHIN).await;
+            done.map_err(|trouble| self.lines.about(what, trouble))?;
+        }
+        let role = primary.map_or("it stays the primary".to_owned(), |it| {
+            format!("it follows {it} by itself")
+        });
+        Ok(vec![role, LEFT.to_owned()])
+    }
+}
