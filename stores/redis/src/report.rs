@@ -182,22 +182,7 @@ impl Redis {
             remarks.extend(self.restart.warning(restart, &own.process.file));
             attributes.extend(remarks.last().map(|it| ("warning", it.clone())));
         }
-        let has_rejected = facts.notes.rejected > 0;
-        if has_rejected {
-            let said = format!(
-                "it has rejected {} commands of its primary, so it lacks writes and is never promoted: mend the cause \
-                 that its log names, and start it without data",
-                facts.notes.rejected
-            );
-            attributes.push(("warning", said.clone()));
-            remarks.push(said);
-        }
-        if has_rejected || own.get("replica-priority") == "0" {
-            attributes.push(("preference", "0".to_owned()));
-        }
-        if own.get("replica-priority") == "0" {
-            remarks.push("replica-priority is 0, so it is never promoted".to_owned());
-        }
+        add_bars(facts, &mut attributes, &mut remarks);
         let mut seen = self.health(facts, remarks);
         let attributes = attributes
             .into_iter()
@@ -272,6 +257,27 @@ impl Redis {
             note: Note::truncated(&[troubles, remarks].concat().join("; ")),
             attributes: Attributes::default(),
         }
+    }
+}
+
+/// Adds the reasons for which the instance is never promoted.
+fn add_bars(facts: &Facts, attributes: &mut Vec<(&str, String)>, remarks: &mut Vec<String>) {
+    let own = &facts.own;
+    let has_rejected = facts.notes.rejected > 0;
+    if has_rejected {
+        let said = format!(
+            "it has rejected {} commands of its primary, so it lacks writes and is never promoted: mend the cause \
+                 that its log names, and start it without data",
+            facts.notes.rejected
+        );
+        attributes.push(("warning", said.clone()));
+        remarks.push(said);
+    }
+    if has_rejected || own.get("replica-priority") == "0" {
+        attributes.push(("preference", "0".to_owned()));
+    }
+    if own.get("replica-priority") == "0" {
+        remarks.push("replica-priority is 0, so it is never promoted".to_owned());
     }
 }
 
