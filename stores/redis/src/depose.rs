@@ -37,10 +37,13 @@ pub(crate) fn start(
 async fn depose(lines: &Lines, history: &str, fence: &Pipeline) -> Result<bool, StoreError> {
     // The claim would disturb an agent that is at work there. So look first.
     let mut conn = lines.connector.open().await?;
-    let mut found = read(&mut conn, history, lines.within).await?;
+    let found = read(&mut conn, history, lines.within).await?;
     if found == Former::Still {
         sleep(Pause::Still.patience() * 2).await;
-        found = read(&mut conn, history, lines.within).await?;
+        // One that reigns again has got its role back.
+        if read(&mut conn, history, lines.within).await? != Former::Still {
+            return Ok(false);
+        }
     }
     if found == Former::Ended {
         return Ok(false);

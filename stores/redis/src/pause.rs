@@ -5,6 +5,9 @@
 
 use std::time::Duration;
 
+/// Redis must not end these pauses by itself: it would take writes without replicas, or beside its successor.
+pub(crate) const ENDLESS: Duration = Duration::from_secs(100 * 365 * 86_400);
+
 /// Why the agent has paused the instance. Redis does not show a pause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pause {
@@ -20,14 +23,6 @@ impl Pause {
         match self {
             Self::Early => Duration::from_millis(500),
             Self::Still => Duration::from_secs(1),
-        }
-    }
-
-    /// After this time Redis ends the pause by itself. A fence must outlast any absence of the agent.
-    pub(crate) fn limit(self) -> Duration {
-        match self {
-            Self::Early => Duration::from_secs(5),
-            Self::Still => Duration::from_secs(100 * 365 * 86_400),
         }
     }
 }

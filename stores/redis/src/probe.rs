@@ -15,6 +15,8 @@ use tenure_agent::driver::store::{CONFIRMED_WITHIN, Outcome, Writer};
 /// The prefix of every probe key.
 pub(crate) const KEY_PREFIX: &str = "tenure:probe:";
 
+/// The name of the probe's connection. Its `WAIT` must not make an orderly fence lift its pause.
+pub(crate) const NAME: &str = "tenure-probe";
 /// Redis checks the timeout of `WAIT` only ten times a second.
 const ANSWER_SPARE: Duration = Duration::from_millis(300);
 
@@ -45,7 +47,10 @@ impl Writer for KeyWriter {
     type Connection = Connection;
 
     async fn connect(&self) -> Result<Connection, StoreError> {
-        self.connector.open().await
+        let mut conn = self.connector.open().await?;
+        let naming = super::answer::commands(&[&format!("CLIENT SETNAME {NAME}")]);
+        conn.ask(&naming, self.connector.within).await?;
+        Ok(conn)
     }
 
     async fn write(&mut self, mut conn: Connection, epoch: Epoch) -> (Outcome, Option<Connection>) {

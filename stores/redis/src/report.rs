@@ -14,6 +14,7 @@ use super::connection::TOO_MANY;
 use super::facts::{Facts, Role, Status};
 use super::info::{Attached, Process};
 use super::members::Members;
+use super::pause::Pause;
 
 /// How often the agent checks the account of each connection while all members are attached. Redis walks
 /// through all its clients for each check.
@@ -48,7 +49,7 @@ impl Redis {
             self.supervisor.fence_due |= before.is_some() && self.supervisor.managed;
             // Replicas must not attach to a new process before its agent has checked it. So the agent makes
             // no accounts there yet.
-            (self.members, self.paused) = (None, None);
+            (self.members, self.paused, self.deposing) = (None, None, None);
             self.received.forget();
             self.saving.forget();
             self.journal
@@ -58,6 +59,9 @@ impl Redis {
             // An earlier agent may have ended during a promotion. The new history of a primary is no loss.
             if own.replication.upstream.is_none() && !own.is_fenced() {
                 self.received.forget();
+            }
+            if !is_another {
+                self.take_pause_over(&own);
             }
             self.find_process(&own.process);
             self.checks
@@ -86,6 +90,17 @@ impl Redis {
             facts.attachments = self.read_attachments().await.ok().flatten();
         }
         facts
+    }
+
+    /// An earlier agent may have ended during an endless pause. The settings show which one.
+    fn take_pause_over(&mut self, own: &Status) {
+        let acks = self.journal.notes().as_primary().map(|(_, acks)| acks);
+        if self.paused.is_some() || own.replication.upstream.is_some() || acks.is_none() {
+            return;
+        }
+        self.supervisor.fence_due |= own.is_fenced() && own.get("min-replicas-max-lag") == "0";
+        let is_early = acks > Some(0) && own.get("min-replicas-to-write") == "0";
+        self.paused = is_early.then(|| (Pause::Early, tokio::time::Instant::now()));
     }
 
     fn are_attachments_due(&mut self, facts: &Facts) -> bool {
@@ -119,6 +134,8 @@ impl Redis {
             return self.supervisor.unseen(self.run_number(), &trouble);
         }
         self.supervisor.note_exit();
+        // The former primary may get its role back now.
+        self.deposing = None;
         self.supervisor.start_if_due().await;
         self.supervisor.exited()
     }

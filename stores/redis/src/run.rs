@@ -11,14 +11,14 @@ use tokio::time::{Instant, sleep};
 
 use super::account::{add_making, fresh_secret, without_right};
 use super::answer::{Answers, commands};
-use super::depose;
 use super::facts::{Facts, Fork, Notes, Role};
 use super::info::Replication;
 use super::members::clients;
-use super::pause::Pause;
+use super::pause::{ENDLESS, Pause};
 use super::plan::Step;
 use super::tail::{self, Tail, TailSpec};
 use super::{CLOSED, FENCED, NOWHERE, Redis};
+use super::{depose, probe};
 
 /// The pause before the agent retries a fence.
 const FENCE_AGAIN_AFTER: Duration = Duration::from_millis(5);
@@ -100,7 +100,9 @@ impl Redis {
                 pipe.cmd("REPLICAOF").arg("NO").arg("ONE");
                 pipe.cmd("CLIENT").arg("UNPAUSE");
                 if is_early {
-                    self.pause(&mut pipe, Pause::Early.limit());
+                    self.pause(&mut pipe, ENDLESS);
+                    self.supervisor.quiesced_until =
+                        Some(Instant::now() + Pause::Early.patience() * 2);
                     set(&mut pipe, "min-replicas-to-write", "0");
                 }
             }
@@ -131,7 +133,7 @@ impl Redis {
             Step::AbortFailover => pipe = commands(&["FAILOVER ABORT"]),
             Step::Detach => detach(&mut pipe),
             Step::Fence => {
-                self.paused = None;
+                (self.paused, self.deposing) = (None, None);
                 let answers = self.lines.send(&self.fencing(Fence::Whole)).await?;
                 return self.proven(&answers).map(drop);
             }
@@ -316,7 +318,7 @@ impl Redis {
             Fence::Still => {
                 pipe.cmd("CLIENT")
                     .arg("PAUSE")
-                    .arg(millis(Pause::Still.limit()).0)
+                    .arg(millis(ENDLESS).0)
                     .arg("WRITE");
                 set(&mut pipe, "min-replicas-max-lag", "0");
             }
@@ -362,7 +364,9 @@ impl Redis {
     async fn let_replicas_confirm(&mut self) -> Option<()> {
         let asking = commands(&["CLIENT LIST TYPE normal"]);
         let list = self.lines.send(&asking).await.ok()?.text(0).ok()?;
-        let blocked = clients(&list).into_iter().filter(|it| it.is_blocked);
+        let blocked = clients(&list)
+            .into_iter()
+            .filter(|it| it.is_blocked && it.name != probe::NAME);
         let (waiting, writers): (Vec<_>, Vec<_>) =
             blocked.partition(|it| AWAITS_REPLICAS.contains(&it.command.as_str()));
         waiting.first()?;

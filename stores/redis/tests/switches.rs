@@ -10,7 +10,8 @@ use tenure_core::{Epoch, Millis, Position};
 
 use super::client::{Client, Reply};
 use super::setup::{
-    BOUND, Group, ORDERLY, PLAIN, endpoint, following, lead, permission, position, see, see_linked,
+    BOUND, Group, ORDERLY, PLAIN, driver, endpoint, following, lead, permission, position, see,
+    see_linked,
 };
 
 const LONG: Action = Action::Quiesce {
@@ -242,7 +243,7 @@ async fn writes_resume_after_a_handover_is_rolled_back() {
     see_linked(&mut *drivers[1]).await;
 }
 
-/// Redis ends the pause by itself after a while. So a slow machine may see the refusal, but never early.
+/// The agent ends the pause in any case after a while. So a slow machine may see the refusal, but never early.
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn a_successor_pauses_its_writers_until_it_has_a_replica() {
@@ -263,8 +264,10 @@ async fn a_successor_pauses_its_writers_until_it_has_a_replica() {
     position(drivers[1].act(permission(&servers)).await);
     drivers[1].observe().await;
     drivers[0].act(following(2, &servers[1])).await.unwrap();
-    drivers[1].observe().await;
-    assert_eq!(drivers[1].look_again_within(), None);
+    while drivers[1].look_again_within().is_some() {
+        assert!(began.elapsed() < BOUND);
+        drivers[1].observe().await;
+    }
     let told = writer.answer();
     assert!(told.is("OK") || began.elapsed() > PAUSE, "{told:?}");
 }
@@ -308,4 +311,43 @@ async fn writers_of_a_primary_whose_agent_dies_in_the_switchover_are_closed_by_t
     assert_eq!(writer.answer(), Reply::Ended);
     let refused = servers[0].client().ask(&["SET", "a", "1"]);
     assert!(refused.error().starts_with("READONLY"), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn a_restarted_agent_ends_the_pause_of_a_move_and_lets_no_write_in() {
+    let strict = Action::Promote {
+        epoch: Epoch(2),
+        write_acks: 1,
+        strict: true,
+    };
+    for (at, action, refusal) in [(0, ORDERLY, "READONLY"), (1, strict, "NOREPLICAS")] {
+        let Group {
+            servers,
+            mut drivers,
+        } = Group::start(2, PLAIN).await;
+        drivers[at].act(action).await.unwrap();
+        let (journal, began) = (
+            servers[at].path().join("agent/redis-server.journal"),
+            Instant::now(),
+        );
+        while !String::from_utf8_lossy(&std::fs::read(&journal).unwrap_or_default())
+            .contains("Primary")
+        {
+            assert!(began.elapsed() < BOUND);
+            tokio::task::yield_now().await;
+        }
+        drivers.clear();
+        let mut writer = servers[at].client();
+        writer.send(&["SET", "a", "1"]);
+        assert!(writer.is_silent());
+        let mut again = driver(&servers[at], PLAIN);
+        again.observe().await;
+        while again.look_again_within().is_some() {
+            assert!(began.elapsed() < BOUND);
+            again.observe().await;
+        }
+        let told = writer.answer();
+        assert!(told.error().starts_with(refusal), "{told:?}");
+    }
 }
