@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tenure_agent::driver::DriverError;
+use tenure_agent::driver::store::DESERTED;
 
 use super::Mysql;
 use super::connection::Statement;
@@ -55,6 +56,9 @@ impl Mysql {
                 "it is fenced, and follows no primary: start the agent until `tenure status` shows its role".to_owned(),
             ));
         }
+        if primary.is_none() && own.semi.enabled && own.semi.clients == 0 {
+            return Err(DriverError::Held(DESERTED.to_owned()));
+        }
         let former = self.journal.notes().former;
         if let Some(primary) = &primary {
             let theirs = self.lines.status(On::Other(primary), own.dialect).await;
@@ -84,6 +88,11 @@ impl Mysql {
         let role = primary.map_or("it stays the primary".to_owned(), |it| {
             format!("it follows {it} by itself")
         });
-        Ok(vec![role, LEFT.to_owned()])
+        let wait = if former.enabled { "on" } else { "off" };
+        Ok(vec![
+            role,
+            format!("its wait for replicas is {wait}"),
+            LEFT.to_owned(),
+        ])
     }
 }

@@ -91,13 +91,13 @@ impl SemiSync {
         )
     }
 
-    /// The operator's settings. None without a plug-in, or if an earlier agent has made them.
+    /// The operator's settings. None without a plug-in.
     pub(crate) fn former(&self) -> Option<Former> {
-        (self.plugins.0.is_some() && self.timeout < SEMI_TIMEOUT).then_some(Former {
+        self.plugins.0.and(Some(Former {
             enabled: self.enabled,
             timeout: self.timeout,
             acknowledges: self.acknowledges,
-        })
+        }))
     }
 
     pub(crate) fn restoring(&self, former: Former) -> String {

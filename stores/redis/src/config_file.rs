@@ -209,6 +209,11 @@ pub(crate) fn clean(
     let path = path(process, file)?;
     let old = std::fs::read(&path).map_err(|why| format!("cannot be read: {why}"))?;
     let new = cleaned(&old, primary, settings);
+    let has_secret = |text: &[u8]| last_word(&String::from_utf8_lossy(text), "masterauth");
+    let is_public = std::fs::metadata(&path).is_ok_and(|it| it.mode() & 0o004 != 0);
+    if is_public && has_secret(&new).is_some_and(|it| Some(it) != has_secret(&old)) {
+        return Err("needs masterauth, and every user may read it (chmod o-r)".to_owned());
+    }
     match new == old {
         true => Ok(()),
         false => replace(&path, &old, &new).map_err(|why| format!("cannot be changed: {why}")),

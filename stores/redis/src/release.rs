@@ -7,7 +7,7 @@ use redis::Pipeline;
 use serde::{Deserialize, Serialize};
 use tenure_agent::driver::DriverError;
 use tenure_agent::driver::pid::LocalProcess;
-use tenure_agent::driver::store::{MARK, endpoint_of, host_and_port};
+use tenure_agent::driver::store::{DESERTED, MARK, endpoint_of, host_and_port};
 use tenure_core::Endpoint;
 use tokio::time::{Instant, sleep};
 
@@ -81,6 +81,10 @@ impl Redis {
             return Err(DriverError::Held(
                 "it is fenced, and follows no primary: start the agent until `tenure status` shows its role".to_owned(),
             ));
+        }
+        let needed = own.get("min-replicas-to-write").parse().unwrap_or(0);
+        if primary.is_none() && !own.has_replicas(needed) {
+            return Err(DriverError::Held(DESERTED.to_owned()));
         }
         let account = match &primary {
             Some(primary) => Some(self.account_at(primary).await?),
