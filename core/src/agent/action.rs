@@ -37,8 +37,8 @@ pub enum Action {
     /// Stop taking writes. This must work in every state of the instance.
     Fence {
         /// True in a switchover. The replicas stay attached, because the successor may still lack the
-        /// last bytes. Clients whose writes are held back stay connected, and learn that their writes
-        /// were not done.
+        /// last bytes. Clients whose writes are held back stay connected, and their writes
+        /// are never done.
         ///
         /// False otherwise. A replica that attaches later could then acknowledge an earlier write, and a waiting
         /// client would count the write as done. So the driver disconnects all replicas and refuses new ones. It
