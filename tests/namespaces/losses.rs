@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_core::{Automation, Cause, ControlLoss, ServiceName};
+use tenure_core::{Automation, Cause, ControlLoss, Millis, ServiceName};
 use testkit::failover::moment::Moment;
 use testkit::seeded::number;
 use testkit::store::Store as _;
@@ -41,16 +41,25 @@ fn leader_and_primary_killed_in_the_same_moment() {
 
 #[test]
 #[ignore = "needs root for namespaces, redis-server"]
-fn an_agent_that_restarts_at_once_is_not_noticed() {
-    run(Wanted::default(), async |mut trial| {
+fn an_agent_that_restarts_within_its_lease_is_not_noticed() {
+    // On a busy machine the start alone can take the default lease of one second. The agent must then fence.
+    let automation = Automation {
+        fast_lease: Millis(4_000),
+        ..Automation::default()
+    };
+    let wanted = Wanted {
+        automation,
+        ..Wanted::default()
+    };
+    run(wanted, async |mut trial| {
         let service = trial.service();
         let settled = trial.settled(&service).await;
         let traffic = Traffic::start(&trial, &service).await;
         let killed = Moment::now();
         trial.nodes[settled.0].agent.kill().expect("killed");
         trial.nodes[settled.0].agent.start().expect("started");
-        // Longer than any lease.
-        tokio::time::sleep(Duration::from_secs(3)).await;
+        // Longer than the lease.
+        tokio::time::sleep(Duration::from_secs(6)).await;
         traffic.acknowledged(150).await;
         assert_eq!(trial.settled(&service).await, settled);
         let seen = traffic.stop(&trial, &service).await;
