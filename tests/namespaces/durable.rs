@@ -3,11 +3,12 @@
 
 mod clients;
 mod oracle;
+mod sentinel;
 
 use std::time::Duration;
 
 use tenure_core::controller::Hold;
-use tenure_core::{Epoch, Note, ServiceName};
+use tenure_core::{Note, ServiceName};
 use testkit::seeded::number;
 use testkit::site::{config::proxy, operator};
 use testkit::store::Store as _;
@@ -18,6 +19,14 @@ use oracle::Finding;
 
 /// How many faults a trial has. They take turns.
 const FAULTS: &str = "TENURE_DURABLE_FAULTS";
+
+/// How clients reach the primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Way {
+    DurableProxy,
+    PlainProxy,
+    Sentinel,
+}
 
 #[derive(Debug, Clone, Copy)]
 enum Fault {
@@ -48,7 +57,8 @@ const ALL: [Fault; 9] = [
 #[ignore = "needs root for namespaces, redis-server"]
 fn plain_clients_of_the_durable_proxy_see_one_linearizable_redis() {
     run(Wanted::short_grace(), async |trial| {
-        assert_eq!(findings(trial, true, ALL.len() as u64).await, []);
+        let found = findings(trial, Way::DurableProxy, ALL.len() as u64).await;
+        assert_eq!(found, []);
     });
 }
 
@@ -56,8 +66,18 @@ fn plain_clients_of_the_durable_proxy_see_one_linearizable_redis() {
 #[test]
 #[ignore = "needs root for namespaces, redis-server"]
 fn plain_clients_of_the_plain_proxy_lose_answered_writes() {
-    run(Wanted::short_grace(), async |trial| {
-        let found = findings(trial, false, 1).await;
+    loses_writes(Way::PlainProxy);
+}
+
+#[test]
+#[ignore = "nightly; needs root for namespaces, redis-server, redis-sentinel"]
+fn plain_clients_of_sentinel_lose_answered_writes() {
+    loses_writes(Way::Sentinel);
+}
+
+fn loses_writes(way: Way) {
+    run(Wanted::short_grace(), async move |trial| {
+        let found = findings(trial, way, 1).await;
         assert!(
             found.iter().any(|it| matches!(it, Finding::Lost(_))),
             "{found:?}"
@@ -65,21 +85,24 @@ fn plain_clients_of_the_plain_proxy_lose_answered_writes() {
     });
 }
 
-async fn findings(mut trial: Trial, is_durable: bool, in_gate: u64) -> Vec<Finding> {
+async fn findings(mut trial: Trial, way: Way, in_gate: u64) -> Vec<Finding> {
     let service = trial.service();
-    let table = proxy(PROXY, service.as_str(), "primary");
-    for node in 0..NODES {
-        trial.restart_agent_with(node, &format!("{table}durable = {is_durable}\n"));
+    if way == Way::Sentinel {
+        sentinel::take_over(&mut trial).await;
+    } else {
+        let table = proxy(PROXY, service.as_str(), "primary");
+        let table = format!("{table}durable = {}\n", way == Way::DurableProxy);
+        (0..NODES).for_each(|node| trial.restart_agent_with(node, &table));
     }
-    let clients = Clients::start(&trial.network.hosts[SERVERS..]);
+    let clients = Clients::start(&trial.network.hosts[SERVERS..], way);
     let faults = number(FAULTS).unwrap_or(in_gate);
     for (round, fault) in (0..faults).zip(ALL.into_iter().cycle()) {
-        let primary = guarded(&trial, &service).await;
+        let primary = guarded(&trial, way).await;
         clients.begin(round).await;
-        inflict(&mut trial, &service, fault, primary, &clients).await;
+        inflict(&mut trial, way, fault, primary, &clients).await;
         clients.all_answered().await;
     }
-    let primary = guarded(&trial, &service).await;
+    let primary = guarded(&trial, way).await;
     let history = clients.stop();
     let mut found = Vec::new();
     let store = testkit::redis::link::client(trial.address(primary, &service));
@@ -95,17 +118,28 @@ async fn findings(mut trial: Trial, is_durable: bool, in_gate: u64) -> Vec<Findi
     }
     let calls = history.values().flatten();
     let unknown = calls.clone().filter(|it| it.answer.is_none()).count();
+    let lost = found.iter().map(|it| match it {
+        Finding::Lost(count) => *count,
+        Finding::Register | Finding::Stale(_) | Finding::OutOfOrder(_) | Finding::TwoHolders(_) => {
+            0
+        }
+    });
     println!(
-        "{faults} faults, {} calls, {unknown} without an answer",
-        calls.count()
+        "{way:?}: {faults} faults, {} calls, {unknown} without an answer, {} answered writes lost",
+        calls.count(),
+        lost.sum::<usize>()
     );
     trial.stop();
     found
 }
 
 /// Waits until a replica could take over. Returns the primary's node.
-async fn guarded(trial: &Trial, service: &ServiceName) -> usize {
+async fn guarded(trial: &Trial, way: Way) -> usize {
+    let service = &trial.service();
     let guarded = async || {
+        if way == Way::Sentinel {
+            return sentinel::agreed(trial).await;
+        }
         let (primary, _) = trial.in_sync(service).await.ok()?;
         let (_, explained) = trial.client.admin().explain(service).await.ok()?;
         matches!(explained.decision, Err(Hold::Serving)).then_some(primary)
@@ -119,10 +153,16 @@ async fn guarded(trial: &Trial, service: &ServiceName) -> usize {
     }
 }
 
-async fn replaced(trial: &Trial, service: &ServiceName, epoch: Epoch) {
+async fn replaced(trial: &Trial, way: Way, old: usize) {
+    let service: &ServiceName = &trial.service();
     let moved = async || {
+        if way == Way::Sentinel {
+            let named = sentinel::primary_by(trial, (old + 1) % NODES).await?;
+            return (named != old).then_some(());
+        }
         let resolved = operator::resolve(&trial.client, service).await.ok()?;
-        (resolved.assignment?.epoch > epoch).then_some(())
+        let named = resolved.primary()?.endpoint.to_string();
+        (named != trial.address(old, service).to_string()).then_some(())
     };
     assert!(
         WAIT.find(moved).await.is_some(),
@@ -132,15 +172,8 @@ async fn replaced(trial: &Trial, service: &ServiceName, epoch: Epoch) {
 }
 
 /// Causes a fault, waits until the clients of a healthy node are answered, and mends it.
-async fn inflict(
-    trial: &mut Trial,
-    service: &ServiceName,
-    fault: Fault,
-    primary: usize,
-    clients: &Clients,
-) {
+async fn inflict(trial: &mut Trial, way: Way, fault: Fault, primary: usize, clients: &Clients) {
     let [replica, healthy] = [1, 2].map(|it| (primary + it) % NODES);
-    let (_, epoch) = trial.settled(service).await;
     let hits_replica = matches!(fault, Fault::KillReplicaNode | Fault::FreezeReplicaAgent);
     let victim = if hits_replica { replica } else { primary };
     let links = (nodes([primary]), nodes([replica, healthy]));
@@ -148,10 +181,11 @@ async fn inflict(
     match fault {
         Fault::CutPrimary => trial.network.cut(SERVERS + victim).expect("cut"),
         Fault::KillPrimary => node.stores[0].kill().expect("killed"),
+        Fault::Switchover if way == Way::Sentinel => sentinel::switchover(trial).await,
         Fault::Switchover => {
             let admin = trial.client.admin();
             admin
-                .switchover(service, None, Note::default())
+                .switchover(&trial.service(), None, Note::default())
                 .await
                 .expect("moved");
         }
@@ -178,7 +212,7 @@ async fn inflict(
         Fault::FreezeReplicaAgent => node.agent.freeze().expect("frozen"),
     }
     if !hits_replica {
-        replaced(trial, service, epoch).await;
+        replaced(trial, way, primary).await;
     }
     clients.answered(healthy).await;
     if matches!(fault, Fault::CutPrimary) {

@@ -164,6 +164,11 @@ impl Trial {
             .expect("restarted");
     }
 
+    /// The folder of all configurations and logs.
+    pub fn folder(&self) -> &Path {
+        self.dir.path()
+    }
+
     /// Kills all servers.
     pub fn kill_servers(&mut self) {
         for server in &mut self.servers {

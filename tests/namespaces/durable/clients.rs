@@ -10,6 +10,7 @@ use redis::{Commands as _, Connection};
 use testkit::failover::network::Host;
 
 use super::oracle::{Call, End, Request};
+use super::{Way, sentinel};
 use crate::namespaces::trial::{NODES, WAIT};
 
 /// Each node has its own loopback.
@@ -28,6 +29,7 @@ const UNLOCK: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then redis.call('DEL', KEYS[1]) end return 0";
 
 struct Shared {
+    way: Way,
     began: Instant,
     round: AtomicU64,
     /// The source of values that never repeat.
@@ -40,8 +42,9 @@ struct Shared {
 pub struct Clients(Arc<Shared>, Vec<JoinHandle<Vec<(u64, Call)>>>);
 
 impl Clients {
-    pub fn start(hosts: &[Host]) -> Self {
+    pub fn start(hosts: &[Host], way: Way) -> Self {
         let shared = Arc::new(Shared {
+            way,
             began: Instant::now(),
             round: 0.into(),
             values: 1.into(),
@@ -180,7 +183,8 @@ impl Client {
     /// An error of Redis counts as no answer, like a reset.
     fn call(&mut self, round: u64, request: Request) -> Option<[u64; 2]> {
         std::thread::sleep(PACE);
-        let mut connection = self.connection.take().or_else(connect)?;
+        let open = self.connection.take();
+        let mut connection = open.or_else(|| connect(self.shared.way))?;
         let now = || self.shared.began.elapsed().as_micros() as u64;
         let (invoked, answer, returned) = (now(), ask(&mut connection, round, request), now());
         self.calls.push((
@@ -200,9 +204,20 @@ impl Client {
     }
 }
 
+fn connect(way: Way) -> Option<Connection> {
+    if way != Way::Sentinel {
+        return open(PROXY);
+    }
+    let mut sentinel = open(&format!("127.0.0.1:{}", sentinel::PORT))?;
+    let mut question = redis::cmd("SENTINEL");
+    question.arg("GET-MASTER-ADDR-BY-NAME").arg(sentinel::NAME);
+    let (ip, port): (String, u16) = question.query(&mut sentinel).ok()?;
+    open(&format!("{ip}:{port}"))
+}
+
 /// The `PING` keeps requests that no store has seen out of the history.
-fn connect() -> Option<Connection> {
-    let client = redis::Client::open(format!("redis://{PROXY}")).ok()?;
+fn open(address: &str) -> Option<Connection> {
+    let client = redis::Client::open(format!("redis://{address}")).ok()?;
     let mut connection = client.get_connection_with_timeout(ANSWER_WITHIN).ok()?;
     connection.set_read_timeout(Some(ANSWER_WITHIN)).ok()?;
     redis::cmd("PING").exec(&mut connection).ok()?;
