@@ -1,5 +1,6 @@
 //! Measures the local proxy beside a direct connection and HAProxy.
 
+mod memory;
 mod speed;
 
 use std::io::Write as _;
@@ -35,6 +36,9 @@ struct Options {
     /// Requests of one turn with one client; the other cases scale with it
     #[arg(long, default_value_t = 20_000)]
     requests: u32,
+    /// Open connections for the measure of memory; the agent needs two open files for each
+    #[arg(long, default_value_t = 10_000)]
+    connections: usize,
     /// Time limit in seconds
     #[arg(long, default_value_t = 1_800)]
     limit_s: u64,
@@ -57,7 +61,8 @@ async fn bench(options: &Options) -> Result<(), Error> {
     let mut launcher = Launcher::new(data.path(), Some(group.id()));
     launcher.secure = true;
     let (tenure, host, hosts) = (&options.tenure, &Host::LOOPBACK, [Host::LOOPBACK; NODES]);
-    let stores = Redis::start_on(&launcher, PROGRAM.as_ref(), &hosts, Redis::SERVICE, "").await?;
+    let (redis, roomy) = (PROGRAM.as_ref(), "maxclients 12000");
+    let stores = Redis::start_on(&launcher, redis, &hosts, Redis::SERVICE, roomy).await?;
     let (_servers, apis) = launcher.servers(tenure, &[Host::LOOPBACK; SERVERS])?;
     let mut site = Site::start(&launcher, tenure, &apis, &hosts, vec![stores], WAIT).await?;
     let primary = site.replicating().await?;
@@ -66,7 +71,8 @@ async fn bench(options: &Options) -> Result<(), Error> {
     let (local, other) = (host.free_address()?, host.free_address()?);
     let durable = host.free_address()?;
     let [first, second] = [durable, local].map(|it| config::proxy(it, Redis::SERVICE, "primary"));
-    let table = format!("{first}{second}durable = false\n");
+    let table =
+        format!("{first}connections_max = 11000\n{second}durable = false\nconnections_max = 400\n");
     let app = config::AgentConfig::new(NODES + 1, &apis, data.path());
     let terms = Terms::new(Role::Node, app.node.as_str());
     secure::enrol(&site.client, &terms, &app.state_dir.join("login.pem")).await?;
@@ -98,10 +104,8 @@ async fn bench(options: &Options) -> Result<(), Error> {
         WAIT.until(name, ping).await?;
     }
     let speed = speed::measure(&paths, options.turns, options.requests).await?;
-    let _closed = writeln!(
-        std::io::stdout(),
-        "redis-benchmark, medians of {} turns\n{speed}",
-        options.turns
-    );
+    let memory = memory::measure(durable, agent.pid().unwrap_or(0), options.connections)?;
+    let title = format!("redis-benchmark, medians of {} turns", options.turns);
+    let _closed = writeln!(std::io::stdout(), "{title}\n{speed}\n{memory}");
     site.stop().await
 }
