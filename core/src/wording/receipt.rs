@@ -112,7 +112,9 @@ impl Receipt {
                 return None;
             }
             _ if account.cause == Cause::AgentLost => {
-                format!("nothing fenced the old primary: {what} are lost, until its agent stops it")
+                format!(
+                    "the old primary ran on without its agent: {what} are lost, until its successor or its agent fences it"
+                )
             }
             (_, Some(within)) if matches!(account.fence, FenceProof::LeaseOver { .. }) => format!(
                 "{what} may be lost: those of its last {within}, and later ones if its agent did not stop it"

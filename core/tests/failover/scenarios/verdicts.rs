@@ -264,7 +264,7 @@ fn a_primary_that_was_not_fenced_gets_no_bound() {
             .receipt()
             .other_writes()
             .unwrap()
-            .starts_with("nothing fenced")
+            .starts_with("the old primary ran on")
     );
 }
 
