@@ -1,6 +1,8 @@
 //! A plain client on the local proxy of a node without instances.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use tenure_core::Note;
@@ -11,8 +13,10 @@ use testkit::failover::writers::Writers;
 use testkit::redis::link;
 use testkit::redis::writer::Set;
 use testkit::site::config::proxy;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 
-use super::site::{Site, eventually, service};
+use super::site::{Site, ask, eventually, service};
 
 const BOUND: Duration = Duration::from_secs(30);
 /// The node of the application.
@@ -103,5 +107,113 @@ async fn a_proxy_serves_without_servers_and_reads_outlive_the_replicas() {
     site.kill(2);
     site.kill(3);
     site.socket_leads_to("role:master").await;
+    site.stop().await;
+}
+
+/// Increments a key until `is_over`, and connects again after each error. Returns the number of answers.
+async fn count(address: SocketAddr, key: String, is_over: Arc<AtomicBool>) -> u64 {
+    let mut answers = 0;
+    while !is_over.load(Relaxed) {
+        let mut open = eventually("a connection", async || link::patient(address).await.ok()).await;
+        let increment = redis::cmd("INCR").arg(&key).clone();
+        while !is_over.load(Relaxed) && increment.exec_async(&mut open).await.is_ok() {
+            answers += 1;
+            // Without a rest all clients would fall into step with the barriers.
+            tokio::time::sleep(Duration::from_millis(answers % 3)).await;
+        }
+    }
+    answers
+}
+
+/// A command that has run and got no answer is a job that `BRPOP` has lost, or a write that a retry doubles.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn a_switchover_answers_each_command_that_has_run() {
+    let mut site = Site::start().await;
+    let address = Host::LOOPBACK.free_address().expect("a port");
+    site.start_proxies(address).await;
+    let is_over = Arc::<AtomicBool>::default();
+    let keys = Vec::from_iter((0..24).map(|it| format!("count-{it}")));
+    let clients = keys
+        .iter()
+        .map(|key| count(address, key.clone(), is_over.clone()));
+    let words = Vec::from_iter(["MGET"].into_iter().chain(keys.iter().map(String::as_str)));
+    let counted = async || link::ask::<Vec<u64>>(address, &words).await;
+    let moves = async {
+        for _ in 0..20 {
+            let before = eventually("counts", async || counted().await.ok()).await;
+            let all_grow = async || {
+                let now = counted().await.ok()?;
+                (now.iter().zip(&before).all(|it| *it.0 > it.1 + 20)).then_some(())
+            };
+            eventually("more answers", all_grow).await;
+            site.switchover(None).await.expect("moved");
+            site.whole().await;
+            site.guarded().await;
+        }
+        is_over.store(true, Relaxed);
+    };
+    let (answers, ()) = tokio::join!(futures::future::join_all(clients), moves);
+    assert_eq!(
+        eventually("counts", async || counted().await.ok()).await,
+        answers
+    );
+    site.stop().await;
+}
+
+/// Tools that migrate or capture data attach as replicas. No failover can promote them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn a_replica_that_is_no_instance_confirms_nothing() {
+    let mut site = Site::start().await;
+    let address = Host::LOOPBACK.free_address().expect("a port");
+    site.start_proxies(address).await;
+    let write = async || link::ask::<String>(address, &["SET", "a", "1"]).await.ok();
+    eventually("a write", write).await;
+    let primary = site.address(1);
+    // The agent detaches the tool again and again.
+    let attach = async || {
+        let info = link::Info::of(primary, "replication").await.ok()?;
+        let (history, offset) = (info.get("master_replid"), info.get("master_repl_offset"));
+        let mut link = TcpStream::connect(primary).await.ok()?;
+        let asking = format!("PSYNC {history} {offset}\r\n");
+        link.write_all(asking.as_bytes()).await.ok()?;
+        while link.read(&mut [0; 4_096]).await.ok()? > 0 {
+            link.write_all(b"REPLCONF ACK 999999999\r\n").await.ok()?;
+        }
+        None::<()>
+    };
+    site.freeze(2);
+    site.freeze(3);
+    tokio::select! {
+        answer = write() => assert_eq!(answer, None, "only the primary and the tool have the write"),
+        _ = eventually("the end of the write", attach) => {}
+    }
+    site.thaw(2);
+    site.thaw(3);
+    site.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn clients_past_the_durable_proxy_are_named() {
+    let mut site = Site::start().await;
+    let address = Host::LOOPBACK.free_address().expect("a port");
+    site.start_proxies(address).await;
+    eventually("a write", async || {
+        ask(address.port(), &["INCR", "a"]).await.ok()
+    })
+    .await;
+    let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+    let elsewhere = SocketAddr::from(([127, 0, 0, 9], 0));
+    socket.bind(elsewhere).expect("bound");
+    let mut direct = socket.connect(site.address(1)).await.expect("connected");
+    direct.write_all(b"INCR a\r\n").await.expect("sent");
+    let named = async || {
+        let found = site.client.admin().findings(&service()).await.ok()?;
+        let mut sentences = found.iter().map(|it| it.what.to_string());
+        sentences.find(|it| it.contains("127.0.0.9"))
+    };
+    site.until("a warning", named).await;
     site.stop().await;
 }

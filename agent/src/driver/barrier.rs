@@ -11,12 +11,22 @@ use super::{ConfigError, DriverFuture};
 /// The first confirmed barrier binds this value to one reign of one process. A restart ends that reign, and so does a
 /// time as a replica.
 pub trait Barrier: Send {
-    /// Sends one barrier, and returns within a bounded time. `Ok` proves two things. `acks` replicas have everything
-    /// that the primary had answered before this call. And they still followed it after this call began.
+    /// Sends one barrier, and returns within a bounded time. `Ok` proves two things. `acks` of the `instances` have
+    /// everything that the primary had answered before this call. And they still followed it after this call began.
     ///
     /// # Errors
     /// [`Unconfirmed`] says whether a retry can help. A retry is always safe.
-    fn confirm(&mut self, acks: u32) -> DriverFuture<'_, Result<(), Unconfirmed>>;
+    fn confirm<'a>(
+        &'a mut self,
+        acks: u32,
+        instances: &'a [Endpoint],
+    ) -> DriverFuture<'a, Result<(), Unconfirmed>>;
+
+    /// Returns when the primary's agent announces a pause, in which no barrier can be confirmed. The agent delays the
+    /// pause for a bounded time, until the returned value is dropped. Never returns if the store has no such pause.
+    fn pause_announced(&mut self) -> DriverFuture<'_, Box<dyn Send>> {
+        Box::pin(std::future::pending())
+    }
 }
 
 /// Why a [`Barrier`] proves nothing.

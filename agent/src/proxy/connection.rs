@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::AsFd as _;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
-use std::task::Poll;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use prometheus_client::metrics::histogram::Histogram;
@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::flow::{Flow, Held};
-use super::gate::Gate;
+use super::gate::{BEFORE_PAUSE, Gate};
 use super::listener::{Listener, Socket, keep_alive, reset};
 use super::refusal::{Hold, is_refusal};
 use super::routes::Routes;
@@ -248,7 +248,7 @@ impl Proxy {
             let gate = {
                 let mut latest = crate::lock(&self.gate);
                 latest.take_if(|(at, gate)| at != target || gate.is_closed());
-                let new = || Arc::new(Gate::new(barriers(target), self.routes.clone()));
+                let new = || Arc::new(Gate::new(|| barriers(target), self.routes.clone()));
                 latest
                     .get_or_insert_with(|| (target.clone(), new()))
                     .1
@@ -285,10 +285,22 @@ impl Proxy {
             let until = self.refusal_held_until(answer);
             (until.is_some() || gate.is_some()).then(|| self.held(until, gate))
         };
+        let stop = |_: &[u8]| {
+            let wait = || -> Held<'_> {
+                Box::pin(async {
+                    sleep(BEFORE_PAUSE).await;
+                    Ok(())
+                })
+            };
+            gate.is_some_and(Gate::expects_pause).then(wait)
+        };
+        // The instance has closed, but an idle client may never notice. It would keep its place among the connections.
+        let mut abandoned = std::pin::pin!(async { sleep(self.config.wait).await });
         std::future::poll_fn(|context| {
             let answered = answers.poll(context, instance, client, hold)?;
-            let asked = requests.poll(context, client, instance, |_| None)?;
-            match answered.is_ready() && asked.is_ready() {
+            let asked = requests.poll(context, client, instance, stop)?;
+            ready!(answered);
+            match asked.is_ready() || abandoned.as_mut().poll(context).is_ready() {
                 true => Poll::Ready(Ok(())),
                 false => Poll::Pending,
             }

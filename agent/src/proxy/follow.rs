@@ -19,7 +19,7 @@ const SAVED_AFTER: Duration = Duration::from_secs(1);
 /// The pause after the servers have refused the watch.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The version of the saved routes.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 
 pub(super) struct Follower {
     service: ServiceName,
@@ -118,7 +118,13 @@ impl Follower {
             .or(known.map(|it| it.driver));
         if let Some(driver) = driver.filter(|_| self.may_be_durable && acks > 0) {
             // A new connection waits for a barrier instead, which shows sooner that the primary is ready.
-            (routes.durability, routes.is_early) = (Some(Durability { driver, acks }), false);
+            routes.is_early = false;
+            let instances = view.instances().map(|it| it.endpoint.clone()).collect();
+            routes.durability = Some(Durability {
+                driver,
+                acks,
+                instances,
+            });
         }
         routes
     }

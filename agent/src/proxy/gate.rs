@@ -4,13 +4,13 @@
 //! at a time. It releases every answer that the proxy had read before it was sent. So the proxy parses nothing, and
 //! reads are covered too: a deposed primary gets no barrier confirmed.
 
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, yield_now};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::routes::Routes;
 use crate::driver::{Barrier, Unconfirmed};
@@ -18,6 +18,9 @@ use crate::lock;
 
 /// The pause after a failed barrier doubles from the first to the second. A promotion takes about a millisecond.
 const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(100)];
+
+/// How long requests wait once a pause is announced. The pause begins sooner than that.
+pub(super) const BEFORE_PAUSE: Duration = Duration::from_millis(250);
 
 /// The gate of one reign of one primary. It closes for good when that reign ends.
 pub(super) struct Gate {
@@ -33,6 +36,15 @@ struct Shared {
     wanted: Notify,
     /// Why the latest barrier has failed.
     trouble: Mutex<Option<String>>,
+    expects_pause: AtomicBool,
+}
+
+impl Shared {
+    async fn pass(&self, mut confirmed: watch::Receiver<u64>) -> Option<()> {
+        let needed = self.next.load(SeqCst);
+        self.wanted.notify_one();
+        confirmed.wait_for(|it| *it >= needed).await.ok().map(drop)
+    }
 }
 
 impl Drop for Gate {
@@ -43,14 +55,25 @@ impl Drop for Gate {
 
 impl Gate {
     /// `routes` says how many replicas must confirm each barrier.
-    pub(super) fn new(barrier: Box<dyn Barrier>, routes: watch::Receiver<Routes>) -> Self {
+    pub(super) fn new(
+        barrier: impl Fn() -> Box<dyn Barrier>,
+        routes: watch::Receiver<Routes>,
+    ) -> Self {
         let shared = Arc::new(Shared {
             next: 1.into(),
             wanted: Notify::new(),
             trouble: Mutex::new(None),
+            expects_pause: false.into(),
         });
         let (publish, confirmed) = watch::channel(0);
-        let sending = tokio::spawn(send_barriers(barrier, routes, shared.clone(), publish));
+        let barriers = send_barriers(barrier(), routes, shared.clone(), publish);
+        let drains = drain_before_pauses(barrier(), shared.clone(), confirmed.clone());
+        let sending = tokio::spawn(async {
+            tokio::select! {
+                () = barriers => {}
+                () = drains => {}
+            }
+        });
         Self {
             shared,
             confirmed,
@@ -60,10 +83,12 @@ impl Gate {
 
     /// Waits for a barrier that is sent after this call. None if the gate closes first.
     pub(super) async fn pass(&self) -> Option<()> {
-        let needed = self.shared.next.load(SeqCst);
-        self.shared.wanted.notify_one();
-        let mut confirmed = self.confirmed.clone();
-        confirmed.wait_for(|it| *it >= needed).await.ok().map(drop)
+        self.shared.pass(self.confirmed.clone()).await
+    }
+
+    /// Whether requests must wait for [`BEFORE_PAUSE`].
+    pub(super) fn expects_pause(&self) -> bool {
+        self.shared.expects_pause.load(SeqCst)
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -74,6 +99,27 @@ impl Gate {
     pub(super) fn trouble(&self) -> String {
         let trouble = lock(&self.shared.trouble).clone();
         trouble.unwrap_or_else(|| "the primary has not confirmed a barrier".to_owned())
+    }
+}
+
+/// The answer to a command that runs just before a pause would get no barrier, and its client a reset. So the proxy first
+/// stops the requests, and gets the last answers confirmed. No promise rests on this.
+async fn drain_before_pauses(
+    mut barrier: Box<dyn Barrier>,
+    shared: Arc<Shared>,
+    confirmed: watch::Receiver<u64>,
+) {
+    loop {
+        let delays_pause = barrier.pause_announced().await;
+        let until = Instant::now() + BEFORE_PAUSE;
+        shared.expects_pause.store(true, SeqCst);
+        // The last answers arrive during the first barrier. The second one covers them.
+        for _ in 0..2 {
+            let _pause_comes_anyway = timeout_at(until, shared.pass(confirmed.clone())).await;
+        }
+        drop(delays_pause);
+        sleep_until(until).await;
+        shared.expects_pause.store(false, SeqCst);
     }
 }
 
@@ -90,11 +136,11 @@ async fn send_barriers(
         yield_now().await;
         let mut pause = least;
         let number = loop {
-            let Some(acks) = routes.borrow().durability.as_ref().map(|it| it.acks) else {
+            let Some(needed) = routes.borrow().durability.clone() else {
                 return;
             };
             let number = shared.next.fetch_add(1, SeqCst);
-            match barrier.confirm(acks).await {
+            match barrier.confirm(needed.acks, &needed.instances).await {
                 Ok(()) => break number,
                 Err(Unconfirmed::Ended) => return,
                 Err(Unconfirmed::NotYet(why)) => *lock(&shared.trouble) = Some(why),

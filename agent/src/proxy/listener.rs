@@ -15,6 +15,9 @@ use tokio::net::{TcpListener, TcpSocket, UnixListener};
 /// second.
 const BACKLOG: u32 = 65_535;
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(60);
+/// Linux would probe for eleven minutes. Meanwhile a lost client's `BRPOP` would take a job.
+const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(10);
+const KEEP_ALIVE_PROBES: u32 = 3;
 
 /// One end of a proxied connection.
 pub(super) trait Socket: AsyncRead + AsyncWrite + AsFd + Unpin + Send {}
@@ -28,6 +31,8 @@ pub(super) fn reset(socket: BorrowedFd<'_>) {
 /// Turns on TCP keepalive. Otherwise a connection to a lost machine would stay open for ever.
 pub(super) fn keep_alive(socket: BorrowedFd<'_>) -> io::Result<()> {
     sockopt::set_tcp_keepidle(socket, KEEP_ALIVE_AFTER)?;
+    sockopt::set_tcp_keepintvl(socket, KEEP_ALIVE_EVERY)?;
+    sockopt::set_tcp_keepcnt(socket, KEEP_ALIVE_PROBES)?;
     Ok(sockopt::set_socket_keepalive(socket, true)?)
 }
 

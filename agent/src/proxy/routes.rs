@@ -30,6 +30,8 @@ pub(super) struct Durability {
     pub(super) driver: String,
     /// How many replicas must confirm each.
     pub(super) acks: u32,
+    /// The replicas that count. No failover can promote any other.
+    pub(super) instances: Vec<Endpoint>,
 }
 
 impl Routes {
@@ -161,7 +163,7 @@ impl View<'_> {
         Some(assignment)
     }
 
-    fn instances(&self) -> impl Iterator<Item = &Instance> {
+    pub(super) fn instances(&self) -> impl Iterator<Item = &Instance> {
         self.records.values().filter_map(|record| {
             let Record::Instance(instance) = record else {
                 return None;

@@ -35,7 +35,11 @@ type Confirm = oneshot::Sender<Result<(), Unconfirmed>>;
 struct ByHand(mpsc::UnboundedSender<Confirm>);
 
 impl Barrier for ByHand {
-    fn confirm(&mut self, _: u32) -> DriverFuture<'_, Result<(), Unconfirmed>> {
+    fn confirm<'a>(
+        &'a mut self,
+        _: u32,
+        _: &'a [Endpoint],
+    ) -> DriverFuture<'a, Result<(), Unconfirmed>> {
         let (confirm, answer) = oneshot::channel();
         self.0.send(confirm).unwrap();
         Box::pin(async { answer.await.unwrap_or(Err(Unconfirmed::Ended)) })
@@ -90,9 +94,14 @@ impl Rig {
     }
 
     fn make_durable(&self) {
-        let (driver, acks) = ("by-hand".to_owned(), 1);
-        self.routes
-            .send_modify(|it| it.durability = Some(routes::Durability { driver, acks }));
+        let (driver, acks, instances) = ("by-hand".to_owned(), 1, Vec::new());
+        self.routes.send_modify(|it| {
+            it.durability = Some(routes::Durability {
+                driver,
+                acks,
+                instances,
+            })
+        });
     }
 
     async fn barrier(&mut self) -> Confirm {
@@ -212,6 +221,19 @@ async fn the_wait_for_an_instance_is_bounded() {
         Err(ErrorKind::ConnectionReset)
     );
     assert_eq!(rig.counters.timed_out.load(Relaxed), 1);
+}
+
+#[tokio::test]
+async fn a_client_that_ignores_the_close_of_its_instance_loses_its_place() {
+    let closing = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = Endpoint::new(&closing.local_addr().unwrap().to_string()).unwrap();
+    let rig = Rig::start(BOUND, &[&endpoint]);
+    let mut idle = rig.client();
+    drop(closing.accept().await.unwrap());
+    assert_eq!(next(&mut idle).await, Err(ErrorKind::UnexpectedEof));
+    tokio::time::pause();
+    tokio::time::sleep(BOUND * 2).await;
+    assert_eq!(rig.counters.connections.load(Relaxed), 0);
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@
 //! its memory or its disk is full, and reads go on. Each start and each promotion gives Redis a new replication id. So the
 //! same id before and after proves one reign.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,14 +13,16 @@ use std::time::Duration;
 use redis::{Pipeline, Value};
 use serde::Deserialize;
 use tenure_agent::driver::settings::typed;
-use tenure_agent::driver::store::{Every, Tls, TlsSettings};
+use tenure_agent::driver::store::{Every, Tls, TlsSettings, host_and_port};
 use tenure_agent::driver::{Barrier, Barriers, ConfigError, DriverFuture, Unconfirmed};
 use tenure_core::Endpoint;
 
 use super::FENCED;
 use super::answer::Answers;
 use super::connection::{Connection, Connector, Renamed, ask};
+use super::info::Attached;
 use super::members::Client;
+use super::pause;
 use super::settings::login;
 
 /// It begins like the probe's key, so a former primary's barriers do not count as writes of its own.
@@ -36,6 +39,7 @@ const WAIT_MS: u64 = 1_000;
 /// After this time the proxy tries a new connection. It is longer than the pause of a switchover.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 const CONNECT_WITHIN: Duration = Duration::from_millis(500);
+const SUBSCRIBE_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// The places of the answers. That of `INFO` follows the last wait.
 const FENCE: usize = 0;
 const MESSAGE: usize = 1;
@@ -66,6 +70,7 @@ pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, ConfigError> {
             command: "SPUBLISH",
             wait_aof,
             history: None,
+            strangers: 0,
             naming: Every::default(),
         })
     }))
@@ -79,19 +84,27 @@ struct Message {
     wait_aof: bool,
     /// The replication id at the first confirmed barrier.
     history: Option<String>,
+    /// How many replicas that are no instances have acknowledged the latest barrier.
+    strangers: u32,
     naming: Every,
 }
 
 impl Barrier for Message {
-    fn confirm(&mut self, acks: u32) -> DriverFuture<'_, Result<(), Unconfirmed>> {
+    fn confirm<'a>(
+        &'a mut self,
+        acks: u32,
+        instances: &'a [Endpoint],
+    ) -> DriverFuture<'a, Result<(), Unconfirmed>> {
         Box::pin(async move {
             let mut pipe = Pipeline::new();
             pipe.cmd("CONFIG").arg("GET").arg("min-replicas-to-write");
             pipe.cmd(self.command).arg(CHANNEL).arg("");
-            pipe.cmd("WAIT").arg(acks).arg(WAIT_MS);
+            // A stranger that is faster than the instances would end each wait.
+            let awaited = acks.saturating_add(self.strangers);
+            pipe.cmd("WAIT").arg(awaited).arg(WAIT_MS);
             // A replica acknowledges before it syncs. Only a second request for acknowledgements shows the sync at once.
             if self.wait_aof {
-                pipe.cmd("WAITAOF").arg(1).arg(acks).arg(WAIT_MS);
+                pipe.cmd("WAITAOF").arg(1).arg(awaited).arg(WAIT_MS);
             }
             pipe.cmd("INFO").arg("replication");
             if self.naming.is_due(NAME_EVERY) {
@@ -99,13 +112,29 @@ impl Barrier for Message {
             }
             let answered = ask(&mut self.warm, &self.connector, &pipe, ANSWER_WITHIN).await;
             let values = answered.map_err(not_yet)?;
-            self.judge(&Answers::new(&pipe, values), acks)
+            self.judge(&Answers::new(&pipe, values), acks, instances)
+        })
+    }
+
+    fn pause_announced(&mut self) -> DriverFuture<'_, Box<dyn Send>> {
+        Box::pin(async {
+            loop {
+                match pause::announced(&self.connector).await {
+                    Some(subscribed) => return Box::new(subscribed) as Box<dyn Send>,
+                    None => tokio::time::sleep(SUBSCRIBE_AGAIN_AFTER).await,
+                }
+            }
         })
     }
 }
 
 impl Message {
-    fn judge(&mut self, answers: &Answers, acks: u32) -> Result<(), Unconfirmed> {
+    fn judge(
+        &mut self,
+        answers: &Answers,
+        acks: u32,
+        instances: &[Endpoint],
+    ) -> Result<(), Unconfirmed> {
         let wait = WAIT + usize::from(self.wait_aof);
         let now = answers.replication(wait + 1).map_err(not_yet)?;
         if self
@@ -136,7 +165,16 @@ impl Message {
         else {
             return Err(not_yet("it has not synced its append-only file"));
         };
-        if have < acks.into() {
+        // `WAIT` counts every replica. Those that it has counted have the highest offsets.
+        let instances = BTreeSet::from_iter(instances.iter().map(host_and_port));
+        let rank = |it: &Attached| Reverse((it.offset, instances.contains(&it.address())));
+        let mut ranked = Vec::from_iter(now.attached.iter().map(rank));
+        ranked.sort_unstable();
+        ranked.truncate(usize::try_from(have).unwrap_or(0));
+        let count = |wanted| ranked.iter().map(|it| u32::from(it.0.1 == wanted)).sum();
+        let have: u32 = count(true);
+        self.strangers = count(false);
+        if have < acks {
             return Err(not_yet(format!("{have} of {acks} replica(s) confirm")));
         }
         self.history.get_or_insert(now.track.history);

@@ -97,6 +97,8 @@ pub(crate) struct HistoryPosition {
 pub(crate) struct Attached {
     pub(crate) host: String,
     pub(crate) port: u16,
+    /// The offset that the replica has acknowledged.
+    pub(crate) offset: u64,
     /// Whether the replica waits for the primary to save its data for a full resync.
     pub(crate) waits: bool,
 }
@@ -208,6 +210,7 @@ fn attached(line: &str) -> Option<Attached> {
     Some(Attached {
         host: fields.text("ip")?.to_owned(),
         port: fields.number("port")?.try_into().ok()?,
+        offset: fields.number("offset").unwrap_or(0),
         waits: fields.is("state", "wait_bgsave"),
     })
 }

@@ -179,6 +179,7 @@ mod tests {
         let one = |(host, port): &(&str, u16)| Attached {
             host: (*host).to_owned(),
             port: *port,
+            offset: 0,
             waits: false,
         };
         all.iter().map(one).collect()

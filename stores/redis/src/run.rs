@@ -14,7 +14,7 @@ use super::answer::{Answers, commands};
 use super::facts::{Facts, Fork, Notes, Role};
 use super::info::Replication;
 use super::members::clients;
-use super::pause::{ENDLESS, Pause};
+use super::pause::{self, ENDLESS, Pause};
 use super::plan::Step;
 use super::tail::{self, Tail, TailSpec};
 use super::{CLOSED, FENCED, NOWHERE, Redis};
@@ -123,6 +123,7 @@ impl Redis {
                 return answers.all_done().map_err(without_right);
             }
             Step::Pause(lasting) => {
+                pause::announce(&self.lines.connector).await;
                 self.pause(&mut pipe, Duration::from_millis(lasting.0));
             }
             Step::Unpause => {

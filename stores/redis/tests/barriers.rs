@@ -1,6 +1,8 @@
 //! A barrier is confirmed only by replicas, at a primary that serves, and in one reign.
 
 use tenure_agent::driver::Unconfirmed;
+use tenure_core::Millis;
+use tenure_core::agent::Action;
 
 use super::setup::{FENCE, Group, ORDERLY, PLAIN, endpoint, following, lead, position, see_linked};
 
@@ -14,23 +16,61 @@ async fn only_the_reign_of_the_first_barrier_confirms_more() {
     let make = tenure_redis::KIND.barriers.unwrap();
     let barriers = make(toml::Table::new()).unwrap();
     let [mut first, mut at_replica] = [0, 1].map(|at| barriers(&endpoint(&servers[at])));
+    let all = &Vec::from_iter(servers.iter().map(endpoint));
     let not_yet = |why: &str| Err(Unconfirmed::NotYet(why.to_owned()));
-    assert_eq!(first.confirm(1).await, Ok(()));
-    assert_eq!(at_replica.confirm(1).await, not_yet("it is a replica"));
+    assert_eq!(first.confirm(1, all).await, Ok(()));
+    assert_eq!(at_replica.confirm(1, all).await, not_yet("it is a replica"));
+    let no_instance = first.confirm(1, &all[..1]).await;
+    assert_eq!(no_instance, not_yet("0 of 1 replica(s) confirm"));
 
     // The replica has acknowledged all writes before. That must not count.
     servers[1].freeze();
-    assert_eq!(first.confirm(1).await, not_yet("0 of 1 replica(s) confirm"));
+    assert_eq!(
+        first.confirm(1, all).await,
+        not_yet("0 of 1 replica(s) confirm")
+    );
     servers[1].thaw();
 
     // The replica stays attached, as one without an agent would.
     position(drivers[0].act(ORDERLY).await);
     assert!(servers[0].client().ask(&["CLIENT", "UNPAUSE"]).is("OK"));
-    assert_eq!(first.confirm(1).await, not_yet("it is fenced"));
+    assert_eq!(first.confirm(1, all).await, not_yet("it is fenced"));
 
     position(drivers[0].act(FENCE).await);
     lead(&mut *drivers[0], 2, &servers).await;
     drivers[1].act(following(2, &servers[0])).await.unwrap();
     see_linked(&mut *drivers[1]).await;
-    assert_eq!(first.confirm(1).await, Err(Unconfirmed::Ended));
+    assert_eq!(first.confirm(1, all).await, Err(Unconfirmed::Ended));
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn the_rights_in_the_documentation_are_enough_for_a_proxy() {
+    let Group {
+        servers,
+        mut drivers,
+    } = Group::start(2, PLAIN).await;
+    let page = include_str!("../../../docs/proxy.md");
+    let line = page.lines().find_map(|it| it.strip_prefix("redis-cli "));
+    let words = line.unwrap().split(' ').map(|it| it.trim_matches('\''));
+    assert!(servers[0].client().ask(&Vec::from_iter(words)).is("OK"));
+    let login = toml::toml! {
+        username = "tenure-proxy"
+        password = "PASSWORD"
+    };
+    let barriers = tenure_redis::KIND.barriers.unwrap()(login).unwrap();
+    let all = Vec::from_iter(servers.iter().map(endpoint));
+    let mut barrier = barriers(&all[0]);
+    assert_eq!(barrier.confirm(1, &all).await, Ok(()));
+    // The proxy hears only the announcements after its subscription.
+    let pauses = async {
+        for _ in 0..10_000 {
+            position(drivers[0].act(Action::Quiesce { lasting: Millis(1) }).await);
+            drivers[0].act(Action::Resume).await.unwrap();
+        }
+    };
+    tokio::select! {
+        _ = barrier.pause_announced() => {}
+        () = pauses => panic!("the proxy hears of no pause"),
+    }
 }

@@ -285,7 +285,8 @@ async fn an_orderly_fence_confirms_a_paused_barrier_and_refuses_no_paused_writer
     position(drivers[0].act(LONG).await);
     let mut writer = servers[0].client();
     writer.send(&["INCR", "a"]);
-    let confirmed = tokio::spawn(async move { barrier.confirm(1).await });
+    let all = Vec::from_iter(servers.iter().map(endpoint));
+    let confirmed = tokio::spawn(async move { barrier.confirm(1, &all).await });
     let are_paused = |_: &_| {
         let list = servers[0].client().ask(&["CLIENT", "LIST"]);
         list.text().contains("cmd=spublish") && list.text().contains("cmd=incr")

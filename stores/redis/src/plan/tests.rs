@@ -209,6 +209,7 @@ fn attached(facts: &mut Facts, host: &str, user: &str, users: &[&str]) {
         attached: vec![Attached {
             host: host.to_owned(),
             port: 1,
+            offset: 0,
             waits: false,
         }],
         connections: clients(&format!("id=7 addr={host}:9 user={user}")),
