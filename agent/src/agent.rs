@@ -214,7 +214,7 @@ impl Startup {
         };
         let runner = Runner::new(RunnerParts {
             shared,
-            link: Servers(link, self.config.published()),
+            link: Servers(link, self.config.published(), context.proxies.clone()),
             effect_runner: EffectRunner::new(effects).asking_as(client.login()),
             told,
             questions,

@@ -32,6 +32,15 @@ impl Site {
         self.launch_agent(APP, config).await;
     }
 
+    async fn warns_of(&self, words: &str) {
+        let named = async || {
+            let found = self.client.admin().findings(&service()).await.ok()?;
+            let mut sentences = found.iter().map(|it| it.what.to_string());
+            sentences.find(|it| it.contains(words))
+        };
+        self.until(words, named).await;
+    }
+
     /// Waits until the Unix socket leads to an instance with this role.
     async fn socket_leads_to(&self, role: &str) {
         let url = format!("unix://{}/replica.sock", self.folder.path().display());
@@ -209,11 +218,22 @@ async fn clients_past_the_durable_proxy_are_named() {
     socket.bind(elsewhere).expect("bound");
     let mut direct = socket.connect(site.address(1)).await.expect("connected");
     direct.write_all(b"INCR a\r\n").await.expect("sent");
-    let named = async || {
-        let found = site.client.admin().findings(&service()).await.ok()?;
-        let mut sentences = found.iter().map(|it| it.what.to_string());
-        sentences.find(|it| it.contains("127.0.0.9"))
-    };
-    site.until("a warning", named).await;
+    site.warns_of("127.0.0.9").await;
+    site.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn a_proxy_that_cannot_log_in_is_named() {
+    let mut site = Site::start().await;
+    let address = Host::LOOPBACK.free_address().expect("a port");
+    let table = proxy(address, service().as_str(), "primary");
+    site.plan.agent = table + "settings = { username = 'nobody', password = 'wrong' }\n";
+    site.restart_agents(&[2]).await;
+    let _waits = eventually("a connection", async || {
+        TcpStream::connect(address).await.ok()
+    })
+    .await;
+    site.warns_of("answers nobody").await;
     site.stop().await;
 }

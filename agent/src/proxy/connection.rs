@@ -28,6 +28,10 @@ const CONNECT_WITHIN: Duration = Duration::from_millis(500);
 /// The pause after a failure. New routes end it early.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
+/// A client that has waited this long for a barrier causes a warning. No failover takes as long.
+const STALLED_AFTER: Duration = Duration::from_secs(3);
+const WARNS_FOR: Duration = Duration::from_secs(10);
+
 /// The counters of one proxy since the agent started. `/status` shows them.
 #[derive(Debug, Serialize)]
 pub(crate) struct Counters {
@@ -50,6 +54,9 @@ pub(crate) struct Counters {
     pub(crate) timed_out: AtomicU64,
     /// Connections that were reset because no barrier covered an answer.
     pub(crate) unconfirmed: AtomicU64,
+    /// When a client last waited in vain for a barrier, and why.
+    #[serde(skip)]
+    stalled: Mutex<Option<(Instant, String)>>,
 }
 
 impl Counters {
@@ -67,7 +74,22 @@ impl Counters {
             waits: Histogram::new(buckets::outage().map(|it| it.as_secs_f64())),
             timed_out: 0.into(),
             unconfirmed: 0.into(),
+            stalled: Mutex::new(None),
         })
+    }
+
+    /// The warning for the verdict. The agent's own test write may succeed while the proxy serves nobody.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let stalled = crate::lock(&self.stalled);
+        let (_, why) = stalled.as_ref().filter(|it| it.0.elapsed() < WARNS_FOR)?;
+        Some(format!(
+            "its proxy at {} answers nobody: {why}",
+            self.listen
+        ))
+    }
+
+    fn note_stall(&self, why: String) {
+        *crate::lock(&self.stalled) = Some((Instant::now(), why));
     }
 
     fn note_wait(&self, took: Duration) {
@@ -254,10 +276,16 @@ impl Proxy {
                     .1
                     .clone()
             };
-            let mut passing = std::pin::pin!(gate.pass());
+            let (mut passing, began) = (std::pin::pin!(gate.pass()), Instant::now());
             loop {
+                if began.elapsed() >= STALLED_AFTER {
+                    self.counters.note_stall(gate.trouble());
+                }
                 match timeout(AGAIN_AFTER, &mut passing).await {
-                    Ok(Some(())) => return Ok(gate.clone()),
+                    Ok(Some(())) => {
+                        *crate::lock(&self.counters.stalled) = None;
+                        return Ok(gate.clone());
+                    }
                     Ok(None) => break,
                     Err(_) => *obstacle = Some(format!("{target}: {}", gate.trouble())),
                 }

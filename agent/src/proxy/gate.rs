@@ -37,6 +37,8 @@ struct Shared {
     /// Why the latest barrier has failed.
     trouble: Mutex<Option<String>>,
     expects_pause: AtomicBool,
+    /// How many answers have waited here.
+    answers: AtomicU64,
 }
 
 impl Shared {
@@ -64,6 +66,7 @@ impl Gate {
             wanted: Notify::new(),
             trouble: Mutex::new(None),
             expects_pause: false.into(),
+            answers: 0.into(),
         });
         let (publish, confirmed) = watch::channel(0);
         let barriers = send_barriers(barrier(), routes, shared.clone(), publish);
@@ -83,6 +86,7 @@ impl Gate {
 
     /// Waits for a barrier that is sent after this call. None if the gate closes first.
     pub(super) async fn pass(&self) -> Option<()> {
+        self.shared.answers.fetch_add(1, SeqCst);
         self.shared.pass(self.confirmed.clone()).await
     }
 
@@ -113,10 +117,18 @@ async fn drain_before_pauses(
         let delays_pause = barrier.pause_announced().await;
         let until = Instant::now() + BEFORE_PAUSE;
         shared.expects_pause.store(true, SeqCst);
-        // The last answers arrive during the first barrier. The second one covers them.
-        for _ in 0..2 {
-            let _pause_comes_anyway = timeout_at(until, shared.pass(confirmed.clone())).await;
-        }
+        // A large answer takes many barriers. Its next part is read only after a barrier, so one quiet barrier proves nothing.
+        let drained = async {
+            let mut quiet = 0;
+            while quiet < 2 {
+                let before = shared.answers.load(SeqCst);
+                shared.pass(confirmed.clone()).await?;
+                let is_quiet = before == shared.answers.load(SeqCst);
+                quiet = if is_quiet { quiet + 1 } else { 0 };
+            }
+            Some(())
+        };
+        let _pause_comes_anyway = timeout_at(until, drained).await;
         drop(delays_pause);
         sleep_until(until).await;
         shared.expects_pause.store(false, SeqCst);

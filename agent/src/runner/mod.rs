@@ -40,10 +40,11 @@ pub(crate) trait Link: Send {
     fn grant(&mut self) -> impl Future<Output = Option<Grant>> + Send;
 }
 
-/// The sessions with all servers, and the published address of each service that has one.
+/// The sessions with all servers, the published address of each service that has one, and the proxies.
 pub(crate) struct Servers(
     pub(crate) Sessions,
     pub(crate) BTreeMap<ServiceName, Endpoint>,
+    pub(crate) Vec<Arc<crate::proxy::Counters>>,
 );
 
 impl Link for Servers {
@@ -55,6 +56,10 @@ impl Link for Servers {
                     &mut status.report.attributes,
                     [(Report::PUBLISHED, address.to_string())],
                 );
+            }
+            let mut proxies = self.2.iter().filter(|it| it.service == status.service);
+            if let Some(warning) = proxies.find_map(|it| it.warning()) {
+                extend(&mut status.report.attributes, [("warning", warning)]);
             }
         }
         self.0.heartbeat(beat);

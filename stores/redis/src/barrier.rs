@@ -16,6 +16,7 @@ use tenure_agent::driver::settings::typed;
 use tenure_agent::driver::store::{Every, Tls, TlsSettings, host_and_port};
 use tenure_agent::driver::{Barrier, Barriers, ConfigError, DriverFuture, Unconfirmed};
 use tenure_core::Endpoint;
+use tokio::time::{sleep, timeout};
 
 use super::FENCED;
 use super::answer::Answers;
@@ -39,6 +40,8 @@ const WAIT_MS: u64 = 1_000;
 /// After this time the proxy tries a new connection. It is longer than the pause of a switchover.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 const CONNECT_WITHIN: Duration = Duration::from_millis(500);
+/// A subscriber sends nothing, so it would never notice that a partition has ended its connection.
+const SUBSCRIBED_FOR: Duration = Duration::from_secs(60);
 const SUBSCRIBE_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// The places of the answers. That of `INFO` follows the last wait.
 const FENCE: usize = 0;
@@ -119,9 +122,10 @@ impl Barrier for Message {
     fn pause_announced(&mut self) -> DriverFuture<'_, Box<dyn Send>> {
         Box::pin(async {
             loop {
-                match pause::announced(&self.connector).await {
-                    Some(subscribed) => return Box::new(subscribed) as Box<dyn Send>,
-                    None => tokio::time::sleep(SUBSCRIBE_AGAIN_AFTER).await,
+                match timeout(SUBSCRIBED_FOR, pause::announced(&self.connector)).await {
+                    Ok(Some(subscribed)) => return Box::new(subscribed) as Box<dyn Send>,
+                    Ok(None) => sleep(SUBSCRIBE_AGAIN_AFTER).await,
+                    Err(_) => {}
                 }
             }
         })
@@ -170,6 +174,10 @@ impl Message {
         let rank = |it: &Attached| Reverse((it.offset, instances.contains(&it.address())));
         let mut ranked = Vec::from_iter(now.attached.iter().map(rank));
         ranked.sort_unstable();
+        // `INFO` does not show who has synced. So every stranger is taken to be among them.
+        if self.wait_aof {
+            ranked.sort_by_key(|it| it.0.1);
+        }
         ranked.truncate(usize::try_from(have).unwrap_or(0));
         let count = |wanted| ranked.iter().map(|it| u32::from(it.0.1 == wanted)).sum();
         let have: u32 = count(true);

@@ -215,7 +215,7 @@ fn attached(line: &str) -> Option<Attached> {
     })
 }
 
-/// Whether Redis would refuse writes because its memory is full, by `INFO memory`.
+/// Whether Redis would refuse writes because its memory is full, or would evict much at its promotion, by `INFO memory`.
 ///
 /// Clients' buffers change the memory use all the time. So 99% of `maxmemory` already counts as full.
 pub(crate) fn is_memory_full(memory: &str) -> bool {
@@ -223,7 +223,12 @@ pub(crate) fn is_memory_full(memory: &str) -> bool {
     let bytes = |key: &str| fields.number(key).unwrap_or(0);
     let limit = bytes("maxmemory");
     let used = bytes("used_memory").saturating_sub(bytes("mem_not_counted_for_evict"));
-    limit > 0 && fields.is("maxmemory_policy", "noeviction") && used >= limit - limit / 100
+    let full = match fields.is("maxmemory_policy", "noeviction") {
+        true => limit - limit / 100,
+        // A cache is always at its limit. Only a replica gets far beyond it.
+        false => limit.saturating_add(limit / 4),
+    };
+    limit > 0 && used >= full
 }
 
 /// How many commands of a primary have failed here, by `INFO stats`.

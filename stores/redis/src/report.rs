@@ -22,7 +22,7 @@ const ATTACHMENTS_EVERY: Duration = Duration::from_secs(1);
 const SCRIPT_RUNS: &str =
     "BUSY: a script runs; if it has written, only the end of Redis stops it (kill_when_stuck)";
 const MEMORY_FULL: &str =
-    "its memory is full, and a primary then refuses writes (OOM): raise maxmemory";
+    "its memory is full, and a primary then refuses writes (OOM) or evicts keys: raise maxmemory";
 
 impl Redis {
     pub(crate) async fn look_at(&mut self) -> Result<Facts, Box<Observation>> {
