@@ -169,7 +169,7 @@ impl Startup {
         getrandom::fill(&mut unique).map_err(Error::system)?;
         let session = (clock::now().0 << 16) | u64::from(u16::from_le_bytes(unique));
         let mut start = start(&membership, session, advertised, services.clone(), kept);
-        start.epochs.clone_from(&file.epochs);
+        start.before_boot.clone_from(&file.synced);
         let initial = start.kept.clone().unwrap_or_default();
         let heartbeat = start.heartbeat;
         let machine = Agent::new(start, clock::now());
@@ -325,7 +325,7 @@ fn start(
         agent,
         services,
         kept: kept.or_else(|| is_new.then(PersistentState::default)),
-        epochs: BTreeMap::new(),
+        before_boot: PersistentState::default(),
         heartbeat: Automation::default().fast_heartbeat,
         lease,
     }

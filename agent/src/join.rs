@@ -143,6 +143,7 @@ pub(crate) fn register(
     let registrar = Registrar {
         client,
         member,
+        name: config.node.clone(),
         instances: instances.collect(),
         session_states: Some(session_states),
         waits_for_placement: false,

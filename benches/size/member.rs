@@ -85,7 +85,7 @@ impl LightMember {
             agent: None,
             services: services.clone(),
             kept: Some(PersistentState::default()),
-            epochs: Default::default(),
+            before_boot: Default::default(),
             heartbeat: Millis(if role == Observed::Peer { 1_000 } else { 100 }),
             lease: Millis(1_000),
         };

@@ -24,6 +24,9 @@ pub struct Global {
     #[arg(long, global = true)]
     pub json: bool,
 
+    /// Read from any server, also without a quorum, and say how old its state is
+    #[arg(long, global = true)]
+    pub stale: bool,
     /// How long to try, such as 500ms or 1h [default: 10s, but 2m to wait for work in the cluster]
     #[arg(long, global = true, value_name = "TIME", value_parser = duration)]
     deadline: Option<Duration>,

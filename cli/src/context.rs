@@ -8,7 +8,7 @@ use crate::{
 };
 use std::time::Duration;
 use tenure_client::{
-    Client, Error, Options,
+    Client, Consistency, Error, Options,
     ops::{DoneView, Ops},
 };
 use tenure_core::{Command, Note};
@@ -81,7 +81,27 @@ impl Context {
                 Err(why) => Err(why.into()),
             }
         };
-        Ok(self.connected.get_or_try_init(connect).await?.0.ops())
+        let is_first = !self.connected.initialized();
+        let client = &self.connected.get_or_try_init(connect).await?.0;
+        if self.global.stale && is_first {
+            let header = client.admin().status(Consistency::ANY_AGE).await?.header;
+            output::remark(&match header.age.0 {
+                u64::MAX => format!(
+                    "server {} has had no quorum since its start: its state may be of any age",
+                    header.server
+                ),
+                _ => format!(
+                    "the state of server {} is at most {} old",
+                    header.server,
+                    tenure_core::Period(header.age)
+                ),
+            });
+        }
+        Ok(if self.global.stale {
+            client.ops().stale()
+        } else {
+            client.ops()
+        })
     }
 
     /// A server writes its login before it answers. A command that follows `tenure server &` would fail in between.

@@ -108,6 +108,7 @@ fn the_reference_has_every_key_of_servers_and_agents() {
         server_error,
         &[
             "[access]",
+            "[backup]",
             "[raft]",
             "[api]",
             "[[hooks]]",

@@ -66,6 +66,15 @@ requests! {
     copies.verify(VerifyRequest) -> VerifyResponse;
 }
 
+impl Request for v1::BackupRequest {
+    type Answer = tonic::Streaming<v1::BackupChunk>;
+
+    fn send(self, to: &Server) -> BoxFuture<'static, Result<Self::Answer, Status>> {
+        let mut client = to.admin();
+        Box::pin(async move { client.backup(self).await.map(Response::into_inner) })
+    }
+}
+
 /// The frequent requests. A busy client sends them on one stream.
 macro_rules! frequent {
     ($($method:ident($request:ident) -> $answer:ident;)*) => {$(

@@ -41,6 +41,7 @@ async fn sessions(cluster: &Cluster) -> Sessions {
 
 fn beat(sequence: u64) -> Heartbeat {
     let status = InstanceStatus {
+        roster: None,
         service: ServiceName::new("redis").unwrap(),
         report: Report {
             health: Health::Healthy,
@@ -60,6 +61,7 @@ fn beat(sequence: u64) -> Heartbeat {
         holder: None,
     };
     Heartbeat {
+        horizon: Default::default(),
         session: SESSION,
         sequence,
         heard: (0, 0),
@@ -72,7 +74,10 @@ fn beat(sequence: u64) -> Heartbeat {
 fn grant(server: ServerId, number: u64) -> Grant {
     Grant {
         server,
-        term: 1,
+        horizon: tenure_core::Horizon {
+            term: 1,
+            ..Default::default()
+        },
         number,
         member: member(),
         session: SESSION,

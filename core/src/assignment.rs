@@ -1,6 +1,6 @@
 //! Assignments: which instance is the primary of a service.
 
-use crate::{Epoch, Loss, Member, NodeId, Note, Revision, ServiceName};
+use crate::{Epoch, Loss, Member, NodeId, Note, Revision, Roster, ServiceName};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ pub struct Assignment {
     #[n(0)] pub service: ServiceName,
     /// The primary, in the incarnation that was assigned. None before the first assignment.
     #[n(1)] pub primary: Option<Member>,
-    /// The fencing token. It grows by one at each change of primary.
+    /// The fencing token. It grows by one at each change of primary, and by more in a new era.
     #[n(2)] pub epoch: Epoch,
     /// The loss number. It grows by one at each change that was allowed to lose acknowledged writes.
     #[n(3)] pub loss: Loss,
@@ -27,6 +27,10 @@ pub struct Assignment {
     #[n(6)] pub reason: Note,
     /// The revision that last changed the assignment.
     #[n(7)] pub modified: Revision,
+    /// Set from the beginning of an era until the roll call has ended: what the log knew before. Meanwhile the
+    /// assignment names no primary, although one may serve.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[n(8)] pub recovering: Option<Box<Roster>>,
 }
 
 impl Assignment {
@@ -42,6 +46,7 @@ impl Assignment {
             syncing: BTreeSet::new(),
             reason: Note::default(),
             modified: at,
+            recovering: None,
         }
     }
 

@@ -18,8 +18,8 @@ pub(crate) struct Change<'a> {
 impl<'a> Change<'a> {
     pub(crate) fn new(state: &'a mut State, index: LogIndex) -> Self {
         Self {
+            revision: Revision(state.era().first_revision().0.saturating_add(index.0)),
             state,
-            revision: Revision(index.0),
             before: BTreeMap::new(),
             touched: Vec::new(),
             answers: None,

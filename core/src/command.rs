@@ -6,8 +6,8 @@ mod batch;
 use crate::access::{AccessCommand, Principal};
 use crate::copies::CopiesCommand;
 use crate::{
-    Account, Attributes, Automation, ClientId, Endpoint, Epoch, Lifecycle, Member, NodeId,
-    NodeName, NodeRef, Note, PinKind, Policy, Report, RequestId, Returned, Revision, Scope,
+    Account, Attributes, Automation, ClientId, Endpoint, Epoch, Era, Lifecycle, Member, NodeId,
+    NodeName, NodeRef, Note, PinKind, Policy, Report, RequestId, Returned, Revision, Roster, Scope,
     ServerId, ServiceName, Timeline, Timestamp, Zone,
 };
 use minicbor::{Decode, Encode};
@@ -327,6 +327,29 @@ pub enum Command {
     #[n(32)] Batch(#[cbor(n(0), with = "batch")] Vec<Command>),
     /// A command on identities, invites or authorities.
     #[n(33)] Access(#[n(0)] Box<AccessCommand>),
+    /// Begins a new era, because the log lacks decisions. Each service with a primary then waits for its roll call.
+    #[n(34)] BeginEra {
+        /// The present era, as the leader read it.
+        #[n(0)] succeeds: Era,
+        /// The latest era that an agent has heard of.
+        #[n(1)] above: Era,
+    },
+    /// Ends the roll call of a service, and takes over its result.
+    #[n(35)] Adopt {
+        /// The service that recovers.
+        #[n(0)] service: ServiceName,
+        /// The revision of the assignment that the leader read.
+        #[n(1)] expected: Revision,
+        /// The latest roster that any member knows.
+        #[n(2)] roster: Roster,
+    },
+    /// Tells a recovering cluster of a node, or of an incarnation, that its log has lost.
+    #[n(36)] ReturnNode {
+        /// The id and the incarnation that the node has from an earlier era.
+        #[n(0)] member: Member,
+        /// The name of the node.
+        #[n(1)] name: NodeName,
+    },
 }
 
 impl Command {
@@ -348,6 +371,9 @@ impl Command {
             | Self::NoteDelivered { .. }
             | Self::Acknowledge { .. }
             | Self::Access(_)
+            | Self::BeginEra { .. }
+            | Self::Adopt { .. }
+            | Self::ReturnNode { .. }
             | Self::OpenClient
             | Self::CloseClient { .. }
             | Self::SetSettings { .. }

@@ -86,6 +86,12 @@ pub enum HistoryEvent {
     #[n(21)] Acknowledged { #[n(0)] service: ServiceName, #[n(1)] epoch: Epoch },
     /// An agent began an act that destroys something in its store. `what` names the act, its reason and its time.
     #[n(22)] Destroyed { #[n(0)] instance: Subject, #[n(1)] what: Note },
+    /// The log had lost decisions, so this era began.
+    #[n(23)] EraBegun(#[n(0)] u64),
+    /// The roll call of a service has found this primary.
+    #[n(24)] Recovered { #[n(0)] service: ServiceName, #[n(1)] primary: Option<NodeRef>, #[n(2)] epoch: Epoch },
+    /// A node or login came with a key that is newer than the restored log.
+    #[n(25)] Readmitted(#[n(0)] Subject),
 }
 
 impl HistoryEvent {
@@ -95,6 +101,7 @@ impl HistoryEvent {
         matches!(
             self,
             Self::Invited { .. }
+                | Self::Readmitted(_)
                 | Self::Enrolled(_)
                 | Self::Revoked(_)
                 | Self::RightsSet { .. }

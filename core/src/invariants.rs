@@ -2,7 +2,7 @@
 //!
 //! | number | what must hold | promise |
 //! |---|---|---|
-//! | I1 | an epoch never falls, and grows whenever the primary changes; its node's first join is no change | 1 |
+//! | I1 | an epoch never falls, and grows whenever the primary changes; its node's first join, and a roll call, are no change | 1 |
 //! | I2 | a loss number never falls, and grows by no more than the epoch | 3 |
 //! | I3 | a primary is an instance of its service on a present node | 1 |
 //! | I4 | an in-sync set is bounded, and holds the primary and only instances of the service | 3 |
@@ -10,7 +10,7 @@
 //! | I6 | every instance belongs to a known service and a present node, every pin to a present node | |
 //! | I7 | present nodes have distinct names | |
 //! | I8 | nodes and retired servers are never forgotten, and no removed one comes back | |
-//! | I9 | record ≤ revision ≤ applied index, client activity ≤ applied index, and neither index falls | 6 |
+//! | I9 | record ≤ revision ≤ applied index + the era's first revision, client activity ≤ applied index, and neither index falls | 6 |
 //! | I10 | the events are the difference of the visible states; the revision moves only with them | 8 |
 //! | | `hidden` names every other record that differs | 8 |
 //! | I11 | history, registrations and kept answers stay within their bounds; no settled answer is kept | |
@@ -26,6 +26,7 @@
 //! | I20 | the longest lease never gets shorter | 1 |
 //! | I21 | every ledger of copies keeps C1 to C5 and the policy of its service | 9 |
 //! | I22 | every step of a ledger keeps C6 and C7 | 9 |
+//! | I23 | a service that recovers has no primary; a promotion in a later era passes that era's floor | 1 |
 
 mod copies;
 
@@ -143,6 +144,7 @@ fn assignments(state: &State, found: &mut Found) {
             .nodes
             .get(&primary.node)
             .is_some_and(|node| node.is_present());
+        found.check(23, now.recovering.is_none(), || format!("{now:?}"));
         let placed = state.instance(name, primary.node).is_some();
         found.check(3, present && placed, || format!("{now:?}"));
         let all_placed = now
@@ -266,7 +268,11 @@ fn pauses(state: &State, found: &mut Found) {
 }
 
 fn revisions(state: &State, found: &mut Found) {
-    found.check(9, state.revision.0 <= state.applied.0, || {
+    let index = state
+        .revision
+        .0
+        .saturating_sub(state.era().first_revision().0);
+    found.check(9, index <= state.applied.0, || {
         format!("revision {} after index {}", state.revision, state.applied)
     });
     for record in state.records() {
@@ -322,10 +328,17 @@ fn assignment_steps(before: &State, after: &State, found: &mut Found) {
             .zip(now.primary)
             .is_some_and(|(was, now)| was.node == now.node && !was.has_joined());
         let moved = was.primary != now.primary && now.primary.is_some() && !is_first_join;
-        let epochs = grown.is_some_and(|grown| grown > 0 || !moved);
+        let is_adopted = was.recovering.is_some() || (was.primary.is_none() && after.era().0 > 0);
+        let is_promoted = moved && !is_adopted && was.epoch.0 > 0;
+        found.check(
+            23,
+            !is_promoted || now.epoch.0 >= after.era().floor(),
+            || describe(was, now),
+        );
+        let epochs = grown.is_some_and(|grown| grown > 0 || !moved || is_adopted);
         found.check(1, epochs, || describe(was, now));
         let lost = now.loss.0.checked_sub(was.loss.0);
-        let losses = lost.is_some_and(|lost| lost <= grown.unwrap_or(0));
+        let losses = lost.is_some_and(|lost| lost <= grown.unwrap_or(0) || is_adopted);
         found.check(2, losses, || describe(was, now));
     }
 }
@@ -357,7 +370,10 @@ fn node_steps(before: &State, after: &State, found: &mut Found) {
         .keys()
         .filter(|id| !before.nodes.contains_key(id))
     {
-        found.check(8, Some(*id) > last, || format!("node {id} was used before"));
+        let has_returned = id.0 < after.era().floor();
+        found.check(8, Some(*id) > last || has_returned, || {
+            format!("node {id} was used before")
+        });
     }
     for (id, was) in before
         .servers

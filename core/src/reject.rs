@@ -107,6 +107,8 @@ codes! {
     EndpointInUse = 38;
     /// The change would stop the writes of a primary that serves.
     StopsWrites = 39;
+    /// The log has lost decisions on this service, and does not know its present state yet.
+    Recovering = 40;
 }
 
 /// Why a committed command changed nothing, with the values that disagree.

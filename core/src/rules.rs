@@ -61,7 +61,9 @@ impl Rules<'_> {
             Command::UpdateNode { node, .. }
             | Command::JoinNode { node, .. }
             | Command::UpdateInstance { node, .. } => self.own_node(node),
-            Command::ReportInstance { member, .. } => self.own_node(&member.node.into()),
+            Command::ReportInstance { member, .. } | Command::ReturnNode { member, .. } => {
+                self.own_node(&member.node.into())
+            }
             Command::AddInstance { service, node, .. } => {
                 self.own_node(node).and(self.own_service(service))
             }
@@ -85,6 +87,8 @@ impl Rules<'_> {
             | Command::AdmitServer { .. }
             | Command::RetireServer { .. } => self.at_least(Role::Admin),
             Command::BindServer { .. }
+            | Command::BeginEra { .. }
+            | Command::Adopt { .. }
             | Command::Promote { .. }
             | Command::SetMembers { .. }
             | Command::CompleteReceipt { .. }
@@ -126,9 +130,9 @@ impl Rules<'_> {
             | AccessCommand::Withdraw(_)
             | AccessCommand::Revoke { .. }
             | AccessCommand::SetRights { .. } => self.at_least(Role::Admin),
-            AccessCommand::BindServer { .. } | AccessCommand::Redeem { .. } => {
-                Err(Denied::LeaderOnly)
-            }
+            AccessCommand::BindServer { .. }
+            | AccessCommand::Redeem { .. }
+            | AccessCommand::Readmit { .. } => Err(Denied::LeaderOnly),
         }
     }
 

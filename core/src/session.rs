@@ -5,8 +5,8 @@
 //! the log.
 
 use crate::{
-    ControlLoss, CopyOrder, Endpoint, Epoch, HolderStatus, Incarnation, Lifecycle, Member, Millis,
-    NodeId, Note, Position, Report, Role, ServerId, ServiceName,
+    ControlLoss, CopyOrder, Endpoint, Epoch, HolderStatus, Horizon, Incarnation, Lifecycle, Member,
+    Millis, NodeId, Note, Position, Report, Role, Roster, ServerId, ServiceName,
 };
 use minicbor::{Decode, Encode};
 use schemars::JsonSchema;
@@ -24,6 +24,8 @@ pub struct Heartbeat {
     /// The term and the number of the latest grant that the agent has handled. Both are 0 before the
     /// first one.
     pub heard: (u64, u64),
+    /// The furthest log that an agent of this node has heard of, in any boot.
+    pub horizon: Horizon,
     /// Where other agents reach this one.
     pub agent: Option<Endpoint>,
     /// Whether the node is about to stop, and its roles should move to other nodes first.
@@ -71,6 +73,8 @@ pub struct InstanceStatus {
     pub returned: Option<Returned>,
     /// As holder of copies: the report on itself.
     pub holder: Option<HolderStatus>,
+    /// While the instance has no directive: the latest roster that it was told. This answers a roll call.
+    pub roster: Option<Roster>,
 }
 
 /// Whether an instance's process exists.
@@ -182,8 +186,8 @@ pub enum Rejoin {
 pub struct Grant {
     /// The leader that sends the grant.
     pub server: ServerId,
-    /// The leader's term. An agent ignores a grant of an earlier term than the latest one that it knows.
-    pub term: u64,
+    /// The leader's log and term. An agent ignores a grant of an earlier log, or of an earlier term of the same log.
+    pub horizon: Horizon,
     /// The number of the grant among all grants of the term. An agent ignores a grant that is not newer
     /// than the latest one that it has handled.
     pub number: u64,
@@ -219,6 +223,8 @@ pub struct Directive {
     pub epoch: Epoch,
     /// The primary of this epoch, as the log names it. The instance pledges to no other member.
     pub leaseholder: Option<Member>,
+    /// The assignment, if the service has one.
+    pub roster: Option<Roster>,
     /// The role that the instance should have.
     pub wanted: Wanted,
     /// As primary: hold writes back, for this long at most.

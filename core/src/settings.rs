@@ -1,6 +1,6 @@
 //! Settings of the whole cluster, replicated so that all servers agree.
 
-use crate::{PolicyError, Revision, policy::within};
+use crate::{PolicyError, Revision, Timestamp, policy::within};
 use minicbor::{Decode, Encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,9 @@ pub struct Settings {
     #[n(2)] pub feature_level: u32,
     /// The revision that last changed these settings.
     #[n(3)] pub modified: Revision,
+    /// When an operator last restored the cluster. Only servers know it.
+    #[serde(skip)]
+    #[n(4)] pub restored: Option<Timestamp>,
 }
 
 impl Settings {
@@ -41,6 +44,7 @@ impl Default for Settings {
             clients_max: 10_000,
             feature_level: 1,
             modified: Revision(0),
+            restored: None,
         }
     }
 }

@@ -344,9 +344,8 @@ impl State {
 
     /// The id that the next node gets. Removed nodes stay known, so it was never used.
     pub(crate) fn next_node(&self) -> NodeId {
-        self.nodes
-            .last_key_value()
-            .map_or(NodeId(1), |(id, _)| id.next())
+        let last = self.nodes.last_key_value().map_or(0, |(id, _)| id.0);
+        NodeId(last.max(self.era().floor())).next()
     }
 
     fn put_node(&mut self, node: Arc<Node>) {

@@ -13,8 +13,8 @@ mod access;
 
 use crate::{
     Cause, Completeness, Epoch, Health, HookName, Instance, Lifecycle, LogIndex, Millis, NodeId,
-    NodeName, NodeRef, Note, PinKind, Role, ServerId, ServerStatus, ServiceName, State, Subject,
-    Timestamp,
+    NodeName, NodeRef, Note, PinKind, Role, Scope, ServerId, ServerStatus, ServiceName, State,
+    Subject, Timestamp,
     access::Concern,
     decision::{Activity, Hold, NodeTrouble},
     wording::Unknown,
@@ -194,6 +194,10 @@ pub enum Problem {
         epoch: Epoch,
         tail: Note,
     },
+    /// The ledger is older than the holders' data may be.
+    LedgerInDoubt(ServiceName),
+    /// A server should write backups, and its latest is this old. `why` is its latest error.
+    BackupOld { age: Millis, why: String },
     /// An operator has paused automation.
     Paused {
         until: Option<Timestamp>,
@@ -378,7 +382,14 @@ impl State {
         for pause in self.pauses().values() {
             let (until, reason) = (pause.until, pause.reason.clone());
             let subject = Subject::of_scope(self, &pause.scope);
-            found.push(Problem::Paused { until, reason }.of(subject, Warning));
+            found.push(match &pause.scope {
+                Scope::Service(name) if self.is_ledger_in_doubt(name) => {
+                    Problem::LedgerInDoubt(name.clone()).of(subject, Critical)
+                }
+                Scope::Cluster | Scope::Service(_) | Scope::Node(_) => {
+                    Problem::Paused { until, reason }.of(subject, Warning)
+                }
+            });
         }
         for node in self.nodes().values() {
             if matches!(node.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance) {

@@ -60,6 +60,10 @@ impl Ring {
             "revision {revision} comes after {}",
             self.latest()
         );
+        // A cursor of an earlier era may come from the lost part of the log. These events would not undo that part.
+        if revision.era() > self.latest().era() {
+            return self.reset(revision);
+        }
         self.events = self.events.saturating_add(events.len());
         self.batches.push_back(Batch {
             revision,

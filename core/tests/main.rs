@@ -18,6 +18,7 @@ mod clients;
 mod completeness;
 mod copies;
 mod deliveries;
+mod eras;
 mod exhaustive;
 mod failover;
 mod fixture;

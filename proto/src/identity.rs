@@ -6,6 +6,7 @@ mod certificate;
 mod file;
 mod key;
 mod line;
+mod sealed;
 mod signer;
 #[cfg(test)]
 mod tests;
@@ -14,6 +15,7 @@ pub use certificate::Presented;
 pub use file::LoginFile;
 pub use key::{PrivateKey, PublicKey, fingerprint};
 pub use line::InviteLine;
+pub use sealed::{seal, unseal};
 pub use signer::Signer;
 
 pub(crate) use certificate::key_of;

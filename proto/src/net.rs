@@ -115,7 +115,8 @@ impl Security {
             Some(network) => network.open(to),
             None => Box::pin(open_tcp(to.to_owned())),
         };
-        Box::pin(async move { security.secure(opening.await?).await })
+        let to = to.to_owned();
+        Box::pin(async move { security.secure(to, opening.await?).await })
     }
 }
 

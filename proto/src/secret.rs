@@ -32,6 +32,21 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     read().map_err(|error| named(path, &error))
 }
 
+/// Reads a passphrase: the text of a secret file, without the line break at its end.
+///
+/// # Errors
+/// As for [`read`]. Also if the file is empty, or has no text.
+pub fn passphrase(path: &Path) -> io::Result<String> {
+    let text = String::from_utf8(read(path)?).unwrap_or_default();
+    match text.trim_end_matches(['\r', '\n']) {
+        "" => Err(named(
+            path,
+            &io::Error::other("it has no passphrase: write one into it"),
+        )),
+        passphrase => Ok(passphrase.to_owned()),
+    }
+}
+
 /// Describes a mistake in a file that may hold secrets: the line, its key, and the parser's `message` without values.
 /// `at` is the byte offset of the mistake in `text`.
 ///

@@ -10,6 +10,7 @@ use thiserror::Error;
 use crate::error::Peer;
 
 mod access;
+pub(crate) mod backup;
 mod check;
 mod file;
 pub(crate) mod hooks;
@@ -109,6 +110,7 @@ pub struct Config {
     pub(crate) dns: Option<ports::Dns>,
     pub(crate) keeping: Keeping,
     pub(crate) access: access::AccessConfig,
+    pub(crate) backup: Option<backup::Schedule>,
     pub(crate) probe: Option<PathBuf>,
 }
 

@@ -282,6 +282,18 @@ impl Consensus {
         self.0.space.disk()
     }
 
+    pub(crate) async fn snapshot(&self) -> Result<tenure_storage::SnapshotData, String> {
+        self.checkpoint().await?;
+        let snapshot = self
+            .raft()
+            .get_snapshot()
+            .await
+            .map_err(|why| why.to_string())?;
+        Ok(snapshot
+            .ok_or("this server has no checkpoint yet")?
+            .snapshot)
+    }
+
     pub(crate) fn meters(&self) -> &Arc<Meters> {
         &self.0.meters
     }

@@ -59,6 +59,7 @@ pub(crate) struct HeartbeatHub {
     grants: Mutex<BTreeMap<ServerId, Arc<GrantQueue>>>,
     /// What holders of copies reported about their disks.
     pub(crate) disks: DiskReports,
+    pub(crate) dismissal: crate::raft::dismissal::Dismissal,
 }
 
 impl HeartbeatHub {
@@ -70,12 +71,14 @@ impl HeartbeatHub {
             outbox: CoalescingQueue::closed(),
             grants: Mutex::default(),
             disks: DiskReports::default(),
+            dismissal: Default::default(),
         })
     }
 
     /// Takes a member's heartbeat from its session with this server.
     pub(crate) fn beat(&self, member: Member, beat: Heartbeat) {
         self.disks.hear(member.node, &beat);
+        self.dismissal.hear(beat.horizon.restored);
         let urgent = !is_routine(&beat) || self.sessions.count() < CROWD;
         let (session, sequence) = (beat.session, beat.sequence);
         self.outbox.insert_with(member, urgent, || beat.clone());

@@ -21,6 +21,7 @@ mod permit;
 mod ports;
 mod process;
 mod raft;
+mod recovery;
 mod session;
 mod spans;
 
@@ -32,6 +33,9 @@ pub use config::{Config, ConfigError};
 pub use consensus::{Consensus, GroupStatus, PeerStatus, ServerRole};
 pub use error::{MembershipError, Peer, ProposeError, ReadError};
 pub use process::{Running, Server, StartError};
+pub use recovery::{KeySource, Recovery};
+pub use tenure_proto::{identity::unseal, secret::passphrase};
+pub use tenure_storage::{Backup, Label, NewBackup};
 
 /// Tries to open and read the state's image in `folder`. A damaged image may crash the process, so run this
 /// in a separate one: see [`Config::with_probe`].

@@ -11,6 +11,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use tenure_core::{Cause, Epoch, HookName, Millis, Phase, Receipt, ServiceName, Timeline, buckets};
 use tenure_storage::LogReader;
 
+use crate::api::backup;
 use crate::config::hooks::Hook;
 use crate::lock;
 
@@ -54,6 +55,7 @@ struct Rare {
     /// The numbers of failed and of successful attempts, for each hook.
     hooks: BTreeMap<HookName, [u64; 2]>,
     hook_errors: BTreeMap<HookName, String>,
+    backups: Option<backup::Standing>,
 }
 
 /// Counts as one watcher until it is dropped.
@@ -80,6 +82,15 @@ impl Meters {
             leader_changes: AtomicU64::new(0),
             compactions: AtomicU64::new(0),
         })
+    }
+
+    pub(crate) fn set_backups(&self, standing: backup::Standing) {
+        lock(&self.rare).backups = Some(standing);
+    }
+
+    /// The age of the latest scheduled backup, and why the next one is missing. None while all is well.
+    pub(crate) fn late_backup(&self) -> Option<(tenure_core::Millis, String)> {
+        lock(&self.rare).backups.as_ref()?.late()
     }
 
     /// Counts an answered request. Allocates only for a new method or code.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tenure_proto::net::{self, Listener};
 use tenure_storage::{
-    Accept, Checkpoints, DataFolder, FolderHistory, Identity, LogOptions, OpenError, Probe,
-    Storage, StorageError, StorageOptions, accept_folder, work,
+    Checkpoints, DataFolder, FolderHistory, Identity, LogOptions, OpenError, Probe, Storage,
+    StorageError, StorageOptions, accept_folder, work,
 };
 use thiserror::Error;
 use tokio::sync::watch;
@@ -72,20 +72,18 @@ pub enum StartError {
 pub struct Server;
 
 impl Server {
-    /// Accepts a data folder although it is a copy. The server must not run. `all` says that all servers were
-    /// set back to copies. This server then forgets the log positions that it has seen of the others.
+    /// Accepts a data folder although it is a copy. The server must not run.
     ///
     /// # Errors
     /// [`StartError::Folder`]; a retry is safe.
-    pub fn accept_folder(config: &Config, all: bool) -> Result<(), StartError> {
+    pub fn accept_folder(config: &Config) -> Result<(), StartError> {
         let identity = Identity {
             cluster: config.cluster.clone(),
             server: config.server.0,
         };
         // Opening the folder locks it, and checks that it belongs to this server.
         let folder = DataFolder::open(&config.data_dir, identity)?;
-        let how = if all { Accept::Restored } else { Accept::Moved };
-        Ok(accept_folder(folder.path(), how)?)
+        Ok(accept_folder(folder.path())?)
     }
 
     /// Opens the data folder, joins the group and serves. Returns once the ports are open. A new cluster
@@ -173,8 +171,9 @@ async fn start_api(
     let consensus = parts.consensus.clone();
     let (control, hub) = (parts.control.clone(), parts.hub.clone());
     let acceptor = consensus.access().map(|it| it.api_acceptor());
-    let handle = threads.handle();
-    let routes = handle.spawn(async move { api::routes(consensus, control, hub, web).await });
+    let (handle, backups) = (threads.handle(), config.backup.clone());
+    let routes =
+        handle.spawn(async move { api::routes(consensus, control, hub, web, backups).await });
     let (routes, directory) = routes
         .await
         .map_err(|error| StartError::Consensus(error.to_string()))?

@@ -30,9 +30,9 @@ fn put_back(cluster: &Cluster, id: u64, copied: &Path) {
     copy(copied, &cluster.data_dir(id));
 }
 
-fn accept(cluster: &Cluster, id: u64, all: bool) {
+fn accept(cluster: &Cluster, id: u64) {
     let me = &cluster.peers[usize::try_from(id - 1).expect("small")];
-    Server::accept_folder(&cluster.config(id, me), all).expect("accepted");
+    Server::accept_folder(&cluster.config(id, me)).expect("accepted");
 }
 
 async fn start(cluster: &Cluster, id: u64) -> Result<tenure_server::Running, StartError> {
@@ -93,7 +93,7 @@ async fn a_server_whose_rollback_others_detect_stops_and_stays_down() {
     cluster.stop(2).await;
     cluster.stop(3).await;
     put_back(&cluster, 3, kept.path());
-    accept(&cluster, 3, false);
+    accept(&cluster, 3);
     cluster.start(1).await;
     let old = start(&cluster, 3).await.expect("it looks right");
     let ended = tokio::time::timeout(BOUND, old.wait()).await;
@@ -137,36 +137,6 @@ async fn servers_that_all_lost_power_recover_without_an_operator() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_servers_are_restored_from_copies_when_an_operator_accepts_them() {
-    let mut cluster = Cluster::formed(3).await;
-    cluster.write("kept").await;
-    let kept = tempfile::tempdir().expect("temp");
-    // Copy the folders in turn while the cluster runs. So servers have seen progress that the
-    // others' copies lack.
-    for id in 1..=3 {
-        cluster.sees(id, "kept").await;
-        cluster.stop(id).await;
-        copy(&cluster.data_dir(id), &kept.path().join(id.to_string()));
-        cluster.start(id).await;
-        cluster.write(&format!("after-{id}")).await;
-    }
-    for id in 1..=3 {
-        cluster.stop(id).await;
-    }
-    for id in 1..=3 {
-        put_back(&cluster, id, &kept.path().join(id.to_string()));
-        accept(&cluster, id, true);
-        cluster.start(id).await;
-    }
-    cluster.leader().await;
-    for id in 1..=3 {
-        cluster.sees(id, "kept").await;
-    }
-    cluster.write("new").await;
-    cluster.stop_all().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_one_of_two_servers_with_the_same_id_survives() {
     let mut cluster = Cluster::formed(3).await;
     cluster.write("a").await;
@@ -184,7 +154,7 @@ async fn only_one_of_two_servers_with_the_same_id_survives() {
     let config = tenure_server::Config::parse(Path::new("twin.toml"), &text).expect("valid");
     let refused = Server::start(config.clone()).await.err().expect("a copy");
     assert!(refused.to_string().contains("is a copy"), "{refused}");
-    Server::accept_folder(&config, false).expect("accepted");
+    Server::accept_folder(&config).expect("accepted");
     let second = Server::start(config).await.expect("starts");
     let ended = tokio::time::timeout(BOUND, second.wait()).await;
     ended.expect("stops by itself").expect_err("refused");

@@ -26,11 +26,13 @@ mod history;
 mod identity;
 
 pub(crate) use file::FileKind;
-pub use history::{Accept, FolderHistory, Reached, Seen, accept_folder};
+pub use history::{FolderHistory, Reached, Seen, accept_folder};
 use identity::FILE as IDENTITY;
 
 const LOG: &str = "log";
 const IMAGE: &str = "image";
+/// All that makes a folder that of one server, the identity first.
+pub(crate) const CONTENT: [&str; 4] = [IDENTITY.name, history::FILE.name, LOG, IMAGE];
 
 /// The server that a folder belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,6 +81,17 @@ impl DataFolder {
         })
     }
 
+    /// Opens the folder of whichever server it belongs to. Creates nothing.
+    pub(crate) fn open_any(path: &Path) -> Result<DataFolder, OpenError> {
+        let missing = || OpenError::Missing {
+            path: path.join(IDENTITY.name),
+        };
+        let identity::Stored {
+            cluster, server, ..
+        } = IDENTITY.read(path)?.ok_or_else(missing)?;
+        Self::open(path, Identity { cluster, server })
+    }
+
     /// The folder's path, as given.
     pub fn path(&self) -> &Path {
         &self.path
@@ -112,7 +125,7 @@ pub(crate) fn sync_folder(path: &Path) -> Result<(), DiskError> {
         .map_err(|e| DiskError::new("sync folder", path, e))
 }
 
-fn create_folders(path: &Path) -> Result<(), OpenError> {
+pub(crate) fn create_folders(path: &Path) -> Result<(), OpenError> {
     let missing: Vec<&Path> = path
         .ancestors()
         .take_while(|p| !p.as_os_str().is_empty() && !p.exists())
@@ -129,7 +142,7 @@ fn create_folders(path: &Path) -> Result<(), OpenError> {
     Ok(())
 }
 
-fn parent(path: &Path) -> &Path {
+pub(crate) fn parent(path: &Path) -> &Path {
     match path.parent() {
         Some(p) if !p.as_os_str().is_empty() => p,
         Some(_) | None => Path::new("."),
@@ -137,7 +150,7 @@ fn parent(path: &Path) -> &Path {
 }
 
 /// Locks the folder itself, because that writes nothing.
-fn lock_folder(path: &Path) -> Result<File, OpenError> {
+pub(crate) fn lock_folder(path: &Path) -> Result<File, OpenError> {
     let dir = File::open(path).map_err(|e| DiskError::new("open folder", path, e))?;
     match flock(&dir, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(dir),

@@ -105,7 +105,7 @@ pub fn decode_command(bytes: &[u8]) -> Result<Envelope, FormatError> {
 }
 
 /// Encodes a value after its version byte.
-fn seal(value: &impl Encode<()>) -> Vec<u8> {
+pub(crate) fn seal(value: &impl Encode<()>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(128);
     bytes.push(VERSION);
     minicbor::encode(value, &mut bytes).expect("a vector grows as needed");
@@ -113,7 +113,7 @@ fn seal(value: &impl Encode<()>) -> Vec<u8> {
 }
 
 /// Reads a value after its version byte.
-fn open<'b, T: Encode<()> + Decode<'b, ()>>(bytes: &'b [u8]) -> Result<T, FormatError> {
+pub(crate) fn open<'b, T: Encode<()> + Decode<'b, ()>>(bytes: &'b [u8]) -> Result<T, FormatError> {
     let (version, body) = bytes.split_first().ok_or(FormatError::Empty)?;
     if *version != VERSION {
         return Err(FormatError::UnknownVersion {

@@ -28,7 +28,7 @@ mod error;
 mod gate;
 mod load;
 mod mark;
-mod part;
+pub(crate) mod part;
 mod probe;
 mod ready;
 mod stage;

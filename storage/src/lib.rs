@@ -28,6 +28,7 @@
 //! After any error of the disk every later call fails with that first error. Nothing is reported as durable
 //! that is not.
 
+mod backup;
 mod error;
 mod files;
 mod folder;
@@ -35,6 +36,7 @@ pub mod format;
 mod image;
 mod live;
 mod log_store;
+mod restore;
 mod snapshot;
 mod state_machine;
 mod state_reader;
@@ -45,11 +47,13 @@ pub mod work;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+pub use backup::{Backup, Label, NewBackup};
 pub use error::{Damage, DiskError, OpenError};
-pub use folder::{Accept, DataFolder, FolderHistory, Identity, Reached, Seen, accept_folder};
+pub use folder::{DataFolder, FolderHistory, Identity, Reached, Seen, accept_folder};
 pub use image::{ImageError, Probe, probe_image};
 pub use live::Progress;
 pub use log_store::{LogReader, LogStore};
+pub use restore::restore;
 pub use snapshot::{SnapshotData, SnapshotError, SnapshotInbox, SnapshotReceiver};
 pub use state_machine::StateMachine;
 pub use state_reader::{StateDigest, StateReader};

@@ -21,7 +21,7 @@ use crate::image::{Entries, Image, ImageError, Pin, Stage, push};
 use crate::types::SnapshotMeta;
 use crate::work;
 
-mod chunk;
+pub(crate) mod chunk;
 
 use chunk::{Chunk, Kind};
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use tenure_storage::{Accept, accept_folder};
+use tenure_storage::accept_folder;
 use testkit::cluster::registers::add_node;
 use testkit::cluster::{Cluster, Listed};
 use testkit::watches::content::{add_nodes, patient};
@@ -38,7 +38,7 @@ impl Used {
         let folder = self.cluster.dir().join(name);
         copy(self.cluster.servers()[0].data(), &folder);
         // Otherwise the server would refuse the copy before it finds the damage.
-        accept_folder(&folder, Accept::Moved).expect("the copy is accepted as the server's folder");
+        accept_folder(&folder).expect("the copy is accepted as the server's folder");
         folder
     }
 

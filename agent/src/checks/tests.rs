@@ -58,7 +58,7 @@ fn shared(observations: &[(&str, Observation)], at: Moment) -> Arc<SharedState> 
         agent: None,
         services: services.clone(),
         kept: Some(kept),
-        epochs: Default::default(),
+        before_boot: Default::default(),
         heartbeat: Millis(100),
         lease: Millis(1_000),
     };
@@ -311,7 +311,10 @@ async fn a_drain_and_a_maintenance_reach_http_and_haproxy() {
         let shared = shared(&observations, clock::now());
         let grant = Grant {
             server: ServerId(1),
-            term: 1,
+            horizon: tenure_core::Horizon {
+                term: 1,
+                ..Default::default()
+            },
             number: 1,
             member: member(),
             session: 1,

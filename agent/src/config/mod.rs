@@ -161,6 +161,12 @@ pub struct Config {
 }
 
 impl Config {
+    /// The id under which this node's agent has joined. This reads the agent's folder.
+    #[must_use]
+    pub fn joined_as(&self) -> Option<tenure_core::NodeId> {
+        crate::state::Identity::id_in(&self.state_dir)
+    }
+
     /// Reads and checks a file.
     ///
     /// # Errors

@@ -71,7 +71,10 @@ impl Follower {
         let mut is_first = true;
         loop {
             let news = tokio::select! {
-                records = mirror.next() => records.map(|records| self.routes(&View { records, service })),
+                records = mirror.next() => match records.map(|records| View { records, service }) {
+                    Ok(view) if self.role != Role::Peer && view.is_recovering() => continue,
+                    view => view.map(|view| self.routes(&view)),
+                },
                 () = sleep_until(early_until), if routes.is_early => Ok(Routes { is_early: false, ..routes.clone() }),
             };
             match news {

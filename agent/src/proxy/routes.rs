@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{
-    Assignment, Endpoint, Epoch, Instance, Key, Lifecycle, LossPolicy, Node, NodeName, PinKind,
-    Policy, Record, Role, ServiceName,
+    Assignment, Endpoint, Epoch, Era, Instance, Key, Lifecycle, LossPolicy, Node, NodeName,
+    PinKind, Policy, Record, Role, ServiceName,
 };
 
 /// Where a proxy's connections go.
@@ -67,6 +67,13 @@ impl View<'_> {
             Role::Primary => self.to_primary().unwrap_or_default(),
             Role::Replica | Role::Peer => self.to_nearest(role, own),
         }
+    }
+
+    /// Whether the servers have lost track of the primary. It may still serve.
+    pub(super) fn is_recovering(&self) -> bool {
+        // A service that was added again after a restore is not marked as recovering.
+        self.assignment()
+            .is_none_or(|it| it.primary.is_none() && it.modified.era() > Era(0))
     }
 
     fn to_primary(&self) -> Option<Routes> {

@@ -5,20 +5,19 @@
 //! during a write, the other slot still holds a complete record. That older record is then the right one,
 //! because nothing that depends on a record happens before it is written.
 //!
-//! No save waits for a sync: the page cache outlives the process. After a reboot only the epochs are still valid. So a
-//! new epoch is synced, beside the saves.
+//! No save waits for a sync: the page cache outlives the process. After a reboot only epochs, rosters and the horizon
+//! are still valid. So a new epoch, roster or era is synced, beside the saves.
 
-use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate};
 use tenure_core::agent::{PersistentService, PersistentState};
-use tenure_core::{Epoch, NodeId, ServiceName};
+use tenure_core::{NodeId, ServiceName};
 
 use super::envelope::{self, Kind, Unsealed};
-use super::record::{PLEDGERS_MAX, Record};
+use super::record::{PLEDGERS_MAX, ROSTER_MEMBERS_MAX, Record};
 use super::{Folder, StateError};
 
 const FILE: &str = "kept";
@@ -29,9 +28,10 @@ const KIND: Kind = Kind {
 
 /// Upper bounds, in bytes, for the parts of a record: one service, one pledger, and the rest. A service's bound allows
 /// for its name twice and for the longest numbers.
-const SERVICE_BYTES: u64 = 640;
+const SERVICE_BYTES: u64 = 640 + ROSTER_BYTES;
+const ROSTER_BYTES: u64 = 384 + 21 * ROSTER_MEMBERS_MAX as u64;
 const PLEDGER_BYTES: u64 = 320;
-const REST_BYTES: u64 = 512 + PLEDGERS_MAX as u64 * PLEDGER_BYTES;
+const REST_BYTES: u64 = 640 + PLEDGERS_MAX as u64 * PLEDGER_BYTES;
 /// Each slot begins at a multiple of this page size, so that the two slots never share a page.
 const PAGE: u64 = 4_096;
 
@@ -46,8 +46,8 @@ pub(crate) struct StateFile {
     node: NodeId,
     /// The sequence number of the next record.
     sequence: u64,
-    /// The epochs of the latest record, also if it is from an earlier boot.
-    pub(crate) epochs: BTreeMap<ServiceName, Epoch>,
+    /// The latest state that was synced, also if it is from an earlier boot.
+    pub(crate) synced: PersistentState,
 }
 
 impl StateFile {
@@ -72,10 +72,7 @@ impl StateFile {
         let own = latest.filter(|stored| stored.node == node);
         let is_this_boot = own.as_ref().is_some_and(|stored| stored.boot == boot);
         let kept = own.map(Record::into_state);
-        let epochs = kept
-            .as_ref()
-            .map(PersistentState::epochs)
-            .unwrap_or_default();
+        let synced = kept.clone().unwrap_or_default();
         let kept = kept.filter(|_| is_this_boot);
         let count = u64::try_from(services.max(known)).unwrap_or(u64::MAX);
         let bytes = count.saturating_mul(SERVICE_BYTES) + REST_BYTES;
@@ -89,7 +86,7 @@ impl StateFile {
             boot: boot.to_owned(),
             node,
             sequence,
-            epochs,
+            synced,
         };
         Ok((file, kept))
     }
@@ -127,10 +124,13 @@ impl StateFile {
         written.map_err(|why| StateError::disk("write", &self.path, why))?;
         self.sequence += 1;
         let is_new = |(name, it): (&ServiceName, &PersistentService)| {
-            self.epochs.get(name) != Some(&it.epoch)
+            self.synced.services.get(name).map(|it| it.epoch) != Some(it.epoch)
         };
-        if kept.services.iter().any(is_new) {
-            self.epochs = kept.epochs();
+        if kept.services.iter().any(is_new)
+            || kept.rosters != self.synced.rosters
+            || kept.horizon.ballot() != self.synced.horizon.ballot()
+        {
+            self.synced.clone_from(kept);
             self.sync_later();
         }
         Ok(())
@@ -219,14 +219,14 @@ mod tests {
     }
 
     #[test]
-    fn only_the_epochs_outlast_a_reboot() {
+    fn the_state_of_an_earlier_boot_is_set_apart() {
         let place = tempfile::tempdir().unwrap();
         let folder = Folder::open(place.path()).unwrap();
         open(&folder, 1).0.write(&kept(4, &["a"])).unwrap();
         let (file, state) = StateFile::open(&folder, "next boot", NodeId(3), 1).unwrap();
-        assert_eq!((file.epochs, state), (kept(4, &["a"]).epochs(), None));
+        assert_eq!((file.synced, state), (kept(4, &["a"]), None));
         let (other_node, _) = StateFile::open(&folder, "next boot", NodeId(4), 1).unwrap();
-        assert!(other_node.epochs.is_empty());
+        assert_eq!(other_node.synced, PersistentState::default());
     }
 
     /// State with pledgers and rules.
@@ -288,7 +288,8 @@ mod tests {
         let body = format!(
             "{{\"sequence\":1,\"boot\":\"boot\",\"node\":3,{SERVICES},\
              \"pledgers\":{{\"a\":{{\"2\":\"b:7\"}}}},\"rules\":{{\"lease\":1000,\"heartbeat\":100,\
-             \"drift_permille\":10,\"control_loss\":\"pledge\",\"pledge_max\":0,\"lifecycle\":null}}}}"
+             \"drift_permille\":10,\"control_loss\":\"pledge\",\"pledge_max\":0,\"lifecycle\":null}},\
+             \"rosters\":{{}},\"horizon\":{{\"restored\":0,\"term\":0,\"revision\":0}}}}"
         );
         assert_eq!(place[..10].escape_ascii().to_string(), "TENUREAK\\x02\\x00");
         assert_eq!(

@@ -76,6 +76,8 @@ fn kept() -> impl Strategy<Value = PersistentState> {
     let pledgers = proptest::collection::btree_map(name, whom, 0..3);
     let all = (services, pledgers, proptest::option::of(rules));
     all.prop_map(|(services, pledgers, rules)| PersistentState {
+        horizon: Default::default(),
+        rosters: Default::default(),
         services,
         pledgers,
         rules,

@@ -76,6 +76,15 @@ impl Identity {
         Ok(Some(identity))
     }
 
+    /// The node's id in the folder `state_dir`, also while an agent runs. None if no identity can be read there.
+    pub(crate) fn id_in(state_dir: &std::path::Path) -> Option<NodeId> {
+        let path = state_dir.join(FILE);
+        match envelope::unseal::<Self>(&path, KIND, &fs::read(&path).ok()?) {
+            Ok(Unsealed::Complete(identity)) => Some(identity.id),
+            Ok(Unsealed::Blank) | Err(_) => None,
+        }
+    }
+
     /// Writes the identity. It is durable when this returns.
     ///
     /// # Errors

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tenure_core::agent::{PersistentRules, PersistentService, PersistentState};
-use tenure_core::{Endpoint, NodeId, ServiceName};
+use tenure_core::{Endpoint, Horizon, NodeId, Roster, ServiceName};
 
 /// The most pledgers that a record holds, for all services together. A pledger is a member that could be
 /// promoted, and so has to pledge. If the pledgers of a service do not fit, a restarted agent does not ask
 /// them.
 pub(super) const PLEDGERS_MAX: usize = 128;
+/// A larger roster is not saved. A roll call then needs an agent that has not been restarted.
+pub(super) const ROSTER_MEMBERS_MAX: usize = 32;
 
-/// One record. A change of its fields, or of the core's types in it, needs a new format version.
+/// One record. A change that an earlier agent cannot ignore needs a new format version.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Record {
     /// Grows by one with each record.
@@ -22,6 +24,10 @@ pub(super) struct Record {
     pub(super) services: BTreeMap<ServiceName, PersistentService>,
     pledgers: BTreeMap<ServiceName, BTreeMap<NodeId, Endpoint>>,
     rules: Option<PersistentRules>,
+    #[serde(default)]
+    rosters: BTreeMap<ServiceName, Roster>,
+    #[serde(default)]
+    horizon: Horizon,
 }
 
 impl Record {
@@ -35,6 +41,8 @@ impl Record {
             }
             None => false,
         });
+        let mut rosters = kept.rosters.clone();
+        rosters.retain(|_, it| it.in_sync.len() + it.syncing.len() <= ROSTER_MEMBERS_MAX);
         Self {
             sequence,
             boot: boot.to_owned(),
@@ -44,6 +52,8 @@ impl Record {
                 .map(|(name, whom)| (name.clone(), whom.clone()))
                 .collect(),
             rules: kept.rules,
+            rosters,
+            horizon: kept.horizon,
         }
     }
 
@@ -52,6 +62,8 @@ impl Record {
             services: self.services,
             pledgers: self.pledgers,
             rules: self.rules,
+            rosters: self.rosters,
+            horizon: self.horizon,
         }
     }
 }

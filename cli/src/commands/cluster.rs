@@ -1,6 +1,6 @@
 //! `cluster`: the settings of the whole cluster, and topology files.
 
-use super::{Context, import};
+use super::{Context, import, may_stop};
 use crate::{
     args::{Expected, Values},
     exit::{Exit, Failure},
@@ -54,6 +54,11 @@ Example:
         #[arg(short, long)]
         yes: bool,
     },
+    /// Print the nodes, services and instances as a topology file
+    #[command(after_help = "Example:\n  tenure cluster export > topology.toml")]
+    Export,
+    /// Say whether a server or node may stop now
+    MayStop(may_stop::MayStopArgs),
     /// Translate the configuration of another system into Tenure's files
     #[command(subcommand)]
     Import(import::ImportCommand),
@@ -91,6 +96,14 @@ pub(super) async fn run(command: ClusterCommand, context: &Context) -> Result<Ex
             Ok(Exit::ok_if(plan.steps.is_empty() && plan.holds.is_empty()))
         }
         ClusterCommand::Apply { wanted, yes } => apply(&wanted, yes, context).await,
+        ClusterCommand::Export => {
+            let text = context.ops().await?.export().await?;
+            context
+                .out
+                .show(&serde_json::json!({ "topology": text }), || text)
+                .map(|()| Exit::Ok)
+        }
+        ClusterCommand::MayStop(args) => may_stop::run(args, context).await,
         ClusterCommand::Import(command) => import::run(&command, context).await,
     }
 }
@@ -141,7 +154,11 @@ fn describe(plan: &PlanView) -> String {
 
 async fn apply(wanted: &Wanted, yes: bool, context: &Context) -> Result<Exit, Failure> {
     let mut plan = plan(wanted, context).await?;
-    if !plan.steps.is_empty() && !yes && !agreed(&plan)? {
+    let asks = !plan.steps.is_empty() && !yes;
+    if asks {
+        describe(&plan).lines().for_each(output::remark);
+    }
+    if asks && !agreed(&format!("these {} step(s)", plan.steps.len()))? {
         output::remark("nothing was changed");
         return Ok(Exit::Warning);
     }
@@ -164,15 +181,13 @@ async fn apply(wanted: &Wanted, yes: bool, context: &Context) -> Result<Exit, Fa
 }
 
 /// Asks the operator at the terminal.
-fn agreed(plan: &PlanView) -> Result<bool, Failure> {
-    let steps = plan.steps.len();
+pub(super) fn agreed(what: &str) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::invalid(format!(
-            "cannot ask for confirmation of {steps} step(s), because stdin is no terminal: repeat with --yes"
+            "cannot ask for confirmation of {what}, because stdin is no terminal: repeat with --yes"
         )));
     }
-    describe(plan).lines().for_each(output::remark);
-    output::remark(&format!("Carry out these {steps} step(s)? Type yes:"));
+    output::remark(&format!("Carry out {what}? Type yes:"));
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).map_err(Failure::local)?;
     Ok(matches!(answer.trim(), "yes" | "y"))

@@ -20,7 +20,7 @@ use tenure_core::access::{Principal, Role};
 use tenure_core::{Endpoint, NodeName};
 
 /// The usual ports of a server's API, and of an agent's pledges.
-const API_PORT: u16 = 7400;
+pub(super) const API_PORT: u16 = 7400;
 const PLEDGE_PORT: u16 = 7421;
 
 /// A new cluster.
@@ -195,7 +195,10 @@ impl Joining<'_> {
             .map(|it| it.node())
             .or(self.args.name.as_ref())
         {
-            Some(name) => Place::Node(name.clone()),
+            Some(name) => match config.as_ref().and_then(tenure_agent::Config::joined_as) {
+                Some(id) => Place::Returning(name.clone(), id),
+                None => Place::Node(name.clone()),
+            },
             None if self.invitation.is_named() => Place::Invited,
             None => Place::Node(host_name()?),
         };
@@ -301,7 +304,7 @@ fn tell(context: &Context, who: &str, file: &Path, next: Option<&str>) -> Result
 }
 
 /// Refuses an address at which this machine cannot listen. The cluster would record it, and use up the invite.
-fn check_free(addresses: &[SocketAddr]) -> Result<(), Failure> {
+pub(super) fn check_free(addresses: &[SocketAddr]) -> Result<(), Failure> {
     addresses.iter().try_for_each(|address| {
         TcpListener::bind(address).map(drop).map_err(|why| {
             Failure::invalid(format!(
@@ -313,11 +316,11 @@ fn check_free(addresses: &[SocketAddr]) -> Result<(), Failure> {
 }
 
 /// The Raft and API addresses of a server.
-fn addresses(ip: IpAddr, port: u16) -> (SocketAddr, SocketAddr) {
+pub(super) fn addresses(ip: IpAddr, port: u16) -> (SocketAddr, SocketAddr) {
     (SocketAddr::new(ip, port + 1), SocketAddr::new(ip, port))
 }
 
-fn server_text(
+pub(super) fn server_text(
     home: &Home,
     cluster: &str,
     id: u64,
@@ -356,7 +359,7 @@ fn quoted(path: &Path) -> toml::Value {
 }
 
 /// Writes a new configuration. Only its owner may read it, because people add passwords to it.
-fn create(path: &Path, text: &str) -> Result<(), Failure> {
+pub(super) fn create(path: &Path, text: &str) -> Result<(), Failure> {
     let write = || {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
         let mut file = fs::OpenOptions::new()

@@ -1,6 +1,7 @@
 //! The commands. Each parses its arguments, calls `tenure_client::ops`, and prints the result.
 
 mod access;
+mod backup;
 mod cluster;
 mod copies;
 mod import;
@@ -9,6 +10,7 @@ mod join;
 mod lifecycle;
 mod look;
 mod manual;
+mod may_stop;
 mod move_primary;
 mod node;
 mod pause;
@@ -112,6 +114,10 @@ enum Command {
     #[command(subcommand)]
     Access(access::AccessCommand),
 
+    /// Write the cluster's state to one file, or check such a file
+    Backup(backup::BackupArgs),
+    /// Get control back after the servers are lost
+    Restore(backup::RestoreArgs),
     /// Run a small cluster on this machine, and watch a failover
     Dev(dev::DevArgs),
     /// Run one process of the `dev` cluster; `dev` starts this
@@ -183,6 +189,8 @@ pub async fn run(cli: Cli, context: &Context) -> Result<Exit, Failure> {
         Command::Cluster(command) => cluster::run(command, context).await,
         Command::Raft(command) => raft::run(command, context).await,
         Command::Access(command) => access::access(command, context).await,
+        Command::Backup(args) => backup::backup(args, context).await,
+        Command::Restore(args) => backup::restore(args, context).await,
         Command::Dev(args) => dev::run(args, context).await,
         Command::DevPart(part) => dev::part(part).await,
         Command::Init(args) => join::init(&args, context),

@@ -40,8 +40,6 @@ pub struct ServerArgs {
 enum Copied {
     /// The folder was moved while the server was stopped, and no server has used it since
     Moved,
-    /// All servers restart from backups. Changes that are newer than the oldest backup may be lost
-    Restored,
 }
 
 /// The folder to check.
@@ -68,9 +66,8 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, Failure> {
         ));
         return Ok(Exit::Ok);
     }
-    if let Some(why) = args.accept_folder {
-        let all = matches!(why, Copied::Restored);
-        Server::accept_folder(&config, all).map_err(Failure::fatal)?;
+    if let Some(Copied::Moved) = args.accept_folder {
+        Server::accept_folder(&config).map_err(Failure::fatal)?;
         let folder = config.data_dir().display();
         output::remark(&format!("{folder} is accepted; start the server"));
         return Ok(Exit::Ok);

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tenure_core::access::Role;
-use tenure_core::{Endpoint, NodeName};
+use tenure_core::{Endpoint, NodeId, NodeName};
 use tenure_proto::identity::{InviteLine, LoginFile, PrivateKey};
 use tenure_proto::net::Security;
 use tenure_proto::{secret, v1};
@@ -27,6 +27,8 @@ pub enum Place {
     Invited,
     /// The name of a node.
     Node(NodeName),
+    /// The name of a node, and the id that it had before its cluster was restored.
+    Returning(NodeName, NodeId),
     /// The addresses of a server.
     Server {
         /// The server's address for other servers.
@@ -98,6 +100,7 @@ impl Invitation {
         match place {
             Place::Invited => {}
             Place::Node(name) => request.node = name.into(),
+            Place::Returning(name, was) => (request.node, request.was) = (name.into(), was.0),
             Place::Server { raft, api } => (request.raft, request.api) = (raft.into(), api.into()),
         }
         let shared = Arc::new(Shared::secured(

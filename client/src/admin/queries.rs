@@ -135,6 +135,32 @@ impl Admin {
         Ok(LogIndex(wire.applied))
     }
 
+    /// Fetches a backup, and passes the bytes of its file to `write`, in order. It needs no quorum. With a `passphrase`
+    /// the keys of the authorities go along, encrypted.
+    ///
+    /// # Errors
+    /// As for [`Admin::status`], or the error of `write`. The file is incomplete then. A retry is safe.
+    pub async fn backup<E: From<Error>>(
+        &self,
+        passphrase: Option<&str>,
+        mut write: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let within = self.shared.options.change_deadline;
+        let mut plan = read_plan(&self.shared, Consistency::Linearizable);
+        plan.attempt = within;
+        let passphrase = passphrase.unwrap_or_default().to_owned();
+        let mut chunks = call::ask(&self.shared, &plan, v1::BackupRequest { passphrase }).await?;
+        let ended = |why: &str| Error::unreadable(format!("the backup has ended early: {why}"));
+        loop {
+            match tokio::time::timeout(within, chunks.message()).await {
+                Ok(Ok(Some(chunk))) => write(&chunk.data)?,
+                Ok(Ok(None)) => return Ok(()),
+                Ok(Err(status)) => return Err(ended(status.message()).into()),
+                Err(_) => return Err(ended("the server is silent").into()),
+            }
+        }
+    }
+
     async fn ask(&self, target: Target, within: Duration) -> Result<Plan, Error> {
         let route = match target {
             Target::Any => Route::Any,

@@ -122,6 +122,7 @@ impl Holder {
         let registrar = Registrar {
             client: client.clone(),
             member,
+            name: options.node,
             instances: vec![InstanceSpec {
                 service: options.service,
                 endpoint: options.endpoint,

@@ -39,7 +39,7 @@ impl Runner {
             agent: None,
             services: vec![service.clone()],
             kept: Some(PersistentState::default()),
-            epochs: Default::default(),
+            before_boot: Default::default(),
             heartbeat: Automation::default().fast_heartbeat,
             lease: Millis(0),
         };

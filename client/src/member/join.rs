@@ -3,8 +3,8 @@
 use crate::{Client, Consistency, Error};
 use std::{sync::Arc, time::Duration};
 use tenure_core::{
-    Attributes, Automation, Command, Created, Filter, Incarnation, Member, Millis, Node, NodeId,
-    NodeName, NodeRef, Record, RecordKind, Zone,
+    Attributes, Automation, Command, Created, Era, Filter, Incarnation, Member, Millis, Node,
+    NodeId, NodeName, NodeRef, Record, RecordKind, Zone,
 };
 
 /// The pauses between attempts. They double each time.
@@ -107,7 +107,19 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
     if !spec.cluster.is_empty() && status.cluster != spec.cluster {
         return Err(Failure::Final(JoinError::OtherCluster(status.cluster)));
     }
-    let (nodes, automation) = read(client).await?;
+    let (nodes, automation, era) = read(client).await?;
+    let is_lost = |id: &NodeId| id.0 < era.floor() && nodes.iter().all(|it| it.id != *id);
+    if let Some(node) = spec.id.filter(is_lost) {
+        let (incarnation, name) = (Incarnation(0), spec.name.clone());
+        let member = Member { node, incarnation };
+        client
+            .admin()
+            .execute(Command::ReturnNode { member, name })
+            .await?;
+        return Err(Failure::Again(
+            "the cluster was restored without this node".to_owned(),
+        ));
+    }
     let known = find(spec, nodes)?;
     let (id, last) = match &known {
         Some(node) => (node.id, node.incarnation),
@@ -115,7 +127,7 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
     };
     let node = NodeRef::Id(id);
     let join = Command::JoinNode { node, last };
-    client.admin().execute(join).await?;
+    let era = client.admin().execute(join).await?.revision.era();
     // A second process with the same name must not change the node's zone or labels. The cluster refuses its
     // join, so the update comes after the join.
     if known.is_some_and(|node| update(spec, &node).is_some()) {
@@ -128,19 +140,20 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
     Ok(Joined {
         member: Member {
             node: id,
-            incarnation: last.next(),
+            incarnation: era.incarnation_after(last),
         },
         longest_lease: automation.longest_lease(),
     })
 }
 
-async fn read(client: &Client) -> Result<(Vec<Arc<Node>>, Automation), Failure> {
+async fn read(client: &Client) -> Result<(Vec<Arc<Node>>, Automation, Era), Failure> {
     let filter = Filter {
         kinds: [RecordKind::Node, RecordKind::Automation].into(),
         ..Filter::default()
     };
     let discovery = client.discovery();
     let listed = discovery.list(&filter, Consistency::Linearizable).await?;
+    let era = listed.header.revision.era();
     let (mut nodes, mut automation) = (Vec::new(), Automation::default());
     for record in listed.records {
         if let Record::Node(node) = record {
@@ -149,7 +162,7 @@ async fn read(client: &Client) -> Result<(Vec<Arc<Node>>, Automation), Failure> 
             automation = *set;
         }
     }
-    Ok((nodes, automation))
+    Ok((nodes, automation, era))
 }
 
 /// The cluster's record of the node, if there is one.

@@ -3,8 +3,8 @@
 use crate::{Client, Error, SessionStates, Watch, WatchEvent};
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
 use tenure_core::{
-    Command, Done, Endpoint, Event, Filter, Incarnation, Instance, Key, Lifecycle, Member, Node,
-    NodeRef, Record, RecordKind, RejectCode, Revision, ServiceName,
+    Command, Done, Endpoint, Era, Event, Filter, Incarnation, Instance, Key, Lifecycle, Member,
+    Node, NodeName, NodeRef, Record, RecordKind, RejectCode, Revision, ServiceName,
 };
 use tokio::{task::JoinSet, time::timeout};
 
@@ -51,6 +51,9 @@ pub enum Problem {
     /// The command that registers an instance has failed.
     #[error("the instance of {0} is not registered: {1}")]
     Command(ServiceName, Error),
+    /// The cluster was restored without this member, and has not taken it back.
+    #[error("the restored cluster has not taken this node back: {0}")]
+    Forgotten(Error),
     /// The watch of the records has failed.
     #[error("cannot watch the node's records: {0}")]
     Watch(Error),
@@ -60,7 +63,7 @@ impl Problem {
     /// Whether to retry before any record has changed. Each attempt adds an entry to the log, so a rejected
     /// command waits for a change.
     fn is_transient(&self) -> bool {
-        matches!(self, Self::Command(_, error) if !matches!(error, Error::Rejected(_)))
+        matches!(self, Self::Command(_, error) | Self::Forgotten(error) if !matches!(error, Error::Rejected(_)))
     }
 }
 
@@ -90,6 +93,8 @@ pub struct Registrar {
     pub client: Client,
     /// The member that has the instances.
     pub member: Member,
+    /// The name of its node. A restored cluster may have lost it.
+    pub name: NodeName,
     /// The instances to register, from the node's configuration.
     pub instances: Vec<InstanceSpec>,
     /// Two processes that speak for one member would overwrite each other's registration forever. If this is
@@ -230,6 +235,13 @@ impl Registrar {
         if let Some(problem) = self.displaced(cache) {
             return vec![problem];
         }
+        if cache
+            .node
+            .as_ref()
+            .is_none_or(|it| it.incarnation < self.member.incarnation)
+        {
+            return Vec::from_iter(self.come_back(cache.revision).await);
+        }
         if let Some(session_states) = &self.session_states {
             session_states.accepted().await;
         }
@@ -265,6 +277,20 @@ impl Registrar {
             problems.extend(note_result(cache, name, result));
         }
         problems
+    }
+
+    /// Tells a restored cluster of this member. Any other cluster only lags behind the join.
+    async fn come_back(&self, revision: Revision) -> Option<Problem> {
+        let (member, name) = (self.member, self.name.clone());
+        if revision.era() == Era(0) || member.incarnation.0 >= revision.era().floor() {
+            return None;
+        }
+        let returned = self
+            .client
+            .admin()
+            .execute(Command::ReturnNode { member, name })
+            .await;
+        returned.err().map(Problem::Forgotten)
     }
 
     /// Why this process may no longer act for its node. None if it may.

@@ -265,7 +265,9 @@ impl Ops {
         service: &ServiceName,
         options: FailoverOptions,
     ) -> Result<MovedView, Error> {
-        if self.assignment(service).await?.primary.is_none() {
+        // After a restore the servers name no primary until the roll call has ended.
+        let now = self.assignment(service).await?;
+        if now.primary.is_none() && now.epoch == Epoch(0) && !options.fenced {
             return Err(Error::Invalid(format!(
                 "{service} has no primary to replace; `tenure service start {service} --on NODE` names the first"
             )));

@@ -20,6 +20,7 @@ mod failure;
 mod leader;
 mod records;
 mod status;
+mod stopping;
 pub mod topology;
 pub mod values;
 
@@ -29,12 +30,13 @@ pub use failure::{Failure, FailureKind};
 pub use leader::*;
 pub use records::*;
 pub use status::{DigestView, FindingView, Judged, ServerView, StatusView};
+pub use stopping::StopView;
 
 use crate::{Client, Consistency, Error, Refusal, Target, access::Entry, admin::VERDICT_WITHIN};
 use std::time::Duration;
 use tenure_core::{
-    Endpoint, Epoch, Filter, HistoryEntry, Node, NodeRef, Phase, Record, RecordKind, Service,
-    ServiceName, State, limits::RECEIPTS_PER_SERVICE_MAX,
+    Endpoint, Epoch, Filter, HistoryEntry, Node, NodeRef, Phase, Problem, Record, RecordKind,
+    Service, ServiceName, Severity, State, limits::RECEIPTS_PER_SERVICE_MAX,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -60,11 +62,27 @@ const OF_SERVICES: &[RecordKind] = &[
 #[derive(Debug, Clone)]
 pub struct Ops {
     client: Client,
+    consistency: Consistency,
 }
 
 impl Ops {
     pub(crate) fn new(client: Client) -> Self {
-        Self { client }
+        let consistency = Consistency::Linearizable;
+        Self {
+            client,
+            consistency,
+        }
+    }
+
+    /// Reads records and the history from any server, also without a quorum. They may be of any age. The leader's
+    /// evidence is left out, so no verdict on a primary is OK.
+    #[must_use]
+    pub fn stale(self) -> Self {
+        let consistency = Consistency::ANY_AGE;
+        Self {
+            consistency,
+            ..self
+        }
     }
 
     /// The client that asks.
@@ -86,7 +104,7 @@ impl Ops {
         let listed = self
             .client
             .discovery()
-            .list(&filter, Consistency::Linearizable)
+            .list(&filter, self.consistency)
             .await?;
         let mut state = State::default();
         listed.records.into_iter().for_each(|it| state.put(it));
@@ -98,7 +116,7 @@ impl Ops {
         let found = self
             .client
             .discovery()
-            .resolve(name, Consistency::Linearizable)
+            .resolve(name, self.consistency)
             .await;
         let found = found.map_err(|why| match why {
             Error::Refused {
@@ -155,6 +173,10 @@ impl Ops {
     /// The assignment of a service, and whether its primary serves. `NotFound` also for a kind of service that has no primary.
     pub async fn primary(&self, service: &ServiceName) -> Result<Judged<AssignmentView>, Error> {
         let now = self.assignment(service).await?;
+        if self.consistency != Consistency::Linearizable {
+            let blind = Problem::Incomplete.of(service.into(), Severity::Unknown);
+            return Ok(Judged::new(now, vec![blind]));
+        }
         Ok(Judged::new(
             now,
             self.client.admin().findings(service).await?,
@@ -231,10 +253,7 @@ impl Ops {
 
     /// At most `limit` changes, newest first.
     pub async fn history(&self, limit: u32) -> Result<Vec<HistoryEntry>, Error> {
-        self.client
-            .admin()
-            .history(limit, Consistency::Linearizable)
-            .await
+        self.client.admin().history(limit, self.consistency).await
     }
 
     /// All services, by name.
@@ -261,9 +280,8 @@ impl Ops {
 
     /// All nodes, by number. `removed` adds those that were removed.
     pub async fn nodes(&self, removed: bool) -> Result<Vec<NodeView>, Error> {
-        let admin = self.client.admin();
         let state = self.state(&[RecordKind::Node, RecordKind::Pin], &[]);
-        let (state, (_, heard)) = tokio::try_join!(state, admin.hearing())?;
+        let (state, heard) = tokio::try_join!(state, self.hearing())?;
         let nodes = state
             .nodes()
             .values()
@@ -273,11 +291,8 @@ impl Ops {
 
     /// One node with its instances.
     pub async fn node(&self, node: &NodeRef) -> Result<NodeDetail, Error> {
-        let (admin, kinds) = (
-            self.client.admin(),
-            [OF_SERVICES, &[RecordKind::Pin]].concat(),
-        );
-        let (state, (_, heard)) = tokio::try_join!(self.state(&kinds, &[]), admin.hearing())?;
+        let kinds = [OF_SERVICES, &[RecordKind::Pin]].concat();
+        let (state, heard) = tokio::try_join!(self.state(&kinds, &[]), self.hearing())?;
         let node = find_node(&state, node)?;
         let instances = state
             .services_on(node.id)
@@ -308,6 +323,18 @@ impl Ops {
     /// The servers, nodes, logins and open invites of a secure cluster.
     pub async fn who(&self) -> Result<Vec<Entry>, Error> {
         self.client.access().who().await
+    }
+
+    /// The nodes, services and instances, as the text of a topology file.
+    pub async fn export(&self) -> Result<String, Error> {
+        Ok(topology::print(&self.state(OF_SERVICES, &[]).await?))
+    }
+
+    async fn hearing(&self) -> Result<Vec<tenure_core::controller::Hearing>, Error> {
+        if self.consistency != Consistency::Linearizable {
+            return Ok(Vec::new());
+        }
+        Ok(self.client.admin().hearing().await?.1)
     }
 
     /// The nodes, for their names. Fails if a named service does not exist.

@@ -5,7 +5,7 @@ use crate::Error;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use tenure_core::{
-    Endpoint, Kind, NodeName, ServiceName, Topology, TopologyInstance, TopologyNode,
+    Endpoint, Kind, NodeName, ServiceName, State, Topology, TopologyInstance, TopologyNode,
     TopologyService, limits::WEIGHT_MAX,
 };
 
@@ -70,6 +70,51 @@ pub fn parse(file: &str, text: &str) -> Result<Topology, Error> {
         nodes,
         services: services.collect::<Result<_, _>>()?,
     })
+}
+
+/// The topology of a state, as a text that [`parse`] reads. Each present primary is named as the first one.
+#[must_use]
+pub fn print(state: &State) -> String {
+    let quoted = |text: &str| toml::Value::from(text);
+    let mut lines = Vec::new();
+    for node in state.nodes().values().filter(|it| it.is_present()) {
+        lines.push(format!("\n[nodes.{}]\nweight = {}", node.name, node.weight));
+        lines.extend(
+            node.zone
+                .iter()
+                .map(|it| format!("zone = {}", quoted(it.as_str()))),
+        );
+        let labels = node.labels.iter();
+        lines.extend(
+            labels.map(|(key, value)| format!("labels.{} = {}", quoted(key), quoted(value))),
+        );
+    }
+    for (name, service) in state.services() {
+        lines.push(format!(
+            "\n[services.{name}]\nkind = \"{}\"",
+            service.kind()
+        ));
+        let policy = values::pairs(&values::of_policy(&service.policy));
+        for (key, value) in policy.into_iter().filter(|it| !it.1.is_empty()) {
+            let is_bare = value.parse::<i64>().is_ok() || value.parse::<bool>().is_ok();
+            let value = if is_bare {
+                value
+            } else {
+                quoted(&value).to_string()
+            };
+            lines.push(format!("{key} = {value}"));
+        }
+        let primary = state.assignment(name).and_then(|it| it.primary);
+        lines.extend(primary.map(|it| format!("first_primary = \"{}\"", state.named(it.node))));
+        for it in state.instances(name) {
+            let (node, endpoint) = (state.named(it.node), quoted(it.endpoint.as_str()));
+            lines.push(format!(
+                "instances.{node} = {{ endpoint = {endpoint}, preference = {} }}",
+                it.preference
+            ));
+        }
+    }
+    lines.join("\n").trim_start().to_owned()
 }
 
 fn service(service: Service) -> Result<TopologyService, Error> {

@@ -194,6 +194,15 @@ impl Admin for Server {
         }))
     }
 
+    type BackupStream = futures::stream::Empty<Result<v1::BackupChunk, Status>>;
+
+    async fn backup(
+        &self,
+        _: Request<v1::BackupRequest>,
+    ) -> Result<Response<Self::BackupStream>, Status> {
+        Err(Status::unimplemented("backup"))
+    }
+
     async fn checkpoint(
         &self,
         _: Request<v1::CheckpointRequest>,

@@ -1,7 +1,7 @@
 //! Commands on identities, invites and authorities. A retry is harmless, so these commands have no request id.
 
 use super::{Authority, Fingerprint, Invite, KeyEntry, Principal, Rights};
-use crate::{Endpoint, NodeName, Revision, ServerId};
+use crate::{Endpoint, NodeId, NodeName, Revision, ServerId};
 use minicbor::{Decode, Encode};
 
 /// A command about access.
@@ -25,6 +25,8 @@ pub enum AccessCommand {
         #[n(1)] key: KeyEntry,
         #[n(2)] name: Option<NodeName>,
         #[n(3)] addresses: Option<(Endpoint, Endpoint)>,
+        /// The id that the node has from an earlier era.
+        #[n(4)] was: Option<NodeId>,
     },
     /// Adds the next key of an identity that is still at the revision `expected`.
     #[n(6)] Renew { #[n(0)] of: Principal, #[n(1)] expected: Revision, #[n(2)] key: KeyEntry },
@@ -34,4 +36,6 @@ pub enum AccessCommand {
     #[n(8)] Revoke { #[n(0)] of: Principal, #[n(1)] now: bool },
     /// Changes the rights of an identity that is still at the revision `expected`.
     #[n(9)] SetRights { #[n(0)] of: Principal, #[n(1)] expected: Revision, #[n(2)] rights: Rights },
+    /// Replaces an identity's key by one that the authority signed at the revision `since`, in a part of the log that is lost.
+    #[n(10)] Readmit { #[n(0)] of: Principal, #[n(1)] since: Revision, #[n(2)] key: KeyEntry },
 }

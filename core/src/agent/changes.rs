@@ -100,6 +100,7 @@ impl Agent {
             session: self.start.session,
             sequence,
             heard: self.heard,
+            horizon: self.horizon,
             agent: self.start.agent.clone(),
             leaving: self.leaving != Leaving::No,
             statuses,
@@ -112,10 +113,17 @@ impl Agent {
     pub(super) fn has_to_keep(&mut self, scope: Option<&ServiceName>) -> bool {
         let rules = self.is_ruled.then_some(self.rules);
         let mut changed = std::mem::replace(&mut self.kept.rules, rules) != rules;
+        changed |= std::mem::replace(&mut self.kept.horizon, self.horizon) != self.horizon;
         for (service, instance) in within(&mut self.instances, scope) {
             let kept = instance.kept();
             if self.kept.services.get(service) != Some(&kept) {
                 self.kept.services.insert(service.clone(), kept);
+                changed = true;
+            }
+            if let Some(roster) = &instance.roster
+                && self.kept.rosters.get(service) != Some(roster)
+            {
+                self.kept.rosters.insert(service.clone(), roster.clone());
                 changed = true;
             }
             let may_write = instance.primary_state.writes_in().is_some();
@@ -137,6 +145,7 @@ impl Agent {
 fn essence(status: &InstanceStatus) -> InstanceStatus {
     let mut essence = status.clone();
     essence.report.position = None;
+    essence.roster = None;
     essence.report.note = crate::Note::default();
     essence.report.attributes = crate::Attributes::default();
     essence.stalled = Millis(u64::from(status.stalled > Millis(0)));

@@ -21,17 +21,22 @@ struct Allowed {
 }
 
 impl Agent {
-    pub(super) fn granted(&mut self, grant: Grant, done: &mut Vec<Output>) {
+    pub(super) fn granted(&mut self, now: Moment, grant: Grant, done: &mut Vec<Output>) {
         let meant = grant.member == self.start.member && grant.session == self.start.session;
-        if !meant || (grant.term, grant.number) <= self.heard {
+        let (ballot, term) = (grant.horizon.ballot(), grant.horizon.term);
+        if !meant || (ballot, (term, grant.number)) <= (self.horizon.ballot(), self.heard) {
             return;
         }
+        if ballot > self.horizon.ballot() {
+            self.enter_era(now.after(grant.pledge_max), done);
+        }
+        self.horizon = self.horizon.further(grant.horizon);
         // A new leader trusts an "idle" report only after the member has heard of that leader. Only then does the
         // member ignore the grants of earlier leaders. So the agent sends a heartbeat at once.
-        if grant.term > self.heard.0 {
+        if term > self.heard.0 {
             self.next_beat = Moment(0);
         }
-        self.heard = (grant.term, grant.number);
+        self.heard = (term, grant.number);
         self.rules.heartbeat = grant.heartbeat;
         self.rules.drift_permille = grant.drift_permille;
         self.rules.control_loss = grant.control_loss;
@@ -68,6 +73,19 @@ impl Agent {
         }
     }
 
+    /// Forgets what the leaders of the earlier era have asked. A primary goes on by pledges until the roll call has ended.
+    ///
+    /// The new leader does not know how long the leases of the earlier era were. So none outlasts `lease_end`.
+    fn enter_era(&mut self, lease_end: Moment, done: &mut Vec<Output>) {
+        self.heard = (0, 0);
+        for instance in self.instances.values_mut() {
+            // An instance without a directive may keep its role. One that was told to stop has no lease left.
+            instance.lease.until = instance.lease.until.min(lease_end);
+            instance.answers.surveyed = None;
+        }
+        self.forget_left_out(&[], done);
+    }
+
     /// Forgets the directives of instances that the leader no longer knows.
     ///
     /// Otherwise the agent would keep obeying them. A replica that lost its link would follow the old primary
@@ -101,6 +119,7 @@ impl Instance {
         }
         self.epoch = directive.epoch;
         self.pledge.leaseholder = directive.leaseholder;
+        self.roster.clone_from(&directive.roster);
         match &directive.wanted {
             Wanted::Primary { members, .. } => {
                 self.lease.pledgers = self.whom_to_ask(members);

@@ -6,7 +6,7 @@ mod running;
 use super::{Action, Observed, PersistentService};
 use crate::{
     CopyOrder, Directive, Endpoint, Epoch, Health, HolderStatus, Millis, Moment, NodeId, Presence,
-    PrimaryState, Wanted,
+    PrimaryState, Roster, Wanted,
 };
 use parts::{Answers, Effects, Lease, Pledge, Sight, Work};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +30,8 @@ pub(super) struct Instance {
     pub(super) epoch: Epoch,
     /// What the latest grant wants of the instance.
     pub(super) directive: Option<Directive>,
+    /// The roster of the latest directive. It outlasts the directive, the agent and the boot.
+    pub(super) roster: Option<Roster>,
     pub(super) primary_state: PrimaryState,
     /// The latest epoch in which the instance took writes.
     wrote_in: Option<Epoch>,
@@ -50,6 +52,7 @@ impl Instance {
         Self {
             epoch: kept.epoch,
             directive: None,
+            roster: None,
             primary_state: match kept.writes_in {
                 Some(epoch) => PrimaryState::Primary(epoch),
                 None => PrimaryState::Idle(kept.epoch),

@@ -2,8 +2,8 @@
 
 use super::{Action, ActionResult, Failure, Observation};
 use crate::{
-    ControlLoss, CopyOrder, Endpoint, Epoch, Grant, Heartbeat, HolderStatus, Lifecycle, Member,
-    Millis, Moment, NodeId, PledgeRequest, ServiceName,
+    ControlLoss, CopyOrder, Endpoint, Epoch, Grant, Heartbeat, HolderStatus, Horizon, Lifecycle,
+    Member, Millis, Moment, NodeId, PledgeRequest, Roster, ServiceName,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -108,8 +108,8 @@ pub enum Output {
     Left,
 }
 
-/// The state that survives a restart of the agent. A reboot invalidates it, because its moments come from the clock of
-/// one boot.
+/// The state that survives a restart of the agent. Its moments come from the clock of one boot. So after a reboot
+/// only its epochs, its rosters and its horizon are valid.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PersistentState {
     /// The state of each service.
@@ -119,15 +119,10 @@ pub struct PersistentState {
     pub pledgers: BTreeMap<ServiceName, BTreeMap<NodeId, Endpoint>>,
     /// The rules of the latest grant. None if there was no grant.
     pub rules: Option<PersistentRules>,
-}
-
-impl PersistentState {
-    /// The latest epoch of each service. This part stays valid after a reboot.
-    #[must_use]
-    pub fn epochs(&self) -> BTreeMap<ServiceName, Epoch> {
-        let all = self.services.iter();
-        all.map(|(name, it)| (name.clone(), it.epoch)).collect()
-    }
+    /// The latest roster of each service.
+    pub rosters: BTreeMap<ServiceName, Roster>,
+    /// The furthest log that the agent has heard of.
+    pub horizon: Horizon,
 }
 
 /// The rules of the latest grant.
@@ -193,9 +188,9 @@ pub struct Start {
     pub services: Vec<ServiceName>,
     /// The state that an earlier agent process saved since the machine booted. None if there is none.
     pub kept: Option<PersistentState>,
-    /// The latest epoch of each service that an agent of this node heard of in an earlier boot. Without it, servers
+    /// The state that an agent of this node saved in an earlier boot. It counts only without `kept`. Without it, servers
     /// that were set back could give an epoch out twice.
-    pub epochs: BTreeMap<ServiceName, Epoch>,
+    pub before_boot: PersistentState,
     /// The interval between heartbeats until a leader sets one.
     pub heartbeat: Millis,
     /// The longest lease that this member can have had before the machine booted.

@@ -21,8 +21,8 @@ pub use io::{Input, Output, PersistentRules, PersistentService, PersistentState,
 pub use standing::Standing;
 
 use crate::{
-    ControlLoss, Epoch, InstanceStatus, Lifecycle, Millis, Moment, PledgeRequest, ServiceName,
-    lease,
+    ControlLoss, Epoch, Horizon, InstanceStatus, Lifecycle, Millis, Moment, PledgeRequest,
+    ServiceName, lease,
 };
 use changes::{Due, within};
 use instance::Instance;
@@ -48,6 +48,7 @@ pub struct Agent {
     /// Whether a leader set `rules`, for this agent process or for an earlier one.
     is_ruled: bool,
     heard: (u64, u64),
+    horizon: Horizon,
     /// The rules of the latest grant, or the defaults before any grant.
     rules: PersistentRules,
     leaving: Leaving,
@@ -69,7 +70,12 @@ impl Agent {
     /// every promotion for as long as a pledge can last.
     #[must_use]
     pub fn new(start: Start, now: Moment) -> Self {
-        let mut kept = start.kept.clone().unwrap_or_default();
+        let mut kept = start.kept.clone().unwrap_or_else(|| PersistentState {
+            rosters: start.before_boot.rosters.clone(),
+            horizon: start.before_boot.horizon,
+            ..PersistentState::default()
+        });
+        kept.rosters.retain(|it, _| start.services.contains(it));
         kept.services.retain(|it, _| start.services.contains(it));
         kept.pledgers.retain(|it, _| start.services.contains(it));
         let quarantine = match start.kept {
@@ -77,8 +83,9 @@ impl Agent {
             None => now.after(lease::cautious(start.lease, 100)),
         };
         let instance = |service: &ServiceName| {
+            let before_boot = start.before_boot.services.get(service);
             let booted = || PersistentService {
-                epoch: start.epochs.get(service).copied().unwrap_or_default(),
+                epoch: before_boot.map_or(Epoch(0), |it| it.epoch),
                 ..PersistentService::default()
             };
             let known = kept.services.get(service).copied().unwrap_or_else(booted);
@@ -86,6 +93,7 @@ impl Agent {
             // The saved pledgers are complete. The leader counts a new member only after this agent has
             // reported the grant that names it. The agent saves the grant before it reports it.
             instance.lease.pledgers = kept.pledgers.get(service).cloned();
+            instance.roster = kept.rosters.get(service).cloned();
             instance.pledge.until = instance.pledge.until.max(quarantine);
             (service.clone(), instance)
         };
@@ -106,6 +114,7 @@ impl Agent {
             has_news: true,
             due: Due::default(),
             heard: (0, 0),
+            horizon: kept.horizon,
             rules,
             is_ruled: kept.rules.is_some(),
             kept,
@@ -164,7 +173,7 @@ impl Agent {
 
     fn take(&mut self, now: Moment, input: Input, done: &mut Vec<Output>) {
         match input {
-            Input::Granted(grant) => self.granted(grant, done),
+            Input::Granted(grant) => self.granted(now, grant, done),
             Input::Observed { service, seen } => self.observed(now, &service, seen),
             Input::Stored { service, holder } => {
                 if let Some(instance) = self.instances.get_mut(&service) {

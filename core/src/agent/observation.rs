@@ -117,6 +117,11 @@ impl Instance {
             surveyed,
             returned: self.answers.returned.clone(),
             holder: self.holder.clone(),
+            roster: self
+                .roster
+                .as_ref()
+                .filter(|_| self.directive.is_none())
+                .cloned(),
         }
     }
 }

@@ -7,8 +7,8 @@ use crate::access::{
     Rights, Role,
 };
 use crate::{
-    Attributes, Detail, Endpoint, Key, NodeName, NodeRef, Record, Reject, RejectCode, ServerId,
-    ServerStatus, Subject, Timestamp, change::Change,
+    Attributes, Detail, Endpoint, Incarnation, Key, Member, NodeId, NodeName, NodeRef, Record,
+    Reject, RejectCode, Revision, ServerId, ServerStatus, Subject, Timestamp, change::Change,
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -33,7 +33,16 @@ pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessComma
             key,
             name,
             addresses,
-        } => redeem(change, now, invite, *key, name.as_ref(), addresses.as_ref()),
+            was,
+        } => redeem(
+            change,
+            now,
+            invite,
+            *key,
+            (name.as_ref(), *was),
+            addresses.as_ref(),
+        ),
+        AccessCommand::Readmit { of, since, key } => readmit(change, of, *since, *key),
         AccessCommand::Renew { of, expected, key } => {
             let (subject, mut identity) = changeable(change, of)?;
             if identity
@@ -69,6 +78,21 @@ pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessComma
             put(change, identity)
         }
     }
+}
+
+fn readmit(change: &mut Change<'_>, of: &Principal, since: Revision, key: KeyEntry) -> Verdict {
+    let (subject, identity) = changeable(change, of)?;
+    if !change.state.may_have_lost_key(of, since) {
+        return Err(Reject::denied(subject, Denied::UnknownKey));
+    }
+    put(
+        change,
+        Identity {
+            key,
+            next: None,
+            ..identity
+        },
+    )
 }
 
 /// The identity of a node or login. A server's identity never changes: an admin removes the server instead.
@@ -219,7 +243,7 @@ fn redeem(
     now: Timestamp,
     id: &Fingerprint,
     key: KeyEntry,
-    name: Option<&NodeName>,
+    node: (Option<&NodeName>, Option<NodeId>),
     addresses: Option<&(Endpoint, Endpoint)>,
 ) -> Verdict {
     let refused = |why| Reject::denied(Subject::Invite, why);
@@ -234,7 +258,7 @@ fn redeem(
         .ok_or_else(|| refused(Denied::InviteUsed))?;
     let principal = match (invite.rights.role, &invite.name, addresses) {
         (Role::Server, _, Some((raft, api))) => new_server(change, raft, api)?,
-        (Role::Node, _, None) => invited_node(change, &invite, name)?,
+        (Role::Node, _, None) => invited_node(change, &invite, node)?,
         (role, Some(name), None) if role.is_of_logins() => Principal::Login(name.clone()),
         (_, _, _) => return Err(Reject::new(RejectCode::Invalid, Subject::Invite)),
     };
@@ -272,7 +296,7 @@ fn new_server(
         ));
     }
     // An id must never be reused. Removed servers stay in the state, so an id that is missing there is new.
-    let mut id = ServerId(1);
+    let mut id = change.state.era().first_server();
     while servers.contains_key(&id) {
         id = id.next();
     }
@@ -283,7 +307,7 @@ fn new_server(
 fn invited_node(
     change: &mut Change<'_>,
     invite: &Invite,
-    asked: Option<&NodeName>,
+    (asked, was): (Option<&NodeName>, Option<NodeId>),
 ) -> Result<Principal, Reject> {
     let invited = invite
         .name
@@ -306,6 +330,13 @@ fn invited_node(
     };
     if !is_covered {
         return Err(Reject::denied(name, Denied::NotInvited));
+    }
+    // The node's agent runs on under its earlier id.
+    let is_lost = |id: &NodeId| id.0 < state.era().floor() && !state.nodes.contains_key(id);
+    if let Some(node) = was.filter(is_lost) {
+        let incarnation = Incarnation(0);
+        super::era::return_node(change, Member { node, incarnation }, name)?;
+        return Ok(Principal::Node(node));
     }
     let id = known.unwrap_or_else(|| state.next_node());
     if known.is_none() {

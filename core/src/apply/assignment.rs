@@ -44,10 +44,7 @@ fn set_primary(
     accept_loss: bool,
     reason: &Note,
 ) -> Verdict {
-    let now = assignment(change, name)?;
-    if now.epoch != succeeds {
-        return Err(Reject::new(RejectCode::WrongEpoch, name).values(succeeds.0, now.epoch.0));
-    }
+    let now = succeeded(change, name, succeeds)?;
     let node = present_node(change.state, to)?;
     let candidate = instance(change, name, node.id)?;
     may_be_primary(change, &node, &candidate)?;
@@ -65,7 +62,7 @@ fn set_primary(
     if !complete {
         allow_loss(change, name, &node, accept_loss)?;
     }
-    let epoch = now.epoch.next();
+    let epoch = change.state.era().epoch_after(now.epoch);
     let next = Assignment {
         primary: Some(node.member()),
         epoch,
@@ -84,6 +81,7 @@ fn set_primary(
         reason: reason.clone(),
         modified: change.revision,
         service: name.clone(),
+        recovering: None,
     };
     change.put(Record::Assignment(Arc::new(next)));
     Ok(Some(Created::Epoch(epoch)))
@@ -190,4 +188,20 @@ pub(super) fn assignment(
         return Err(none());
     }
     change.state.assignment(name).cloned().ok_or_else(none)
+}
+
+/// The assignment that a change of primary replaces.
+pub(super) fn succeeded(
+    change: &Change<'_>,
+    name: &ServiceName,
+    epoch: Epoch,
+) -> Result<Arc<Assignment>, Reject> {
+    let now = assignment(change, name)?;
+    if now.recovering.is_some() {
+        return Err(Reject::new(RejectCode::Recovering, name));
+    }
+    if now.epoch != epoch {
+        return Err(Reject::new(RejectCode::WrongEpoch, name).values(epoch.0, now.epoch.0));
+    }
+    Ok(now)
 }

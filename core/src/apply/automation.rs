@@ -63,6 +63,10 @@ fn pause(
 ) -> Verdict {
     match scope {
         Scope::Cluster => {}
+        // A changed pause would end the doubt.
+        Scope::Service(name) if change.state.is_ledger_in_doubt(name) => {
+            return Err(Reject::new(RejectCode::Recovering, name));
+        }
         Scope::Service(name) => drop(known_service(change.state, name)?),
         Scope::Node(node) => drop(present_node(change.state, &NodeRef::Id(*node))?),
     }

@@ -4,7 +4,7 @@ use super::Verdict;
 use crate::access::Principal;
 use crate::change::Change;
 use crate::limits::NOTE_BYTES_MAX;
-use crate::{Client, ClientId, Created, Key, LogIndex, Record};
+use crate::{Client, ClientId, Created, Key, Record};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -12,8 +12,7 @@ use std::sync::Arc;
 pub(super) const ANSWER_TEXT_BYTES_MAX: usize = 2 * NOTE_BYTES_MAX;
 
 pub(super) fn open(change: &mut Change<'_>, owner: Option<Principal>) -> Verdict {
-    let index = LogIndex(change.revision.0);
-    let id = ClientId(index.0);
+    let (id, index) = (ClientId(change.revision.0), change.state.applied);
     let others = change.state.settings.clients_max.saturating_sub(1);
     keep_at_most(change, others);
     let client = Client {

@@ -23,6 +23,9 @@ pub(super) fn run(change: &mut Change<'_>, name: &ServiceName, what: &CopiesComm
         let reject = Reject::new(RejectCode::NotACopiesService, name);
         return Err(reject.detail(Detail::Kind(kind)));
     }
+    if what.changes_items() && change.state.is_ledger_in_doubt(name) {
+        return Err(Reject::new(RejectCode::Recovering, name));
+    }
     at_most(Subject::Batch, what.items(), ITEMS_PER_REQUEST_MAX)?;
     match what {
         CopiesCommand::Lose { member } => turn(change, name, *member, true),

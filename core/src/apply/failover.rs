@@ -2,7 +2,7 @@
 
 use super::{
     Verdict,
-    assignment::{assignment, may_be_primary},
+    assignment::{assignment, may_be_primary, succeeded},
     at_most,
     instance::instance,
     known_service, present_node, unchanged,
@@ -68,9 +68,9 @@ pub(super) fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) 
 
 /// The members of a service after a change.
 #[derive(Clone, Copy)]
-struct Followers<'a> {
-    in_sync: &'a BTreeSet<NodeId>,
-    syncing: &'a BTreeSet<NodeId>,
+pub(super) struct Followers<'a> {
+    pub in_sync: &'a BTreeSet<NodeId>,
+    pub syncing: &'a BTreeSet<NodeId>,
 }
 
 /// Changes the primary. Every server checks the leader's decision again here. Promise 1 rests on the
@@ -89,10 +89,7 @@ fn promote(
     account: &Account,
     reason: &Note,
 ) -> Verdict {
-    let now = assignment(change, name)?;
-    if now.epoch != succeeds {
-        return Err(Reject::new(RejectCode::WrongEpoch, name).values(succeeds.0, now.epoch.0));
-    }
+    let now = succeeded(change, name, succeeds)?;
     let node = present_node(change.state, &NodeRef::Id(to.node))?;
     if node.member() != to {
         let subject = &node.name;
@@ -114,7 +111,7 @@ fn promote(
     check_complete(change, &now, to.node, account)?;
     check_size(account)?;
     check_members(change, name, to.node, followers)?;
-    let epoch = now.epoch.next();
+    let epoch = change.state.era().epoch_after(now.epoch);
     let lossless = account.completeness.is_lossless();
     let next = Assignment {
         service: name.clone(),
@@ -125,6 +122,7 @@ fn promote(
         syncing: followers.syncing.clone(),
         reason: reason.clone(),
         modified: change.revision,
+        recovering: None,
     };
     change.put(Record::Assignment(Arc::new(next)));
     change.put(Record::Receipt(Arc::new(Receipt {
@@ -199,7 +197,10 @@ fn allow(loss: LossPolicy, lacks: Option<u64>, now: &Assignment, to: NodeId) -> 
     Err(Reject::new(RejectCode::LossForbidden, subject).detail(Detail::LossPolicy(loss)))
 }
 
-fn primary_policy(change: &Change<'_>, name: &ServiceName) -> Result<PrimaryPolicy, Reject> {
+pub(super) fn primary_policy(
+    change: &Change<'_>,
+    name: &ServiceName,
+) -> Result<PrimaryPolicy, Reject> {
     match known_service(change.state, name)?.policy {
         Policy::Primary(policy) => Ok(policy),
         Policy::Peers(_) | Policy::Copies(_) => {
@@ -217,7 +218,7 @@ fn check_size(account: &Account) -> Result<(), Reject> {
     )
 }
 
-fn check_members(
+pub(super) fn check_members(
     change: &Change<'_>,
     name: &ServiceName,
     primary: NodeId,

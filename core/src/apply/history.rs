@@ -46,6 +46,13 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         Command::UpdateNode { node, .. } => Event::Changed(Subject::Node(named(node))),
         Command::RemoveNode { node, .. } => Event::Removed(Subject::Node(named(node))),
         Command::JoinNode { node, .. } => Event::Joined(named(node)),
+        Command::ReturnNode { name, .. } => Event::Joined(name.into()),
+        Command::BeginEra { .. } => Event::EraBegun(state.era().0),
+        Command::Adopt { service, roster, .. } => Event::Recovered {
+            service: service.clone(),
+            primary: roster.primary.map(|it| state.named(it.node)),
+            epoch: roster.epoch,
+        },
         Command::SetLifecycle { node, to, .. } => Event::Lifecycle { node: named(node), to: *to },
         Command::AddService { name, .. } => Event::Added(name.into()),
         Command::UpdateService { name, .. } => Event::Changed(Subject::Policy(name.clone())),
@@ -110,6 +117,7 @@ fn access_event(state: &State, what: &AccessCommand) -> Option<Event> {
             Event::Enrolled(state.subject(&state.access.redeemed(invite, &key.key)?.principal))
         }
         AccessCommand::Renew { .. } => return None,
+        AccessCommand::Readmit { of, .. } => Event::Readmitted(state.subject(of)),
         AccessCommand::Confirm { of, .. } => Event::KeyRenewed(state.subject(of)),
         AccessCommand::Revoke { of, .. } => Event::Revoked(state.subject(of)),
         AccessCommand::SetRights { of, rights, .. } => Event::RightsSet {

@@ -7,6 +7,7 @@ mod automation;
 mod client;
 mod copies;
 mod delivery;
+mod era;
 mod failover;
 mod history;
 mod instance;
@@ -15,6 +16,8 @@ mod pin;
 mod server;
 mod service;
 mod settings;
+
+pub use era::Restore;
 
 use crate::change::Change;
 use crate::limits::{BATCH_COMMANDS_MAX, CLIENT_TEXT_BYTES_MAX, CLIENT_WINDOW_MAX};
@@ -111,7 +114,7 @@ impl State {
                 };
             }
         };
-        let answers = change.answers.take();
+        let (answers, revision) = (change.answers.take(), change.revision);
         let touched = std::mem::take(&mut change.touched);
         let (events, hidden): (Vec<_>, Vec<_>) = change
             .commit()
@@ -120,7 +123,7 @@ impl State {
         let mut hidden: Vec<Key> = hidden.into_iter().map(|event| event.key).collect();
         hidden.extend(touched);
         if !events.is_empty() {
-            self.revision = Revision(index.0);
+            self.revision = revision;
             self.remember(envelope, &mut hidden);
         }
         let revision = self.revision;
@@ -253,6 +256,13 @@ fn run(change: &mut Change<'_>, envelope: &Envelope, command: &Command) -> Verdi
         | Command::NoteReturn { .. }
         | Command::Acknowledge { .. } => failover::run(change, envelope.stamp, command),
         Command::Copies { service, what } => copies::run(change, service, what),
+        Command::BeginEra { succeeds, above } => era::begin(change, *succeeds, *above),
+        Command::Adopt {
+            service,
+            expected,
+            roster,
+        } => era::adopt(change, service, *expected, roster),
+        Command::ReturnNode { member, name } => era::return_node(change, *member, name),
     }
 }
 
@@ -263,6 +273,7 @@ fn batch(change: &mut Change<'_>, envelope: &Envelope, commands: &[Command]) -> 
         let alone = matches!(
             command,
             Command::Access(_)
+                | Command::BeginEra { .. }
                 | Command::Batch(_)
                 | Command::OpenClient
                 | Command::CloseClient { .. }

@@ -117,7 +117,7 @@ fn join(change: &mut Change<'_>, wanted: &NodeRef, last: Incarnation) -> Verdict
         | Lifecycle::Removed) => kept,
     };
     let next = Node {
-        incarnation: last.next(),
+        incarnation: change.state.era().incarnation_after(last),
         lifecycle,
         ..(*now).clone()
     };

@@ -1,8 +1,8 @@
 //! What every part of the leader may read during one step: the time, and the replicated state.
 
 use crate::{
-    Automation, Kind, Member, Millis, Moment, NodeId, NodeName, Note, PinKind, Scope, ServerId,
-    State, Timestamp, Zone, lease,
+    Automation, Horizon, Kind, Member, Millis, Moment, NodeId, NodeName, Note, PinKind, Scope,
+    ServerId, State, Timestamp, Zone, lease,
 };
 use std::collections::BTreeSet;
 
@@ -33,6 +33,15 @@ pub(super) struct Context<'a> {
 impl<'a> Context<'a> {
     pub fn automation(&self) -> &'a Automation {
         self.state.automation()
+    }
+
+    /// How far the log of this leader goes.
+    pub fn horizon(&self, term: u64) -> Horizon {
+        Horizon {
+            restored: self.state.settings().restored.unwrap_or_default(),
+            term,
+            revision: self.state.revision(),
+        }
     }
 
     /// How long the leader must wait until a span has surely passed on a member's clock.

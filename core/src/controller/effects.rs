@@ -15,6 +15,8 @@ pub(super) enum Proposal {
     Promotion(ServiceName),
     /// A change of membership: which instances may acknowledge writes.
     Membership(ServiceName),
+    /// A new era, or the result of a roll call. The replicated state shows the outcome.
+    Recovery,
     /// Reports of instances.
     Reports(Vec<(ServiceName, NodeId)>),
     /// An addition to a receipt.

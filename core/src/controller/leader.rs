@@ -6,11 +6,11 @@ use super::{
     copies::Copies,
     effects::{Effects, Proposal},
     reports::Reports,
-    service::{ServiceState, View},
+    service::{RETRY_AFTER, ServiceState, View},
 };
 use crate::{
     Directive, Epoch, Grant, Heartbeat, Lifecycle, Member, Millis, Moment, NodeId, Outcome,
-    ServerId, ServiceName, Wanted, decision::Hold,
+    Revision, ServerId, ServiceName, Wanted, decision::Hold,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,21 +32,32 @@ pub(super) struct LeaderState {
     effects: Effects,
     ticked_at: Moment,
     ticks_until_sweep: usize,
+    /// When the leader last proposed a new era.
+    era_proposed_at: Option<Moment>,
     /// Nodes whose directives have changed since their latest grant.
     outdated: BTreeSet<NodeId>,
 }
 
 impl LeaderState {
-    pub fn new(term: u64, now: Moment) -> Self {
+    pub fn new(term: u64, now: Moment, revision: Revision) -> Self {
         Self {
-            cluster: Cluster::new(term, now),
+            cluster: Cluster::new(term, now, revision),
             services: Services::new(),
             copies: Copies::default(),
             reports: Reports::default(),
             effects: Effects::new(term),
             ticked_at: Moment(0),
             ticks_until_sweep: 0,
+            era_proposed_at: None,
             outdated: BTreeSet::new(),
+        }
+    }
+
+    /// A leader of the same term with an empty memory. Its numbers go on, because proposals may be under way.
+    pub fn in_new_era(&self, now: Moment, revision: Revision) -> Self {
+        Self {
+            effects: self.effects.clone(),
+            ..Self::new(self.cluster.term, now, revision)
         }
     }
 
@@ -83,6 +94,7 @@ impl LeaderState {
             return;
         }
         self.ticked_at = ctx.now;
+        self.begin_era_if_due(ctx);
         if let Some(left) = self.ticks_until_sweep.checked_sub(1) {
             self.ticks_until_sweep = left;
             self.step_urgent(ctx);
@@ -96,6 +108,20 @@ impl LeaderState {
                 let ordered = copies.step(ctx, &self.cluster, service, ledger, &mut self.effects);
                 self.outdated.extend(ordered);
             }
+        }
+    }
+
+    fn begin_era_if_due(&mut self, ctx: Context<'_>) {
+        let Cluster {
+            witnesses, lease, ..
+        } = &self.cluster;
+        if self
+            .era_proposed_at
+            .is_none_or(|at| ctx.now.since(at) >= RETRY_AFTER)
+            && let Some(command) = witnesses.verdict(ctx, lease.confirmed_at())
+        {
+            self.era_proposed_at = Some(ctx.now);
+            self.effects.propose(Proposal::Recovery, command);
         }
     }
 
@@ -148,8 +174,20 @@ impl LeaderState {
         }
     }
 
-    fn on_heartbeat(&mut self, ctx: Context<'_>, via: ServerId, member: Member, beat: Heartbeat) {
+    fn on_heartbeat(
+        &mut self,
+        ctx: Context<'_>,
+        via: ServerId,
+        member: Member,
+        mut beat: Heartbeat,
+    ) {
         let (session, sequence) = (beat.session, beat.sequence);
+        let latest = (self.cluster.term, self.effects.latest_number());
+        self.cluster.witnesses.hear(ctx, member.node, &beat, latest);
+        // The terms of another era say nothing about this leader's grants.
+        if beat.horizon.ballot() != ctx.horizon(latest.0).ballot() {
+            beat.heard = (0, 0);
+        }
         match self.cluster.on_heartbeat(ctx, via, member, beat) {
             Taken::News => {}
             Taken::Late
@@ -163,9 +201,10 @@ impl LeaderState {
             Taken::Late => return,
             Taken::Double => return self.cluster.members.double(ctx.now, member),
             // A heartbeat that confirms this grant was sent after the grant. That proves that the sender is alive.
+            Taken::Unproven if self.cluster.witnesses.of(member.node).is_some() => return,
             Taken::Unproven => {
                 let grant = self.empty_grant(ctx, member, session, sequence);
-                let id = (grant.term, grant.number);
+                let id = (grant.horizon.term, grant.number);
                 self.cluster.members.ask(member, session, id);
                 return self.effects.grant(via, grant);
             }
@@ -196,7 +235,7 @@ impl LeaderState {
 
     fn on_outcome(&mut self, ctx: Context<'_>, proposal: u64, outcome: Option<Outcome>) {
         match self.effects.settle(proposal) {
-            None => {}
+            None | Some(Proposal::Recovery) => {}
             Some(Proposal::Promotion(service)) => {
                 if let Some(state) = self.services.get_mut(&service) {
                     state.on_promotion_outcome(ctx, &service, outcome, &mut self.effects);
@@ -236,12 +275,19 @@ impl LeaderState {
     /// Answers a node's latest heartbeat with one grant that covers all its instances. `stepped` is the
     /// sorted list of the services that have just computed their directives.
     fn grant(&mut self, ctx: Context<'_>, node: NodeId, stepped: &[ServiceName]) {
-        let Some(known) = self.cluster.members.get(node) else {
+        let known = self.cluster.members.get(node);
+        let Some(known) = known.filter(|_| self.cluster.witnesses.of(node).is_none()) else {
             return;
         };
         let (member, via) = (known.member, known.via);
         let (lease, heartbeat) = if ctx.is_fast(node) {
             known.intervals(ctx)
+        } else if known.beat.horizon.ballot() < ctx.horizon(self.cluster.term).ballot()
+            || known.of_lost_services(ctx).next().is_some()
+        {
+            // The primary of a lost service lives on pledges, and at the slow pace these would run out. An agent names
+            // such services only once it has heard of this era.
+            ctx.tempo(true)
         } else {
             ctx.tempo(false)
         };
@@ -281,7 +327,7 @@ impl LeaderState {
         let (automation, node) = (ctx.automation(), ctx.state.nodes().get(&member.node));
         Grant {
             server: ctx.site.server,
-            term: self.cluster.term,
+            horizon: ctx.horizon(self.cluster.term),
             number: self.effects.next_number(),
             member,
             session,

@@ -111,6 +111,14 @@ impl Controller {
         input: Input,
         out: &mut Vec<Output>,
     ) {
+        // All that the leader remembers rests on a log that has turned out to be old.
+        if let Some(leader) = &self.leader
+            && leader.cluster.witnesses.era() != state.era()
+        {
+            let next = leader.in_new_era(now, state.revision());
+            self.stop_leading(out);
+            self.leader = Some(next);
+        }
         let input = match input {
             Input::Voters(voters) => {
                 self.voters = voters;
@@ -118,7 +126,7 @@ impl Controller {
             }
             Input::Lead { term } => {
                 self.stop_leading(out);
-                self.leader = Some(LeaderState::new(term, now));
+                self.leader = Some(LeaderState::new(term, now, state.revision()));
                 return;
             }
             Input::Follow => return self.stop_leading(out),

@@ -41,8 +41,13 @@ pub enum Hold {
     TooFewLeft { node: NodeName, left: u32, need: u32 },
     /// The agent of `node` has heard of a later epoch than the log has. So the log lacks decisions.
     LaterEpoch { node: NodeName, heard: Epoch, own: Epoch },
-    /// The agent of `node` has heard of a later term than this leader's, and ignores its grants.
-    LaterTerm { node: NodeName, heard: u64, own: u64 },
+    /// The agent of `node` has heard of later entries than the log has.
+    SetBack { node: NodeName },
+    /// The agent of `node` follows servers that were restored later than these.
+    Superseded { node: NodeName },
+    /// The service recovers from a lost log, and these nodes have not answered. If none is missing, no instance knows
+    /// the latest primary, or the result is on its way into the log.
+    RollCall { service: ServiceName, missing: Vec<NodeName> },
     /// The agent's heartbeats leave this service out.
     NotReported { service: ServiceName, node: NodeName },
     /// The primary is starting.
@@ -131,7 +136,10 @@ impl Hold {
             Self::TooFewLeft { .. } | Self::SuccessorFails { .. } | Self::LoginsDiffer { .. } => {
                 HoldCode::WritesWouldStop
             }
-            Self::LaterEpoch { .. } | Self::LaterTerm { .. } => HoldCode::LogIsOld,
+            Self::LaterEpoch { .. }
+            | Self::SetBack { .. }
+            | Self::Superseded { .. }
+            | Self::RollCall { .. } => HoldCode::LogIsOld,
             Self::Unguarded { .. } => HoldCode::Unguarded,
             Self::NotThatKind { .. } => HoldCode::NotThatKind,
             Self::NoPrimary { .. } | Self::NoPrimaryToMove { .. } | Self::FirstNotNamed { .. } => {
@@ -257,7 +265,7 @@ pub enum HoldCode {
     WritesUnknown = 21,
     /// After the fault, the service would take no writes.
     WritesWouldStop = 22,
-    /// An agent has heard of later decisions than the log has.
+    /// The log lacks decisions, because it was restored or set back.
     LogIsOld = 23,
 }
 

@@ -14,4 +14,6 @@ pub enum NodeTrouble {
     NeverHeard { silent: Millis },
     /// The leader refused a second agent that spoke for the node.
     SecondAgent { ago: Millis },
+    /// The node is primary of a service that the restored log lacks.
+    LostService,
 }

@@ -250,7 +250,7 @@ fn plan_first_primary(
     }
     // The primary may have moved since the file was written. Its replicas would copy an outdated instance.
     let had_one = known
-        .filter(|now| now.epoch > Epoch(0))
+        .filter(|now| now.epoch > Epoch(0) || now.recovering.is_some())
         .map(|_| Obstacle::HadPrimary);
     if let Some(why) = stands_against(state, topology, name, wanted, first).or(had_one) {
         let (service, node) = (name.clone(), first.clone());

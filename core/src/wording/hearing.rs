@@ -13,6 +13,11 @@ impl fmt::Display for NodeTrouble {
                 "has not been heard from since the leader was elected {} ago",
                 seconds(silent)
             ),
+            Self::LostService => write!(
+                f,
+                "is primary of a service that the restored log lacks, so nothing would replace it; its agent's log names \
+                 the service for `tenure service add`"
+            ),
             Self::SecondAgent { ago } => write!(
                 f,
                 "another agent tried to speak for it {} ago and was refused: two agents have this node \

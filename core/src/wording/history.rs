@@ -17,6 +17,7 @@ impl fmt::Display for HistoryEntry {
 }
 
 impl fmt::Display for HistoryEvent {
+    #[expect(clippy::too_many_lines, reason = "a table with one row for each event")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Added(Subject::Instance { service, node }) => {
@@ -67,6 +68,22 @@ impl fmt::Display for HistoryEvent {
                 write!(f, "epoch {epoch} of {service} was acknowledged")
             }
             Self::Destroyed { instance, what } => write!(f, "the agent of {instance} began {what}"),
+            Self::EraBegun(era) => write!(f, "era {era} began: the log was restored or set back"),
+            Self::Recovered {
+                service,
+                primary,
+                epoch,
+            } => match primary {
+                Some(node) => write!(
+                    f,
+                    "the roll call of {service} found {node} in epoch {epoch}"
+                ),
+                None => write!(f, "the roll call of {service} found no primary"),
+            },
+            Self::Readmitted(subject) => write!(
+                f,
+                "{subject} came with a key that is newer than the restored log"
+            ),
             Self::RotationFinished => write!(f, "the old authorities were retired"),
             Self::Emptied {
                 holder,

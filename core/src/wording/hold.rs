@@ -56,13 +56,18 @@ impl Display for Why<'_> {
             Hold::LaterEpoch { node, heard, own } => write!(
                 f,
                 "{node} has seen epoch {heard}, but the log ends at epoch {own}; a promotion could overwrite newer \
-                 data, so put the servers' latest data folders back (docs/servers.md)"
+                 data, so recover with `tenure restore` (docs/trouble.md)"
             ),
-            Hold::LaterTerm { node, heard, own } => write!(
+            Hold::SetBack { node } => write!(
                 f,
-                "{node} has heard a leader of term {heard}, and ignores this one of term {own}; put the servers' \
-                 latest data folders back, or else restart that agent (docs/servers.md)"
+                "{node} has heard of later decisions than the log has; the leader recovers once a second node says so, \
+                 and otherwise `tenure restore` does (docs/trouble.md)"
             ),
+            Hold::Superseded { node } => write!(
+                f,
+                "{node} follows servers that were restored later than these; stop these servers (docs/trouble.md)"
+            ),
+            Hold::RollCall { service, missing } => roll_call(service, missing, f),
             Hold::FirstIsUnhealthy { node, health, why } => {
                 write!(
                     f,
@@ -345,4 +350,23 @@ impl Display for HoldCode {
             Self::LogIsOld => "the servers were set back",
         })
     }
+}
+
+fn roll_call(
+    service: &crate::ServiceName,
+    missing: &[crate::NodeName],
+    f: &mut Formatter<'_>,
+) -> fmt::Result {
+    match missing {
+        [] => write!(
+            f,
+            "the roll call has not found the primary yet; if its agent is gone for good and its store is off"
+        )?,
+        _ => write!(
+            f,
+            "the roll call waits for {}; start each agent, or let its node join again; if they are off for sure",
+            super::join(missing, ", ")
+        )?,
+    }
+    write!(f, ", run `tenure failover {service} --fenced`")
 }

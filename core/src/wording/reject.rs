@@ -67,6 +67,9 @@ fn predicate(code: RejectCode) -> &'static str {
         RejectCode::NotAllowed => "is refused",
         RejectCode::EndpointInUse => "has the endpoint of another instance",
         RejectCode::StopsWrites => "would take no more writes",
+        RejectCode::Recovering => {
+            "is recovering from a lost log, so its state is unknown (see `tenure status`)"
+        }
     }
 }
 

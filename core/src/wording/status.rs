@@ -14,7 +14,8 @@ impl fmt::Display for Problem {
             Self::Unknown(unknown) => unknown.fmt(f),
             Self::Access(concern) => concern.fmt(f),
             Self::NoQuorum => f.write_str(
-                "no leader has a quorum: changes are impossible, and this output may be outdated",
+                "no leader has a quorum: changes are impossible, and this output may be outdated; start a majority of the \
+                 servers, or if they are gone for good, stop a survivor and run `tenure restore` there (docs/trouble.md)",
             ),
             Self::Incomplete => {
                 f.write_str("the leader has not answered: nothing shows whether the services work")
@@ -63,6 +64,12 @@ impl fmt::Display for Problem {
             Self::Paused { until, reason } => {
                 write!(f, "automation is paused {}: {reason}", super::until(*until))
             }
+            Self::LedgerInDoubt(service) => write!(
+                f,
+                "its ledger was restored, so no item is read, written or deleted; `tenure resume {service}` accepts the \
+                 ledger without the later writes (docs/trouble.md)"
+            ),
+            Self::BackupOld { age, why } => write!(f, "has written no backup for {}; {why}", crate::Period(*age)),
             Self::NoPrimary => write!(f, "has no primary"),
             Self::WritesFail { node, why } => {
                 write!(f, "its primary {node} takes no writes{}", aside(why))

@@ -59,6 +59,7 @@ fn invite(number: u8, role: Role, name: &str, services: &[&str]) -> Invite {
 
 fn redeem(invite: u8, with: u8, name: Option<&str>) -> Access {
     Access::Redeem {
+        was: None,
         invite: hash(invite),
         key: key(with),
         name: name.map(node_name),
@@ -236,6 +237,7 @@ fn invites_are_void_without_their_author_and_must_fit_their_role() {
         );
     }
     let as_server = |invite, port| Access::Redeem {
+        was: None,
         invite: hash(invite),
         key: key(9),
         name: None,

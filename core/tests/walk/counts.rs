@@ -152,10 +152,14 @@ impl Counts {
         assert!(missing.is_empty(), "never happened: {missing:?}");
         // The walk cannot cause two rejects. `NodeIsHeard` needs a leader that hears agents. `NotAllowed` needs a
         // caller; `access/` tests that. It reaches `StopsWrites` too rarely; `scenarios/verdicts.rs` tests that.
+        // It restores nothing, so `eras.rs` tests `Recovering`.
         let met = |code: &&RejectCode| {
             matches!(
                 code,
-                RejectCode::NodeIsHeard | RejectCode::NotAllowed | RejectCode::StopsWrites
+                RejectCode::Recovering
+                    | RejectCode::NodeIsHeard
+                    | RejectCode::NotAllowed
+                    | RejectCode::StopsWrites
             ) || self.rejects.contains_key(code)
         };
         let missing: Vec<_> = RejectCode::ALL.iter().filter(|code| !met(code)).collect();

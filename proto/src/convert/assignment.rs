@@ -4,7 +4,7 @@ use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use std::collections::BTreeSet;
 use tenure_core::{
-    Assignment, Epoch, Loss, NodeId, Pin, PinKind, Revision, Timestamp, limits::IN_SYNC_MAX,
+    Assignment, Epoch, Loss, NodeId, Pin, PinKind, Revision, Roster, Timestamp, limits::IN_SYNC_MAX,
 };
 
 /// The nodes of an in-sync set, or of another set of a service's members.
@@ -30,7 +30,38 @@ impl TryFrom<v1::Assignment> for Assignment {
             syncing: nodes("syncing", wire.syncing)?,
             reason: field::note("reason", &wire.reason)?,
             modified: Revision(wire.modified),
+            recovering: field::optional("recovering", wire.recovering)?.map(Box::new),
         })
+    }
+}
+
+impl TryFrom<v1::Roster> for Roster {
+    type Error = ParseError;
+
+    fn try_from(wire: v1::Roster) -> Result<Self, ParseError> {
+        Ok(Self {
+            primary: field::optional("primary", wire.primary)?,
+            epoch: Epoch(wire.epoch),
+            loss: Loss(wire.loss),
+            in_sync: nodes("in_sync", wire.in_sync)?,
+            syncing: nodes("syncing", wire.syncing)?,
+            write_acks: wire.write_acks,
+            modified: Revision(wire.modified),
+        })
+    }
+}
+
+impl From<&Roster> for v1::Roster {
+    fn from(roster: &Roster) -> Self {
+        Self {
+            primary: roster.primary.map(Into::into),
+            epoch: roster.epoch.0,
+            loss: roster.loss.0,
+            in_sync: nodes_to_wire(&roster.in_sync),
+            syncing: nodes_to_wire(&roster.syncing),
+            write_acks: roster.write_acks,
+            modified: roster.modified.0,
+        }
     }
 }
 
@@ -45,6 +76,7 @@ impl From<&Assignment> for v1::Assignment {
             syncing: nodes_to_wire(&assignment.syncing),
             reason: assignment.reason.as_str().to_owned(),
             modified: assignment.modified.0,
+            recovering: assignment.recovering.as_deref().map(Into::into),
         }
     }
 }

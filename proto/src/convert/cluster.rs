@@ -65,6 +65,7 @@ impl From<&ServerRecord> for v1::ServerRecord {
 impl From<v1::Settings> for Settings {
     fn from(wire: v1::Settings) -> Self {
         Self {
+            restored: None,
             history_max: wire.history_max,
             clients_max: wire.clients_max,
             feature_level: wire.feature_level,

@@ -42,6 +42,7 @@ fn single(kind: Option<Kind>) -> Parsed {
         Kind::AddNode(wire) => ("add_node", add_node(wire)),
         Kind::UpdateNode(wire) => ("update_node", update_node(wire)),
         Kind::JoinNode(wire) => ("join_node", join_node(wire)),
+        Kind::ReturnNode(wire) => ("return_node", return_node(wire)),
         Kind::SetLifecycle(wire) => ("set_lifecycle", set_lifecycle(wire)),
         Kind::RemoveNode(wire) => ("remove_node", remove_node(wire)),
         Kind::AddService(wire) => ("add_service", add_service(wire)),
@@ -128,6 +129,13 @@ fn join_node(wire: v1::JoinNode) -> Parsed {
     Ok(Command::JoinNode {
         node: field::message("node", wire.node)?,
         last: Incarnation(wire.last),
+    })
+}
+
+fn return_node(wire: v1::ReturnNode) -> Parsed {
+    Ok(Command::ReturnNode {
+        member: field::message("member", wire.member)?,
+        name: field::node_name("name", &wire.name)?,
     })
 }
 

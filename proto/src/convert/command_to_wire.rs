@@ -57,6 +57,7 @@ fn kind(asked: &Command) -> Result<Kind, NotOnWire> {
             AddNode { name, zone, labels, weight }
             UpdateNode { node, expected, zone, labels, weight }
             JoinNode { node, last }
+            ReturnNode { member, name }
             SetLifecycle { node, expected, to, reason, accept_loss }
             RemoveNode { node, expected, reason }
             AddService { name, policy }
@@ -91,6 +92,7 @@ fn kind(asked: &Command) -> Result<Kind, NotOnWire> {
         Command::CompleteReceipt { .. } => Err(NotOnWire("the command that completes a receipt")),
         Command::NoteDelivered { .. } => Err(NotOnWire("the command that notes a delivery")),
         Command::NoteReturn { .. } => Err(NotOnWire("the command that notes a return")),
+        Command::BeginEra { .. } | Command::Adopt { .. } => Err(NotOnWire("a command that recovers from a lost log")),
         Command::AdmitServer { .. } => Err(NotOnWire("the command that admits a server")),
         Command::BindServer { .. } => Err(NotOnWire("the command that binds a server to its folder")),
         Command::RetireServer { .. } => Err(NotOnWire("the command that retires a server")),

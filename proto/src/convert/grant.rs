@@ -12,7 +12,8 @@ use super::{
 use crate::{ParseError, v1};
 use std::collections::BTreeMap;
 use tenure_core::{
-    Directive, Epoch, Grant, Incarnation, Member, Millis, NodeId, PledgeRequest, Pledger, Wanted,
+    Directive, Epoch, Grant, Horizon, Incarnation, Member, Millis, NodeId, PledgeRequest, Pledger,
+    Revision, Timestamp, Wanted,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
 };
 
@@ -25,7 +26,11 @@ impl TryFrom<v1::Grant> for Grant {
         field::distinct("directives", directives.iter().map(|one| &one.service))?;
         Ok(Self {
             server: server_id("server", wire.server)?,
-            term: wire.term,
+            horizon: Horizon {
+                restored: Timestamp(wire.restored_ms),
+                term: wire.term,
+                revision: Revision(wire.revision),
+            },
             number: wire.number,
             member: field::message("member", wire.member)?,
             session: wire.session,
@@ -45,7 +50,9 @@ impl From<&Grant> for v1::Grant {
     fn from(grant: &Grant) -> Self {
         Self {
             server: grant.server.0,
-            term: grant.term,
+            restored_ms: grant.horizon.restored.0,
+            term: grant.horizon.term,
+            revision: grant.horizon.revision.0,
             number: grant.number,
             member: Some(grant.member.into()),
             session: grant.session,
@@ -69,6 +76,7 @@ impl TryFrom<v1::Directive> for Directive {
             service: field::service_name("service", &wire.service)?,
             epoch: Epoch(wire.epoch),
             leaseholder: leaseholder(wire.leaseholder)?,
+            roster: field::optional("roster", wire.roster)?,
             wanted: wanted(wire.wanted)?,
             quiesce: wire.quiesce_ms.map(Millis),
             survey: wire.survey,
@@ -84,6 +92,7 @@ impl From<&Directive> for v1::Directive {
             service: directive.service.as_str().to_owned(),
             epoch: directive.epoch.0,
             leaseholder: directive.leaseholder.map(Into::into),
+            roster: directive.roster.as_ref().map(Into::into),
             wanted: Some(wanted_to_wire(&directive.wanted)),
             quiesce_ms: directive.quiesce.map(|quiesce| quiesce.0),
             survey: directive.survey,

@@ -3,8 +3,8 @@
 use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use tenure_core::{
-    Epoch, Heartbeat, InstanceStatus, Millis, Presence, PrimaryState, Rejoin, Returned, Surveyed,
-    Writes,
+    Epoch, Heartbeat, Horizon, InstanceStatus, Millis, Presence, PrimaryState, Rejoin, Returned,
+    Revision, Surveyed, Timestamp, Writes,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
 };
 
@@ -19,6 +19,11 @@ impl TryFrom<v1::Heartbeat> for Heartbeat {
             session: wire.session,
             sequence: wire.sequence,
             heard: (wire.heard_term, wire.heard_number),
+            horizon: Horizon {
+                restored: Timestamp(wire.furthest_restored_ms),
+                term: wire.furthest_term,
+                revision: Revision(wire.furthest_revision),
+            },
             agent: field::optional_endpoint("agent", &wire.agent)?,
             leaving: wire.leaving,
             statuses,
@@ -35,6 +40,9 @@ impl From<&Heartbeat> for v1::Heartbeat {
             heard_term,
             heard_number,
             agent: field::optional_endpoint_to_wire(beat.agent.as_ref()),
+            furthest_restored_ms: beat.horizon.restored.0,
+            furthest_term: beat.horizon.term,
+            furthest_revision: beat.horizon.revision.0,
             leaving: beat.leaving,
             statuses: beat.statuses.iter().map(Into::into).collect(),
         }
@@ -107,6 +115,7 @@ impl TryFrom<v1::InstanceStatus> for InstanceStatus {
             surveyed: field::optional("surveyed", wire.surveyed)?,
             returned: field::optional("returned", wire.returned)?,
             holder: field::optional("holder", wire.holder)?,
+            roster: field::optional("roster", wire.roster)?,
         })
     }
 }
@@ -131,6 +140,7 @@ impl From<&InstanceStatus> for v1::InstanceStatus {
             surveyed: status.surveyed.as_ref().map(Into::into),
             returned: status.returned.as_ref().map(Into::into),
             holder: status.holder.as_ref().map(Into::into),
+            roster: status.roster.as_ref().map(Into::into),
         }
     }
 }

@@ -177,6 +177,7 @@ impl TryFrom<v1::hearing_response::Node> for Hearing {
             known: wire.known,
             lost: wire.lost,
             doubled: wire.doubled_ms.map(Millis),
+            has_lost_service: false,
         })
     }
 }

@@ -65,6 +65,9 @@ pub struct Identity {
     /// sender confirms that its data folder is no old copy.
     #[prost(message, optional, tag = "7")]
     pub vouched: ::core::option::Option<Reached>,
+    /// Only for a removed server: when an operator restored the caller's cluster, in milliseconds since 1970.
+    #[prost(uint64, tag = "8")]
+    pub restored_ms: u64,
 }
 /// A position in the history of a server's log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

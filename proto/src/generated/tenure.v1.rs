@@ -165,7 +165,7 @@ pub struct Assignment {
     /// Absent while there is no primary.
     #[prost(message, optional, tag = "2")]
     pub primary: ::core::option::Option<Member>,
-    /// The fencing token. It grows by one at each change of primary.
+    /// The fencing token. It grows at each change of primary: by one, and by more after a restore.
     #[prost(uint64, tag = "3")]
     pub epoch: u64,
     #[prost(uint64, tag = "4")]
@@ -179,6 +179,27 @@ pub struct Assignment {
     /// The replicas that may acknowledge writes, but may lack older writes.
     #[prost(uint64, repeated, tag = "8")]
     pub syncing: ::prost::alloc::vec::Vec<u64>,
+    /// Present while the cluster recovers from a lost log: what the log knew before. A primary may serve meanwhile.
+    #[prost(message, optional, tag = "9")]
+    pub recovering: ::core::option::Option<Roster>,
+}
+/// The facts of an assignment that a roll call needs. The fields mean what they mean there.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Roster {
+    #[prost(message, optional, tag = "1")]
+    pub primary: ::core::option::Option<Member>,
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    #[prost(uint64, tag = "3")]
+    pub loss: u64,
+    #[prost(uint64, repeated, tag = "4")]
+    pub in_sync: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, repeated, tag = "5")]
+    pub syncing: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint32, tag = "6")]
+    pub write_acks: u32,
+    #[prost(uint64, tag = "7")]
+    pub modified: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Pin {
@@ -2194,7 +2215,7 @@ pub mod execute_response {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -2252,6 +2273,8 @@ pub mod command {
         RemovePause(super::RemovePause),
         #[prost(message, tag = "25")]
         Acknowledge(super::Acknowledge),
+        #[prost(message, tag = "26")]
+        ReturnNode(super::ReturnNode),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2719,6 +2742,32 @@ pub struct RaftStatusResponse {
     /// Why the server cannot find its data folder. Empty if it can.
     #[prost(string, tag = "19")]
     pub folder_lost: ::prost::alloc::string::String,
+    /// The age of the latest scheduled backup. Absent unless the next one is overdue.
+    #[prost(uint64, optional, tag = "20")]
+    pub late_backup_ms: ::core::option::Option<u64>,
+    /// Why the next one is overdue.
+    #[prost(string, tag = "21")]
+    pub backup_error: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupRequest {
+    /// The keys of the authorities go along, encrypted with this. Empty leaves them out.
+    #[prost(string, tag = "1")]
+    pub passphrase: ::prost::alloc::string::String,
+}
+/// The next bytes of the file.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupChunk {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub data: ::prost::bytes::Bytes,
+}
+/// Tells a restored cluster of a node, or of an incarnation, that its log has lost.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReturnNode {
+    #[prost(message, optional, tag = "1")]
+    pub member: ::core::option::Option<Member>,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddServerRequest {
@@ -3160,6 +3209,28 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("tenure.v1.Admin", "Checkpoint"));
             self.inner.unary(req, path, codec).await
         }
+        /// The file of a backup of this server's state. It needs no quorum.
+        pub async fn backup(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::BackupChunk>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Small::default();
+            let path = http::uri::PathAndQuery::from_static("/tenure.v1.Admin/Backup");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Admin", "Backup"));
+            self.inner.server_streaming(req, path, codec).await
+        }
         /// Moves a working primary. Answers when the new primary has confirmed.
         pub async fn switchover(
             &mut self,
@@ -3367,6 +3438,17 @@ pub mod admin_server {
             tonic::Response<super::CheckpointResponse>,
             tonic::Status,
         >;
+        /// Server streaming response type for the Backup method.
+        type BackupStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::BackupChunk, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// The file of a backup of this server's state. It needs no quorum.
+        async fn backup(
+            &self,
+            request: tonic::Request<super::BackupRequest>,
+        ) -> std::result::Result<tonic::Response<Self::BackupStream>, tonic::Status>;
         /// Moves a working primary. Answers when the new primary has confirmed.
         async fn switchover(
             &self,
@@ -3911,6 +3993,52 @@ pub mod admin_server {
                     };
                     Box::pin(fut)
                 }
+                "/tenure.v1.Admin/Backup" => {
+                    #[allow(non_camel_case_types)]
+                    struct BackupSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::ServerStreamingService<super::BackupRequest>
+                    for BackupSvc<T> {
+                        type Response = super::BackupChunk;
+                        type ResponseStream = T::BackupStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BackupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::backup(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BackupSvc(inner);
+                        let codec = crate::codec::Small::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/tenure.v1.Admin/Switchover" => {
                     #[allow(non_camel_case_types)]
                     struct SwitchoverSvc<T: Admin>(pub Arc<T>);
@@ -4279,6 +4407,13 @@ pub struct Heartbeat {
     pub leaving: bool,
     #[prost(message, repeated, tag = "7")]
     pub statuses: ::prost::alloc::vec::Vec<InstanceStatus>,
+    /// The furthest log that an agent of this node has heard of, in any boot. The fields are those of `Grant`.
+    #[prost(uint64, tag = "8")]
+    pub furthest_restored_ms: u64,
+    #[prost(uint64, tag = "9")]
+    pub furthest_term: u64,
+    #[prost(uint64, tag = "10")]
+    pub furthest_revision: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PrimaryState {
@@ -4336,6 +4471,9 @@ pub struct InstanceStatus {
     /// Only for a primary.
     #[prost(enumeration = "Writes", tag = "13")]
     pub writes: i32,
+    /// While the instance has no directive: the latest roster that it was told.
+    #[prost(message, optional, tag = "14")]
+    pub roster: ::core::option::Option<Roster>,
 }
 /// The report of a holder of copies about itself and its orders.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4440,6 +4578,12 @@ pub struct Grant {
     /// The lifecycle of the member's node.
     #[prost(enumeration = "Lifecycle", tag = "13")]
     pub lifecycle: i32,
+    /// When an operator last restored the leader's log, in milliseconds since 1970. 0 for never.
+    #[prost(uint64, tag = "14")]
+    pub restored_ms: u64,
+    /// The revision of the leader's state.
+    #[prost(uint64, tag = "15")]
+    pub revision: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Directive {
@@ -4460,6 +4604,9 @@ pub struct Directive {
     /// The primary of this epoch. The instance pledges to no other member. Absent when there is no primary.
     #[prost(message, optional, tag = "11")]
     pub leaseholder: ::core::option::Option<Member>,
+    /// The assignment, if the service has one.
+    #[prost(message, optional, tag = "12")]
+    pub roster: ::core::option::Option<Roster>,
     #[prost(oneof = "directive::Wanted", tags = "3, 4, 5, 6")]
     pub wanted: ::core::option::Option<directive::Wanted>,
 }
@@ -6892,6 +7039,9 @@ pub struct EnrolRequest {
     pub raft: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub api: ::prost::alloc::string::String,
+    /// The id that a node had before its cluster was restored. 0 for none.
+    #[prost(uint64, tag = "6")]
+    pub was: u64,
 }
 /// A certificate for the key of the request.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -4,11 +4,14 @@
 //! the handshake, before it sends any data. So a refusal can give its reason, and a key in the state is valid under any
 //! authority.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Duration;
 
 use tenure_core::access::Principal;
+use tokio::time::Instant;
 use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
@@ -37,7 +40,13 @@ struct Ready {
     own: Presented,
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
+    /// The addresses at which another authority has answered: when, and the error.
+    foreign: Mutex<BTreeMap<String, (Instant, String)>>,
 }
+
+/// A server lets each address fail only a few handshakes a second. If the tasks of an agent with an outdated login used
+/// them up, its machine could not join again.
+const FOREIGN_FOR: Duration = Duration::from_millis(500);
 
 impl Ready {
     fn new(file: LoginFile) -> io::Result<Arc<Self>> {
@@ -45,10 +54,17 @@ impl Ready {
         aws_lc_rs::rand::fill(&mut [0]).map_err(|_| io::Error::other("no random numbers"))?;
         Ok(Arc::new(Self {
             own: file.own()?,
+            foreign: Mutex::default(),
             client: client_config(Some(&file)).map_err(io::Error::other)?,
             server: server_config(&file).map_err(io::Error::other)?,
             file,
         }))
+    }
+
+    fn foreign(&self) -> MutexGuard<'_, BTreeMap<String, (Instant, String)>> {
+        let mut all = self.foreign.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, (at, _)| at.elapsed() < FOREIGN_FOR);
+        all
     }
 
     /// Two clusters may share an authority by mistake. So `vouched` also requires this cluster's name.
@@ -148,13 +164,27 @@ pub enum Security {
 
 impl Security {
     /// Secures a connection that this process has opened.
-    pub(super) async fn secure(&self, wire: Box<dyn Wire>) -> io::Result<Box<dyn Wire>> {
+    pub(super) async fn secure(
+        &self,
+        to: String,
+        wire: Box<dyn Wire>,
+    ) -> io::Result<Box<dyn Wire>> {
         let (stream, verdict) = match self {
             Self::Plain => return Ok(wire),
             Self::Mutual(credentials, expect) => {
                 let ready = credentials.ready();
+                if let Some((_, why)) = ready.foreign().get(&to) {
+                    return Err(io::Error::new(io::ErrorKind::PermissionDenied, why.clone()));
+                }
                 let stream = handshake(ready.client.clone(), wire).await?;
-                let verdict = ready.examine(stream.get_ref().1).map(|it| expect(&it));
+                let other = ready.examine(stream.get_ref().1);
+                let verdict = other.as_ref().map(|it| expect(it));
+                if let Some(Err(why)) = verdict
+                    .as_ref()
+                    .filter(|_| other.is_some_and(|it| !it.vouched))
+                {
+                    ready.foreign().insert(to, (Instant::now(), why.clone()));
+                }
                 (stream, verdict)
             }
             Self::Pinned(pin) => {

@@ -1,8 +1,9 @@
 //! The Admin service: change the state, look at the servers, change the group of servers.
 
-use super::{parse, read::Reads, refusal};
+use super::{backup, parse, read::Reads, refusal};
 use crate::consensus::{Consensus, Peer};
 use crate::control::Control;
+use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use tenure_core::{Endpoint, ServerId, State, Topology, topology};
 use tenure_proto::{NotOnWire, v1};
 use tonic::{Request, Response, Status};
@@ -15,6 +16,8 @@ pub(super) use status::Verdicts;
 /// Entries of history in an answer: the default and the maximum.
 const HISTORY_DEFAULT: usize = 100;
 const HISTORY_MAX: usize = 10_000;
+/// How long the reader of a backup may pause.
+const BACKUP_PATIENCE: std::time::Duration = std::time::Duration::from_secs(10);
 
 pub(super) struct Service {
     consensus: Consensus,
@@ -199,6 +202,33 @@ impl v1::admin_server::Admin for Service {
         let applied = applied
             .map_err(|why| Status::internal(format!("the checkpoint was not written: {why}")))?;
         Ok(Response::new(v1::CheckpointResponse { applied: applied.0 }))
+    }
+
+    type BackupStream = BoxStream<'static, Result<v1::BackupChunk, Status>>;
+
+    async fn backup(
+        &self,
+        request: Request<v1::BackupRequest>,
+    ) -> Result<Response<Self::BackupStream>, Status> {
+        let failed = |why| Status::internal(format!("the backup was not made: {why}"));
+        let passphrase = Some(request.into_inner().passphrase).filter(|it| !it.is_empty());
+        let mut file = backup::file(&self.consensus, &self.reads, passphrase)
+            .await
+            .map_err(failed)?;
+        // The file holds checkpoints up. So a caller that stops reading must not keep it.
+        let (send, mut chunks) = tokio::sync::mpsc::channel(1);
+        tokio::spawn(async move {
+            while let Some(chunk) = file.next().await
+                && send.send_timeout(chunk, BACKUP_PATIENCE).await.is_ok()
+            {}
+        });
+        let chunks = futures::stream::poll_fn(move |context| chunks.poll_recv(context));
+        Ok(Response::new(
+            chunks
+                .map_ok(|data| v1::BackupChunk { data })
+                .map_err(failed)
+                .boxed(),
+        ))
     }
 
     async fn switchover(

@@ -110,6 +110,17 @@ fn check_kind(state: &State, service: &ServiceName) -> Result<(), Status> {
     )))
 }
 
+/// Also refuses while the ledger may lack items. A caller would take them for absent.
+fn check_ledger(state: &State, service: &ServiceName) -> Result<(), Status> {
+    match state.is_ledger_in_doubt(service) {
+        true => Err(refusal::rejected(&tenure_core::Reject::new(
+            tenure_core::RejectCode::Recovering,
+            service,
+        ))),
+        false => check_kind(state, service),
+    }
+}
+
 fn copies_wanted(copies: u32) -> Result<u8, Refusal> {
     let wanted = u8::try_from(copies).unwrap_or(u8::MAX);
     if wanted > tenure_core::copies::WANTED_MAX {
@@ -276,7 +287,7 @@ impl Service {
         let full = full.map(|(node, _)| *node).collect();
         let good: Vec<(ItemName, u8)> = items.iter().flatten().cloned().collect();
         let places = self.consensus.reader().read(|state| {
-            check_kind(state, service)?;
+            check_ledger(state, service)?;
             let ledger = state.ledger(service);
             Ok::<_, Status>(ledger.map(|ledger| ledger.propose_many(&good, &full)))
         })?;

@@ -7,8 +7,8 @@ mod table;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::access::{Denied, Principal};
-use tenure_core::{Ask, Subject};
+use tenure_core::access::{AccessCommand, Denied, KeyEntry, Principal};
+use tenure_core::{Ask, Command, Subject};
 use tenure_proto::identity::Presented;
 use tokio::time::timeout;
 use tonic::Status;
@@ -23,6 +23,8 @@ use guarded::Guarded;
 
 /// How long a server tries to catch up with a new key. The caller must have time left to ask another server.
 const CATCH_UP_WITHIN: Duration = Duration::from_millis(300);
+
+const RELOADS_WITHIN_MS: u64 = 5_000;
 
 /// Judges callers. In an open cluster it allows everything.
 #[derive(Clone)]
@@ -87,6 +89,9 @@ impl Gate {
             return Err(refuse(Subject::Caller, Denied::Stranger));
         };
         let mut verdict = self.judge(caller, who, ask);
+        if verdict == Err(Denied::UnknownKey) && Box::pin(self.readmit(who)).await? {
+            verdict = self.judge(caller, who, ask);
+        }
         if verdict.as_ref().is_err_and(is_unknown) && self.may_be_behind(who) {
             let caught_up = Box::pin(timeout(CATCH_UP_WITHIN, self.reads.read(None, |_| ()))).await;
             verdict = self.judge(caller, who, ask);
@@ -104,7 +109,10 @@ impl Gate {
         }
         let Err(why) = verdict else { return Ok(()) };
         if why == Denied::UnknownKey
-            && let Some(remote) = caller.remote.as_ref().filter(|it| it.is_known())
+            && let Some(remote) = caller
+                .remote
+                .as_ref()
+                .filter(|it| it.is_known() || self.has_just_returned(who))
         {
             // The owner has replaced the key since it connected. Its next connection shows the new one.
             remote.cut();
@@ -138,6 +146,52 @@ impl Gate {
         })?;
         caller.remote.iter().for_each(|it| it.welcome());
         allowed
+    }
+
+    /// Takes back a key that was renewed after the backup from which the cluster was restored. Returns whether it tried.
+    async fn readmit(&self, who: &Presented) -> Result<bool, Status> {
+        let authority = self.consensus.reader().read(|state| {
+            let is_lost = who.vouched && state.may_have_lost_key(&who.principal, who.since);
+            state
+                .access()
+                .authorities
+                .last()
+                .map(|it| it.key)
+                .filter(|_| is_lost)
+        });
+        let Some(authority) = authority else {
+            return Ok(false);
+        };
+        refusal::unless_leading(&self.consensus)?;
+        let key = KeyEntry {
+            key: who.key,
+            authority,
+            since: clock::wall(),
+        };
+        let readmit = AccessCommand::Readmit {
+            of: who.principal.clone(),
+            since: who.since,
+            key,
+        };
+        let later = |why: String| refusal::no_quorum(&why);
+        let outcome = self
+            .consensus
+            .submit_own("leader", Command::Access(Box::new(readmit)));
+        let outcome = outcome.map_err(|why| later(why.to_string()))?.await;
+        outcome.map(|_| true).map_err(|why| later(why.to_string()))
+    }
+
+    /// Whether the caller's identity has just joined a restored cluster again. Its agent takes a moment to load the new key.
+    fn has_just_returned(&self, who: &Presented) -> bool {
+        self.consensus.reader().read(|state| {
+            let since = state
+                .access()
+                .identities
+                .get(&who.principal)
+                .map(|it| it.key.since.0);
+            who.since.era() < state.era()
+                && since.is_some_and(|it| clock::wall().0.abs_diff(it) < RELOADS_WITHIN_MS)
+        })
     }
 
     /// Whether the key may be newer than this server's state.

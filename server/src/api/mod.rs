@@ -3,6 +3,7 @@
 
 mod access;
 mod admin;
+pub(crate) mod backup;
 pub(crate) mod budget;
 mod calls;
 mod command;
@@ -29,6 +30,7 @@ use tenure_proto::v1::{
     copies_server::CopiesServer, discovery_server::DiscoveryServer, session_server::SessionServer,
 };
 use tonic::service::Routes;
+use tonic_health::pb::health_server::{Health, HealthServer};
 
 /// Largest request that the server accepts, in bytes: a topology of some ten thousand instances.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
@@ -44,8 +46,12 @@ pub async fn routes(
     control: Control,
     hub: Arc<HeartbeatHub>,
     web: http::Mounted,
+    backups: Option<crate::config::backup::Schedule>,
 ) -> Result<(Routes, directory::Directory), tonic_reflection::server::Error> {
     let reads = Reads::start(consensus.clone());
+    backups
+        .into_iter()
+        .for_each(|it| backup::start(consensus.clone(), reads.clone(), it));
     let gate = gate::Gate::new(consensus.clone(), reads.clone());
     access::reconcile::start(consensus.clone(), reads.clone());
     let access = AccessServer::new(access::Service {
@@ -80,15 +86,7 @@ pub async fn routes(
         admin: admin.clone(),
         discovery: discovery.clone(),
     });
-    let (health, health_service) = tonic_health::server::health_reporter();
-    health
-        .set_serving::<DiscoveryServer<discovery::Service>>()
-        .await;
-    health.set_serving::<AdminServer<admin::Service>>().await;
-    health.set_serving::<CopiesServer<copies::Service>>().await;
-    health
-        .set_serving::<SessionServer<session::Service>>()
-        .await;
+    let health_service = health().await;
     let grpc = Routes::new(
         DiscoveryServer::from_arc(discovery).max_decoding_message_size(REQUEST_BYTES_MAX),
     )
@@ -105,6 +103,19 @@ pub async fn routes(
     let routes = http::beside(gate.around(grpc), consensus, reads, web);
     let routes = routes.into_axum_router().route("/metrics", scrape);
     Ok((routes.layer(count).into(), directory))
+}
+
+async fn health() -> HealthServer<impl Health> {
+    let (health, service) = tonic_health::server::health_reporter();
+    health
+        .set_serving::<DiscoveryServer<discovery::Service>>()
+        .await;
+    health.set_serving::<AdminServer<admin::Service>>().await;
+    health.set_serving::<CopiesServer<copies::Service>>().await;
+    health
+        .set_serving::<SessionServer<session::Service>>()
+        .await;
+    service
 }
 
 /// Describes the services of this port. The descriptors also have `Pledge`, which only agents serve.

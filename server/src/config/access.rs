@@ -49,7 +49,13 @@ impl Config {
     /// Where the server keeps the private keys of the authorities.
     #[must_use]
     pub fn authority_keys_file(&self) -> PathBuf {
-        self.data_dir.join("access/authority.pem")
+        Config::authority_keys_file_in(&self.data_dir)
+    }
+
+    /// Where a server with this data folder keeps the private keys of the authorities.
+    #[must_use]
+    pub fn authority_keys_file_in(data_dir: &Path) -> PathBuf {
+        data_dir.join("access/authority.pem")
     }
 
     /// Whether other machines can reach a port of the server.

@@ -57,6 +57,17 @@ pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
             "raft.listen is the same: use two different ports",
         );
     }
+    if let Some(it) = file
+        .backup
+        .as_ref()
+        .filter(|it| std::time::Duration::from(it.every).as_secs() == 0)
+    {
+        return checker.wrong(
+            "backup.every",
+            format!("\"{}\"", it.every),
+            "use 1s or more",
+        );
+    }
     let timing = checker.timing(&file.timing)?;
     let keeping = checker.keeping(&file.storage)?;
     let servers = file.servers.into_iter().map(|server| Peer {
@@ -79,6 +90,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
         dns: file.dns,
         keeping,
         access: file.access,
+        backup: file.backup,
         probe: None,
     })
 }

@@ -24,6 +24,7 @@ pub(super) struct File {
     pub(super) traces: Option<super::hooks::TracesTable>,
     #[serde(default)]
     pub(super) timing: Timing,
+    pub(super) backup: Option<super::backup::Schedule>,
     pub(super) sentinel: Option<super::ports::Sentinel>,
     pub(super) dns: Option<super::ports::Dns>,
     #[serde(default)]

@@ -21,6 +21,7 @@ use crate::error::Peer;
 use crate::formation;
 use crate::hub::HeartbeatHub;
 use crate::meters::Meters;
+use crate::raft::dismissal::dismiss_old_servers;
 use crate::raft::{Links, Network, Peers, Raft, RollbackGuard, Service, positions, relay};
 
 /// How a server has ended. None while it runs.
@@ -53,8 +54,7 @@ pub(super) async fn assemble(
     }: Opened,
     listener: Listener,
 ) -> Result<Parts, StartError> {
-    let id = config.server.0;
-    let folder_id = folder.folder_id();
+    let (id, folder_id) = (config.server.0, folder.folder_id());
     let listener = adopt(listener)?;
     let known = Arc::new(RollbackGuard::new(folder_id, store.log.reader(), past));
     let listed = config.servers.iter();
@@ -88,7 +88,8 @@ pub(super) async fn assemble(
     let (end, ended) = watch::channel(None);
     tokio::spawn(watch_end(raft.clone(), end.clone()));
     tokio::spawn(positions(links.clone(), raft.clone()));
-    tokio::spawn(watch_past(folder, peers, end.clone()));
+    tokio::spawn(watch_past(folder, peers, hub.clone(), end.clone()));
+    tokio::spawn(dismiss_old_servers(links.clone(), store.reader.clone()));
     let consensus = Consensus::new(
         config.cluster.clone(),
         raft.clone(),
@@ -228,16 +229,23 @@ async fn watch_control(task: JoinHandle<()>, end: watch::Sender<Ended>) {
     }
 }
 
-/// Ends the server when another server has seen a log position that this data folder does not contain.
-async fn watch_past(folder: DataFolder, peers: Arc<Peers>, end: watch::Sender<Ended>) {
-    let why = peers.rollback.outdated().await;
-    peers.closing.cancel();
-    let error = OpenError::Outdated {
-        path: folder.path().to_owned(),
-        server: peers.id(),
-        why,
+/// Ends the server when another server has seen a log position that this data folder does not contain, or when a restore
+/// has replaced it.
+async fn watch_past(
+    folder: DataFolder,
+    peers: Arc<Peers>,
+    hub: Arc<HeartbeatHub>,
+    end: watch::Sender<Ended>,
+) {
+    let why = tokio::select! {
+        why = hub.dismissal.reason() => why,
+        why = peers.rollback.outdated() => {
+            let (path, server) = (folder.path().to_owned(), peers.id());
+            OpenError::Outdated { path, server, why }.to_string()
+        }
     };
-    end.send_replace(Some(Err(error.to_string())));
+    peers.closing.cancel();
+    end.send_replace(Some(Err(why)));
 }
 
 /// Reports how the Raft core has ended.

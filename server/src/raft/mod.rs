@@ -19,6 +19,7 @@
 mod backoff;
 mod connection;
 mod dial;
+pub(crate) mod dismissal;
 mod ends;
 mod error;
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use tenure_core::access::Denied;
+use tenure_core::access::{Denied, Principal};
 use tenure_core::{ServerId, ServerRecord, ServerStatus, Settings};
 use tenure_proto::identity::Presented;
 use tenure_proto::raft as pb;
@@ -203,7 +203,30 @@ impl Peers {
             reached: Some(self.rollback.reached()),
             seen: self.rollback.seen(target),
             vouched: self.rollback.vouched(target),
+            restored_ms: self
+                .record(target)
+                .filter(|it| it.status == ServerStatus::Retired)
+                .map_or(0, |_| self.restored()),
         }
+    }
+
+    fn restored(&self) -> u64 {
+        self.reader
+            .read_aside(|state| state.settings().restored.map_or(0, |it| it.0))
+    }
+
+    /// Whether the caller is a server of this cluster that was restored later than this one.
+    pub(super) fn is_successor(&self, identity: &pb::Identity, who: Option<&Presented>) -> bool {
+        let is_server = |access: &Arc<Access>| {
+            who.is_some_and(|it| {
+                it.vouched
+                    && it.principal == Principal::Server(ServerId(identity.from))
+                    && access.identify(it) != Err(Denied::Removed)
+            })
+        };
+        (identity.cluster == self.cluster && identity.to == self.id)
+            && identity.restored_ms > self.restored()
+            && self.access.as_ref().is_none_or(is_server)
     }
 
     /// Answers another server's hello.

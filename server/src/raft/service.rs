@@ -97,6 +97,11 @@ impl Rpc for Service {
         let caller = Caller::of(&request);
         let identity = request.into_inner().identity;
         let identity = identity.ok_or_else(|| self.refuse(0, &Refusal::Nameless))?;
+        if self.peers.is_successor(&identity, caller.presented()) {
+            self.hub
+                .dismissal
+                .told(identity.from, tenure_core::Timestamp(identity.restored_ms));
+        }
         // A removed or fake server must not change which log position this server confirms to others.
         // So answer such a caller, but ignore the position that it reports.
         let proven = self

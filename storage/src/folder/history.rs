@@ -23,7 +23,7 @@ use super::{DataFolder, file::FileKind, random_id};
 use crate::error::{DiskError, OpenError};
 use crate::lock;
 
-const FILE: FileKind = FileKind {
+pub(super) const FILE: FileKind = FileKind {
     name: "past",
     new: "past.new",
     magic: *b"TENUREPA",
@@ -227,27 +227,15 @@ fn place(folder: &Path) -> Result<Place, OpenError> {
     Ok(Place::of(&file))
 }
 
-/// What to forget when a copied folder is accepted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Accept {
-    /// The folder was moved after the last stop. It lacks nothing, so nothing is forgotten.
-    Moved,
-    /// All servers are restored from copies. The positions seen of the others are wrong now.
-    Restored,
-}
-
-/// Accepts a copied or outdated folder as it is. The server must not run.
+/// Accepts a folder that was moved after its last stop. The server must not run.
 ///
 /// # Errors
 /// An error of the disk, or a damaged file; a retry is safe.
-pub fn accept_folder(folder: &Path, how: Accept) -> Result<(), OpenError> {
+pub fn accept_folder(folder: &Path) -> Result<(), OpenError> {
     let Some(mut stored) = FILE.read::<Stored>(folder)? else {
         return Ok(());
     };
     stored.outdated = None;
-    if how == Accept::Restored {
-        stored.others.clear();
-    }
     save(folder, &mut stored)
 }
 

@@ -7,7 +7,7 @@ const HEAD: usize = 10;
 
 /// What a chunk holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// The log position of the rows, and their number.
     Meta,
     /// Rows.
@@ -18,13 +18,13 @@ pub(super) enum Kind {
 
 /// A chunk with a correct checksum.
 #[derive(Debug)]
-pub(super) struct Chunk<'a> {
-    pub(super) kind: Kind,
-    pub(super) number: u32,
-    pub(super) body: &'a [u8],
+pub(crate) struct Chunk<'a> {
+    pub(crate) kind: Kind,
+    pub(crate) number: u32,
+    pub(crate) body: &'a [u8],
 }
 
-pub(super) fn encode(kind: Kind, number: u32, body: &[u8]) -> Bytes {
+pub(crate) fn encode(kind: Kind, number: u32, body: &[u8]) -> Bytes {
     let mut bytes = Vec::with_capacity(HEAD + body.len());
     bytes.push(VERSION);
     bytes.push(match kind {
@@ -39,7 +39,7 @@ pub(super) fn encode(kind: Kind, number: u32, body: &[u8]) -> Bytes {
     bytes.into()
 }
 
-pub(super) fn decode(bytes: &[u8]) -> Result<Chunk<'_>, String> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<Chunk<'_>, String> {
     let (head, body) = bytes
         .split_first_chunk::<HEAD>()
         .ok_or_else(|| format!("it has only {} bytes", bytes.len()))?;

@@ -54,7 +54,7 @@ pub fn commands() -> Vec<(&'static str, Command)> {
         ("bind key", AccessCommand::BindServer { id: ServerId(2), key: KEY }),
         ("invite", AccessCommand::Invite(invite())),
         ("withdraw", AccessCommand::Withdraw(HASH)),
-        ("redeem", AccessCommand::Redeem { invite: HASH, key: KEY, name: "a".parse().ok(), addresses }),
+        ("redeem", AccessCommand::Redeem { was: None, invite: HASH, key: KEY, name: "a".parse().ok(), addresses }),
         ("renew key", AccessCommand::Renew { of: of(), expected, key: KEY }),
         ("confirm key", AccessCommand::Confirm { of: of(), key: HASH }),
         ("revoke", AccessCommand::Revoke { of: of(), now: true }),

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tempfile::TempDir;
-use tenure_storage::{Accept, accept_folder};
+use tenure_storage::accept_folder;
 use testkit::power_loss::{Treatment, chance::Chance, disk::Disk, image::Image, run, trace};
 
 const FOLDER: &str = "TENURE_RECORDER_FOLDER";
@@ -158,7 +158,7 @@ impl Place {
         }
         File::open(&folder)?.sync_all()?;
         // The server would refuse the rewritten folder as a copy. After a real power cut, the folder is the original.
-        accept_folder(&folder, Accept::Moved).map_err(io::Error::other)?;
+        accept_folder(&folder).map_err(io::Error::other)?;
         File::open(&self.root)?.sync_all()
     }
 

@@ -45,6 +45,7 @@ fn endpoint(node: NodeId) -> Endpoint {
 
 fn directive(epoch: Epoch, wanted: Wanted) -> Directive {
     Directive {
+        roster: None,
         service: service(),
         epoch,
         leaseholder: None,
@@ -105,7 +106,7 @@ fn start(kept: &PersistentState) -> Start {
         agent: None,
         services: vec![service()],
         kept: Some(kept.clone()),
-        epochs: Default::default(),
+        before_boot: Default::default(),
         heartbeat: Millis(50),
         lease: Millis(1_000),
     }
@@ -241,7 +242,10 @@ impl Rig {
         self.number += 1;
         let grant = Grant {
             server: ServerId(1),
-            term: 1,
+            horizon: tenure_core::Horizon {
+                term: 1,
+                ..Default::default()
+            },
             number: self.number,
             member: member(1),
             session: SESSION,

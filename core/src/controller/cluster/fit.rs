@@ -62,7 +62,8 @@ impl Renewals {
     }
 
     pub fn granted(&mut self, ctx: Context<'_>, grant: &Grant) {
-        self.awaited.get_or_insert((grant.term, grant.number));
+        self.awaited
+            .get_or_insert((grant.horizon.term, grant.number));
         self.stretch = grant.heartbeat.minus(ctx.automation().fast_heartbeat);
     }
 

@@ -23,6 +23,8 @@ pub struct Hearing {
     /// How long ago a second agent tried to speak for the node while its own agent was heard. None after a
     /// minute.
     pub doubled: Option<Millis>,
+    /// Whether the node is primary of a service that the restored log lacks. Only the leader knows this.
+    pub has_lost_service: bool,
 }
 
 impl Hearing {
@@ -36,14 +38,22 @@ impl Hearing {
             (false, _) => None,
         };
         let doubled = self.doubled.map(|ago| NodeTrouble::SecondAgent { ago });
-        lost.into_iter().chain(doubled).collect()
+        let unknown = self.has_lost_service.then_some(NodeTrouble::LostService);
+        lost.into_iter().chain(doubled).chain(unknown).collect()
     }
 
     /// The node's troubles as findings. A silent node counts even if enough other nodes are left.
     pub fn findings(&self, state: &State) -> impl Iterator<Item = Finding> {
         let subject = || Subject::Node(state.named(self.node));
         let troubles = self.troubles().into_iter();
-        troubles.map(move |it| Problem::Unheard(it).of(subject(), Severity::Warning))
+        troubles.map(move |it| {
+            let severity = if it == NodeTrouble::LostService {
+                Severity::Unknown
+            } else {
+                Severity::Warning
+            };
+            Problem::Unheard(it).of(subject(), severity)
+        })
     }
 }
 
@@ -75,6 +85,10 @@ impl Cluster {
             lost: self.lease.may_judge(ctx)
                 && node.lifecycle != Lifecycle::Maintenance
                 && self.lease.is_overdue(ctx, node.id, known),
+            has_lost_service: known.is_some_and(|it| {
+                it.of_lost_services(ctx)
+                    .any(|it| it.primary_state.writes_in().is_some())
+            }),
             doubled: doubled.filter(|ago| *ago < DOUBLE_FRESH),
         })
     }

@@ -45,6 +45,11 @@ impl LeaderLease {
         self.quorum = self.quorum.max(Some(acked));
     }
 
+    /// When this leader sent the latest message that a quorum has acknowledged.
+    pub fn confirmed_at(&self) -> Moment {
+        self.quorum.unwrap_or_default()
+    }
+
     pub fn relay_alive(&mut self, server: ServerId, now: Moment) {
         self.relays.insert(server, now);
     }

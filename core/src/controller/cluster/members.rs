@@ -256,6 +256,20 @@ impl Members {
 }
 
 impl MemberState {
+    /// The member's instances that had a role in an earlier era, in a service that the log lacks.
+    pub fn of_lost_services(
+        &self,
+        ctx: Context<'_>,
+    ) -> impl Iterator<Item = &crate::InstanceStatus> {
+        self.beat.statuses.iter().filter(move |it| {
+            let is_earlier = it
+                .roster
+                .as_ref()
+                .is_some_and(|it| it.modified.era() < ctx.state.era());
+            is_earlier && !ctx.state.services().contains_key(&it.service)
+        })
+    }
+
     fn judge(&self, beat: &Heartbeat, is_silent: bool) -> Taken {
         if beat.session == self.beat.session {
             let late = beat.sequence <= self.beat.sequence;

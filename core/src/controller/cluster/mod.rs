@@ -5,16 +5,19 @@ mod fit;
 mod hearing;
 mod leader_lease;
 mod members;
+mod witnesses;
 
 pub(super) use fit::TAKEOVER;
 pub use hearing::Hearing;
 pub(super) use members::{MemberState, Taken};
+pub(super) use witnesses::Testimony;
 
 use super::Context;
-use crate::{Heartbeat, Member, Millis, Moment, NodeId, ServerId, Zone};
+use crate::{Heartbeat, Member, Millis, Moment, NodeId, Revision, ServerId, Zone};
 use leader_lease::LeaderLease;
 use members::Members;
 use std::collections::BTreeSet;
+use witnesses::Witnesses;
 
 /// How long the leader sends a member's grants through a second server too, after one grant was lost.
 const AVOIDED_FOR: Millis = Millis(10_000);
@@ -24,6 +27,7 @@ pub(super) struct Cluster {
     pub term: u64,
     pub lease: LeaderLease,
     pub members: Members,
+    pub witnesses: Witnesses,
     /// The nodes that can hold a primary. A tick checks only these nodes, so thousands of peers cost it nothing.
     fast: BTreeSet<NodeId>,
     /// The members that were lost within the storm window.
@@ -38,11 +42,12 @@ struct Lost {
 }
 
 impl Cluster {
-    pub fn new(term: u64, now: Moment) -> Self {
+    pub fn new(term: u64, now: Moment, revision: Revision) -> Self {
         Self {
             term,
             lease: LeaderLease::new(now),
             members: Members::default(),
+            witnesses: Witnesses::new(revision),
             fast: BTreeSet::new(),
             losses: Vec::new(),
         }

@@ -2,7 +2,7 @@
 
 use super::{ServiceState, Stage, View, restraint, verdict};
 use crate::{
-    Cause, Directive, Epoch, LossPolicy, Member, Millis, NodeId, Pledger, Presence, Role,
+    Cause, Directive, Epoch, LossPolicy, Member, Millis, NodeId, Pledger, Presence, Role, Roster,
     ServiceName, Wanted, decision::SwitchoverStep,
 };
 use std::collections::BTreeMap;
@@ -15,6 +15,7 @@ impl ServiceState {
     pub(super) fn directive(&self, view: &View<'_>, member: Member) -> Directive {
         let standby = Directive {
             leaseholder: view.assignment.primary,
+            roster: Some(Roster::of(view.assignment, view.policy.write_acks)),
             ..Directive::plain(view.name, view.assignment.epoch, Wanted::Standby)
         };
         if view.assignment.primary == Some(member) {
@@ -27,7 +28,7 @@ impl ServiceState {
     /// Promise 1: the leader tells a member to take writes only while no other member may be taking them.
     fn for_primary(&self, view: &View<'_>, member: Member, standby: Directive) -> Directive {
         let quiesce = match &self.stage {
-            Stage::Steady => None,
+            Stage::Steady | Stage::RollCall(_) => None,
             // The first primary has no predecessor to fence. Its assignment is committed, so it may serve.
             Stage::Failover(failover) if failover.change.cause == Cause::First => None,
             Stage::Failover(_) => return standby,
@@ -64,7 +65,7 @@ impl ServiceState {
                 return Directive { survey, ..standby };
             }
             Stage::Switchover(switchover) if switchover.to == member => switchover.survey_id(),
-            Stage::Steady | Stage::Failover(_) | Stage::Switchover(_) => None,
+            Stage::Steady | Stage::RollCall(_) | Stage::Failover(_) | Stage::Switchover(_) => None,
         };
         match as_replica(view, member.node) {
             Some(wanted) => Directive {
@@ -148,6 +149,7 @@ impl Directive {
             service: service.clone(),
             epoch,
             leaseholder: None,
+            roster: None,
             wanted,
             quiesce: None,
             survey: None,

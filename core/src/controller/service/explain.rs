@@ -4,7 +4,7 @@ use super::{
     RETRY_AFTER, ServiceState, Stage, View, candidates,
     failover::{Failover, choose_automatically},
     observed::Observed,
-    restraint, serving,
+    restraint, roll_call, serving,
     verdict::{self, Verdict},
 };
 use crate::controller::{
@@ -37,6 +37,9 @@ impl ServiceState {
             Ok(doing) => Some(of(Problem::Moving(doing), severity)),
             Err(hold) => (!hold.is_steady()).then(|| of(Problem::Held(hold), severity)),
         };
+        if roll_call::is_due(view) {
+            return vec![of(Problem::Held(roll_call::hold(view)), Severity::Unknown)];
+        }
         let Some(primary) = view.primary_node() else {
             let none = of(Problem::NoPrimary, Severity::Critical);
             return [none]
@@ -100,7 +103,7 @@ impl ServiceState {
     /// The change of primary that is under way.
     pub(super) fn activity(&self, view: &View<'_>) -> Option<Activity> {
         match &self.stage {
-            Stage::Steady => None,
+            Stage::Steady | Stage::RollCall(_) => None,
             Stage::Failover(failover) => Some(failover_activity(view, failover)),
             Stage::Switchover(switchover) => Some(Activity::Switchover {
                 cause: switchover.change.cause,
@@ -112,6 +115,9 @@ impl ServiceState {
 
     /// What a steady service is about to do, or why it does nothing.
     fn intent(&self, view: &View<'_>) -> Result<Activity, Hold> {
+        if roll_call::is_due(view) {
+            return Err(roll_call::hold(view));
+        }
         let Some(primary) = view.primary_node() else {
             restraint::log_is_current(view)?;
             let service = view.name.clone();

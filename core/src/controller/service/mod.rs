@@ -8,6 +8,8 @@
 //!            drain, stuck primary, or operator asks
 //! ```
 //!
+//! A new era begins with the stage RollCall, which ends in Steady.
+//!
 //! Every change of stage is in this file. [`start`] decides whether a change of primary begins.
 
 mod candidates;
@@ -19,6 +21,7 @@ mod leases;
 mod membership;
 mod observed;
 mod restraint;
+mod roll_call;
 mod serving;
 mod start;
 mod switchover;
@@ -37,12 +40,13 @@ use change::{Change, Unconfirmed};
 use failover::Failover;
 use membership::Membership;
 use observed::Observed;
+use roll_call::RollCall;
 use std::collections::BTreeMap;
 use switchover::Switchover;
 use verdict::Verdict;
 
 /// Delay before the leader retries after a hold.
-const RETRY_AFTER: Millis = Millis(500);
+pub(super) const RETRY_AFTER: Millis = Millis(500);
 
 /// The leader's state for one service.
 #[derive(Debug, Clone, Default)]
@@ -71,6 +75,7 @@ enum Stage {
     Steady,
     Failover(Failover),
     Switchover(Switchover),
+    RollCall(RollCall),
 }
 
 impl ServiceState {
@@ -79,6 +84,10 @@ impl ServiceState {
         Self {
             observed: Observed::inherit(view),
             unconfirmed: Unconfirmed::inherit(view),
+            stage: match roll_call::is_due(view) {
+                true => Stage::RollCall(RollCall::default()),
+                false => Stage::Steady,
+            },
             ..Self::default()
         }
     }
@@ -86,13 +95,57 @@ impl ServiceState {
     /// Decides with everything that the leader knows now. Returns the nodes whose directives have changed.
     pub fn step(&mut self, view: &View<'_>, effects: &mut Effects) -> Vec<NodeId> {
         self.observed.leases.forget_past(view.now);
+        if roll_call::is_due(view) {
+            self.call_roll().advance(view, effects);
+            return Vec::new();
+        }
         self.unconfirmed.take_if(|it| it.complete(view, effects));
+        self.end_roll_call(view, effects);
         if let Err(hold) = self.advance(view, effects) {
             self.hold(view.name, view.now, hold, effects);
         }
         let heard = view.nodes().filter_map(|node| view.heard(node));
         let changed = heard.filter(|known| self.update_directive(view, known.member));
         changed.map(|known| known.member.node).collect()
+    }
+
+    fn call_roll(&mut self) -> &mut RollCall {
+        if !matches!(self.stage, Stage::RollCall(_)) {
+            self.stage = Stage::RollCall(RollCall::default());
+        }
+        let Stage::RollCall(call) = &mut self.stage else {
+            unreachable!("the stage was set above");
+        };
+        call
+    }
+
+    /// Goes on after the log has adopted the result of a roll call.
+    fn end_roll_call(&mut self, view: &View<'_>, effects: &mut Effects) {
+        let Stage::RollCall(call) = &mut self.stage else {
+            return;
+        };
+        let vouched = call.vouched.take();
+        self.stage = Stage::Steady;
+        if let Some(primary) = view.assignment.primary {
+            // An earlier leader may have granted a lease until the primary's agent heard of this era.
+            let lease = view.ctx.with_drift(view.ctx.automation().longest_lease());
+            self.observed.leases.granted(primary, view.now.after(lease));
+            // Otherwise the leader would stop the primary, for fear that an unknown member has a lease.
+            if view.primary().is_some() {
+                self.observed.on_heartbeat(view, primary);
+            }
+        }
+        let Some((ask, request)) = vouched else {
+            return;
+        };
+        let epoch = view.assignment.epoch;
+        match view.primary_node().filter(|it| view.heard(*it).is_some()) {
+            Some(to) => effects.answer(ask, Ok(Moved { to, epoch })),
+            None => match start::on_request(view, &self.observed, ask, request, effects) {
+                Ok(stage) => self.stage = stage,
+                Err(hold) => effects.answer(ask, Err(hold)),
+            },
+        }
     }
 
     fn advance(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<(), Hold> {
@@ -106,7 +159,7 @@ impl ServiceState {
             Some(_) => {}
         }
         match &mut self.stage {
-            Stage::Steady => Ok(()),
+            Stage::Steady | Stage::RollCall(_) => Ok(()),
             Stage::Failover(failover) => failover.advance(view, &self.observed, effects),
             Stage::Switchover(switchover) => switchover.advance(view, effects),
         }
@@ -187,6 +240,17 @@ impl ServiceState {
         request: OperatorRequest,
         effects: &mut Effects,
     ) -> Result<(), Hold> {
+        if roll_call::is_due(view) {
+            if !matches!(request, OperatorRequest::Failover { fenced: true, .. }) {
+                return Err(roll_call::hold(view));
+            }
+            roll_call::result(view, true)?;
+            if let Some((ask, _)) = self.call_roll().vouched.replace((ask, request)) {
+                effects.answer(ask, Err(Hold::FailoverOvertaken));
+            }
+            return Ok(());
+        }
+        self.end_roll_call(view, effects);
         if let Some(activity) = self.activity(view) {
             let service = view.name.clone();
             return Err(Hold::Busy { service, activity });
@@ -258,7 +322,8 @@ impl ServiceState {
 
     /// Hands out a member's directive for a grant. Records a primary's lease before the grant is sent.
     pub fn issue(&mut self, view: &View<'_>, member: Member) -> Option<Directive> {
-        let directive = self.directives.get(&member.node)?;
+        let is_silent = matches!(self.stage, Stage::RollCall(_)) || roll_call::is_due(view);
+        let directive = self.directives.get(&member.node).filter(|_| !is_silent)?;
         if matches!(directive.wanted, Wanted::Primary { .. }) && view.may_grant() {
             let until = view.now.after(view.primary_lease());
             self.observed.leases.granted(member, until);
@@ -268,7 +333,7 @@ impl ServiceState {
 
     fn change(&self) -> Option<&Change> {
         match &self.stage {
-            Stage::Steady => None,
+            Stage::Steady | Stage::RollCall(_) => None,
             Stage::Failover(failover) => Some(&failover.change),
             Stage::Switchover(switchover) => Some(&switchover.change),
         }
@@ -276,7 +341,7 @@ impl ServiceState {
 
     fn change_mut(&mut self) -> Option<&mut Change> {
         match &mut self.stage {
-            Stage::Steady => None,
+            Stage::Steady | Stage::RollCall(_) => None,
             Stage::Failover(failover) => Some(&mut failover.change),
             Stage::Switchover(switchover) => Some(&mut switchover.change),
         }
@@ -284,6 +349,9 @@ impl ServiceState {
 
     /// The number of the operator's request that waits for an answer.
     pub fn open_request(&self) -> Option<u64> {
+        if let Stage::RollCall(call) = &self.stage {
+            return call.vouched.as_ref().map(|it| it.0);
+        }
         Some(self.change()?.request.as_ref()?.ask)
     }
 
@@ -294,6 +362,8 @@ impl ServiceState {
 
     /// Whether a commit may let this service continue.
     pub fn is_busy(&self) -> bool {
-        self.is_changing() || self.membership.proposed || self.unconfirmed.is_some()
+        !matches!(self.stage, Stage::Steady)
+            || self.membership.proposed
+            || self.unconfirmed.is_some()
     }
 }

@@ -1,6 +1,7 @@
 //! The conditions that block an automatic failover although the evidence is complete.
 
 use super::{View, candidates, failover::choose_automatically, observed::Observed};
+use crate::controller::cluster::Testimony;
 use crate::{Cause, LossPolicy, Millis, Phase, PinKind, Scope, decision::Hold};
 
 /// Whether an automatic failover may begin now.
@@ -57,15 +58,16 @@ fn has_failed_lately(view: &View<'_>) -> bool {
 /// Promises 1 and 11: an agent that has heard more than the log holds proves that the servers were set back. A
 /// promotion would then give an epoch out twice, and the instances with the latest data would overwrite them.
 pub(super) fn log_is_current(view: &View<'_>) -> Result<(), Hold> {
-    later_epoch(view)?;
-    let own = view.cluster.term;
-    match view.members().find(|it| it.beat.heard.0 > own) {
+    later_epoch(view).and_then(|()| no_witness(view))
+}
+
+/// Fails if the agent of an instance has heard of a later log than this leader's.
+pub(super) fn no_witness(view: &View<'_>) -> Result<(), Hold> {
+    let testimony = |node| Some((view.cluster.witnesses.of(node)?, view.ctx.name_of(node)));
+    match view.nodes().find_map(testimony) {
         None => Ok(()),
-        Some(known) => Err(Hold::LaterTerm {
-            node: view.ctx.name_of(known.member.node),
-            heard: known.beat.heard.0,
-            own,
-        }),
+        Some((Testimony::Superseded, node)) => Err(Hold::Superseded { node }),
+        Some((Testimony::SetBack(_) | Testimony::EraUsed(_), node)) => Err(Hold::SetBack { node }),
     }
 }
 

@@ -243,6 +243,7 @@ pub(super) fn may_go_on<'a>(view: &View<'a>, observed: &Observed) -> Option<&'a 
 fn has_served(view: &View<'_>) -> bool {
     match view.ctx.state.receipt(view.name, view.assignment.epoch) {
         Some(receipt) => receipt.account.timeline.contains_key(&Phase::Confirmed),
+        None if view.has_lost_receipt() => true,
         None if view.assignment.epoch == Epoch(1) => !view.is_only_named(),
         // An operator has named it by hand. Only a primary that serves brings replicas into sync.
         None => {
@@ -254,9 +255,11 @@ fn has_served(view: &View<'_>) -> bool {
 /// Whether the primary was chosen because it held every acknowledged write.
 fn was_complete(view: &View<'_>) -> bool {
     let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch);
-    receipt.is_some_and(|receipt| match receipt.account.completeness {
-        Completeness::Equal | Completeness::Proven { .. } => true,
-        Completeness::First | Completeness::Bounded { .. } | Completeness::Unknown => false,
+    receipt.map_or(view.has_lost_receipt(), |receipt| {
+        match receipt.account.completeness {
+            Completeness::Equal | Completeness::Proven { .. } => true,
+            Completeness::First | Completeness::Bounded { .. } | Completeness::Unknown => false,
+        }
     })
 }
 

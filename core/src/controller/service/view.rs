@@ -112,6 +112,11 @@ impl<'a> View<'a> {
             && !self.primary_node().is_some_and(has_role)
     }
 
+    /// Whether the primary is from an earlier era, and may have got its role in the lost part of the log.
+    pub fn has_lost_receipt(&self) -> bool {
+        (2..self.ctx.state.era().floor()).contains(&self.assignment.epoch.0)
+    }
+
     /// A node's member, if the leader heard it within its lease.
     pub fn heard(&self, node: NodeId) -> Option<&'a MemberState> {
         self.cluster.heard(self.ctx, node)

@@ -166,3 +166,24 @@ pub fn change_objective(world: &mut World) {
         world.set_objective(Millis(objective));
     }
 }
+
+/// Often takes a backup, and sometimes restores any of them. The old leader may live on, and reach some nodes.
+pub fn back_up_or_restore(world: &mut World) {
+    if world.backups.is_empty() || world.dice.percent(20) {
+        world.backups.push(world.state.clone());
+    }
+    if world.dice.percent(15) {
+        world.ghost = None;
+    }
+    if world.dice.percent(6) {
+        if world.dice.percent(50) {
+            let reaches = world
+                .node_ids()
+                .filter(|_| world.dice.percent(70))
+                .collect();
+            world.leave_ghost(reaches);
+        }
+        let backup = world.dice.pick(world.backups.clone());
+        world.restore(backup.expect("there is one"));
+    }
+}

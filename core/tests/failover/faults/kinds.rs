@@ -291,6 +291,7 @@ fn servers_back(world: &mut World) {
 
 /// Ends all faults, and undoes the actions of operators.
 pub fn heal(world: &mut World) {
+    world.ghost = None;
     world.mend();
     world.net.weather = Weather::default();
     servers_back(world);

@@ -1,9 +1,12 @@
 //! One run: carries out a plan in the world of its seed, and checks everything after each step.
 
 use super::{
+    big,
     kinds::{befall, heal},
     plan::Plan,
-    setting::{drift, heals_within, is_named_by_hand, items_heal_within, setting, stays_cut},
+    setting::{
+        drift, has_restores, heals_within, is_named_by_hand, items_heal_within, setting, stays_cut,
+    },
     tally::Tally,
     timed,
 };
@@ -82,6 +85,9 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
         *at = step.number;
         world.dice = plan.dice(step.number);
         befall(world, step);
+        if has_restores(plan.seed) {
+            big::back_up_or_restore(world);
+        }
         world.count(step.kind().1);
         world.run(step.span);
         if (plan.seed + step.number).is_multiple_of(FORECAST_EVERY) {

@@ -23,6 +23,14 @@ pub fn is_named_by_hand(seed: u64) -> bool {
     seed % NAMED_BY_HAND == 3
 }
 
+/// In one of this many seeds, operators restore earlier states. Services with copies are left out, because nothing rebuilds
+/// their ledger yet.
+const RESTORES: u64 = 4;
+
+pub fn has_restores(seed: u64) -> bool {
+    seed % RESTORES == 2
+}
+
 /// One of this many seeds ends with a permanent network cut.
 const STAYS_CUT: u64 = 4;
 
@@ -83,7 +91,7 @@ pub fn setting(seed: u64) -> Setup {
         setup = setup.with("web-server", equals, &(1..=nodes).collect::<Vec<_>>());
     }
     let mut dice = Dice::new(seed ^ 0x0017_e375);
-    if dice.percent(35) {
+    if dice.percent(35) && !has_restores(seed) {
         let stored = Policy::Copies(stored(&mut dice, nodes));
         setup = setup.with("git-server", stored, &(1..=nodes).collect::<Vec<_>>());
     }

@@ -16,6 +16,8 @@ pub struct Bench {
     pub wall: Timestamp,
     pub term: u64,
     pub proposed: Vec<(u64, Command)>,
+    /// The number of the latest grant.
+    granted: u64,
 }
 
 pub fn member(node: u64) -> Member {
@@ -58,6 +60,7 @@ impl Bench {
             wall: Timestamp(50_000),
             term: 5,
             proposed: Vec::new(),
+            granted: 0,
         }
     }
 
@@ -68,12 +71,17 @@ impl Bench {
 
     pub fn lead(&mut self) {
         let term = self.term;
+        self.granted = 0;
         self.tell(Input::Lead { term });
         let voters: BTreeSet<ServerId> = [1, 2, 3].map(ServerId).into();
         self.tell(Input::Voters(voters));
     }
 
-    pub fn tell(&mut self, input: Input) -> Vec<Output> {
+    /// A heartbeat that claims a grant of the future confirms all grants so far. The claim would prove a lost log.
+    pub fn tell(&mut self, mut input: Input) -> Vec<Output> {
+        if let Input::Heartbeat { beat, .. } = &mut input {
+            beat.heard = beat.heard.min((self.term, self.granted));
+        }
         let mut out = Vec::new();
         let state = &self.state.state;
         self.controller
@@ -81,6 +89,8 @@ impl Bench {
         for output in &out {
             if let Output::Propose { proposal, command } = output {
                 self.proposed.push((*proposal, command.clone()));
+            } else if let Output::Grant { grant, .. } = output {
+                self.granted = grant.number;
             }
         }
         out
@@ -157,6 +167,7 @@ pub fn is_primary(grant: &Grant) -> bool {
 /// A heartbeat with one status. `heard` is the term and number of the latest grant received.
 pub fn beat(session: u64, sequence: u64, heard: (u64, u64), status: InstanceStatus) -> Heartbeat {
     Heartbeat {
+        horizon: Default::default(),
         session,
         sequence,
         heard,
@@ -184,6 +195,7 @@ pub fn position(offset: u64) -> Option<Position> {
 /// A running, idle instance.
 pub fn idle() -> InstanceStatus {
     InstanceStatus {
+        roster: None,
         service: service(),
         report: Report {
             health: Health::Healthy,

@@ -254,6 +254,7 @@ impl Bench {
     ) -> Vec<CopyOrder> {
         self.sequence += 1;
         let status = InstanceStatus {
+            roster: None,
             service: service(),
             report: Report {
                 health: Health::Healthy,
@@ -281,6 +282,7 @@ impl Bench {
             via: ServerId(1),
             member: member(node),
             beat: Heartbeat {
+                horizon: Default::default(),
                 session: 1,
                 sequence: self.sequence,
                 heard: (0, 0),
@@ -343,6 +345,7 @@ fn as_instance(service: ServiceName, primary: bool) -> InstanceStatus {
         (Role::Replica, PrimaryState::Idle(Epoch(1)))
     };
     InstanceStatus {
+        roster: None,
         service,
         report: Report {
             health: Health::Healthy,

@@ -19,7 +19,7 @@ fn agent(services: usize, now: Moment) -> Agent {
         agent: None,
         services: (0..services).map(service).collect(),
         kept: Some(Default::default()),
-        epochs: Default::default(),
+        before_boot: Default::default(),
         heartbeat: Millis(100),
         lease: Millis(1_000),
     };
@@ -49,6 +49,7 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
             }
         };
         Directive {
+            roster: None,
             service: service(at),
             epoch: Epoch(2),
             leaseholder: None,
@@ -61,7 +62,10 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
     };
     Grant {
         server: ServerId(1),
-        term: 1,
+        horizon: tenure_core::Horizon {
+            term: 1,
+            ..Default::default()
+        },
         number,
         member: member(),
         session: SESSION,

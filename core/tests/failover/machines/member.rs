@@ -62,7 +62,7 @@ impl Bench {
             agent: Some(endpoint("a1")),
             services: vec![service()],
             kept,
-            epochs: Default::default(),
+            before_boot: Default::default(),
             heartbeat: Millis(100),
             lease: Millis(1_000),
         };
@@ -140,7 +140,10 @@ impl Bench {
         self.number += 1;
         Grant {
             server: ServerId(1),
-            term: self.term,
+            horizon: tenure_core::Horizon {
+                term: self.term,
+                ..Default::default()
+            },
             number: self.number,
             member: member(),
             session: SESSION,
@@ -260,6 +263,7 @@ pub fn one(out: &[Output]) -> (u64, Action) {
 
 pub fn directive(epoch: u64, wanted: Wanted) -> Directive {
     Directive {
+        roster: None,
         service: service(),
         epoch: Epoch(epoch),
         leaseholder: Some(other()),

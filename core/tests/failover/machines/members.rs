@@ -122,6 +122,8 @@ fn a_change_of_the_members_resets_the_target_position() {
         in_sync: nodes(&[1]),
         syncing: nodes(&[2, 3]),
     });
+    // The second heartbeat confirms the grant that names the new members.
+    of.primary(150, &[2, 3]);
     of.primary(150, &[2, 3]);
     of.replica(3, 120);
     assert_eq!(of.stated(), None, "it has reached 100, not 150");

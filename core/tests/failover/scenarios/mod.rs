@@ -9,6 +9,7 @@ mod loss;
 mod objectives;
 mod operators;
 mod peers;
+mod restores;
 mod returns;
 mod rules;
 mod storm;

@@ -309,23 +309,6 @@ fn servers_that_were_set_back_give_no_epoch_out_twice() {
 }
 
 #[test]
-fn a_leader_that_an_agent_ignores_says_so() {
-    let mut world = world(312);
-    world.term += 10;
-    world.elected(2);
-    world.run(Millis(2_000));
-    (1..=3).for_each(|server| world.kill_server(server));
-    world.term = 1;
-    for server in 1..=3 {
-        world.server_mut(server).voter.term = 1;
-        world.start_server(server);
-    }
-    world.run_until(Millis(5_000), |world| {
-        matches!(world.held(), Some(Hold::Unguarded { hold }) if matches!(*hold, Hold::LaterTerm { .. }))
-    });
-}
-
-#[test]
 fn one_wrong_value_stops_no_primary() {
     let mut world = begun(&Setup::new(310, LossPolicy::Never).with(
         "other",

@@ -119,6 +119,10 @@ impl World {
         }
     }
 
+    pub(super) fn forget_proposals(&mut self) {
+        self.log.open.clear();
+    }
+
     /// A deposed leader gets no answers to its open proposals.
     pub(super) fn answer_nobody(&mut self, server: u64) {
         for open in self.log.open.values_mut() {

@@ -12,6 +12,7 @@ mod network;
 mod nodes;
 mod prober;
 mod queue;
+mod restores;
 mod servers;
 mod setup;
 mod strangers;
@@ -29,6 +30,7 @@ use network::Network;
 use nodes::Node;
 use prober::Prober;
 use queue::{Event, Queue};
+use restores::Ghost;
 use servers::Server;
 use std::collections::BTreeMap;
 use tenure_core::{
@@ -77,6 +79,10 @@ pub struct World {
     pub client_acks: usize,
     /// The latest term that had a leader.
     pub term: u64,
+    /// Earlier states, for restores.
+    pub backups: Vec<State>,
+    /// An old leader that has outlived a restore.
+    pub ghost: Option<Ghost>,
     queue: Queue,
     log: Log,
     pub checks: Checks,
@@ -113,6 +119,8 @@ impl World {
             writing: false,
             client_acks: setup.client_acks,
             term: 0,
+            backups: Vec::new(),
+            ghost: None,
             queue: Queue::default(),
             log: Log::default(),
             checks: Checks::default(),

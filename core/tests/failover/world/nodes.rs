@@ -4,7 +4,7 @@ use super::{Event, Place, World, servers::drifted};
 use crate::failover::store::Store;
 use std::{collections::BTreeMap, rc::Rc};
 use tenure_core::{
-    Command, Endpoint, Epoch, Incarnation, Member, Millis, Moment, NodeId, NodeRef, Outcome,
+    Command, Endpoint, Incarnation, Member, Millis, Moment, NodeId, NodeRef, Outcome,
     PledgeRequest, ServiceName,
     agent::{Agent, Input, Output, PersistentState, Start},
 };
@@ -16,8 +16,8 @@ pub struct Node {
     pub session: u64,
     /// The saved state that a restarted agent finds. A reboot clears it.
     pub kept: Option<PersistentState>,
-    /// The epochs that the agent saved. They outlast a reboot.
-    pub epochs: BTreeMap<ServiceName, Epoch>,
+    /// What the agent had saved when the machine last went off.
+    pub before_boot: PersistentState,
     /// The node's stores, by the index of the service.
     pub stores: Vec<Option<Store>>,
     pub stalled_until: Moment,
@@ -45,7 +45,7 @@ impl Node {
             agent: None,
             session: 0,
             kept: Some(PersistentState::default()),
-            epochs: BTreeMap::new(),
+            before_boot: PersistentState::default(),
             stores: vec![None; services],
             stalled_until: Moment(0),
             drift: 0,
@@ -103,7 +103,7 @@ impl World {
             agent: Some(Endpoint::new(&format!("a{node}:1")).expect("a valid value")),
             services: services.map(|(_, name)| name.clone()).collect(),
             kept: self.node(node).kept.clone(),
-            epochs: self.node(node).epochs.clone(),
+            before_boot: self.node(node).before_boot.clone(),
             heartbeat: Millis(100),
             lease: self.longest_lease,
         };
@@ -163,10 +163,9 @@ impl World {
             self.kill_store_of(node, service);
         }
         let it = self.node_mut(node);
-        it.epochs = it
-            .kept
-            .take()
-            .map_or(it.epochs.clone(), |kept| kept.epochs());
+        if let Some(kept) = it.kept.take().filter(|it| !it.services.is_empty()) {
+            it.before_boot = kept;
+        }
         // Cancel the drivers' pending actions.
         it.latest.fill(0);
     }
@@ -177,10 +176,10 @@ impl World {
         assert!(self.server(leader).up);
         let outcome = self.commit(Command::JoinNode {
             node: NodeRef::Id(NodeId(node)),
-            last: Incarnation(self.node(node).incarnation),
+            last: self.state.nodes()[&NodeId(node)].incarnation,
         });
         assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
-        self.node_mut(node).incarnation += 1;
+        self.node_mut(node).incarnation = self.state.nodes()[&NodeId(node)].incarnation.0;
         for service in 0..self.services.len() {
             self.restart_store_of(node, service);
         }
@@ -224,6 +223,7 @@ impl World {
         match output {
             Output::Heartbeat(beat) => {
                 let (member, beat) = (self.member(id), Rc::new(beat));
+                self.tell_ghost_of(member, &beat);
                 for server in 1..=3 {
                     let beat = beat.clone();
                     let event = Event::Heartbeat {

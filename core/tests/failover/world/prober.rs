@@ -109,8 +109,9 @@ impl World {
     }
 
     fn confirms_a_write(&self, service: usize, policy: PrimaryPolicy) -> Option<bool> {
-        let Some(primary) = self.assignment_of(&self.services[service]).primary else {
-            return Some(false);
+        let assignment = self.assignment_of(&self.services[service]);
+        let Some(primary) = assignment.primary else {
+            return assignment.recovering.is_none().then_some(false);
         };
         let node = primary.node.0;
         let store = self.store_of(node, service)?;

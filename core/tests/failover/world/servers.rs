@@ -113,6 +113,8 @@ impl World {
                 self.tell_server(id, Input::Tick);
             }
         }
+        self.tick_ghost();
+        self.return_nodes();
         self.later(super::TICK, Event::Tick);
     }
 

@@ -191,6 +191,7 @@ impl World {
         let epoch = Epoch(self.epoch());
         let gone = self.dice.percent(50);
         let statuses = self.services.iter().map(|service| InstanceStatus {
+            roster: None,
             service: service.clone(),
             report: Report {
                 health: if gone {
@@ -222,6 +223,7 @@ impl World {
             holder: None,
         });
         Heartbeat {
+            horizon: Default::default(),
             session,
             sequence: u64::MAX / 2,
             heard: (0, 0),

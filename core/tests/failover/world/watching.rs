@@ -64,9 +64,18 @@ impl World {
         }
     }
 
+    /// The watchers keep their cursors, and meet servers that have just started.
+    pub(super) fn restart_ring(&mut self) {
+        self.watching.ring.reset(self.state.revision());
+    }
+
     fn watch(&mut self, index: usize) {
         let watching = &mut self.watching;
         let watcher = &mut watching.watchers[index];
+        // A server sends nothing while a cursor is ahead of its log.
+        if watcher.cursor > self.state.revision() {
+            return;
+        }
         match watching.ring.after(watcher.cursor, usize::MAX) {
             Ok(batches) => {
                 for batch in batches {

@@ -80,7 +80,13 @@ impl Gateway {
                 missing: 0,
             });
         }
-        let version = located.version.max(before.used).saturating_add(1);
+        // A restored ledger may lack versions that holders have.
+        let floor = locations.header.revision.era().floor();
+        let version = located
+            .version
+            .max(before.used)
+            .max(floor)
+            .saturating_add(1);
         let holders = self
             .spread(item, version, sum, data, &locations, located)
             .await;

@@ -26,6 +26,7 @@ fn position() -> Position {
 
 pub(super) fn quiet() -> InstanceStatus {
     InstanceStatus {
+        roster: None,
         service: service(),
         report: Report::default(),
         presence: Presence::Unknown,
@@ -105,6 +106,7 @@ pub(super) fn orders() -> Vec<CopyOrder> {
 
 pub(super) fn telling() -> InstanceStatus {
     InstanceStatus {
+        roster: None,
         service: service(),
         report: reports().remove(1),
         presence: Presence::Running,
@@ -177,6 +179,7 @@ fn statuses() -> Vec<InstanceStatus> {
 pub(super) fn beat() -> Heartbeat {
     let statuses = statuses().into_iter().enumerate();
     Heartbeat {
+        horizon: Default::default(),
         session: u64::MAX,
         sequence: 2,
         heard: (3, 4),
@@ -226,6 +229,7 @@ fn wishes() -> Vec<Wanted> {
 pub(super) fn grant(control_loss: ControlLoss) -> Grant {
     let wishes = wishes().into_iter().enumerate();
     let directive = |(at, wanted)| Directive {
+        roster: None,
         service: named(at),
         epoch: Epoch(4),
         leaseholder: (at == 2).then(member),
@@ -237,7 +241,10 @@ pub(super) fn grant(control_loss: ControlLoss) -> Grant {
     };
     Grant {
         server: ServerId(1),
-        term: 2,
+        horizon: tenure_core::Horizon {
+            term: 2,
+            ..Default::default()
+        },
         number: 3,
         member: member(),
         session: 4,

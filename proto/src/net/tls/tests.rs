@@ -60,7 +60,7 @@ async fn a_certificate_is_worth_nothing_without_its_key() {
         server.cert_resolver = shown;
         let ((here, there), security) = (duplex(1 << 16), honest.to_servers());
         let (opened, _) = tokio::join!(
-            security.secure(Box::new(here)),
+            security.secure(String::new(), Box::new(here)),
             TlsAcceptor::from(Arc::new(server)).accept(there)
         );
         assert_eq!(opened.is_ok(), counts);

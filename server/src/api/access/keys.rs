@@ -1,7 +1,7 @@
 //! Accepts keys and signs their certificates. The leader signs only after the state has the key.
 
 use tenure_core::access::{AccessCommand, Denied, Fingerprint, KeyEntry, Principal, Role};
-use tenure_core::{Ask, Endpoint, NodeName, Note, Revision, State, Subject};
+use tenure_core::{Ask, Endpoint, NodeId, NodeName, Note, Revision, State, Subject};
 use tenure_proto::identity::{Presented, PublicKey, Signer, fingerprint};
 use tenure_proto::v1;
 use tonic::Status;
@@ -47,6 +47,7 @@ impl Service {
             key,
             name,
             addresses,
+            was: Some(NodeId(request.was)).filter(|it| it.0 > 0),
         };
         let since = self
             .commit(

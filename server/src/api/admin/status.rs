@@ -328,7 +328,14 @@ fn disk_findings(log: &v1::RaftStatusResponse) -> Vec<Finding> {
         return vec![Problem::FolderLost(why).of(Subject::Server(server), Severity::Critical)];
     }
     let (free, total, sync) = (log.free_bytes, log.total_bytes, Millis(log.sync_ms));
-    Disk { free, total, sync }.findings(server).collect()
+    let late = log.late_backup_ms.map(|age| {
+        let (age, why) = (Millis(age), log.backup_error.clone());
+        Problem::BackupOld { age, why }.of(Subject::Server(server), Severity::Warning)
+    });
+    Disk { free, total, sync }
+        .findings(server)
+        .chain(late)
+        .collect()
 }
 
 fn primary(state: &State, now: &Assignment, writes: &str) -> v1::PrimaryStatus {
@@ -381,6 +388,7 @@ pub(super) fn own_log(consensus: &Consensus) -> v1::RaftStatusResponse {
     let disk = Some(consensus.disk()).filter(|_| !tenure_proto::net::is_simulated());
     let folder_lost = disk.clone().and_then(Result::err).unwrap_or_default();
     let disk = disk.and_then(Result::ok);
+    let (late, backup_error) = consensus.meters().late_backup().unzip();
     v1::RaftStatusResponse {
         cluster: consensus.cluster().to_owned(),
         server: consensus.id().0,
@@ -400,6 +408,8 @@ pub(super) fn own_log(consensus: &Consensus) -> v1::RaftStatusResponse {
         total_bytes: disk.map_or(0, |it| it.total),
         sync_ms: disk.map_or(0, |it| it.sync.0),
         folder_lost,
+        late_backup_ms: late.map(|it| it.0),
+        backup_error: backup_error.unwrap_or_default(),
         sync_p99_us: sync.and_then(|it| it.as_micros().try_into().ok()),
     }
 }

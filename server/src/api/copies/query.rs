@@ -1,6 +1,6 @@
 //! Read-only requests about items and their copies. Every server answers them.
 
-use super::{Service, bounded, check_kind};
+use super::{Service, bounded, check_kind, check_ledger};
 use crate::api::{parse, refusal};
 use crate::hub::DiskReport;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,7 +73,7 @@ impl Service {
         })?;
         let names = request.items.iter().map(|name| ItemName::new(name));
         let names: Vec<Result<ItemName, Refusal>> = names.collect();
-        let check = |state: &State| check_kind(state, &service);
+        let check = |state: &State| check_ledger(state, &service);
         let (header, checked) = self.reads.read(request.consistency, check).await?;
         checked?;
         let (items, holders) = self.look_up(&service, &names, zone.as_ref())?;
@@ -141,7 +141,7 @@ impl Service {
             .collect::<Result<_, _>>()?;
         let after = parse::optional(&request.after, |text| name("after", text))?;
         let look = |state: &State| {
-            check_kind(state, &service)?;
+            check_ledger(state, &service)?;
             let Some(ledger) = state.ledger(&service) else {
                 return Ok((Vec::new(), false, Vec::new()));
             };

@@ -41,7 +41,7 @@ pub(super) fn rule(path: &str) -> Option<Rule> {
         )
         | ("tenure.v1.Copies", "Verify" | "Rebalance" | "EmptyHolder")
         | ("tenure.v1.Access", "Who") => Rule::Needs(Ask::Operate),
-        ("tenure.v1.Admin", "AddServer" | "RemoveServer")
+        ("tenure.v1.Admin", "AddServer" | "RemoveServer" | "Backup")
         | ("tenure.v1.Access", "Invite" | "Revoke" | "SetRights" | "RotateAuthority") => {
             Rule::Needs(Ask::Administer)
         }

@@ -39,7 +39,7 @@ fn a_folder_that_was_copied_is_refused_and_one_that_was_renamed_is_not() {
     copy(&at("b"), &at("copy"));
     let refused = FolderHistory::open(&folder(&at("copy"))).expect_err("a copy");
     assert!(matches!(refused, OpenError::Copied { .. }), "{refused}");
-    accept_folder(&at("copy"), Accept::Moved).expect("accepted");
+    accept_folder(&at("copy")).expect("accepted");
     start(&at("copy"), 6);
 }
 
@@ -69,7 +69,7 @@ fn a_copy_does_not_contain_a_later_position() {
     let at = |name| temp.path().join(name);
     let first = start(&at("a"), 5);
     copy(&at("a"), &at("copy"));
-    accept_folder(&at("copy"), Accept::Moved).expect("accepted");
+    accept_folder(&at("copy")).expect("accepted");
     let later = Reached { batch: 9, ..first };
     let second = start(&at("a"), 9);
 
@@ -131,10 +131,7 @@ fn a_folder_that_was_found_to_be_older_stays_refused() {
         refused.to_string().contains("server 1 knows more"),
         "{refused}"
     );
-    accept_folder(temp.path(), Accept::Moved).expect("accepted");
+    accept_folder(temp.path()).expect("accepted");
     let past = FolderHistory::open(&folder(temp.path())).expect("accepted");
     assert_eq!(past.others().get(&1), Some(&seen));
-    accept_folder(temp.path(), Accept::Restored).expect("accepted");
-    let past = FolderHistory::open(&folder(temp.path())).expect("accepted");
-    assert!(past.others().is_empty());
 }

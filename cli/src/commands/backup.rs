@@ -1,0 +1,293 @@
+//! `backup` and `restore`.
+
+use super::{Context, cluster::agreed, join};
+use crate::{
+    exit::{Exit, Failure},
+    home::Home,
+    output::{self, lines},
+};
+use clap::Args;
+use serde::Serialize;
+use std::{
+    net::IpAddr,
+    path::{Path, PathBuf},
+};
+use tenure_client::ops::topology;
+use tenure_core::{Era, NodeName, Note, State, Timestamp, access::Principal};
+use tenure_server::{Backup, Config, KeySource, NewBackup, Recovery};
+
+/// A backup to write, or to check.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The file is read back before it gets its name. A server without a quorum can write one too.
+
+A backup has the services, policies, nodes and rights, and the ledger of items. It has none of the stores' data.
+
+Example:
+  tenure backup site.backup --passphrase-file passphrase
+  tenure backup --check site.backup")]
+pub struct BackupArgs {
+    /// File of the backup
+    file: PathBuf,
+    /// Add the authority's key, encrypted with the passphrase in this file
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
+    /// Check the file, and the passphrase if one is given; this needs no cluster
+    #[arg(long)]
+    check: bool,
+}
+
+/// A cluster to restore.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+This machine's server must be stopped. It becomes the only server, and learns the present primaries from the agents.
+Agents know only the addresses of the old servers, so use one of these. docs/trouble.md has each case.
+
+Example:
+  tenure restore
+  tenure restore site.backup --passphrase-file passphrase --address 10.0.0.1
+  tenure restore topology.toml --cluster site-1 --address 10.0.0.1")]
+pub struct RestoreArgs {
+    /// A backup, a server's data folder, or a topology file that ends in .toml [default: this server's data folder]
+    source: Option<PathBuf>,
+    /// The server's configuration file; it is written if it is missing [default: that of `tenure init`]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Without a configuration: IP address at which other machines reach this one
+    #[arg(long, value_name = "IP")]
+    address: Option<IpAddr>,
+    /// Without a configuration: port for clients; other servers use the next one
+    #[arg(long, default_value_t = join::API_PORT, value_parser = clap::value_parser!(u16).range(1..65_535))]
+    port: u16,
+    /// Without a configuration: name of the cluster of a topology file
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<NodeName>,
+    /// File with the passphrase of the authority's key in the backup
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
+    /// The authority's key is lost: make a new one; every node and login must join again
+    #[arg(long, conflicts_with = "passphrase_file")]
+    new_authority: bool,
+    /// Restore without asking
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// What a backup holds.
+#[derive(Serialize)]
+struct Contents {
+    cluster: String,
+    current_at_ms: Option<Timestamp>,
+    revision: u64,
+    nodes: usize,
+    services: usize,
+    has_authority_key: bool,
+}
+
+impl Contents {
+    fn of(Backup { label, state }: &Backup) -> Self {
+        Self {
+            cluster: label.cluster.clone(),
+            current_at_ms: label.current_at,
+            revision: state.revision().0,
+            nodes: state.nodes().values().filter(|it| it.is_present()).count(),
+            services: state.services().len(),
+            has_authority_key: !label.keys.is_empty(),
+        }
+    }
+
+    fn text(&self) -> String {
+        let Self {
+            cluster,
+            revision,
+            nodes,
+            services,
+            ..
+        } = self;
+        let time = self
+            .current_at_ms
+            .map(|it| format!(" as of {it}"))
+            .unwrap_or_default();
+        output::escape(&format!(
+            "cluster {cluster}{time}, revision {revision}: {nodes} nodes, {services} services"
+        ))
+    }
+}
+
+fn passphrase(file: Option<&PathBuf>) -> Result<Option<String>, Failure> {
+    file.map(|it| tenure_server::passphrase(it))
+        .transpose()
+        .map_err(Failure::invalid)
+}
+
+pub(super) async fn backup(args: BackupArgs, context: &Context) -> Result<Exit, Failure> {
+    let passphrase = passphrase(args.passphrase_file.as_ref())?;
+    if !args.check {
+        let mut new = NewBackup::create(&args.file).map_err(Failure::local)?;
+        let admin = context.ops().await?.client().admin();
+        admin
+            .backup(passphrase.as_deref(), |bytes| {
+                new.write(bytes).map_err(Failure::local)
+            })
+            .await?;
+        new.finish(drop).map_err(Failure::local)?;
+    }
+    let backup = Backup::read(&args.file).map_err(Failure::fatal)?;
+    if let Some(passphrase) = passphrase.filter(|_| !backup.label.keys.is_empty()) {
+        tenure_server::unseal(&backup.label.keys, &passphrase).map_err(Failure::fatal)?;
+    }
+    let contents = Contents::of(&backup);
+    context.out.show(&contents, || {
+        format!("{} is intact\n{}", args.file.display(), contents.text())
+    })?;
+    if !contents.has_authority_key && !backup.state.access().authorities.is_empty() {
+        output::remark(
+            "it lacks the authority's key: keep a server's access/authority.pem, or back up with --passphrase-file",
+        );
+    }
+    Ok(Exit::Ok)
+}
+
+pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit, Failure> {
+    let home = Home::find();
+    let file = args.config.clone().unwrap_or_else(|| home.server());
+    let config = file
+        .exists()
+        .then(|| Config::load(&file))
+        .transpose()
+        .map_err(Failure::invalid)?;
+    let source = args
+        .source
+        .as_deref()
+        .or(config.as_ref().map(Config::data_dir));
+    let source = source.ok_or_else(|| {
+        Failure::invalid(format!(
+            "{} does not exist: name a backup, or give --config",
+            file.display()
+        ))
+    })?;
+    let cluster = config
+        .as_ref()
+        .map(Config::cluster)
+        .or(args.cluster.as_ref().map(NodeName::as_str));
+    let backup = read(source, cluster).await?;
+    let keys = KeySource {
+        passphrase: passphrase(args.passphrase_file.as_ref())?,
+        file: source
+            .is_dir()
+            .then(|| Config::authority_keys_file_in(source)),
+        is_new: args.new_authority || (config.is_none() && is_topology(source)),
+    };
+    let mut plan = vec![format!("restores {}", Contents::of(&backup).text())];
+    let (config, text) = match config {
+        Some(config) => (config, None),
+        None => {
+            let text = new_config(&args, &home, &backup)?;
+            (
+                Config::parse(&file, &text).map_err(Failure::invalid)?,
+                Some(text),
+            )
+        }
+    };
+    let actor = context
+        .global
+        .actor
+        .clone()
+        .unwrap_or_else(|| Note::truncated(&std::env::var("USER").unwrap_or_default()));
+    let (server, is_secure) = (config.server(), config.is_secure() || keys.is_new);
+    let recovery = Recovery::plan(config, backup, &keys, actor)
+        .await
+        .map_err(Failure::fatal)?;
+    plan.push(format!("server {server} at {} becomes the only server; the earlier content of its folder stays in {}", recovery.api(), recovery.aside.display()));
+    plan.extend(consequences(&recovery, is_secure));
+    plan.iter().for_each(|it| output::remark(it));
+    if !args.yes && !agreed("this restore")? {
+        output::remark("nothing was changed");
+        return Ok(Exit::Warning);
+    }
+    recovery.carry_out().await.map_err(Failure::fatal)?;
+    text.map(|it| join::create(&file, &it)).transpose()?;
+    let shape = serde_json::json!({ "server": server, "revision": recovery.state.revision(), "plan": plan });
+    let next = [
+        "restored",
+        "start it: tenure server",
+        "then get a line for two more: tenure invite server --uses 2",
+    ];
+    context
+        .out
+        .show(&shape, || lines(next.map(str::to_owned)))
+        .map(|()| Exit::Ok)
+}
+
+fn is_topology(source: &Path) -> bool {
+    source.extension().is_some_and(|it| it == "toml")
+}
+
+async fn read(source: &Path, cluster: Option<&str>) -> Result<Backup, Failure> {
+    if source.is_dir() {
+        return Backup::of_folder(source).await.map_err(Failure::fatal);
+    }
+    if !is_topology(source) {
+        return Backup::read(source).map_err(Failure::fatal);
+    }
+    let cluster = cluster.ok_or_else(|| {
+        Failure::invalid("a topology file does not name its cluster: give --cluster")
+    })?;
+    let name = source.display().to_string();
+    let text = std::fs::read_to_string(source)
+        .map_err(|why| Failure::invalid(format!("{name}: {why}")))?;
+    Recovery::of_topology(cluster, &topology::parse(&name, &text)?).map_err(Failure::invalid)
+}
+
+/// The configuration of a server with an id that no earlier server had.
+fn new_config(args: &RestoreArgs, home: &Home, backup: &Backup) -> Result<String, Failure> {
+    let address = args
+        .address
+        .ok_or_else(|| Failure::invalid("this machine has no server yet: give --address"))?;
+    let (raft, api) = join::addresses(address, args.port);
+    join::check_free(&[raft, api])?;
+    let id = Era(backup.state.era().0 + 1).first_server();
+    Ok(join::server_text(home, &backup.label.cluster, id.0, (raft, api)) + "join = true\n")
+}
+
+/// What the operator must know, or do afterwards.
+fn consequences(recovery: &Recovery, is_secure: bool) -> Vec<String> {
+    let (state, old) = (&recovery.state, &recovery.old_servers);
+    let mut all = vec![
+        "each primary keeps its role, if its agent and those of its replicas answer the roll call"
+            .to_owned(),
+    ];
+    if !old.is_empty() && !old.contains(recovery.api()) {
+        let old = Vec::from_iter(old.iter().map(String::as_str)).join(", ");
+        all.push(format!("agents and clients know only {old}: add a server at one of these addresses, or change their files"));
+    }
+    for service in state
+        .services()
+        .keys()
+        .filter(|it| state.is_ledger_in_doubt(it))
+    {
+        all.push(format!(
+            "{service} serves no item until you accept its old ledger: `tenure resume {service}`"
+        ));
+    }
+    if state.access().authorities.is_empty() {
+        all.extend(is_secure.then(|| {
+            "every node and login must join again: `tenure invite`, and `tenure join --again`"
+                .to_owned()
+        }));
+    } else {
+        all.push(format!(
+            "these identities are valid; revoke again what was revoked since: {}",
+            valid(state).join(", ")
+        ));
+    }
+    all
+}
+
+fn valid(state: &State) -> Vec<String> {
+    let all = state.access().identities.iter();
+    let valid = all.filter(|(who, it)| !it.revoked && !matches!(who, Principal::Server(_)));
+    valid
+        .map(|(who, _)| state.subject(who).to_string())
+        .collect()
+}

@@ -1,0 +1,70 @@
+//! `cluster may-stop`: tells a script whether it may reboot a machine.
+
+use super::Context;
+use crate::{
+    exit::{Exit, Failure},
+    home::Home,
+    output::{escape, lines},
+};
+use clap::Args;
+use tenure_core::{NodeRef, ServerId};
+
+/// What is to stop.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Exit code 0 if the quorum and every service would go on, 1 if not or if that is in doubt, 3 if no server answers.
+Without --node and --id, this asks for the server and the agent of this machine.
+
+A primary on the node moves when its agent stops. The answer reserves nothing, so stop one machine at a time.
+
+Example:
+  tenure cluster may-stop --wait
+  tenure cluster may-stop --node db-1 --id 2")]
+pub struct MayStopArgs {
+    /// Name of a node
+    #[arg(long)]
+    node: Option<NodeRef>,
+    /// Id of a server
+    #[arg(long)]
+    id: Option<u64>,
+    /// Wait for a yes, for at most --deadline
+    #[arg(long)]
+    wait: bool,
+}
+
+pub(super) async fn run(args: MayStopArgs, context: &Context) -> Result<Exit, Failure> {
+    let (server, node) = match (args.id, args.node) {
+        (None, None) => of_this_machine()?,
+        (id, node) => (id.map(ServerId), node),
+    };
+    let ops = context.ops().await?;
+    let mut view = ops.may_stop(server, node.as_ref()).await?;
+    while args.wait && !view.may_stop && context.looks_again().await {
+        view = ops.may_stop(server, node.as_ref()).await?;
+    }
+    context.out.show(&view, || match view.may_stop {
+        true => "yes".to_owned(),
+        false => lines(view.obstacles.iter().map(|it| escape(&format!("no: {it}")))),
+    })?;
+    Ok(Exit::ok_if(view.may_stop))
+}
+
+fn of_this_machine() -> Result<(Option<ServerId>, Option<NodeRef>), Failure> {
+    let home = Home::find();
+    let there = |file: std::path::PathBuf| file.exists().then_some(file);
+    let server = there(home.server()).map(|it| tenure_server::Config::load(&it));
+    let agent = there(home.agent()).map(|it| tenure_agent::Config::load(&it));
+    match (
+        server.transpose().map_err(Failure::invalid)?,
+        agent.transpose().map_err(Failure::invalid)?,
+    ) {
+        (None, None) => Err(Failure::invalid(format!(
+            "{} has no server and no agent: give --node or --id",
+            home.config.display()
+        ))),
+        (server, agent) => Ok((
+            server.map(|it| it.server()),
+            agent.map(|it| it.node().into()),
+        )),
+    }
+}

@@ -1,0 +1,306 @@
+//! Commands that recover from a lost log. The backup gives the intent, and the nodes give the facts.
+
+use super::{Verdict, assignment::assignment, failover, unchanged, within_limit};
+use crate::access::{AccessKey, Principal};
+use crate::{
+    Assignment, Attributes, Command, Endpoint, Envelope, Epoch, Era, Health, Incarnation, Instance,
+    Key, Lifecycle, LogIndex, Member, Node, NodeId, NodeName, NodeRef, Note, Outcome, Pause,
+    Policy, Record, Reject, RejectCode, Revision, Roster, Scope, ServerId, ServerRecord,
+    ServerStatus, ServiceName, Settings, State, Subject, Timestamp, Topology, change::Change,
+    limits::NODES_MAX, topology,
+};
+use std::sync::Arc;
+
+pub(super) fn begin(change: &mut Change<'_>, succeeds: Era, above: Era) -> Verdict {
+    let now = change.state.era();
+    if now != succeeds {
+        return Err(Reject::new(RejectCode::Changed, Subject::Cluster).values(succeeds.0, now.0));
+    }
+    let era = Era(now.max(above).0.saturating_add(1));
+    if era > Era::LAST {
+        let reject = Reject::new(RejectCode::LimitReached, Subject::Cluster);
+        return Err(reject.values(Era::LAST.0, era.0));
+    }
+    change.revision = Revision(
+        era.first_revision()
+            .0
+            .saturating_add(change.state.applied.0),
+    );
+    let (modified, state) = (change.revision, &*change.state);
+    // The lost log may have used up an invite, or answered a client's request.
+    let clients = state.clients.keys().map(|it| Key::Client(*it));
+    let invites = state.access.invites.keys();
+    let invites = invites.map(|it| Key::Access(AccessKey::Invite(it.0)));
+    for key in Vec::from_iter(clients.chain(invites)) {
+        change.delete(&key);
+    }
+    for record in doubts(change.state, modified) {
+        change.put(record);
+    }
+    let settings = Settings {
+        modified,
+        ..*change.state.settings
+    };
+    change.put(Record::Settings(Arc::new(settings)));
+    Ok(None)
+}
+
+/// The records that keep the leader from acting on what the log knows of each service.
+fn doubts(state: &State, modified: Revision) -> Vec<Record> {
+    let doubt = |(name, policy): (&ServiceName, Policy)| match policy {
+        Policy::Primary(policy) if !is_manual(state, name) => {
+            let now = state.assignment(name)?;
+            let known = || Box::new(Roster::of(now, policy.write_acks));
+            Some(Record::Assignment(Arc::new(Assignment {
+                epoch: now.epoch,
+                loss: now.loss,
+                recovering: Some(now.recovering.clone().unwrap_or_else(known)),
+                ..Assignment::vacant(name.clone(), modified)
+            })))
+        }
+        Policy::Copies(_) => Some(Record::Pause(Arc::new(Pause {
+            scope: Scope::Service(name.clone()),
+            until: None,
+            reason: Note::default(),
+            modified: modified.era().first_revision(),
+        }))),
+        Policy::Primary(_) | Policy::Peers(_) => None,
+    };
+    let all = state.services.iter().map(|(name, it)| (name, it.policy));
+    all.filter_map(doubt).collect()
+}
+
+/// Whether an operator reports the service's primary. No agent could answer its roll call.
+fn is_manual(state: &State, name: &ServiceName) -> bool {
+    let primary = state.assignment(name).and_then(|it| it.primary);
+    let instance = primary.and_then(|it| state.instance(name, it.node));
+    !state.is_kept_by_agents(name) && instance.is_some_and(|it| it.report.health != Health::Unknown)
+}
+
+pub(super) fn adopt(
+    change: &mut Change<'_>,
+    name: &ServiceName,
+    expected: Revision,
+    roster: &Roster,
+) -> Verdict {
+    let now = assignment(change, name)?;
+    unchanged(&Subject::Assignment(name.clone()), expected, now.modified)?;
+    // Promise 1: this era's own epochs begin at its floor.
+    let highest = Epoch(change.state.era().floor());
+    let is_earlier =
+        roster.epoch < highest || (roster.epoch == highest && roster.primary.is_none());
+    if now.primary.is_some() || roster.epoch < now.epoch || !is_earlier {
+        return Err(Reject::new(RejectCode::WrongEpoch, name).values(roster.epoch.0, now.epoch.0));
+    }
+    let mut next = Assignment {
+        epoch: roster.epoch,
+        loss: now.loss.max(crate::Loss(roster.loss.0.min(roster.epoch.0))),
+        ..Assignment::vacant(name.clone(), change.revision)
+    };
+    if let Some(primary) = roster.primary {
+        let is_placed = |node: &NodeId| change.state.instance(name, *node).is_some();
+        next.primary = Some(primary);
+        next.in_sync = roster.in_sync.iter().copied().filter(is_placed).collect();
+        next.syncing = roster.syncing.iter().copied().filter(is_placed).collect();
+        // Promise 3: the sets prove nothing under other terms, or without a member that has acknowledged writes.
+        let write_acks = failover::primary_policy(change, name)?.write_acks;
+        if write_acks != roster.write_acks || !roster.members().all(|it| is_placed(&it)) {
+            next = next.restated();
+        }
+        let (in_sync, syncing) = (&next.in_sync, &next.syncing);
+        let followers = failover::Followers { in_sync, syncing };
+        failover::check_members(change, name, primary.node, followers)?;
+    }
+    change.put(Record::Assignment(Arc::new(next)));
+    Ok(None)
+}
+
+pub(super) fn return_node(change: &mut Change<'_>, member: Member, name: &NodeName) -> Verdict {
+    let floor = change.state.era().floor();
+    let known = change.state.nodes.get(&member.node).cloned();
+    let is_of_earlier_era =
+        member.incarnation.0 < floor && (known.is_some() || member.node.0 < floor);
+    let is_another = known
+        .as_ref()
+        .is_some_and(|it| it.name != *name || !it.is_present());
+    if !is_of_earlier_era || is_another || member.node == NodeId(0) {
+        return Err(Reject::new(
+            RejectCode::NotFound,
+            Subject::Node(member.node.into()),
+        ));
+    }
+    let mut node = match known {
+        Some(known) if known.incarnation >= member.incarnation => return Ok(None),
+        Some(known) => (*known).clone(),
+        None => add_lost(change, member.node, name)?,
+    };
+    if node.lifecycle == Lifecycle::Joining && member.has_joined() {
+        node.lifecycle = Lifecycle::Active;
+    }
+    (node.incarnation, node.modified) = (member.incarnation, change.revision);
+    change.put(Record::Node(Arc::new(node)));
+    Ok(None)
+}
+
+/// Adds a node under its earlier id. A topology file may have declared it under another id, and that record goes.
+fn add_lost(change: &mut Change<'_>, id: NodeId, name: &NodeName) -> Result<Node, Reject> {
+    within_limit(Subject::Nodes, change.state.nodes.len(), NODES_MAX)?;
+    let (created, modified) = (change.revision, change.revision);
+    let Some(declared) = change.state.find_node(&NodeRef::from(name)).cloned() else {
+        return Ok(Node {
+            id,
+            name: name.clone(),
+            zone: None,
+            labels: Attributes::default(),
+            weight: 100,
+            incarnation: Incarnation(0),
+            lifecycle: Lifecycle::Joining,
+            reason: Note::default(),
+            created,
+            modified,
+        });
+    };
+    let state = &*change.state;
+    let services = Vec::from_iter(state.services_on(declared.id).cloned());
+    let has_role = |it: &ServiceName| state.assignment(it).is_some_and(|it| it.primary.is_some());
+    if declared.member().has_joined()
+        || services.iter().any(has_role)
+        || state
+            .access
+            .identities
+            .contains_key(&Principal::Node(declared.id))
+        || state.pins.contains_key(&declared.id)
+        || state.pauses.contains_key(&Scope::Node(declared.id))
+    {
+        return Err(Reject::new(RejectCode::AlreadyExists, name));
+    }
+    let node = Node {
+        id,
+        modified,
+        ..(*declared).clone()
+    };
+    let removed = Node {
+        lifecycle: Lifecycle::Removed,
+        modified,
+        ..(*declared).clone()
+    };
+    change.put(Record::Node(Arc::new(removed)));
+    change.put(Record::Node(Arc::new(node.clone())));
+    for service in services {
+        if let Some(instance) = change.state.instance(&service, declared.id).cloned() {
+            change.delete(&Key::Instance(service, declared.id));
+            let moved = Instance {
+                node: id,
+                modified,
+                ..(*instance).clone()
+            };
+            change.put(Record::Instance(Arc::new(moved)));
+        }
+    }
+    Ok(node)
+}
+
+const MILLIS_PER_INDEX: u64 = 4;
+/// With a wrong clock, the revisions would otherwise run into the next era.
+const INDEX_MAX: u64 = 900_000_000_000;
+
+/// An operator's restore: one server goes on alone, with a state that may be old.
+#[derive(Debug, Clone)]
+pub struct Restore {
+    /// The operator's name, for the history.
+    pub actor: Note,
+    /// The wall clock. Of two restored clusters, agents follow the one with the later time.
+    pub stamp: Timestamp,
+    /// Whether the keys of the authorities are lost. Everybody must then join again.
+    pub forgets_access: bool,
+}
+
+impl Restore {
+    /// The state of a cluster of which only the topology is left.
+    ///
+    /// # Errors
+    /// The reject of a step that the topology needs.
+    pub fn state_of(&self, topology: &Topology) -> Result<State, Reject> {
+        // Nothing says which eras there were. The count of weeks is above those of ordinary restores.
+        const WEEK_MS: u64 = 7 * 86_400_000;
+        const WEEKS_BEFORE_2026: u64 = 2_922;
+        let weeks = (self.stamp.0 / WEEK_MS).saturating_sub(WEEKS_BEFORE_2026);
+        let mut state = State::default();
+        state.resume_at(
+            LogIndex(0),
+            Era(weeks.min(Era::LAST.0 / 2)).first_revision(),
+        );
+        for step in topology::plan(&state, topology, false).steps {
+            // The file's first primary may be a replica by now.
+            if !matches!(step.command, Command::SetPrimary { .. }) {
+                self.commit(&mut state, step.command)?;
+            }
+        }
+        Ok(state)
+    }
+
+    /// Retires all servers but `server`, and begins a new era.
+    ///
+    /// # Errors
+    /// A reject if `server` was removed, or if no era is left. Discard `state` then.
+    pub fn apply(
+        &self,
+        state: &mut State,
+        server: ServerId,
+        raft: Endpoint,
+        api: Endpoint,
+    ) -> Result<(), Reject> {
+        for id in Vec::from_iter(state.servers.keys().copied().filter(|it| *it != server)) {
+            self.commit(state, Command::RetireServer { id })?;
+        }
+        self.commit(
+            state,
+            Command::AdmitServer {
+                id: server,
+                raft,
+                api,
+            },
+        )?;
+        // The server gets a new data folder, and may get a new key.
+        if let Some(own) = state
+            .servers
+            .get(&server)
+            .filter(|it| it.status == ServerStatus::Admitted)
+        {
+            let unbound = ServerRecord {
+                folder_id: None,
+                ..(**own).clone()
+            };
+            state.put(Record::Server(Arc::new(unbound)));
+        }
+        state.access.identities.remove(&Principal::Server(server));
+        if self.forgets_access {
+            state.access = Default::default();
+        }
+        let after_last = state
+            .settings
+            .restored
+            .map_or(0, |it| it.0.saturating_add(1));
+        Arc::make_mut(&mut state.settings).restored = Some(self.stamp.max(Timestamp(after_last)));
+        let (succeeds, above) = (state.era(), Era(0));
+        // An earlier restore of this backup has used the same era. A watcher must not take its cursor from there for one of
+        // this log. So the log goes on at an index that grows with time, and faster than a log does on average.
+        let index = LogIndex((self.stamp.0 / MILLIS_PER_INDEX).min(INDEX_MAX));
+        state.resume_at(state.applied.max(index), state.revision);
+        self.commit(state, Command::BeginEra { succeeds, above })
+    }
+
+    fn commit(&self, state: &mut State, command: Command) -> Result<(), Reject> {
+        let envelope = Envelope {
+            request: None,
+            actor: self.actor.clone(),
+            stamp: self.stamp,
+            command,
+            by: None,
+        };
+        match state.apply(state.applied.next(), &envelope).outcome {
+            Outcome::Rejected(reject) => Err(reject),
+            Outcome::Done(_) | Outcome::Answered { .. } => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Eras, and what agents remember for the day on which the log is lost.
+//!
+//! A log that was restored or set back lacks decisions. It must not repeat the numbers that these decisions used. So it
+//! begins a new era, and every counter continues far above those of all earlier eras.
+
+use crate::{
+    Assignment, Epoch, Incarnation, Loss, Member, NodeId, Revision, Scope, ServerId, ServiceName,
+    State, Timestamp, access::Principal,
+};
+use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+const REVISIONS_PER_ERA: u64 = 1_000_000_000_000;
+/// Epochs, terms, incarnations, ids of nodes, and versions of an item.
+const NUMBERS_PER_ERA: u64 = 1_000_000;
+const SERVERS_PER_ERA: u64 = 100;
+
+/// How often a cluster has recovered from a lost log. The first era is 0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
+#[cbor(transparent)]
+#[rustfmt::skip]
+pub struct Era(#[n(0)] pub u64);
+
+impl Era {
+    /// Later eras would have revisions that JavaScript cannot hold.
+    pub const LAST: Self = Self(4_000);
+
+    /// The revision from which this era counts. No entry has it.
+    #[must_use]
+    pub fn first_revision(self) -> Revision {
+        Revision(self.0.saturating_mul(REVISIONS_PER_ERA))
+    }
+
+    /// A number above every epoch, term, incarnation, node id and version of an item of the earlier eras.
+    #[must_use]
+    pub fn floor(self) -> u64 {
+        self.0.saturating_mul(NUMBERS_PER_ERA)
+    }
+
+    /// The first id that this era gives to a server.
+    #[must_use]
+    pub fn first_server(self) -> ServerId {
+        ServerId(self.0.saturating_mul(SERVERS_PER_ERA)).next()
+    }
+
+    /// The epoch that follows `epoch` in this era. A service that never had a primary begins with 1.
+    #[must_use]
+    pub fn epoch_after(self, epoch: Epoch) -> Epoch {
+        match epoch {
+            Epoch(0) => Epoch(1),
+            Epoch(_) => epoch.next().max(Epoch(self.floor())),
+        }
+    }
+
+    /// The incarnation that follows `last` in this era.
+    #[must_use]
+    pub fn incarnation_after(self, last: Incarnation) -> Incarnation {
+        last.next().max(Incarnation(self.floor()))
+    }
+}
+
+impl Revision {
+    /// The era in which this revision was made.
+    #[must_use]
+    pub fn era(self) -> Era {
+        Era(self.0 / REVISIONS_PER_ERA)
+    }
+}
+
+/// How far a leader's log went. Each grant carries it, and an agent reports the furthest one that it has heard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Horizon {
+    /// When an operator last restored the log. 0 for never.
+    pub restored: Timestamp,
+    /// The leader's term.
+    pub term: u64,
+    /// The revision of the leader's state.
+    pub revision: Revision,
+}
+
+impl Horizon {
+    /// Orders the logs that may run side by side: the latest restore wins. An agent that has heard of one log promises
+    /// to ignore all earlier ones, as an acceptor does with ballots in Paxos (Lamport, 1998).
+    #[must_use]
+    pub fn ballot(self) -> (Timestamp, Era) {
+        (self.restored, self.revision.era())
+    }
+
+    pub(crate) fn further(self, other: Self) -> Self {
+        std::cmp::max_by_key(self, other, |it| (it.ballot(), it.term, it.revision))
+    }
+}
+
+/// The facts of an assignment that a roll call needs. Each directive carries them, and agents keep them across boots.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
+#[allow(missing_docs, reason = "the fields mean what they mean in `Assignment`")]
+#[rustfmt::skip]
+pub struct Roster {
+    #[n(0)] pub primary: Option<Member>,
+    #[n(1)] pub epoch: Epoch,
+    #[n(2)] pub loss: Loss,
+    #[n(3)] pub in_sync: BTreeSet<NodeId>,
+    #[n(4)] pub syncing: BTreeSet<NodeId>,
+    /// The policy's value. The two sets prove nothing without it.
+    #[n(5)] pub write_acks: u32,
+    #[n(6)] pub modified: Revision,
+}
+
+impl Roster {
+    pub(crate) fn of(assignment: &Assignment, write_acks: u32) -> Self {
+        Self {
+            primary: assignment.primary,
+            epoch: assignment.epoch,
+            loss: assignment.loss,
+            in_sync: assignment.in_sync.clone(),
+            syncing: assignment.syncing.clone(),
+            write_acks,
+            modified: assignment.modified,
+        }
+    }
+
+    /// The primary, and the instances that may acknowledge its writes.
+    pub fn members(&self) -> impl Iterator<Item = NodeId> {
+        self.in_sync.union(&self.syncing).copied()
+    }
+}
+
+impl State {
+    /// The present era.
+    #[must_use]
+    pub fn era(&self) -> Era {
+        self.revision.era()
+    }
+
+    /// Whether the lost part of the log may have given an identity a key at the revision `since`. A key that an identity
+    /// has got in this era is never replaced that way.
+    #[must_use]
+    pub fn may_have_lost_key(&self, of: &Principal, since: Revision) -> bool {
+        let known = self.access.identities.get(of);
+        !matches!(of, Principal::Server(_))
+            && since.era() < self.era()
+            && known.is_some_and(|it| it.modified < since && !it.revoked)
+    }
+
+    /// Whether a service's ledger may lack what its holders have. So it is from the beginning of an era, until an
+    /// operator ends the pause that began then.
+    #[must_use]
+    pub fn is_ledger_in_doubt(&self, service: &ServiceName) -> bool {
+        let era = self.era();
+        let pause = || self.pauses.get(&Scope::Service(service.clone()));
+        era > Era(0) && pause().is_some_and(|it| it.modified == era.first_revision())
+    }
+}

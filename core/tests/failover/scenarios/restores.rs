@@ -1,0 +1,101 @@
+//! The log is lost or set back.
+
+use super::{begun, done, seamless, world};
+use crate::failover::world::{Setup, World};
+use tenure_core::{Era, LossPolicy, Millis, State, controller::Hold};
+
+/// Moves the primary from n1 to n2. Returns the state from before.
+fn backup_before_a_switchover(world: &mut World) -> State {
+    let backup = world.state.clone();
+    world.switchover(Some(2));
+    world.run_until(Millis(3_000), |it| it.moved_to(2) && it.is_whole());
+    world.run(Millis(500));
+    world.checks.longest_gap = Millis(0);
+    backup
+}
+
+/// The primary is n2 in epoch 2 again, and its successor gets an epoch of `era`.
+fn recovers(mut world: World, era: Era) {
+    world.run_until(Millis(5_000), |it| it.state.era() == era && it.is_whole());
+    assert_eq!((world.primary(), world.epoch()), (2, 2));
+    seamless(&world);
+    world.power_off(2);
+    world.run_until(Millis(5_000), |it| it.moved_to(era.floor()));
+    done(world);
+}
+
+#[test]
+fn a_primary_that_the_backup_does_not_know_keeps_its_role() {
+    let mut world = world(401);
+    let backup = backup_before_a_switchover(&mut world);
+    world.restore(backup);
+    recovers(world, Era(1));
+}
+
+#[test]
+fn one_backup_can_be_restored_twice() {
+    let mut world = world(402);
+    let backup = backup_before_a_switchover(&mut world);
+    world.restore(backup.clone());
+    world.run_until(Millis(5_000), World::is_whole);
+    world.restore(backup);
+    recovers(world, Era(2));
+}
+
+#[test]
+fn an_old_leader_that_lives_on_is_ignored() {
+    let mut world = world(403);
+    let backup = backup_before_a_switchover(&mut world);
+    world.leave_ghost([1, 2, 3].into());
+    world.restore(backup);
+    recovers(world, Era(1));
+}
+
+#[test]
+fn servers_that_went_back_to_snapshots_notice_it_and_recover() {
+    for elections in [0, 10] {
+        let mut world = world(404);
+        let term = world.term;
+        world.term += elections;
+        world.elected(2);
+        world.run(Millis(2_000));
+        let snapshot = backup_before_a_switchover(&mut world);
+        world.set_servers_back(snapshot, term);
+        recovers(world, Era(1));
+    }
+}
+
+#[test]
+fn a_missing_answer_is_a_hold_under_every_policy() {
+    for loss in [LossPolicy::Never, LossPolicy::Available] {
+        let mut world = begun(&Setup::new(405, loss));
+        let backup = backup_before_a_switchover(&mut world);
+        world.power_off(2);
+        world.restore(backup);
+        world.run(Millis(10_000));
+        let Some(Hold::RollCall { missing, .. }) = world.held() else {
+            panic!("{}", world.describe())
+        };
+        assert_eq!(missing, [crate::fixture::node_name("n2")]);
+        world.failover(None, false, true);
+        world.run_until(Millis(10_000), |it| it.moved_to(Era(1).floor()));
+        done(world);
+    }
+}
+
+#[test]
+fn nodes_remember_their_primary_across_a_reboot() {
+    let mut world = begun(&Setup::new(406, LossPolicy::Available));
+    let backup = world.state.clone();
+    world.power_off(1);
+    world.run_until(Millis(3_000), |it| it.moved_to(2));
+    world.run(Millis(500));
+    (2..=3).for_each(|node| world.power_off(node));
+    world.wipe(1);
+    world.restore(backup);
+    world.run_until(Millis(3_000), |it| it.leader().is_some());
+    (1..=3).for_each(|node| world.power_on(node).expect("it joins"));
+    world.run_until(Millis(20_000), World::serves);
+    assert_ne!(world.primary(), 1, "the empty store");
+    assert_eq!(world.epoch(), Era(1).floor());
+}

@@ -1,0 +1,150 @@
+//! Disasters: the log goes back to an earlier state, and an old leader may live on beside it.
+
+use super::{Event, Place, World, elections::Voter};
+use std::{collections::BTreeSet, rc::Rc};
+use tenure_core::{
+    Command, Endpoint, Envelope, Era, Heartbeat, Member, NodeId, Note, Restore, ServerId, State,
+    controller::{Controller, Input, Output},
+};
+
+/// An old leader with a quorum of other old servers. Its log commits at once.
+#[derive(Clone)]
+pub struct Ghost {
+    server: u64,
+    controller: Controller,
+    state: State,
+    /// The nodes that talk to it.
+    pub reaches: BTreeSet<u64>,
+}
+
+impl World {
+    /// The present leader lives on apart, and reaches these nodes.
+    pub fn leave_ghost(&mut self, reaches: BTreeSet<u64>) {
+        let leader = self.leader().filter(|it| self.server(*it).settled);
+        self.ghost = leader.map(|server| Ghost {
+            server,
+            controller: self.server(server).controller.clone(),
+            state: self.state.clone(),
+            reaches,
+        });
+    }
+
+    /// An operator restores `state`, and two more servers join.
+    pub fn restore(&mut self, mut state: State) {
+        // The faults set the wall clock back, but no operator restores twice within a minute.
+        let last = self.state.settings().restored.unwrap_or_default();
+        self.wall_ahead += (last.0 + 60_000).saturating_sub(self.wall().0);
+        let restore = Restore {
+            actor: Note::default(),
+            stamp: self.wall(),
+            forgets_access: false,
+        };
+        let at = |port| Endpoint::new(&format!("s1:{port}")).expect("a valid value");
+        restore
+            .apply(&mut state, ServerId(1), at(1), at(2))
+            .expect("restored");
+        // The receipts that admitted a loss are gone.
+        self.checks.forgiven |= !self.is_strict();
+        self.count("restored");
+        self.note(&format!("RESTORED from entry {}", state.applied()));
+        let term = state.era().floor();
+        self.set_servers_back(state, term);
+    }
+
+    /// All servers start with `state` in `term`, as they do from snapshots of their disks.
+    pub fn set_servers_back(&mut self, state: State, term: u64) {
+        (self.state, self.term) = (state, term);
+        self.forget_proposals();
+        self.restart_ring();
+        for server in 1..=3 {
+            self.kill_server(server);
+            self.server_mut(server).voter = Voter::default();
+            self.server_mut(server).voter.term = term;
+            self.start_server(server);
+        }
+    }
+
+    /// Each agent that the log does not know says so, as the client's registrar does.
+    pub(super) fn return_nodes(&mut self) {
+        let leader = self.leader().filter(|_| self.state.era() > Era(0));
+        let Some(leader) = leader.filter(|it| self.has_quorum(*it)) else {
+            return;
+        };
+        for node in self.node_ids() {
+            let (member, known) = (self.member(node), self.state.nodes()[&NodeId(node)].clone());
+            let talks = self.runs(node) && self.net.talk(Place::Node(node), Place::Server(leader));
+            if talks
+                && self.node(node).agent.is_some()
+                && known.incarnation != member.incarnation
+                && self.dice.percent(30)
+            {
+                let name = known.name.clone();
+                let _ = self.commit(Command::ReturnNode { member, name });
+            }
+        }
+    }
+
+    pub(super) fn tick_ghost(&mut self) {
+        let Some(server) = self.ghost.as_ref().map(|it| it.server) else {
+            return;
+        };
+        self.tell_ghost(Input::Quorum(self.server_clock(server)));
+        (1..=3).for_each(|id| self.tell_ghost(Input::RelayAlive(ServerId(id))));
+        self.tell_ghost(Input::Tick);
+    }
+
+    pub(super) fn tell_ghost_of(&mut self, member: Member, beat: &Heartbeat) {
+        if let Some(ghost) = self
+            .ghost
+            .as_ref()
+            .filter(|it| it.reaches.contains(&member.node.0))
+        {
+            let (via, beat) = (ServerId(ghost.server), beat.clone());
+            self.tell_ghost(Input::Heartbeat { via, member, beat });
+        }
+    }
+
+    fn tell_ghost(&mut self, input: Input) {
+        let Some(mut ghost) = self.ghost.take() else {
+            return;
+        };
+        let (now, stamp, mut inputs) = (self.server_clock(ghost.server), self.wall(), vec![input]);
+        while let Some(input) = inputs.pop() {
+            let mut out = Vec::new();
+            ghost
+                .controller
+                .handle(now, stamp, &ghost.state, input, &mut out);
+            for output in out {
+                match output {
+                    Output::Grant { grant, .. } if ghost.reaches.contains(&grant.member.node.0) => {
+                        let (node, grant) = (grant.member.node.0, Rc::new(grant));
+                        self.hop(
+                            Place::Server(ghost.server),
+                            Place::Node(node),
+                            Event::Grant { node, grant },
+                        );
+                    }
+                    Output::Propose { proposal, command } => {
+                        self.note(&format!("the old leader commits {command:?}"));
+                        let envelope = Envelope {
+                            by: None,
+                            request: None,
+                            actor: Note::default(),
+                            stamp,
+                            command,
+                        };
+                        let outcome = Some(
+                            ghost
+                                .state
+                                .apply(ghost.state.applied().next(), &envelope)
+                                .outcome,
+                        );
+                        inputs.extend([Input::Outcome { proposal, outcome }, Input::Applied]);
+                    }
+                    Output::Grant { .. } | Output::Answer { .. } | Output::Note(_) => {}
+                }
+            }
+        }
+        self.ghost = Some(ghost);
+    }
+}

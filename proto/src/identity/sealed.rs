@@ -1,0 +1,52 @@
+//! Encrypts secrets with a passphrase: PBKDF2 with SHA-256 (RFC 8018) makes a key for AES-256-GCM.
+
+use std::io;
+use std::num::NonZeroU32;
+
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use aws_lc_rs::{pbkdf2, rand};
+
+use super::invalid;
+
+const SALT_BYTES: usize = 16;
+/// The number that OWASP recommends.
+const ROUNDS: NonZeroU32 = NonZeroU32::new(600_000).unwrap();
+
+/// Each salt gives a new key, and each key encrypts once. So a fixed nonce is safe.
+fn key(passphrase: &str, salt: &[u8]) -> io::Result<(LessSafeKey, Nonce)> {
+    let mut key = [0; 32];
+    pbkdf2::derive(
+        pbkdf2::PBKDF2_HMAC_SHA256,
+        ROUNDS,
+        salt,
+        passphrase.as_bytes(),
+        &mut key,
+    );
+    let key = UnboundKey::new(&AES_256_GCM, &key).map_err(io::Error::other)?;
+    Ok((LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12])))
+}
+
+/// Encrypts `secret`. This blocks the thread for about a tenth of a second.
+///
+/// # Errors
+/// The system has no random numbers.
+pub fn seal(secret: &[u8], passphrase: &str) -> io::Result<Vec<u8>> {
+    let (mut salt, mut bytes) = ([0; SALT_BYTES], secret.to_vec());
+    rand::fill(&mut salt).map_err(io::Error::other)?;
+    let (key, nonce) = key(passphrase, &salt)?;
+    key.seal_in_place_append_tag(nonce, Aad::empty(), &mut bytes)
+        .map_err(io::Error::other)?;
+    Ok([&salt[..], &bytes].concat())
+}
+
+/// Decrypts what [`seal`] has returned.
+///
+/// # Errors
+/// The passphrase is wrong, or the bytes are damaged.
+pub fn unseal(sealed: &[u8], passphrase: &str) -> io::Result<Vec<u8>> {
+    let wrong = || invalid("the passphrase is wrong");
+    let (salt, bytes) = sealed.split_at_checked(SALT_BYTES).ok_or_else(wrong)?;
+    let ((key, nonce), mut bytes) = (key(passphrase, salt)?, bytes.to_vec());
+    let secret = key.open_in_place(nonce, Aad::empty(), &mut bytes);
+    Ok(secret.map_err(|_| wrong())?.to_vec())
+}
