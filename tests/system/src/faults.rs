@@ -57,6 +57,8 @@ pub enum What {
     HandOver,
     /// An operator makes every server write a checkpoint.
     Checkpoint,
+    /// All servers are killed, and an operator restores an earlier state on the first. The others come back too.
+    Restore,
 }
 
 impl fmt::Display for Fault {
@@ -66,13 +68,21 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Draws the faults for a run with `hosts` hosts that lasts `over`.
-pub fn draw(chance: &mut Chance, hosts: usize, over: Duration) -> Vec<Fault> {
+/// In one of this many seeds, operators restore earlier states.
+const RESTORES: u64 = 4;
+
+/// Draws the faults for the run of `seed`, with `hosts` hosts, that lasts `over`.
+pub fn draw(chance: &mut Chance, seed: u64, hosts: usize, over: Duration) -> Vec<Fault> {
     let mut faults = Vec::new();
     let (shortest, longest) = [(100, 1_500), (300, 4_000), (1_000, 8_000)][chance.up_to(2)];
     let mut at = millis(chance, 1, 3_000);
     while at < over {
-        let what = what(chance, hosts);
+        let restores = seed.is_multiple_of(RESTORES) && chance.one_in(5);
+        let what = if restores {
+            What::Restore
+        } else {
+            what(chance, hosts)
+        };
         let lasts = if matches!(what, What::HandOver | What::Checkpoint) {
             Duration::ZERO
         } else if chance.one_in(8) {

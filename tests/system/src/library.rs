@@ -92,7 +92,7 @@ impl Told {
     ///
     /// # Errors
     /// A description of the missing or extra node.
-    pub fn judge(&self, nodes: &Records) -> Result<(), String> {
+    pub fn judge(&self, nodes: &Records, is_restored: bool) -> Result<(), String> {
         let inner = self.lock();
         let mut names = BTreeSet::new();
         for record in nodes.values() {
@@ -104,7 +104,7 @@ impl Told {
         }
         for (name, fate) in &inner.fates {
             match fate {
-                Fate::Made if !names.contains(name) => {
+                Fate::Made if !names.contains(name) && !is_restored => {
                     return Err(format!(
                         "node {name} was acknowledged as added, but is missing"
                     ));

@@ -63,6 +63,9 @@ pub struct Run<'a> {
     nodes: Rc<RefCell<Option<Records>>>,
     stores: Stores,
     going_on: Vec<GoingOn>,
+    /// The leader's state at each fault so far.
+    backups: Vec<tenure_core::State>,
+    wanted: servers::Wanted,
     /// Which hosts do not run.
     down: Vec<bool>,
     chance: Chance,
@@ -80,7 +83,7 @@ pub fn run(plan: &Plan) -> Result<Tally, Failure> {
     kernel::begin(plan.seed);
     let mut chance = Chance::new(plan.seed);
     let mut run = Run::new(plan, &mut chance)?;
-    let faults = faults::draw(&mut chance, run.links.len(), plan.length);
+    let faults = faults::draw(&mut chance, plan.seed, run.links.len(), plan.length);
     run.form()?;
     run.suffer(faults)?;
     run.heal()?;
@@ -119,6 +122,8 @@ impl<'a> Run<'a> {
             nodes: Rc::default(),
             stores: Stores::new(Site::new().into()),
             going_on: Vec::new(),
+            backups: Vec::new(),
+            wanted: Rc::default(),
             down: vec![false; hosts().len()],
             chance: Chance::new(chance.number()),
             tally: Tally::default(),
@@ -152,8 +157,13 @@ impl<'a> Run<'a> {
         let config = servers::config(server, &folder, keeping);
         let probe = Probe::default();
         self.probes.push(probe.clone());
+        let wanted = if server == 0 {
+            self.wanted.clone()
+        } else {
+            Rc::default()
+        };
         self.sim.host(host(server), move || {
-            servers::serve(config.clone(), probe.clone(), delay)
+            servers::serve(config.clone(), probe.clone(), delay, wanted.clone())
         });
     }
 
@@ -257,6 +267,19 @@ impl<'a> Run<'a> {
     fn heal(&mut self) -> Result<(), Failure> {
         self.let_go(true)?;
         self.say("all faults have ended");
+        self.until("restarted", HEAL_WITHIN, |run| {
+            run.probes[0]
+                .group()
+                .map(drop)
+                .ok_or_else(|| "the first server does not run".to_owned())
+        })?;
+        if self.was_restored() {
+            self.until("rid of the old servers", HEAL_WITHIN, |run| {
+                let old = run.probes[1..].iter().find_map(Probe::group);
+                old.map_or(Ok(()), |it| Err(format!("{it:?}")))
+            })?;
+            self.probes.truncate(1);
+        }
         self.until("in agreement on a leader", HEAL_WITHIN, |run| {
             servers::leader(&run.probes)
                 .map(drop)
@@ -308,8 +331,15 @@ impl<'a> Run<'a> {
             .borrow_mut()
             .take()
             .ok_or("the nodes were not listed")?;
-        self.told.judge(&nodes)?;
-        let [reads, writes, refused, unknown] = self.shared.judge()?;
+        // A restore takes acknowledged changes of the log back. It must take back no write of a store.
+        let is_restored = self.was_restored();
+        self.told.judge(&nodes, is_restored)?;
+        let [reads, writes, refused, unknown] = if is_restored {
+            [0; 4]
+        } else {
+            self.shared.judge()?
+        };
+        self.tally.restored = is_restored.into();
         self.tally.elections = self.elections.count();
         self.tally.simulated = self.sim.elapsed();
         self.tally.reads = reads;
@@ -324,6 +354,12 @@ impl<'a> Run<'a> {
         self.tally.unsure = unsure;
         (self.tally.trace, self.tally.bytes) = network::trace();
         Ok(self.tally)
+    }
+
+    fn was_restored(&self) -> bool {
+        self.probes[0]
+            .state()
+            .is_some_and(|it| it.settings().restored.is_some())
     }
 
     fn say(&self, what: &str) {

@@ -6,8 +6,10 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tenure_core::invariants;
-use tenure_server::{Config, Consensus, GroupStatus, Server, ServerRole};
+use tenure_core::{Note, State, invariants};
+use tenure_server::{
+    Backup, Config, Consensus, GroupStatus, KeySource, Label, Recovery, Server, ServerRole,
+};
 
 /// How many servers form a cluster.
 pub const SERVERS: usize = 3;
@@ -67,6 +69,11 @@ impl Probe {
         self.0.borrow().clone()
     }
 
+    /// A copy of the server's state, while it runs.
+    pub fn state(&self) -> Option<State> {
+        Some(self.consensus()?.reader().read(State::clone))
+    }
+
     /// The server does not run any more.
     pub fn clear(&self) {
         self.0.borrow_mut().take();
@@ -85,13 +92,48 @@ impl Probe {
     }
 }
 
-/// Runs a server. It is an error if the server exits by itself.
-pub async fn serve(config: Config, probe: Probe, after: Duration) -> turmoil::Result {
+/// The state that an operator restores at the first server's next start.
+pub type Wanted = Rc<RefCell<Option<State>>>;
+
+/// Runs a server. It is an error if the server exits by itself, unless a restore has replaced it.
+pub async fn serve(
+    config: Config,
+    probe: Probe,
+    after: Duration,
+    wanted: Wanted,
+) -> turmoil::Result {
     tokio::time::sleep(after).await;
+    if let Some(state) = wanted.take() {
+        let label = Label {
+            cluster: config.cluster().to_owned(),
+            server: 1,
+            current_at: None,
+            keys: Vec::new(),
+        };
+        match Recovery::plan(
+            config.clone(),
+            Backup { label, state },
+            &KeySource::default(),
+            Note::default(),
+        )
+        .await
+        {
+            Ok(recovery) => recovery.carry_out().await?,
+            Err(why) if why.to_string().contains("still has a quorum") => {}
+            Err(why) => return Err(why.into()),
+        }
+    }
     let running = Server::start(config).await?;
     *probe.0.borrow_mut() = Some(running.consensus().clone());
-    running.wait().await?;
-    Err("the server exited unexpectedly".into())
+    match running.wait().await {
+        Err(why) if why.contains("has replaced this server") => {
+            probe.clear();
+            drop(running);
+            Ok(())
+        }
+        Err(why) => Err(why.into()),
+        Ok(()) => Err("the server exited unexpectedly".into()),
+    }
 }
 
 /// The leader of each term.

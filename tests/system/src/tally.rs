@@ -35,6 +35,8 @@ pub struct Tally {
     pub promotions: u64,
     /// Writes to stores that were acknowledged.
     pub acked: u64,
+    /// Runs in which a state was restored.
+    pub restored: u64,
     /// Bytes sent.
     pub bytes: u64,
     /// A digest of all messages and their times. 0 for a sum of runs.
@@ -85,7 +87,7 @@ impl Tally {
         }
     }
 
-    fn counts_mut(&mut self) -> [&mut u64; 13] {
+    fn counts_mut(&mut self) -> [&mut u64; 14] {
         [
             &mut self.faults,
             &mut self.downs,
@@ -99,6 +101,7 @@ impl Tally {
             &mut self.unsure,
             &mut self.promotions,
             &mut self.acked,
+            &mut self.restored,
             &mut self.bytes,
         ]
     }
@@ -139,12 +142,13 @@ impl fmt::Display for Tally {
             f,
             "{:.0} s simulated, {faults} faults, {downs} servers taken down ({lossy} lost unsynced data), {elections} \
              elections, {reads} reads, {writes} writes, {refused} refused, {unknown} unknown, {} changes, {} unsure, \
-             {} promotions, {} writes to stores, {} kB sent",
+             {} promotions, {} writes to stores, {} restored, {} kB sent",
             self.simulated.as_secs_f64(),
             self.made,
             self.unsure,
             self.promotions,
             self.acked,
+            self.restored,
             self.bytes / 1_000,
         )?;
         match self.trace {

@@ -23,6 +23,18 @@ fn no_promise_is_broken_with_seeds_1_and_2() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn no_promise_is_broken_by_the_restores_of_seed_4() {
+    let output = simulation(&["--seed", "4", "--seconds", "12"]).output();
+    let output = output.expect("the program that was built for this test");
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.success() && said.contains("1 restored"),
+        "{said}"
+    );
+}
+
+#[test]
 fn seed_7_breaks_no_promise_and_repeats_exactly() {
     breaks_no_promise(&["--seed", "7", "--twice"]);
 }

@@ -34,6 +34,8 @@ impl Run<'_> {
         self.tally.faults += 1;
         let until = self.sim.elapsed() + fault.lasts;
         let leader = servers::leader(&self.probes);
+        self.backups
+            .extend(leader.and_then(|it| self.probes[it].state()));
         match fault.what {
             What::Killed(server) => self.take_down(&[server], None, until),
             What::PowerCut(server, treatment) => self.take_down(&[server], Some(treatment), until),
@@ -67,6 +69,14 @@ impl Run<'_> {
             What::CutOff(host, state) => self.cut(self.all_of(host, state), until),
             What::Cut(one, other, state) => self.cut(vec![(one, other, state)], until),
             What::Late(host, most) => self.cut(self.all_of(host, State::Slow(most)), until),
+            What::Restore if self.backups.is_empty() => Ok(()),
+            What::Restore => {
+                let backup = self.backups[self.chance.up_to(self.backups.len() - 1)].clone();
+                self.wanted.replace(Some(backup));
+                self.take_down(&[0], None, until)?;
+                let later = until + crate::faults::millis(&mut self.chance, 0, 3_000);
+                self.take_down(&Vec::from_iter(1..SERVERS), None, later)
+            }
             What::HandOver => self.operate(true),
             What::Checkpoint => self.operate(false),
         }
