@@ -36,6 +36,7 @@ macro_rules! scenarios {
                 scenarios::an_agent_that_is_back_within_its_grace_moves_nothing,
                 scenarios::a_primary_whose_agent_stays_away_is_replaced,
                 scenarios::without_servers_a_primary_serves_on_pledges,
+                scenarios::a_restore_from_before_a_move_disturbs_no_writer,
             }
         }
     };

@@ -65,54 +65,87 @@ impl Drop for Shell {
         let _gone = kill_process_group(Pid::from_child(&self.process), Signal::KILL);
         let _status = self.process.wait();
         if std::thread::panicking() {
-            println!("{}\n{}", self.read("screen"), self.read("tenure/agent.log"));
+            let all = ["screen", "tenure/agent.log", "tenure/server.log"];
+            println!("{}", all.map(|it| self.read(it)).join("\n"));
         }
     }
 }
 
-/// Pastes each part that begins with `# On`. `LINE` stands for the latest invite. Returns the screen of machine 1.
-async fn follow(page: &str, hosts: &[Host], network: &str) -> String {
-    let (page, began, mut lines) = (page.replace("10.0.0.", network), Instant::now(), 0);
-    // This thread must stay in the network of the bridge, or that network would vanish.
-    let open = || {
-        hosts
-            .iter()
-            .zip(1..)
-            .map(|(host, number)| Shell::on(host, number))
-            .collect()
-    };
-    let mut shells: Vec<Shell> = std::thread::scope(|it| it.spawn(open).join()).expect("shells");
-    for part in page.split("\n# On ").skip(1) {
-        let (place, commands) = part.split_once('\n').expect("commands");
-        let commands = commands.split("```").next().unwrap_or_default();
-        let screen = shells[0].read("screen");
-        let line = screen.lines().rfind(|it| it.starts_with("tenure1-"));
-        let machines = match place {
-            "each machine" => 0..3,
-            "machine 1" => 0..1,
-            "machines 2 and 3" => 1..3,
-            other => panic!("no machine is {other:?}"),
+/// Three machines, each with a shell.
+pub struct Site {
+    shells: Vec<Shell>,
+    network: String,
+}
+
+impl Site {
+    pub fn on(hosts: &[Host], network: &str) -> Self {
+        // This thread must stay in the network of the bridge, or that network would vanish.
+        let open = || {
+            hosts
+                .iter()
+                .zip(1..)
+                .map(|(host, number)| Shell::on(host, number))
+                .collect()
         };
-        lines += commands.trim().lines().count();
-        for shell in &mut shells[machines] {
-            shell
-                .paste(&commands.replace("LINE", line.unwrap_or_default()))
-                .await;
+        let shells = std::thread::scope(|it| it.spawn(open).join()).expect("shells");
+        Self {
+            shells,
+            network: network.to_owned(),
         }
     }
+
+    /// Pastes each part that begins with `# On`. `LINE` stands for the latest invite. Returns the number of lines.
+    pub async fn follow(&mut self, page: &str) -> usize {
+        let mut lines = 0;
+        for part in page.split("\n# On ").skip(1) {
+            let (place, commands) = part.split_once('\n').expect("commands");
+            let commands = commands.split("```").next().unwrap_or_default();
+            let machines = match place {
+                "each machine" => 1..=3,
+                "machine 1" => 1..=1,
+                "machines 2 and 3" => 2..=3,
+                other => panic!("no machine is {other:?}"),
+            };
+            lines += commands.trim().lines().count();
+            self.paste(machines, commands).await;
+        }
+        lines
+    }
+
+    pub async fn paste(&mut self, machines: impl IntoIterator<Item = usize>, commands: &str) {
+        let screen = self.read(1, "screen");
+        let line = screen.lines().rfind(|it| it.starts_with("tenure1-"));
+        let commands = commands
+            .replace("10.0.0.", &self.network)
+            .replace("LINE", line.unwrap_or_default());
+        for machine in machines {
+            self.shells[machine - 1].paste(&commands).await;
+        }
+    }
+
+    /// A file in the home of a machine.
+    pub fn read(&self, machine: usize, file: &str) -> String {
+        self.shells[machine - 1].read(file)
+    }
+}
+
+/// Follows a page that ends with a failover. Returns the screen of machine 1.
+async fn follow(page: &str, hosts: &[Host], network: &str) -> String {
+    let (mut site, began) = (Site::on(hosts, network), Instant::now());
+    let lines = site.follow(page).await;
     println!("{lines} lines in {:.1?}", began.elapsed());
-    shells[0]
-        .paste(
-            "until [ $(tenure status --json | grep -c '\"voter\": true') = 3 ]; do sleep 1; done",
-        )
-        .await;
-    let screen = shells[0].read("screen");
+    site.paste(
+        [1],
+        "until [ $(tenure status --json | grep -c '\"voter\": true') = 3 ]; do sleep 1; done",
+    )
+    .await;
+    let screen = site.read(1, "screen");
     says(&screen, "no write that replicas had confirmed was lost");
     screen
 }
 
 /// The pages have fixed ports. Two runs at once would collide without their own addresses.
-fn own_loopback() -> String {
+pub fn own_loopback() -> String {
     let [high, low] = testkit::ports::free_ports(1).expect("a unique number")[0].to_be_bytes();
     format!("127.{high}.{low}.")
 }

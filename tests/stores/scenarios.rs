@@ -1,6 +1,6 @@
 //! What Tenure promises for every store. Each scenario ends by reading back all acknowledged writes.
 
-use tenure_core::{Cause, Completeness, FenceProof, Millis, Phase};
+use tenure_core::{Cause, Completeness, Era, FenceProof, Millis, Phase};
 use testkit::failover::moment::Moment;
 use testkit::small_disk::SmallDisk;
 
@@ -184,4 +184,46 @@ pub async fn a_released_service_goes_on_without_tenure<S: Kind>(mut site: Site<S
     load.acknowledged(200).await;
     assert_eq!(load.lost_at(site.address(primary)).await, [].into());
     site.all_alike().await;
+}
+
+pub async fn a_restore_from_before_a_move_disturbs_no_writer<S: Kind>(mut site: Site<S>) {
+    let (file, mut bytes) = (site.folder.path().join("backup"), Vec::new());
+    let keep = |more: &[u8]| {
+        bytes.extend_from_slice(more);
+        Ok::<_, tenure_client::Error>(())
+    };
+    site.client
+        .admin()
+        .backup(None, keep)
+        .await
+        .expect("a backup");
+    std::fs::write(&file, bytes).expect("written");
+    site.whole().await;
+    let moved = site.switchover(Some(2)).await.expect("moved");
+    site.whole().await;
+    // A writer that follows the primary would pause while the servers name none.
+    let load = Load::<S>::at(site.address(2));
+    load.acknowledged(20).await;
+    let begun = Moment::now();
+    // The second restore meets agents that know its era already.
+    for era in [Era(1), Era(2)] {
+        site.servers.stop_all().await;
+        site.servers.restore(0, &file).await;
+        let adopted = async || {
+            let now = site.resolved().await?.assignment?;
+            (now.primary.is_some() && now.modified.era() == era).then_some(now.epoch)
+        };
+        assert_eq!(site.until("the roll call", adopted).await, moved);
+        load.outlasts(2).await;
+    }
+    assert_eq!(
+        (load.refused_since(begun), load.unknown_since(begun)),
+        (0, 0)
+    );
+    site.guarded().await;
+    site.kill(2);
+    let (primary, epoch) = site.serves_after(moved).await;
+    assert_eq!(epoch.0, Era(2).floor());
+    assert_eq!(load.lost_at(site.address(primary)).await, [].into());
+    site.stop().await;
 }

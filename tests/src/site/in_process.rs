@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use tenure_server::{Config, Running, Server};
+use tenure_server::{Backup, Config, KeySource, Recovery, Running, Server};
 
 use super::config;
 use crate::failover::network::Host;
@@ -37,6 +37,20 @@ impl Servers {
         let config = Config::parse(Path::new("server.toml"), &self.configs[at]);
         let server = Server::start(config.expect("a valid configuration")).await;
         self.running.insert(at, server.expect("the server starts"));
+    }
+
+    /// Restores a stopped server from a backup, and starts it.
+    pub async fn restore(&mut self, at: usize, file: &Path) {
+        let config = Config::parse(Path::new("server.toml"), &self.configs[at])
+            .expect("a valid configuration");
+        let (backup, keys) = (Backup::read(file).expect("a backup"), KeySource::default());
+        let recovery = Recovery::plan(config, backup, &keys, tenure_core::Note::default()).await;
+        recovery
+            .expect("a plan")
+            .carry_out()
+            .await
+            .expect("restored");
+        self.start(at).await;
     }
 
     /// Starts all servers. None may be running.
