@@ -1,6 +1,7 @@
 //! Secure clusters of real processes: authentication, authorization, and the reach of stolen keys.
 #![allow(clippy::print_stdout, reason = "figures are read in the tests' output")]
 
+mod crowds;
 mod disasters;
 mod joining;
 mod machines;

@@ -129,7 +129,13 @@ impl Acceptor {
         if connection.first_byte().await.ok()? != TLS {
             return Some(Box::new(connection));
         }
-        *turn = Some(turns.acquire_owned().await.ok()?);
+        // A caller that has given up must take no turn. Its handshake would fail, and the penalty would make the next
+        // callers give up too. The port would then stay closed to their address for good.
+        *turn = tokio::select! {
+            biased;
+            () = connection.closed() => return None,
+            turn = turns.acquire_owned() => Some(turn.ok()?),
+        };
         // The box keeps the task of a silent connection small.
         let (wire, presented) = Box::pin(self.credentials.accept(Box::new(connection)))
             .await

@@ -19,13 +19,15 @@ use super::{Remote, Wire};
 const STRANGER_LASTS: Duration = Duration::from_secs(10);
 /// The most bytes that a port reads from a stranger. A join needs a few hundred.
 const STRANGER_BYTES: usize = 32 << 10;
+/// The first message of a TLS client fits into this many bytes.
+const AHEAD_BYTES: usize = 4 << 10;
 
 /// An accepted connection.
 pub struct Connection {
     wire: Box<dyn Wire>,
     address: Option<IpAddr>,
-    /// A byte that was read ahead.
-    first: Option<u8>,
+    /// Bytes that were read ahead.
+    ahead: Vec<u8>,
     /// None at a port without identities.
     guard: Option<Guard>,
 }
@@ -66,7 +68,7 @@ impl Connection {
         Self {
             wire,
             address,
-            first: None,
+            ahead: Vec::new(),
             guard,
         }
     }
@@ -86,8 +88,18 @@ impl Connection {
     /// Waits for the first byte. The next read gets it again.
     pub(super) async fn first_byte(&mut self) -> io::Result<u8> {
         let byte = self.wire.read_u8().await?;
-        self.first = Some(byte);
+        self.ahead.push(byte);
         Ok(byte)
+    }
+
+    /// Waits until the other end has closed the connection. The next reads get what it has sent. May be cancelled.
+    pub(super) async fn closed(&mut self) {
+        while self.ahead.len() < AHEAD_BYTES {
+            if !matches!(self.wire.read_buf(&mut self.ahead).await, Ok(1..)) {
+                return;
+            }
+        }
+        std::future::pending().await
     }
 
     /// The underlying stream, or an error once the connection is cut or a stranger's time is up.
@@ -118,8 +130,10 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if let Some(byte) = self.first.take_if(|_| into.remaining() > 0) {
-            into.put_slice(&[byte]);
+        if !self.ahead.is_empty() {
+            let count = self.ahead.len().min(into.remaining());
+            into.put_slice(&self.ahead[..count]);
+            self.ahead = self.ahead.split_off(count);
             return Poll::Ready(Ok(()));
         }
         let before = into.filled().len();
