@@ -39,22 +39,22 @@ impl Gate {
     /// A missing program, before anything is built. Or the first stage that failed, with the command to repeat it.
     pub fn run(&self) -> Result<(), Failure> {
         let lacks = self.check_machine()?;
-        let selected = match &self.name {
-            Some(name) => nextest("all").arg(format!("--filterset=test({name})")),
+        let (tests, mut filter) = match &self.name {
+            Some(name) => (nextest("all"), format!("test({name})")),
             None => {
                 self.before_the_ignored_tests()?;
-                nextest("only")
+                (nextest("only"), "all()".to_owned())
             }
         };
         timed("build", || build().stage("build"))?;
-        let mut tests = selected.arg("--").arg("--exact");
         let named = |test: &str| self.name.as_ref().is_none_or(|name| test.contains(name));
         for (test, reason) in ignored()?.into_iter().filter(|(test, _)| named(test)) {
             if !runs(&reason, &lacks, self.nightly) {
                 println!("SKIPPED {test} ({reason})");
-                tests = tests.arg("--skip").arg(test);
+                filter += &format!(" - test(={test})");
             }
         }
+        let tests = tests.arg(format!("--filterset={filter}"));
         // Without this variable, each test's process asks cargo for the programs.
         let passed = tests.env("TENURE_BUILT", "1").run("tests");
         let repeat = "cargo xtask test NAME".to_owned();
