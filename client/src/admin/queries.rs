@@ -147,7 +147,8 @@ impl Admin {
     ) -> Result<(), E> {
         let within = self.shared.options.change_deadline;
         let mut plan = read_plan(&self.shared, Consistency::Linearizable);
-        plan.attempt = within;
+        // The server first writes a checkpoint.
+        (plan.attempt, plan.deadline) = (within, self.shared.until(within));
         let passphrase = passphrase.unwrap_or_default().to_owned();
         let mut chunks = call::ask(&self.shared, &plan, v1::BackupRequest { passphrase }).await?;
         let ended = |why: &str| Error::unreadable(format!("the backup has ended early: {why}"));
