@@ -61,6 +61,19 @@ impl Era {
     }
 }
 
+impl State {
+    /// The epoch of a service's next primary. The nodes of a stateless service may keep no file. So after a restore none
+    /// may be left to tell of the epochs that a resource has seen, and even a first primary begins above the earlier eras.
+    pub(crate) fn epoch_after(&self, now: &Assignment) -> Epoch {
+        let (era, service) = (self.era(), self.services().get(&now.service));
+        let next = era.epoch_after(now.epoch);
+        match service.map(|it| it.policy) {
+            Some(crate::Policy::Primary(it)) if it.stateless => next.max(Epoch(era.floor())),
+            _ => next,
+        }
+    }
+}
+
 impl Revision {
     /// The era in which this revision was made.
     #[must_use]

@@ -72,7 +72,7 @@ impl fmt::Display for Health {
 }
 
 /// The position of an instance in its history of writes. Offsets compare only within one history.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Position {
     /// The history that the offset belongs to, such as a replication id.
@@ -110,6 +110,12 @@ impl Report {
     pub const DESTROYED: &str = "destroyed";
     /// The attribute with the `HOST:PORT` that clients get in place of the instance's endpoint, while it is primary.
     pub const PUBLISHED: &str = "published";
+    /// The attribute by which an instance says that it has stopped, and never serves again in this incarnation.
+    pub const ENDED: &str = "ended";
+    /// The attribute of a stateless instance whose program has ended its role on purpose. No operator has to check that.
+    pub const RESIGNED: &str = "resigned";
+    /// The attribute of an instance that only its own agent can stop. It may serve on after its lease has ended.
+    pub const NEEDS_AGENT: &str = "needs_agent";
 }
 
 /// One service on one node.

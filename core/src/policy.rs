@@ -84,6 +84,14 @@ pub struct PrimaryPolicy {
     /// The longest outage that the loss of the primary's node should cause; up to a minute. The leader
     /// shortens leases to meet it, as far as that is safe. 0 means no objective.
     #[n(4)] pub outage_ms: Millis,
+    /// Whether the instances have no data. Then any of them may take over, and the leader picks the first primary.
+    /// It cannot change.
+    #[cbor(skip_if = "crate::receipt::is_false")]
+    #[n(5)] pub stateless: bool,
+    /// Whether the primary stops when no leader renews its lease. It asks for no pledges. So an expired lease is always
+    /// a proof that it has stopped. It cannot change.
+    #[cbor(skip_if = "crate::receipt::is_false")]
+    #[n(6)] pub needs_quorum: bool,
 }
 
 impl Default for PrimaryPolicy {
@@ -94,6 +102,21 @@ impl Default for PrimaryPolicy {
             write_acks: 1,
             anti_flap_ms: Millis(60_000),
             outage_ms: Millis(0),
+            stateless: false,
+            needs_quorum: false,
+        }
+    }
+}
+
+impl PrimaryPolicy {
+    /// The defaults of a service without data. Its failovers lose nothing, so none has to wait for an operator.
+    #[must_use]
+    pub fn stateless() -> Self {
+        Self {
+            stateless: true,
+            write_acks: 0,
+            anti_flap_ms: Millis(0),
+            ..Self::default()
         }
     }
 }
@@ -180,6 +203,8 @@ pub enum PolicyError {
     #[n(2)] ShortLease { #[n(0)] setting: String, #[n(1)] value: Millis, #[n(2)] least: Millis },
     /// A grace period is shorter than the fast lease.
     #[n(3)] ShortGrace { #[n(0)] setting: String, #[n(1)] value: Millis, #[n(2)] least: Millis },
+    /// The setting is about data, and the service has none.
+    #[n(4)] NeedsData { #[n(0)] setting: String },
 }
 
 impl std::error::Error for PolicyError {}
@@ -241,6 +266,16 @@ impl Policy {
                 within("replicas", p.replicas.into(), 0, 64)?;
                 within("anti_flap_ms", p.anti_flap_ms.0, 0, 86_400_000)?;
                 within("outage_ms", p.outage_ms.0, 0, 60_000)?;
+                let about_data = [
+                    ("write_acks", p.write_acks > 0),
+                    ("loss", p.loss != LossPolicy::Never),
+                ];
+                if let Some((setting, _)) =
+                    about_data.iter().find(|(_, is_set)| *is_set && p.stateless)
+                {
+                    let setting = (*setting).to_owned();
+                    return Err(PolicyError::NeedsData { setting });
+                }
                 at_most("write_acks", p.write_acks, "replicas", p.replicas)
             }
             Self::Peers(p) => within("healthy_min", p.healthy_min.into(), 0, 10_000),

@@ -119,6 +119,8 @@ pub enum Completeness {
     },
     /// Nothing is proven.
     #[n(4)] Unknown,
+    /// The service has no data.
+    #[n(5)] Stateless,
 }
 
 impl Completeness {
@@ -126,7 +128,7 @@ impl Completeness {
     #[must_use]
     pub fn is_lossless(&self) -> bool {
         match self {
-            Self::First | Self::Equal | Self::Proven { .. } => true,
+            Self::First | Self::Equal | Self::Proven { .. } | Self::Stateless => true,
             Self::Bounded { .. } | Self::Unknown => false,
         }
     }
@@ -243,13 +245,22 @@ pub struct Receipt {
     #[n(8)] pub amended: bool,
 }
 
-/// A receipt that was never amended keeps the bytes that it had before that field existed.
+/// A record whose flag is not set keeps the bytes that it had before that field existed.
 #[expect(
     clippy::trivially_copy_pass_by_ref,
     reason = "the derive passes a reference"
 )]
-fn is_false(flag: &bool) -> bool {
+pub(crate) fn is_false(flag: &bool) -> bool {
     !flag
+}
+
+impl Account {
+    /// Whether a program has handed its role over. Such a receipt needs no acknowledgement.
+    pub(crate) fn is_resignation(&self) -> bool {
+        self.evidence
+            .iter()
+            .any(|it| matches!(it, crate::decision::Evidence::Resigned { .. }))
+    }
 }
 
 impl Receipt {

@@ -221,7 +221,8 @@ pub struct Directive {
     pub service: ServiceName,
     /// The epoch of this decision. An agent ignores a directive with an earlier epoch than it has seen.
     pub epoch: Epoch,
-    /// The primary of this epoch, as the log names it. The instance pledges to no other member.
+    /// The primary of this epoch, as the log names it. The instance pledges to no other member. With None it neither
+    /// gives pledges nor asks for any.
     pub leaseholder: Option<Member>,
     /// The assignment, if the service has one.
     pub roster: Option<Roster>,

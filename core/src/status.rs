@@ -454,7 +454,9 @@ impl State {
 
     /// The latest failover of a service and each return with lost writes, unless an operator has acknowledged them.
     pub(crate) fn unacknowledged(&self, service: &ServiceName) -> impl Iterator<Item = Finding> {
-        let mut all = self.receipts(service);
+        let mut all = self
+            .receipts(service)
+            .filter(|it| !it.account.is_resignation());
         let latest = all
             .rfind(|it| it.account.cause.is_failover() || !it.account.completeness.is_lossless());
         let moved = latest

@@ -61,6 +61,7 @@ export const loss = (it) => (!it.completeness.lossless ? 'Writes may be lost' : 
 
 const covered = ({ completeness, from, to }) => ({
   first: 'Nothing was written before.',
+  stateless: 'The service has no data.',
   equal: `${to} had every write of ${from} when it took over.`,
   proven: `${to} has every write that replicas had confirmed. The positions of ${completeness.heard?.join(', ')} prove it.`,
   bounded: `${to} was ${number(completeness.lacks)} bytes or transactions behind the last report of ${from}.`,

@@ -122,7 +122,7 @@ impl Instance {
         self.roster.clone_from(&directive.roster);
         match &directive.wanted {
             Wanted::Primary { members, .. } => {
-                self.lease.pledgers = self.whom_to_ask(members);
+                self.lease.pledgers = directive.leaseholder.and(self.whom_to_ask(members));
                 self.allow(allowed);
             }
             Wanted::Replica { .. } => {

@@ -97,8 +97,10 @@ fn promote(
             .values(to.incarnation.0, node.incarnation.0));
     }
     let candidate = instance(change, name, node.id)?;
-    // A restarted primary goes on in a new epoch, whose receipt records the loss.
-    let goes_on = account.fence == FenceProof::Exited && !account.completeness.is_lossless();
+    // A restarted primary goes on in a new epoch, whose receipt records the loss. A stateless one gets a new token.
+    let needs_epoch =
+        !account.completeness.is_lossless() || account.completeness == Completeness::Stateless;
+    let goes_on = account.fence == FenceProof::Exited && needs_epoch;
     if now.primary != Some(to) {
         may_be_primary(change, &node, &candidate)?;
     } else if !goes_on {
@@ -111,7 +113,7 @@ fn promote(
     check_complete(change, &now, to.node, account)?;
     check_size(account)?;
     check_members(change, name, to.node, followers)?;
-    let epoch = change.state.era().epoch_after(now.epoch);
+    let epoch = change.state.epoch_after(&now);
     let lossless = account.completeness.is_lossless();
     let next = Assignment {
         service: name.clone(),
@@ -132,7 +134,7 @@ fn promote(
         to,
         account: account.clone(),
         stamp,
-        acknowledged: false,
+        acknowledged: account.is_resignation(),
         returned: None,
         amended: false,
     })));
@@ -179,6 +181,7 @@ fn check_complete(
             heard.contains(&to) && now.proves_complete(heard, policy.write_acks),
             Detail::Surveyed(heard.len() as u64),
         ),
+        Completeness::Stateless => (policy.stateless, Detail::Surveyed(0)),
         Completeness::Bounded { lacks } => return allow(policy.loss, Some(*lacks), now, to),
         Completeness::Unknown => return allow(policy.loss, None, now, to),
     };

@@ -109,7 +109,7 @@ fn update(
 }
 
 /// Promise 11: an agent acts on the store at its endpoint. Two agents at one store would fence it, or make it follow
-/// itself. Two holders at one endpoint would count one copy twice. Agents only watch peers, so those may share one.
+/// itself. Two holders at one endpoint would count one copy twice. Peers and stateless instances may share one.
 fn check_endpoint(
     state: &State,
     name: &ServiceName,
@@ -117,8 +117,12 @@ fn check_endpoint(
     endpoint: &Endpoint,
 ) -> Result<(), Reject> {
     let kind = |service: &ServiceName| state.services().get(service).map(|it| it.kind());
+    let has_data = |service: &ServiceName| {
+        let policy = state.services().get(service).map(|it| it.policy);
+        matches!(policy, Some(crate::Policy::Primary(it)) if !it.stateless)
+    };
     let clashes = |(service, _): &&(ServiceName, NodeId)| match kind(name) {
-        Some(Kind::Primary) => kind(service) == Some(Kind::Primary),
+        Some(Kind::Primary) => has_data(name) && has_data(service),
         Some(Kind::Copies) => service == name,
         Some(Kind::Peers) | None => false,
     };

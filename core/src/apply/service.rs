@@ -2,9 +2,9 @@
 
 use super::{Verdict, copies, known_service, unchanged, within_limit};
 use crate::{
-    Assignment, Command, Detail, Key, Kind, LossPolicy, NodeId, Policy, Record, Reject, RejectCode,
-    Revision, Role, Scope, Service, ServiceName, Subject, change::Change, limits::SERVICES_MAX,
-    status::count,
+    Assignment, Command, Detail, Health, Key, Kind, LossPolicy, NodeId, Policy, Record, Reject,
+    RejectCode, Revision, Role, Scope, Service, ServiceName, State, Subject, change::Change,
+    limits::SERVICES_MAX, status::count,
 };
 use std::sync::Arc;
 
@@ -70,6 +70,11 @@ fn update(
             }),
         );
     }
+    if let Some(key) = changed_though_fixed(&now.policy, &policy) {
+        return Err(
+            Reject::new(RejectCode::KindIsFixed, name).detail(Detail::Fixed(key.to_owned()))
+        );
+    }
     check(name, &policy)?;
     if policy != now.policy {
         check_acks(change, name, &now.policy, &policy)?;
@@ -84,6 +89,16 @@ fn update(
         change.put(Record::Service(Arc::new(next)));
     }
     Ok(None)
+}
+
+/// Promises 1 and 3: a primary that is cut off would not hear of such a change. The leader would then replace it while it
+/// lives on pledges, or without regard to its data.
+fn changed_though_fixed(now: &Policy, next: &Policy) -> Option<&'static str> {
+    let (Policy::Primary(now), Policy::Primary(next)) = (now, next) else {
+        return None;
+    };
+    let stateless = (now.stateless != next.stateless).then_some("stateless");
+    stateless.or((now.needs_quorum != next.needs_quorum).then_some("needs_quorum"))
 }
 
 /// Rejects a policy whose writes need more replicas than before, and more than follow a primary that serves.
@@ -153,6 +168,7 @@ fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> Ve
         return Err(Reject::new(RejectCode::ServiceHasInstances, name)
             .detail(Detail::Replicas(others as u64)));
     }
+    check_stopped(change.state, &now)?;
     change.delete(&Key::Rebalance(name.clone()));
     if let Some(node) = primary {
         change.delete(&Key::Instance(name.clone(), node));
@@ -172,6 +188,28 @@ fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> Ve
     change.delete(&Key::Pause(Scope::Service(name.clone())));
     change.delete(&Key::Service(name.clone()));
     Ok(None)
+}
+
+/// Promise 1: a later stateless service of this name begins by itself, and knows of no primary to fence.
+fn check_stopped(state: &State, service: &Service) -> Result<(), Reject> {
+    let is_stateless = matches!(service.policy, Policy::Primary(it) if it.stateless);
+    let primary = state.assignment(&service.name).and_then(|it| it.primary);
+    let Some(primary) = primary.filter(|_| is_stateless) else {
+        return Ok(());
+    };
+    let has_stopped = state
+        .instance(&service.name, primary.node)
+        .is_some_and(|it| {
+            it.reported_in >= primary.incarnation
+                && it.report.health == Health::Failing
+                && it.report.role.is_none()
+        });
+    match has_stopped {
+        true => Ok(()),
+        false => {
+            Err(Reject::new(RejectCode::ServiceHasInstances, &service.name).detail(Detail::MayRun))
+        }
+    }
 }
 
 fn check(name: &ServiceName, policy: &Policy) -> Result<(), Reject> {

@@ -43,6 +43,8 @@ pub enum Evidence {
     #[n(12)] Answers { #[n(0)] replicas: Vec<NodeName> },
     /// The new primary has every write that the old one took, except perhaps those of its last `within`.
     #[n(13)] Covered { #[n(0)] node: NodeName, #[n(1)] within: Millis },
+    /// The program has ended its role on purpose.
+    #[n(14)] Resigned { #[n(0)] node: NodeName },
 }
 
 impl From<Unknown> for Evidence {

@@ -66,6 +66,8 @@ pub enum Hold {
     AgentSilent { node: NodeName, silent: Millis, replicas: Vec<NodeName>, grace: Millis },
     /// The lease has expired, but the primary may still have pledges from all members.
     MayLiveOnPledges { service: ServiceName, node: NodeName },
+    /// Only the primary's agent can stop it, and has not confirmed that. It answers these replicas, or none could tell.
+    NotStopped { service: ServiceName, node: NodeName, replicas: Vec<NodeName> },
     /// No candidate is proven to hold every acknowledged write. A `storm` demands that proof under every
     /// policy.
     NotProven { service: ServiceName, gap: Gap, loss: LossPolicy, storm: bool },
@@ -153,7 +155,7 @@ impl Hold {
             | Self::LeaseMayRun { .. }
             | Self::NoOtherAgent { .. } => HoldCode::Watching,
             Self::StillLinked { .. } | Self::AgentSilent { .. } => HoldCode::AgentGrace,
-            Self::MayLiveOnPledges { .. } => HoldCode::NotFenced,
+            Self::MayLiveOnPledges { .. } | Self::NotStopped { .. } => HoldCode::NotFenced,
             Self::NotProven { .. } => HoldCode::NotProven,
             Self::NoCandidate { .. } | Self::NoOtherInstance { .. } => HoldCode::NoCandidate,
             Self::NoSuchNode { .. }

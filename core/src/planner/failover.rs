@@ -93,6 +93,7 @@ pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Hold
     let proven = answered.iter().filter(fit).find(complete);
     let chosen = proven.unwrap_or(first);
     let completeness = match proven {
+        _ if input.policy.stateless => Completeness::Stateless,
         Some(_) => Completeness::Proven { heard },
         None => lossy(input, chosen, history.as_ref(), &answered, &heard)?,
     };
@@ -270,7 +271,7 @@ fn considered(
     let all = answered.iter().copied().chain(silent);
     let row = |it: &Candidate| Considered {
         node: it.node,
-        position: it.position.clone(),
+        position: it.position.clone().filter(|_| !input.policy.stateless),
         passed_over: (it.node != chosen.node).then(|| why(it)),
     };
     all.take(CONSIDERED_MAX).map(row).collect()

@@ -81,6 +81,10 @@ pub enum Detail {
     #[n(32)] EndpointOf { #[n(0)] endpoint: Endpoint, #[n(1)] owner: Subject },
     /// A write would need more replicas than follow the primary.
     #[n(33)] AcksNeeded { #[n(0)] need: u32, #[n(1)] have: u32 },
+    /// This key of a policy keeps the value with which its service was added.
+    #[n(34)] Fixed(#[n(0)] String),
+    /// The primary of a stateless service has not reported that it has stopped.
+    #[n(35)] MayRun,
 }
 
 impl Detail {

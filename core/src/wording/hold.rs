@@ -136,6 +136,19 @@ impl Display for Why<'_> {
                  in-sync member has answered that it pledges nothing; if {node} is off, use \
                  `tenure failover {service} --fenced`"
             ),
+            Hold::NotStopped {
+                service,
+                node,
+                replicas,
+            } => write!(
+                f,
+                "the agent of {node} has not stopped its instance, which {}; bring that agent back, or stop the \
+                 instance yourself and use `tenure failover {service} --fenced`",
+                match replicas.as_slice() {
+                    [] => "may still run".to_owned(),
+                    all => format!("still answers {}", join(all, ", ")),
+                }
+            ),
             Hold::NotProven {
                 service, gap, loss, ..
             } => write!(f, "{gap}; {}", advice(service, gap, *loss)),

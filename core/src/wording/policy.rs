@@ -18,6 +18,9 @@ impl fmt::Display for PolicyError {
                 other,
                 most,
             } => write!(f, "{setting} ({value}) must be at most {other} ({most})"),
+            Self::NeedsData { setting } => {
+                write!(f, "a stateless service has no data: leave {setting} out")
+            }
             Self::ShortLease {
                 setting,
                 value,

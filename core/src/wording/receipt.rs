@@ -30,6 +30,7 @@ impl Display for Evidence {
             Self::Exited { service, node } => {
                 write!(f, "{service}: the agent of {node} saw its process exit")
             }
+            Self::Resigned { node } => write!(f, "the program on {node} has given up the role"),
             Self::Restarted { service, node } => write!(
                 f,
                 "{service}: the agent of {node} says that its process was restarted"
@@ -106,7 +107,7 @@ impl Receipt {
             }
             _ if matches!(
                 account.completeness,
-                Completeness::First | Completeness::Equal
+                Completeness::First | Completeness::Equal | Completeness::Stateless
             ) =>
             {
                 return None;
@@ -187,6 +188,7 @@ impl Display for Completeness {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::First => write!(f, "nothing was written before"),
+            Self::Stateless => write!(f, "the service has no data"),
             Self::Equal => write!(f, "nothing lost: equal to the paused primary"),
             Self::Proven { .. } => write!(f, "no write that replicas had confirmed was lost"),
             Self::Bounded { lacks } => write!(

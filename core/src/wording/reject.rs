@@ -131,6 +131,11 @@ impl fmt::Display for Detail {
             Self::PinReason(reason) => reason.fmt(f),
             Self::Paused { since, reason } => write!(f, "since revision {since}: {reason}"),
             Self::Kind(kind) => write!(f, "it is of kind {kind}"),
+            Self::MayRun => write!(
+                f,
+                "its primary may still run; stop it first, or replace a dead one with `tenure failover --fenced`"
+            ),
+            Self::Fixed(key) => write!(f, "{key} is fixed; remove the service and add it again"),
             Self::KindChange { from, to } => {
                 write!(f, "it is of kind {from}; remove it and add it as {to}")
             }

@@ -52,6 +52,8 @@ pub struct Store {
     pub shown: u64,
     /// Whether this is a peer, which has no data.
     pub is_peer: bool,
+    /// Whether this is a program that holds a role. It has no position, and a fence ends its run.
+    pub is_stateless: bool,
     pub health: Health,
     pub attributes: Attributes,
     /// The agent's last observation, while the store refuses the agent's login.
@@ -84,6 +86,7 @@ impl Store {
             pending: VecDeque::new(),
             shown: 0,
             is_peer: false,
+            is_stateless: false,
             health: Health::Healthy,
             attributes: Attributes::default(),
             unseen: None,
@@ -142,7 +145,7 @@ impl Store {
             seen.role = Observed::Peer;
             return seen;
         }
-        seen.position = Some(self.position());
+        seen.position = (!self.is_stateless).then(|| self.position());
         seen.role = if self.writable && self.fenced {
             Observed::Fenced
         } else if self.writable {
@@ -232,7 +235,7 @@ impl Store {
         if matches!(what, Action::Promote { .. }) && self.shown != self.run {
             return Some(Err("another process than was shown".to_owned()));
         }
-        let at = Some(self.position());
+        let at = (!self.is_stateless).then(|| self.position());
         Some(Ok(match what {
             Action::Promote {
                 epoch,
@@ -244,6 +247,7 @@ impl Store {
                 ActionResult::Done
             }
             Action::Fence { orderly } => {
+                self.run += u64::from(self.is_stateless && self.writable && !self.fenced);
                 self.fenced = true;
                 if !orderly {
                     self.permits = Some(Vec::new());

@@ -95,6 +95,7 @@ impl TryFrom<v1::Completeness> for Completeness {
         Ok(match wire.kind.ok_or_else(field::no_kind)? {
             Kind::First(_) => Self::First,
             Kind::Equal(_) => Self::Equal,
+            Kind::Stateless(_) => Self::Stateless,
             Kind::Proven(heard) => Self::Proven {
                 heard: nodes("proven.nodes", heard.nodes)?,
             },
@@ -110,6 +111,7 @@ impl From<&Completeness> for v1::Completeness {
         let kind = match completeness {
             Completeness::First => Kind::First(true),
             Completeness::Equal => Kind::Equal(true),
+            Completeness::Stateless => Kind::Stateless(true),
             Completeness::Proven { heard } => Kind::Proven(Heard {
                 nodes: nodes_to_wire(heard),
             }),

@@ -55,6 +55,8 @@ impl TryFrom<v1::PrimaryPolicy> for PrimaryPolicy {
             write_acks: wire.write_acks,
             anti_flap_ms: Millis(wire.anti_flap_ms),
             outage_ms: Millis(wire.outage_ms),
+            stateless: wire.stateless,
+            needs_quorum: wire.needs_quorum,
         })
     }
 }
@@ -101,6 +103,8 @@ impl From<&PrimaryPolicy> for v1::PrimaryPolicy {
             write_acks: policy.write_acks,
             anti_flap_ms: policy.anti_flap_ms.0,
             outage_ms: policy.outage_ms.0,
+            stateless: policy.stateless,
+            needs_quorum: policy.needs_quorum,
         }
     }
 }

@@ -61,6 +61,12 @@ pub struct PrimaryPolicy {
     /// The longest outage that the loss of the primary's node should cause. 0 means no objective.
     #[prost(uint64, tag = "6")]
     pub outage_ms: u64,
+    /// The instances have no data. It cannot change.
+    #[prost(bool, tag = "7")]
+    pub stateless: bool,
+    /// The primary asks for no pledges, and stops when no leader renews its lease. It cannot change.
+    #[prost(bool, tag = "8")]
+    pub needs_quorum: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeersPolicy {
@@ -334,7 +340,7 @@ pub mod fence_proof {
 /// The proof of how complete the new primary's data is.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Completeness {
-    #[prost(oneof = "completeness::Kind", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "completeness::Kind", tags = "1, 2, 3, 4, 5, 6")]
     pub kind: ::core::option::Option<completeness::Kind>,
 }
 /// Nested message and enum types in `Completeness`.
@@ -357,6 +363,9 @@ pub mod completeness {
         Bounded(u64),
         #[prost(bool, tag = "5")]
         Unknown(bool),
+        /// The service has no data.
+        #[prost(bool, tag = "6")]
+        Stateless(bool),
     }
 }
 /// The record of a change of primary, with the evidence for it.

@@ -64,6 +64,7 @@ fn policy() -> impl Strategy<Value = Policy> {
                 write_acks,
                 anti_flap_ms: Millis(flap),
                 outage_ms: Millis(350),
+                ..PrimaryPolicy::default()
             })
         },
     );

@@ -84,6 +84,7 @@ fn completeness() -> impl Strategy<Value = Completeness> {
     prop_oneof![
         Just(Completeness::First),
         Just(Completeness::Equal),
+        Just(Completeness::Stateless),
         btree_set(node(), 0..20).prop_map(|heard| Completeness::Proven { heard }),
         any::<u64>().prop_map(|lacks| Completeness::Bounded { lacks }),
         Just(Completeness::Unknown),

@@ -56,6 +56,7 @@ pub fn policies() -> [Policy; 5] {
             write_acks: 1,
             anti_flap_ms: Millis(60_000),
             outage_ms: Millis(350),
+            ..PrimaryPolicy::default()
         })
     };
     [

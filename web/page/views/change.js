@@ -8,9 +8,10 @@ import * as say from '../words.js';
 function Timeline({ receipt }) {
   const { timeline, from, to, epoch } = receipt;
   const isPlanned = receipt.completeness.proof === 'equal';
+  const isAskedToStop = !isPlanned && from && !say.isFailover(receipt);
   const steps = [
-    isPlanned ? [0, 'Writes paused', `${from} held new writes back.`]
-      : from ? [0, 'Last sign of life', `The leader last knew ${from} to be alive.`] : [0, 'Requested', 'An operator named the first primary.'],
+    isAskedToStop ? [0, 'Asked to stop', `The leader told ${from} to stop.`] : isPlanned ? [0, 'Writes paused', `${from} held new writes back.`]
+      : from ? [0, 'Last sign of life', `The leader last knew ${from} to be alive.`] : [0, 'Requested', 'The service got its first primary.'],
     [timeline.detected_ms, 'Detected', `${say.cause(receipt)}.`],
     [timeline.fenced_ms, 'Fenced', say.fence(receipt)],
     [timeline.surveyed_ms, 'Surveyed', isPlanned ? `${to} had caught up.` : 'The candidates reported their positions.'],

@@ -112,7 +112,8 @@ impl Cluster {
         let known = self.members.member(node.member());
         // After the join, the leader treats every process of the old incarnation as stopped. So the old lease must
         // have expired.
-        let is_over = self.lease.is_overdue(ctx, node.id, known);
+        let is_over =
+            self.lease.is_overdue(ctx, node.id, known) || known.is_some_and(|it| it.has_ended());
         let why = match known {
             _ if is_over => return Ok(()),
             Some(known) => Detail::AgentHeard(known.silent(ctx.now)),

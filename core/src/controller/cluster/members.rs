@@ -256,6 +256,15 @@ impl Members {
 }
 
 impl MemberState {
+    /// Whether the member's last word was that all its instances have stopped for good.
+    pub fn has_ended(&self) -> bool {
+        let statuses = &self.beat.statuses;
+        !statuses.is_empty()
+            && statuses
+                .iter()
+                .all(|it| it.report.attributes.get(crate::Report::ENDED).is_some())
+    }
+
     /// The member's instances that had a role in an earlier era, in a service that the log lacks.
     pub fn of_lost_services(
         &self,

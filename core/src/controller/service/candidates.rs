@@ -25,6 +25,7 @@ pub(super) fn input<'a>(
     let one = |node| {
         let mut candidate = candidate(view, node, survey_id, automatic)?;
         candidate.data_intact &= !observed.restarted.contains_key(&node);
+        candidate.data_intact |= view.policy.stateless;
         Some(candidate)
     };
     FailoverInput {
@@ -92,7 +93,7 @@ fn candidate(
         preference: instance.preference,
         release: attribute("version").map(release).unwrap_or_default(),
         load: load.unwrap_or(0),
-        position: reported.cloned().flatten(),
+        position: reported.and_then(|it| view.position(it.as_ref())),
         answered: reported.is_some() && !pledged,
         data_intact: status.is_some_and(|status| status.data_intact),
         unfit: forbidden(view, record, instance, automatic).or_else(|| unable(status, pledged)),

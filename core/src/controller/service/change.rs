@@ -93,7 +93,7 @@ impl Change {
         self.proposed_at = Some(view.now);
         self.target = Some(Moved {
             to: promotion.to.node,
-            epoch: view.ctx.state.era().epoch_after(view.assignment.epoch),
+            epoch: view.ctx.state.epoch_after(view.assignment),
         });
         self.command = Some(Box::new(command.clone()));
         effects.propose(Proposal::Promotion(view.name.clone()), command);

@@ -14,7 +14,10 @@ const QUIESCE_SPARE: Millis = Millis(500);
 impl ServiceState {
     pub(super) fn directive(&self, view: &View<'_>, member: Member) -> Directive {
         let standby = Directive {
-            leaseholder: view.assignment.primary,
+            leaseholder: view
+                .assignment
+                .primary
+                .filter(|_| !view.policy.needs_quorum),
             roster: Some(Roster::of(view.assignment, view.policy.write_acks)),
             ..Directive::plain(view.name, view.assignment.epoch, Wanted::Standby)
         };
@@ -48,7 +51,9 @@ impl ServiceState {
             .primary_status()
             .is_none_or(|it| it.primary_state.writes_in().is_none());
         let is_outdated = is_idle && restraint::later_epoch(view).is_err();
-        if contested || is_outdated || verdict::must_not_resume(view, &self.observed) {
+        // A lease for an instance that has left would only make its successor wait.
+        let has_ended = view.primary_says(crate::Report::ENDED);
+        if contested || is_outdated || has_ended || verdict::must_not_resume(view, &self.observed) {
             return standby;
         }
         Directive {

@@ -4,7 +4,7 @@ use super::{
     RETRY_AFTER, ServiceState, Stage, View, candidates,
     failover::{Failover, choose_automatically},
     observed::Observed,
-    restraint, roll_call, serving,
+    restraint, roll_call, serving, start,
     verdict::{self, Verdict},
 };
 use crate::controller::{
@@ -119,6 +119,12 @@ impl ServiceState {
             return Err(roll_call::hold(view));
         }
         let Some(primary) = view.primary_node() else {
+            if view.policy.stateless {
+                start::first_of_stateless(view, &self.observed)?;
+                return Ok(Activity::FailoverDue {
+                    cause: Cause::First,
+                });
+            }
             restraint::log_is_current(view)?;
             let service = view.name.clone();
             return Err(Hold::NoPrimary { service });
@@ -126,7 +132,7 @@ impl ServiceState {
         let held = self.held.as_ref().map(|(hold, _)| hold.clone());
         match verdict::judge(view, &self.observed) {
             Verdict::Failed(verdict::Failed { cause, .. }) => {
-                restraint::check_after(view, &self.observed, cause)?;
+                restraint::limit_after(view, &self.observed, cause)?;
                 held.map_or(Ok(Activity::FailoverDue { cause }), Err)
             }
             Verdict::Watching(hold) | Verdict::AgentGrace(hold) => {
@@ -234,7 +240,7 @@ impl ServiceState {
             .any(|it| it.answered && it.position.is_some() && in_sync.contains(&it.node));
         let to = choose_automatically(view, input)?.to;
         let primary = view.primary_node().unwrap_or(to);
-        if !ends_pledges {
+        if !ends_pledges && !view.policy.needs_quorum {
             let (service, node) = (view.name.clone(), view.ctx.name_of(primary));
             return Err(Hold::MayLiveOnPledges { service, node });
         }
@@ -327,7 +333,8 @@ fn failover_activity(view: &View<'_>, failover: &Failover) -> Activity {
 
 fn facts(view: &View<'_>, observed: &Observed) -> Vec<Fact> {
     let (loss, write_acks) = (view.policy.loss, view.policy.write_acks);
-    let mut facts = vec![Fact::Policy { loss, write_acks }];
+    let mut facts =
+        Vec::from_iter((!view.policy.stateless).then_some(Fact::Policy { loss, write_acks }));
     if let Some(primary) = view.primary_node() {
         let (node, epoch) = (view.ctx.name_of(primary), view.assignment.epoch);
         facts.push(Fact::Primary { node, epoch });

@@ -21,7 +21,7 @@ pub(super) struct Failover {
     pub since: Moment,
     pub fence: Option<FenceProof>,
     pub survey: Option<Survey>,
-    /// The only node that may take over, if the operator named one.
+    /// The only node that may take over, if an operator has named one or keeps the role there.
     pub only: Option<NodeId>,
     /// Whether the failover must lose no acknowledged write, even if the policy allows loss.
     pub lossless: bool,
@@ -50,15 +50,20 @@ impl Failover {
         observed: &Observed,
         effects: &mut Effects,
     ) -> Result<(), Hold> {
-        if view.assignment.primary != Some(self.change.primary) {
-            return Err(Hold::FailoverOvertaken);
-        }
-        // A restarted primary that goes on needs no survey. A hold here would leave its receipt unconfirmed.
+        // A first primary, or one that goes on, needs no survey. A hold here would leave its receipt unconfirmed.
         if self.change.is_proposed() {
             return Ok(());
         }
+        if view.assignment.primary != Some(self.change.primary) {
+            return Err(Hold::FailoverOvertaken);
+        }
         self.change.mark(Phase::Detected, self.since);
-        self.fence = self.fence.or_else(|| self.fence_proof(view, observed));
+        if self.fence.is_none() {
+            self.fence = self.fence_proof(view, observed);
+            if matches!(self.fence, Some(FenceProof::LeaseOver { .. })) {
+                super::verdict::stops_with_its_lease(view)?;
+            }
+        }
         let Some(fence) = self.fence else {
             return Ok(());
         };
@@ -263,6 +268,8 @@ impl Survey {
         let in_sync = view.assignment.in_sync.iter().copied();
         let others = in_sync.filter(|node| Some(*node) != view.primary_node());
         let mut answers = others.filter_map(|other| view.answer(other, self.id));
-        matches!(fence, FenceProof::LeaseOver { .. }) && !answers.any(|it| it.pledged.0 == 0)
+        matches!(fence, FenceProof::LeaseOver { .. })
+            && !view.policy.needs_quorum
+            && !answers.any(|it| it.pledged.0 == 0)
     }
 }

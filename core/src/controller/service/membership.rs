@@ -257,12 +257,10 @@ impl Membership {
         if permits(&lost) || !others.clone().all(permits) {
             return None;
         }
-        let now_at = at_primary.report.position.as_ref()?;
+        let now_at = view.position(at_primary.report.position.as_ref())?;
         let known = self.detached_at.take();
         let known = known.filter(|at| at.history == now_at.history);
-        let at = self
-            .detached_at
-            .insert(known.unwrap_or_else(|| now_at.clone()));
+        let at = self.detached_at.insert(known.unwrap_or(now_at));
         let all_have = others.clone().all(|node| has(view, *node, at));
         if !all_have {
             return None;
@@ -315,6 +313,8 @@ fn keeps_up(view: &View<'_>, node: NodeId) -> bool {
 
 /// Whether an instance has everything up to a position.
 fn has(view: &View<'_>, node: NodeId, goal: &Position) -> bool {
-    let at = view.status(node).and_then(|it| it.report.position.as_ref());
+    let at = view
+        .status(node)
+        .and_then(|it| view.position(it.report.position.as_ref()));
     at.is_some_and(|at| at.covers(goal))
 }

@@ -202,7 +202,7 @@ impl ServiceState {
                 self.membership.step(view, &mut self.observed, effects);
                 if may_retry {
                     self.held = None;
-                    return start::if_draining(view, effects);
+                    return start::if_due(view, &self.observed, effects);
                 }
             }
         }

@@ -123,8 +123,11 @@ impl Observed {
 
     /// The last position that the primary reported in the current epoch.
     pub fn primary_position(&self, view: &View<'_>) -> Option<Position> {
-        let (epoch, position) = self.last.as_ref()?;
-        (*epoch == view.assignment.epoch).then(|| position.clone())
+        let last = self
+            .last
+            .as_ref()
+            .filter(|(epoch, _)| *epoch == view.assignment.epoch);
+        view.position(last.map(|(_, position)| position))
     }
 }
 

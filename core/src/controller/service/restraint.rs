@@ -2,7 +2,7 @@
 
 use super::{View, candidates, failover::choose_automatically, observed::Observed};
 use crate::controller::cluster::Testimony;
-use crate::{Cause, LossPolicy, Millis, Phase, PinKind, Scope, decision::Hold};
+use crate::{Cause, LossPolicy, Millis, NodeId, Phase, PinKind, Scope, decision::Hold};
 
 /// Whether an automatic failover may begin now.
 pub(super) fn check(view: &View<'_>) -> Result<(), Hold> {
@@ -10,16 +10,18 @@ pub(super) fn check(view: &View<'_>) -> Result<(), Hold> {
         return Err(Hold::NoQuorum);
     }
     log_is_current(view)?;
-    let Some(primary) = view.primary_node() else {
-        return Ok(());
-    };
-    let service = Scope::Service(view.name.clone());
-    for scope in [Scope::Cluster, service, Scope::Node(primary)] {
+    let scopes = [Scope::Cluster, Scope::Service(view.name.clone())];
+    for scope in scopes
+        .into_iter()
+        .chain(view.primary_node().map(Scope::Node))
+    {
         if let Some(reason) = view.ctx.paused(&scope).cloned() {
             return Err(Hold::Paused { scope, reason });
         }
     }
-    if let Some(reason) = view.ctx.pinned(primary, PinKind::Up).cloned() {
+    if let Some(primary) = view.primary_node()
+        && let Some(reason) = view.ctx.pinned(primary, PinKind::Up).cloned()
+    {
         let node = view.ctx.name_of(primary);
         return Err(Hold::PinnedUp { node, reason });
     }
@@ -43,6 +45,22 @@ pub(super) fn check_after(view: &View<'_>, observed: &Observed, cause: Cause) ->
             Ok(())
         }
         checked => checked,
+    }
+}
+
+/// As [`check_after`]. Returns the only node that may take over, if there is such a limit.
+///
+/// A pause or a pin keeps the role where it is. So a stateless primary goes on when its node has joined again.
+pub(super) fn limit_after(
+    view: &View<'_>,
+    observed: &Observed,
+    cause: Cause,
+) -> Result<Option<NodeId>, Hold> {
+    let now = view.primary_node().and_then(|node| view.ctx.member(node));
+    let is_back = view.policy.stateless && now.is_some() && now != view.assignment.primary;
+    match check_after(view, observed, cause) {
+        Err(Hold::Paused { .. } | Hold::PinnedUp { .. }) if is_back => Ok(view.primary_node()),
+        checked => checked.map(|()| None),
     }
 }
 

@@ -43,18 +43,21 @@ pub(super) fn on_failure(
             }
         }
     }
-    restraint::check_after(view, observed, cause)?;
+    let only = restraint::limit_after(view, observed, cause)?;
     // A failover that cannot succeed would detach every replica on each retry. It would also fence a
     // stuck primary that still holds its role, and cut its clients off. So the leader first does a dry
     // run on the latest reports.
     let still_holds = cause == Cause::Stuck && failed.fence.is_none();
     if is_held || still_holds {
-        choose_automatically(view, candidates::input(view, observed, None, true))?;
+        let mut input = candidates::input(view, observed, None, true);
+        input.only = only;
+        choose_automatically(view, input)?;
     }
     // A stuck primary may still cooperate, and then a switchover loses no write.
     let tried = is_held && aborted_at.is_some_and(|at| view.now.since(at) < SWITCHOVER_TRIED);
     if still_holds
         && !tried
+        && only.is_none()
         && let Ok(switchover) = Switchover::begin(view, None, cause, None, effects)
     {
         return Ok(Stage::Switchover(switchover));
@@ -74,6 +77,7 @@ pub(super) fn on_failure(
     let change = Change::new(cause, primary, failed.base, None);
     Ok(Stage::Failover(Failover {
         fence: failed.fence.filter(|_| !may_serve),
+        only,
         lossless: view.is_storm() || restraint::anti_flap(view).is_err(),
         ..Failover::new(change, failed.evidence, view.now)
     }))
@@ -95,7 +99,7 @@ fn go_on(
         .zip(status.report.position.as_ref());
     let comparable = positions.filter(|(last, own)| last.history == own.history);
     let lacks = comparable.map(|(last, own)| last.offset.saturating_sub(own.offset));
-    if !view.policy.loss.allows(lacks) {
+    if !view.policy.stateless && !view.policy.loss.allows(lacks) {
         return Err(Hold::NotProven {
             service: view.name.clone(),
             gap: Gap::Restarted {
@@ -110,9 +114,11 @@ fn go_on(
         in_sync: [primary.node].into(),
         syncing: view.others().filter(|it| view.is_running(*it)).collect(),
         fence: FenceProof::Exited,
-        completeness: lacks.map_or(Completeness::Unknown, |lacks| Completeness::Bounded {
-            lacks,
-        }),
+        completeness: match lacks {
+            _ if view.policy.stateless => Completeness::Stateless,
+            Some(lacks) => Completeness::Bounded { lacks },
+            None => Completeness::Unknown,
+        },
         evidence: failed.evidence.clone(),
         considered: Vec::new(),
     };
@@ -122,8 +128,30 @@ fn go_on(
     Ok(Stage::Failover(Failover::new(change, Vec::new(), view.now)))
 }
 
+/// The node that becomes the first primary of a stateless service. With no data at stake, no operator has to name it.
+pub(super) fn first_of_stateless(view: &View<'_>, observed: &Observed) -> Result<NodeId, Hold> {
+    restraint::check(view)?;
+    Ok(choose(&candidates::input(view, observed, None, true))?.to)
+}
+
+/// Begins what a service without a failure needs: its first primary, or a drain.
+pub(super) fn if_due(
+    view: &View<'_>,
+    observed: &Observed,
+    effects: &mut Effects,
+) -> Result<Stage, Hold> {
+    if !view.policy.stateless || view.assignment.primary.is_some() {
+        return if_draining(view, effects);
+    }
+    // A hold would delay the first instance that comes. `explain` gives the reason all the same.
+    let first = first_of_stateless(view, observed).ok();
+    first.map_or(Ok(Stage::Steady), |to| {
+        first_primary(view, Some(to), false, None, effects)
+    })
+}
+
 /// Moves the primary away from a node that drains, is in maintenance, or is about to stop.
-pub(super) fn if_draining(view: &View<'_>, effects: &mut Effects) -> Result<Stage, Hold> {
+fn if_draining(view: &View<'_>, effects: &mut Effects) -> Result<Stage, Hold> {
     let nodes = view.ctx.state.nodes();
     let node = view.primary_node().and_then(|node| nodes.get(&node));
     let draining =
@@ -157,7 +185,7 @@ pub(super) fn on_request(
         } => {
             let (to, request) = (resolve(view, to)?, OpenRequest { ask, reason });
             let Some(primary) = view.assignment.primary else {
-                return first_primary(view, to, accept_loss, request, effects);
+                return first_primary(view, to, accept_loss, Some(request), effects);
             };
             check_candidate(view, observed, to)?;
             let alive_at = view.primary().and_then(|known| known.alive_at(view.name));
@@ -194,7 +222,7 @@ fn first_primary(
     view: &View<'_>,
     to: Option<NodeId>,
     accept_loss: bool,
-    request: OpenRequest,
+    request: Option<OpenRequest>,
     effects: &mut Effects,
 ) -> Result<Stage, Hold> {
     let service = view.name.clone();
@@ -240,7 +268,7 @@ fn first_primary(
         evidence: vec![Evidence::NoPrimaryYet],
         considered: Vec::new(),
     };
-    let mut change = Change::new(Cause::First, known.member, view.now, Some(request));
+    let mut change = Change::new(Cause::First, known.member, view.now, request);
     change.propose(view, promotion, effects);
     Ok(Stage::Failover(Failover::new(change, Vec::new(), view.now)))
 }

@@ -12,8 +12,8 @@ use super::{
 use crate::controller::effects::Effects;
 use crate::decision::{Evidence, Hold, SwitchoverStep};
 use crate::{
-    Cause, Completeness, Considered, FenceProof, Member, Millis, Moment, NodeId, Phase, Position,
-    Presence, PrimaryState,
+    Cause, Completeness, Considered, FenceProof, InstanceStatus, Member, Millis, Moment, NodeId,
+    Phase, Position, Presence, PrimaryState,
 };
 
 /// How long a candidate may take to come close behind the primary. Writes continue during that time.
@@ -92,6 +92,11 @@ impl Switchover {
         let to = candidates::for_switchover(view, to, is_stuck)?;
         // A stuck primary takes no writes. There is nothing to wait for.
         let (step, budget) = match status.report.position.as_ref().filter(|_| !is_stuck) {
+            // No candidate has to catch up. The primary may take the rest of its lease to stop.
+            _ if view.policy.stateless => (
+                Step::Fence,
+                view.ctx.automation().switchover.plus(view.primary_lease()),
+            ),
             Some(at) => (Step::Approach(Goal::new(at, view.now, effects)), APPROACH),
             None => (Step::Quiesce, view.ctx.automation().switchover),
         };
@@ -108,6 +113,16 @@ impl Switchover {
     pub fn advance(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<(), Hold> {
         self.check(view)?;
         let (now, to) = (view.now, self.to.node);
+        if view.policy.stateless {
+            if matches!(
+                self.status(view).map(|it| it.primary_state),
+                Some(PrimaryState::Idle(_))
+            ) {
+                self.change.mark(Phase::Fenced, now);
+                self.promote(view, None, effects);
+            }
+            return Ok(());
+        }
         if matches!(&self.step, Step::Approach(goal) if goal.is_reached(view, to)) {
             self.quiesce_if_near(view, effects);
         }
@@ -129,7 +144,7 @@ impl Switchover {
         if let Step::Verify(goal) = &self.step
             && goal.is_reached(view, to)
         {
-            self.promote(view, goal.position.clone(), effects);
+            self.promote(view, Some(goal.position.clone()), effects);
         } else {
             self.ask_again(view, effects);
         }
@@ -152,7 +167,10 @@ impl Switchover {
             });
         }
         let primary = view.status(from);
-        if primary.is_none_or(|status| status.presence == Presence::Exited) {
+        // A stateless primary may well obey the fence by ending its process.
+        if primary
+            .is_none_or(|status| status.presence == Presence::Exited && !view.policy.stateless)
+        {
             return Err(Hold::WentAway { node: name(from) });
         }
         if !view.is_running(to) {
@@ -175,11 +193,17 @@ impl Switchover {
         }
     }
 
-    /// The primary's state and position, if the leader heard them after its latest order.
-    fn reply<'a>(&self, view: &View<'a>) -> Option<(PrimaryState, &'a Position)> {
+    /// The primary's status, if the leader heard it after its latest order.
+    fn status<'a>(&self, view: &View<'a>) -> Option<&'a InstanceStatus> {
         let known = view.heard(self.change.primary.node);
-        let known = known.filter(|known| known.heard_at >= self.since)?;
-        let status = known.status(view.name)?;
+        known
+            .filter(|known| known.heard_at >= self.since)?
+            .status(view.name)
+    }
+
+    /// The primary's state and position by that status.
+    fn reply<'a>(&self, view: &View<'a>) -> Option<(PrimaryState, &'a Position)> {
+        let status = self.status(view)?;
         Some((status.primary_state, status.report.position.as_ref()?))
     }
 
@@ -197,7 +221,8 @@ impl Switchover {
         }
     }
 
-    fn promote(&mut self, view: &View<'_>, position: Position, effects: &mut Effects) {
+    /// `position` is None for a stateless service.
+    fn promote(&mut self, view: &View<'_>, position: Option<Position>, effects: &mut Effects) {
         self.change.mark(Phase::Surveyed, view.now);
         let in_sync = [self.change.primary.node, self.to.node];
         let others = view.assignment.acknowledgers();
@@ -207,11 +232,18 @@ impl Switchover {
             in_sync: in_sync.into(),
             syncing: others.filter(|node| !in_sync.contains(node)).collect(),
             fence: FenceProof::Confirmed,
-            completeness: Completeness::Equal,
-            evidence: vec![Evidence::WritesHeldBack { node }],
+            completeness: match position {
+                Some(_) => Completeness::Equal,
+                None => Completeness::Stateless,
+            },
+            evidence: Vec::from_iter(
+                position
+                    .is_some()
+                    .then_some(Evidence::WritesHeldBack { node }),
+            ),
             considered: vec![Considered {
                 node: self.to.node,
-                position: Some(position),
+                position,
                 passed_over: None,
             }],
         };

@@ -5,7 +5,7 @@ use crate::controller::cluster::MemberState;
 use crate::decision::{Evidence, Hold};
 use crate::{
     Cause, Completeness, Epoch, FenceProof, Health, InstanceStatus, LossPolicy, Member, Moment,
-    Phase, Position, Presence, PrimaryState,
+    Phase, Position, Presence, PrimaryState, Report,
 };
 
 /// The leader's judgement on a primary.
@@ -40,7 +40,7 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Verdict {
         return verdict;
     }
     let Some(known) = view.primary().filter(|known| known.is_heard(view.ctx)) else {
-        return silent(view, observed, primary);
+        return ended(view, primary).unwrap_or_else(|| silent(view, observed, primary));
     };
     let Some(status) = known.status(view.name) else {
         let (service, node) = (view.name.clone(), view.ctx.name_of(primary.node));
@@ -98,6 +98,7 @@ fn exited(
         }
         Presence::Running | Presence::Unknown => return None,
     };
+    let evidence = resigned(view, &view.ctx.name_of(known.member.node)).unwrap_or(evidence);
     let elected_at = view.cluster.lease.since;
     Some(Verdict::Failed(Failed {
         cause: Cause::Exited,
@@ -154,6 +155,47 @@ fn idle(view: &View<'_>, since: Moment, known: &MemberState, status: &InstanceSt
     })
 }
 
+fn resigned(view: &View<'_>, node: &crate::NodeName) -> Option<Evidence> {
+    let node = node.clone();
+    (view.policy.stateless && view.primary_says(Report::RESIGNED))
+        .then_some(Evidence::Resigned { node })
+}
+
+/// The primary's last word was that it has stopped for good. Without this, its silence would leave open whether it lives
+/// on pledges, and an instance that joins later could not take over.
+fn ended(view: &View<'_>, primary: Member) -> Option<Verdict> {
+    let (service, node) = (view.name.clone(), view.ctx.name_of(primary.node));
+    view.primary_says(Report::ENDED).then(|| {
+        Verdict::Failed(Failed {
+            cause: Cause::Exited,
+            base: view.primary().map_or(view.now, |known| known.heard_at),
+            fence: Some(FenceProof::Exited),
+            evidence: vec![resigned(view, &node).unwrap_or(Evidence::Exited { service, node })],
+        })
+    })
+}
+
+/// Promise 2: the end of a lease does not stop an instance that only its agent can stop. So another instance must have
+/// found that it does not answer, and none that it does.
+pub(super) fn stops_with_its_lease(view: &View<'_>) -> Result<(), Hold> {
+    let Some(primary) = view
+        .primary_node()
+        .filter(|_| view.primary_says(Report::NEEDS_AGENT))
+    else {
+        return Ok(());
+    };
+    let replicas = view.witnesses(true);
+    if replicas.is_empty() && !view.witnesses(false).is_empty() {
+        return Ok(());
+    }
+    let (service, node) = (view.name.clone(), view.ctx.name_of(primary));
+    Err(Hold::NotStopped {
+        service,
+        node,
+        replicas,
+    })
+}
+
 /// The leader has not heard the primary's agent within its lease.
 fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Verdict {
     let (node, leader) = (view.ctx.name_of(primary.node), &view.cluster.lease);
@@ -173,6 +215,9 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Verdict {
     if view.others().all(|other| view.status(other).is_none()) {
         let service = view.name.clone();
         return Verdict::Watching(Hold::NoOtherAgent { service });
+    }
+    if let Err(hold) = stops_with_its_lease(view) {
+        return Verdict::AgentGrace(hold);
     }
     let grace = view.ctx.automation().agent_grace;
     let within_grace = silent < grace;
@@ -235,6 +280,12 @@ pub(super) fn may_go_on<'a>(view: &View<'a>, observed: &Observed) -> Option<&'a 
     let is_back = !status.data_intact
         && status.primary_state.writes_in().is_none()
         && status.report.health.serves();
+    if view.policy.stateless {
+        // Each further epoch would be in vain for an agent that does not hear of this one.
+        let has_served = status.presence == Presence::Exited
+            && status.primary_state.epoch() == view.assignment.epoch;
+        return (is_back && has_served).then_some(status);
+    }
     let allows_loss = view.policy.loss != LossPolicy::Never;
     (is_back && allows_loss && !others_have_more(view, observed, status)).then_some(status)
 }
@@ -255,12 +306,16 @@ fn has_served(view: &View<'_>) -> bool {
 /// Whether the primary was chosen because it held every acknowledged write.
 fn was_complete(view: &View<'_>) -> bool {
     let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch);
-    receipt.map_or(view.has_lost_receipt(), |receipt| {
-        match receipt.account.completeness {
+    receipt.map_or(
+        view.has_lost_receipt() && !view.policy.stateless,
+        |receipt| match receipt.account.completeness {
             Completeness::Equal | Completeness::Proven { .. } => true,
-            Completeness::First | Completeness::Bounded { .. } | Completeness::Unknown => false,
-        }
-    })
+            Completeness::First
+            | Completeness::Bounded { .. }
+            | Completeness::Unknown
+            | Completeness::Stateless => false,
+        },
+    )
 }
 
 /// Whether a candidate has a later position in the service's history than this instance.

@@ -6,7 +6,7 @@ use crate::controller::{
 };
 use crate::{
     Assignment, Epoch, Instance, InstanceStatus, Member, Millis, Moment, NodeId, NodeName, Policy,
-    Presence, PrimaryPolicy, Role, ServiceName, Surveyed, limits::CONSIDERED_MAX,
+    Position, Presence, PrimaryPolicy, Role, ServiceName, Surveyed, limits::CONSIDERED_MAX,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -125,6 +125,24 @@ impl<'a> View<'a> {
     /// An instance's status, if the leader heard its node within its lease.
     pub fn status(&self, node: NodeId) -> Option<&'a InstanceStatus> {
         self.heard(node)?.status(self.name)
+    }
+
+    /// A reported position. The instances of a stateless service report none, and all count as equal.
+    pub fn position(&self, reported: Option<&Position>) -> Option<Position> {
+        match self.policy.stateless {
+            true => Some(Position::default()),
+            false => reported.cloned(),
+        }
+    }
+
+    /// Whether the assigned primary has reported an attribute, in the log or in its latest heartbeat.
+    pub fn primary_says(&self, attribute: &str) -> bool {
+        let logged = self.assignment.primary.and_then(|primary| {
+            let instance = self.instance(primary.node)?;
+            (instance.reported_in == primary.incarnation).then_some(&instance.report)
+        });
+        let report = self.primary_status().map(|it| &it.report).or(logged);
+        report.is_some_and(|it| it.attributes.get(attribute).is_some())
     }
 
     pub fn is_running(&self, node: NodeId) -> bool {

@@ -31,6 +31,13 @@ pub fn has_restores(seed: u64) -> bool {
     seed % RESTORES == 2
 }
 
+/// In one of this many seeds, the first service has no data.
+const STATELESS: u64 = 7;
+
+fn is_stateless(seed: u64) -> bool {
+    seed % STATELESS == 6 && !is_named_by_hand(seed)
+}
+
 /// One of this many seeds ends with a permanent network cut.
 const STAYS_CUT: u64 = 4;
 
@@ -85,6 +92,14 @@ pub fn setting(seed: u64) -> Setup {
         if let Policy::Primary(first) = &mut setup.services[0].1 {
             first.write_acks = 1;
         }
+    }
+    if let (Policy::Primary(first), true) = (&mut setup.services[0].1, is_stateless(seed)) {
+        *first = PrimaryPolicy {
+            replicas,
+            anti_flap_ms: first.anti_flap_ms,
+            needs_quorum: seed.is_multiple_of(3),
+            ..PrimaryPolicy::stateless()
+        };
     }
     if dice.percent(20) {
         let equals = Policy::default_for(tenure_core::Kind::Peers);

@@ -12,6 +12,7 @@ mod peers;
 mod restores;
 mod returns;
 mod rules;
+mod stateless;
 mod storm;
 mod verdicts;
 

@@ -107,7 +107,7 @@ impl World {
             let Some(store) = &mut self.node_mut(node).stores[service] else {
                 continue;
             };
-            if store.takes_writes(now) {
+            if store.takes_writes(now) && !store.is_stateless {
                 store.log.push(number);
                 store.pending.push_back((number, store.log.len()));
                 let (epoch, when) = (store.epoch, now);

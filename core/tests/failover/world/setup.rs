@@ -18,7 +18,7 @@ pub fn policy(loss: LossPolicy) -> PrimaryPolicy {
         replicas: 2,
         write_acks: 1,
         anti_flap_ms: Millis(0),
-        outage_ms: Millis(0),
+        ..PrimaryPolicy::default()
     }
 }
 
@@ -102,7 +102,7 @@ impl World {
                 policy: *policy,
             });
             self.place(index, name, policy, nodes);
-            if setup.assigned && matches!(policy, Policy::Primary(_)) {
+            if setup.assigned && matches!(policy, Policy::Primary(it) if !it.stateless) {
                 self.assign(name, nodes[0].0);
             }
             if matches!(policy, Policy::Copies(_)) {
@@ -125,7 +125,11 @@ impl World {
             } else {
                 Store::peer()
             };
-            self.node_mut(*node).stores[index] = Some(store);
+            let is_stateless = matches!(policy, Policy::Primary(it) if it.stateless);
+            self.node_mut(*node).stores[index] = Some(Store {
+                is_stateless,
+                ..store
+            });
         }
     }
 

@@ -79,6 +79,7 @@ pub(super) fn receipts() -> Vec<Receipt> {
     let known = [
         Completeness::First,
         Completeness::Equal,
+        Completeness::Stateless,
         Completeness::Proven { heard: [].into() },
         Completeness::Bounded { lacks: 0 },
         Completeness::Unknown,

@@ -55,6 +55,7 @@ pub(super) fn policies() -> Vec<Policy> {
             write_acks: 1,
             anti_flap_ms: Millis(500),
             outage_ms: Millis(350),
+            ..PrimaryPolicy::default()
         })
     };
     let spread = CopiesPolicy {
