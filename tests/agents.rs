@@ -93,19 +93,14 @@ async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
     })
     .await;
     site.start_agent(1).await;
-    let options = Options {
-        actor: "ada".to_owned(),
-        ..Options::default()
-    };
+    let options = Options::default().with_actor("ada".to_owned());
     let apis = site.servers.apis.iter().map(ToString::to_string);
     let admin = tenure_client::Client::new(apis, options)
         .expect("a client")
         .admin();
-    let first = FailoverOptions {
-        to: Some(node(1)),
-        reason: Note::new("the first").expect("short"),
-        ..FailoverOptions::default()
-    };
+    let first = FailoverOptions::default()
+        .with_to(Some(node(1)))
+        .with_reason(Note::new("the first").expect("short"));
     let choose = async || admin.failover(&site.service, first.clone()).await.ok();
     let epoch = site.until("the first primary", choose).await.epoch;
     assert_eq!(site.receipt(epoch).await.account.cause, Cause::First);

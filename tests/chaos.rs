@@ -92,10 +92,7 @@ async fn nothing_acknowledged_is_lost_and_nothing_is_applied_twice() {
 
 /// The state, as far as a client can list it.
 async fn everything(cluster: &Cluster, applied: u64) -> State {
-    let options = ClientOptions {
-        deadline: Duration::from_secs(60),
-        ..ClientOptions::default()
-    };
+    let options = ClientOptions::default().with_deadline(Duration::from_secs(60));
     let client = Client::connect(cluster.endpoints(), options)
         .await
         .expect("a client");

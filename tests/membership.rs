@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use tenure_client::core::{Filter, Record, RecordKind, RejectCode};
 use tenure_client::{Client, Consistency, Options as ClientOptions};
+use tenure_core::{Filter, Record, RecordKind, RejectCode};
 use tenure_proto::v1;
 use testkit::cluster::pump::Pump;
 use testkit::cluster::{Cluster, Keeping, Options, SETTLE_BOUND, until};

@@ -110,11 +110,9 @@ impl Startup {
     }
 
     fn client(&self) -> Result<Client, Error> {
-        let mut options = Options {
-            actor: format!("agent of {}", self.config.node),
-            login: join::login(&self.config)?,
-            ..Options::default()
-        };
+        let mut options = Options::default()
+            .with_actor(format!("agent of {}", self.config.node))
+            .with_login(join::login(&self.config)?);
         if self.config.services.iter().all(|it| it.driver == "peer") {
             options.keepalive = Options::KEEPALIVE_SLOW;
         }

@@ -6,19 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rustix::time::{
-    ClockId, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, clock_gettime,
-    timerfd_create, timerfd_settime,
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
+    timerfd_settime,
 };
 use tenure_core::Moment;
 use tokio::io::{Interest, unix::AsyncFd};
 
-/// The present time.
-pub(crate) fn now() -> Moment {
-    let time = clock_gettime(ClockId::Boottime);
-    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
-    let micros = u64::try_from(time.tv_nsec).unwrap_or(0) / 1_000;
-    Moment(seconds.saturating_mul(1_000_000).saturating_add(micros))
-}
+pub(crate) use tenure_client::clock::now;
 
 /// Rings at a time of the agent's clock. A timer of the tokio runtime stops while the machine sleeps, so it
 /// would ring too late after that. This alarm rings as soon as the machine wakes.

@@ -110,11 +110,9 @@ pub fn run(options: &Options, part: usize) -> Result<(), Error> {
     runtime
         .map_err(Error::failed("starting the runtime"))?
         .block_on(async {
-            let base = tenure_client::Options {
-                keepalive: tenure_client::Options::KEEPALIVE_SLOW,
-                watch_silence: std::time::Duration::from_secs(options.watch_silence_s),
-                ..Default::default()
-            };
+            let base = tenure_client::Options::default()
+                .with_keepalive(tenure_client::Options::KEEPALIVE_SLOW)
+                .with_watch_silence(std::time::Duration::from_secs(options.watch_silence_s));
             let client = client(&options.server, base)?;
             let share =
                 |all: usize| stream::iter((0..all).skip(part * PER_PROCESS).take(PER_PROCESS));

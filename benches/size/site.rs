@@ -49,12 +49,10 @@ pub fn add_instance(service: &ServiceName, node: NodeId) -> Command {
 
 /// A client with long timeouts, because thousands of callers share the cores with it.
 pub fn client(apis: &[SocketAddr], base: Options) -> Result<Client, Error> {
-    let options = Options {
-        deadline: Duration::from_secs(60),
-        attempt: Duration::from_secs(10),
-        connect: Duration::from_secs(10),
-        ..base
-    };
+    let options = base
+        .with_deadline(Duration::from_secs(60))
+        .with_attempt(Duration::from_secs(10))
+        .with_connect(Duration::from_secs(10));
     Client::new(apis.iter().map(ToString::to_string), options)
         .map_err(Error::failed("making a client"))
 }

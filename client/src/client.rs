@@ -23,6 +23,32 @@ impl std::fmt::Debug for Client {
 }
 
 impl Client {
+    /// The servers that `tenure dev` starts when its ports are free.
+    pub const DEV_SERVERS: [&str; 3] = ["127.0.0.1:7410", "127.0.0.1:7420", "127.0.0.1:7430"];
+
+    /// Connects with the default options to the cluster that the environment names. `TENURE_LOGIN` is the path of a
+    /// login, which names its servers. `TENURE_SERVERS` is `HOST:PORT,..`. Without both, it connects to `tenure dev`.
+    ///
+    /// # Errors
+    /// As for [`Client::connect`]. [`Error::Invalid`] also when the login cannot be used.
+    pub async fn from_env() -> Result<Self, Error> {
+        let options = Options::default();
+        #[cfg(feature = "tls")]
+        let options = options.with_login(crate::Login::from_env()?);
+        let has_login = std::env::var_os("TENURE_LOGIN").is_some();
+        if has_login && !cfg!(feature = "tls") {
+            return Err(Error::Invalid(
+                "TENURE_LOGIN is set: build tenure-client with its feature `tls`".to_owned(),
+            ));
+        }
+        let servers = match std::env::var("TENURE_SERVERS") {
+            Ok(named) => named.split(',').map(str::to_owned).collect(),
+            Err(_) if has_login => Vec::new(),
+            Err(_) => Self::DEV_SERVERS.map(str::to_owned).into(),
+        };
+        Self::connect(servers, options).await
+    }
+
     /// Connects to a cluster. `endpoints` (`HOST:PORT`) names one or more of its servers; the client learns
     /// the others from them. Name several, so that the program can start while one server is down. Without
     /// any, the client takes those of its login.
@@ -50,10 +76,13 @@ impl Client {
     ) -> Result<Self, Error> {
         options.check()?;
         let parsed: Result<Vec<Endpoint>, Error> = endpoints.into_iter().map(parse).collect();
-        let mut parsed = parsed?;
-        if let Some(login) = options.login.as_ref().filter(|_| parsed.is_empty()) {
-            parsed = login.servers();
-        }
+        let parsed = parsed?;
+        #[cfg(feature = "tls")]
+        let parsed = options
+            .login
+            .as_ref()
+            .filter(|_| parsed.is_empty())
+            .map_or(parsed, crate::Login::servers);
         if parsed.is_empty() {
             return Err(Error::Invalid(
                 "name at least one endpoint, HOST:PORT".to_owned(),
@@ -61,6 +90,21 @@ impl Client {
         }
         let shared = Arc::new(Shared::new(&parsed, options)?);
         Ok(Self { shared })
+    }
+
+    /// A client of the same cluster whose connections belong to the present runtime.
+    pub(crate) fn with_own_connections(&self) -> Result<Self, Error> {
+        let servers = self.shared.servers.all();
+        Self::new(
+            servers.iter().map(|it| it.api().to_owned()),
+            self.shared.options.clone(),
+        )
+    }
+
+    /// Begins to describe this program as the node of this name. No other process may use the name. In a secure
+    /// cluster, the client needs that node's login.
+    pub fn node(&self, name: &str) -> crate::NodeBuilder {
+        crate::NodeBuilder::new(self.clone(), name)
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
@@ -87,6 +131,7 @@ impl Client {
 
     /// The identity of this client. None in an open cluster.
     #[must_use]
+    #[cfg(feature = "tls")]
     pub fn login(&self) -> Option<&crate::Login> {
         self.shared.options.login.as_ref()
     }

@@ -17,6 +17,7 @@ use tonic::Status;
 
 /// How up to date an answer must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
 pub enum Consistency {
     /// The answer contains every change that was committed before the call.
     #[default]
@@ -46,6 +47,7 @@ impl Consistency {
 
 /// The header of every answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Header {
     /// The revision of the answer.
     pub revision: Revision,
@@ -68,6 +70,7 @@ impl Header {
 
 /// All records of one service.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Resolved {
     /// The revision and the age of the answer.
     pub header: Header,
@@ -94,6 +97,7 @@ impl Resolved {
 
 /// Records of one revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Listed {
     /// The revision and the age of the answer.
     pub header: Header,

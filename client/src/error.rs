@@ -8,6 +8,7 @@ use tenure_core::{
 
 /// A server and its address for clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ServerAddress {
     /// The server's id.
     pub id: ServerId,
@@ -17,6 +18,7 @@ pub struct ServerAddress {
 
 /// Why a server refused a call. The call had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Refusal {
     /// The server is not the leader.
     NotLeader,
@@ -59,6 +61,7 @@ pub enum Refusal {
 
 /// The leader's reason for not acting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Held<'a> {
     /// The kind of reason. None if this build does not know it.
     pub code: Option<HoldCode>,
@@ -73,6 +76,7 @@ pub struct Held<'a> {
 /// Why a call failed. `to_string` returns a sentence for people.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[must_use]
+#[non_exhaustive]
 pub enum Error {
     /// The cluster rejected the command. Nothing changed.
     #[error("rejected: {0}")]

@@ -1,11 +1,12 @@
 //! The options of a client.
 
-use crate::{Error, Login};
+use crate::Error;
 use std::time::Duration;
 use tenure_core::Note;
 
 /// The options of a client. The defaults suit servers on the same site.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Options {
     /// Timeout of a call with all its retries. Default: 5 s.
     pub deadline: Duration,
@@ -31,7 +32,8 @@ pub struct Options {
     /// The author of changes in the history: up to 512 bytes without control characters. Default: empty.
     pub actor: String,
     /// The identity for a secure cluster. With None the client uses no TLS. Default: None.
-    pub login: Option<Login>,
+    #[cfg(feature = "tls")]
+    pub login: Option<crate::Login>,
     /// The start of the user agent of each request: printable ASCII without spaces. Default: None.
     pub user_agent: Option<String>,
 }
@@ -48,6 +50,7 @@ impl Default for Options {
             watch_twice: true,
             spread_reads: false,
             actor: String::new(),
+            #[cfg(feature = "tls")]
             login: None,
             user_agent: None,
         }
@@ -87,3 +90,19 @@ impl Options {
         }
     }
 }
+
+setters!(Options {
+    with_deadline => deadline: Duration,
+    with_change_deadline => change_deadline: Duration,
+    with_attempt => attempt: Duration,
+    with_connect => connect: Duration,
+    with_keepalive => keepalive: Duration,
+    with_watch_silence => watch_silence: Duration,
+    with_watch_twice => watch_twice: bool,
+    with_spread_reads => spread_reads: bool,
+    with_actor => actor: String,
+    with_user_agent => user_agent: Option<String>,
+});
+
+#[cfg(feature = "tls")]
+setters!(Options { with_login => login: Option<crate::Login> });

@@ -2,17 +2,10 @@
 //! while.
 
 use crate::servers::connection;
-use crate::{Login, lock};
-use std::{
-    collections::BTreeMap,
-    io,
-    net::SocketAddr,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
-use tenure_core::{Endpoint, NodeId, PledgeRequest, access::Principal};
-use tenure_proto::identity::Presented;
-use tenure_proto::net::{Acceptor, Admission, Connections, Listener, Remote, Security};
+use crate::{Client, lock};
+use std::{collections::BTreeMap, io, net::SocketAddr, sync::Mutex, time::Duration};
+use tenure_core::{Endpoint, NodeId, PledgeRequest};
+use tenure_proto::net::{Incoming, Listener, Security};
 use tenure_proto::v1::{
     self,
     pledge_client::PledgeClient,
@@ -25,6 +18,13 @@ use tokio::{
 use tonic::{
     Request, Response, Status,
     transport::{Channel, Server},
+};
+#[cfg(feature = "tls")]
+use {
+    crate::Login,
+    tenure_core::access::Principal,
+    tenure_proto::identity::Presented,
+    tenure_proto::net::{Acceptor, Admission, Connections, Remote},
 };
 
 /// Maximum number of waiting questions. More are refused.
@@ -40,7 +40,9 @@ const KEEPALIVE_ANSWER: Duration = Duration::from_secs(1);
 /// Maximum number of agents with an open connection.
 const CONNECTIONS_MAX: usize = 1_024;
 /// Maximum number of connections of all strangers together. `PER_AGENT_MAX` limits those of each agent.
+#[cfg(feature = "tls")]
 const STRANGERS_MAX: usize = 128;
+#[cfg(feature = "tls")]
 const PER_AGENT_MAX: usize = 64;
 
 /// The questions of other agents to this one. Dropping it closes their connections.
@@ -72,7 +74,15 @@ impl IncomingPledge {
 /// The error of the system when it cannot listen at the address. If another process uses the address, a retry
 /// can succeed after that process ends.
 pub async fn serve(listen: SocketAddr) -> io::Result<PledgeListener> {
-    serve_as(listen, None).await
+    serve_through(listen, |incoming| incoming).await
+}
+
+#[cfg_attr(not(feature = "tls"), expect(unused_variables))]
+pub(crate) async fn serve_for(listen: SocketAddr, client: &Client) -> io::Result<PledgeListener> {
+    #[cfg(feature = "tls")]
+    return serve_as(listen, client.login()).await;
+    #[cfg(not(feature = "tls"))]
+    serve(listen).await
 }
 
 /// Like [`serve`]. With a login, only other nodes of the cluster may ask, and each only for itself. The listener checks
@@ -80,6 +90,7 @@ pub async fn serve(listen: SocketAddr) -> io::Result<PledgeListener> {
 ///
 /// # Errors
 /// As for [`serve`].
+#[cfg(feature = "tls")]
 pub async fn serve_as(listen: SocketAddr, login: Option<&Login>) -> io::Result<PledgeListener> {
     let acceptor = login.map(|login| Acceptor {
         credentials: login.credentials().clone(),
@@ -89,10 +100,17 @@ pub async fn serve_as(listen: SocketAddr, login: Option<&Login>) -> io::Result<P
             None => Admission::Refused,
         }),
     });
+    serve_through(listen, |incoming| incoming.through(acceptor)).await
+}
+
+async fn serve_through(
+    listen: SocketAddr,
+    admit: impl FnOnce(Incoming) -> Incoming,
+) -> io::Result<PledgeListener> {
     let listener = Listener::bind(listen).await?;
     let address = listener.local_addr()?;
     let (ask, questions) = mpsc::channel(QUESTIONS_MAX);
-    let mut tasks = JoinSet::new();
+    let (mut tasks, incoming) = (JoinSet::new(), admit(listener.incoming()));
     tasks.spawn(async move {
         let served = Server::builder()
             .http2_keepalive_interval(Some(KEEPALIVE))
@@ -101,7 +119,7 @@ pub async fn serve_as(listen: SocketAddr, login: Option<&Login>) -> io::Result<P
             .add_service(
                 PledgeServer::new(PledgeHandler { ask }).max_decoding_message_size(4 << 10),
             )
-            .serve_with_incoming(listener.incoming().through(acceptor))
+            .serve_with_incoming(incoming)
             .await;
         if let Err(error) = served {
             tracing::error!(%error, "other agents can no longer ask for pledges");
@@ -115,6 +133,7 @@ pub async fn serve_as(listen: SocketAddr, login: Option<&Login>) -> io::Result<P
 }
 
 /// The node that the cluster's authority vouches for.
+#[cfg(feature = "tls")]
 fn node_of(other: &Presented) -> Option<NodeId> {
     match other.principal {
         Principal::Node(id) => other.vouched.then_some(id),
@@ -146,9 +165,11 @@ impl Pledge for PledgeHandler {
         &self,
         request: Request<v1::PledgeRequest>,
     ) -> Result<Response<v1::PledgeResponse>, Status> {
-        let remote: Option<Arc<Remote>> = request.extensions().get().cloned().flatten();
+        #[cfg(feature = "tls")]
+        let remote: Option<std::sync::Arc<Remote>> = request.extensions().get().cloned().flatten();
         let request = PledgeRequest::try_from(request.into_inner());
         let request = request.map_err(|why| Status::invalid_argument(why.to_string()))?;
+        #[cfg(feature = "tls")]
         if remote
             .is_some_and(|it| it.presented().and_then(node_of) != Some(request.leaseholder.node))
         {
@@ -171,6 +192,7 @@ impl Pledge for PledgeHandler {
 #[derive(Debug, Default)]
 pub struct PledgeSender {
     connections: Mutex<BTreeMap<Endpoint, (NodeId, Channel)>>,
+    #[cfg(feature = "tls")]
     login: Option<Login>,
 }
 
@@ -183,10 +205,20 @@ impl PledgeSender {
 
     /// Creates a sender that presents its login, and verifies that the right node answers.
     #[must_use]
+    #[cfg(feature = "tls")]
     pub fn with_login(login: Option<Login>) -> Self {
         Self {
             login,
             ..Self::default()
+        }
+    }
+
+    #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
+    pub(crate) fn of(client: &Client) -> Self {
+        Self {
+            connections: Mutex::default(),
+            #[cfg(feature = "tls")]
+            login: client.login().cloned(),
         }
     }
 
@@ -232,8 +264,20 @@ impl PledgeSender {
         let target = connection(agent, within)
             .http2_keep_alive_interval(KEEPALIVE)
             .keep_alive_timeout(KEEPALIVE_ANSWER);
+        let channel = self.security(node).connect_lazy(&target);
+        connections.insert(agent.clone(), (node, channel.clone()));
+        channel
+    }
+
+    #[cfg(not(feature = "tls"))]
+    fn security(&self, _: NodeId) -> Security {
+        Security::Plain
+    }
+
+    #[cfg(feature = "tls")]
+    fn security(&self, node: NodeId) -> Security {
         // A false pledge would let this primary serve beside its successor.
-        let expect = Arc::new(move |other: &Presented| {
+        let expect = std::sync::Arc::new(move |other: &Presented| {
             let is_it = node_of(other) == Some(node);
             is_it
                 .then_some(())
@@ -243,9 +287,7 @@ impl PledgeSender {
             .login
             .as_ref()
             .map(|it| Security::Mutual(it.credentials().clone(), expect));
-        let channel = security.unwrap_or_default().connect_lazy(&target);
-        connections.insert(agent.clone(), (node, channel.clone()));
-        channel
+        security.unwrap_or_default()
     }
 
     /// Drops the connection, so that the next question uses a new one. Data in a broken connection would

@@ -38,6 +38,9 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new(endpoints: &[Endpoint], options: Options) -> Result<Self, Error> {
+        #[cfg(not(feature = "tls"))]
+        let security = Some(Security::Plain);
+        #[cfg(feature = "tls")]
         let security = options.login.as_ref().map(|login| {
             login.follow_file();
             login.credentials().to_servers()
@@ -51,10 +54,12 @@ impl Shared {
         security: Security,
     ) -> Result<Self, Error> {
         // A joining client has no right to list the servers. The server would log each attempt as a refusal.
-        let refresh_after_ms = if matches!(security, Security::Pinned(_)) {
-            u64::MAX
-        } else {
-            0
+        let refresh_after_ms = match security {
+            #[cfg(feature = "tls")]
+            Security::Pinned(_) => u64::MAX,
+            #[cfg(feature = "tls")]
+            Security::Mutual(..) => 0,
+            Security::Plain => 0,
         };
         let mut seed = [0; 8];
         getrandom::fill(&mut seed)

@@ -17,28 +17,20 @@ fn name(text: &str) -> NodeName {
 
 /// Options with timeouts far longer than any test needs.
 fn patient() -> Options {
-    Options {
-        deadline: Duration::from_secs(60),
-        attempt: Duration::from_secs(30),
-        connect: Duration::from_secs(10),
-        ..Options::default()
-    }
+    Options::default()
+        .with_deadline(Duration::from_secs(60))
+        .with_attempt(Duration::from_secs(30))
+        .with_connect(Duration::from_secs(10))
 }
 
 /// For tests in which a server never answers.
 fn impatient() -> Options {
-    Options {
-        attempt: Duration::from_millis(150),
-        ..patient()
-    }
+    patient().with_attempt(Duration::from_millis(150))
 }
 
 /// For tests that wait for the deadline.
 fn within(deadline: Duration) -> Options {
-    Options {
-        deadline,
-        ..patient()
-    }
+    patient().with_deadline(deadline)
 }
 
 async fn connect(cluster: &Cluster, at: usize, options: Options) -> Client {
@@ -345,14 +337,8 @@ async fn invalid_input_is_refused_before_anything_is_sent() {
     let error = Client::connect(none, Options::default()).await.unwrap_err();
     assert!(matches!(error, Error::Invalid(_)), "{error:?}");
     let wrong = [
-        Options {
-            actor: "a\nb".to_owned(),
-            ..Options::default()
-        },
-        Options {
-            deadline: Duration::ZERO,
-            ..Options::default()
-        },
+        Options::default().with_actor("a\nb".to_owned()),
+        Options::default().with_deadline(Duration::ZERO),
     ];
     for options in wrong {
         let error = Client::connect(["127.0.0.1:1".to_owned()], options)

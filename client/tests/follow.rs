@@ -18,13 +18,11 @@ use tenure_proto::v1;
 
 /// Options with timeouts far longer than any test needs.
 fn options() -> Options {
-    Options {
-        attempt: Duration::from_secs(30),
-        connect: Duration::from_secs(10),
-        watch_silence: Duration::from_secs(30),
-        watch_twice: false,
-        ..Options::default()
-    }
+    Options::default()
+        .with_attempt(Duration::from_secs(30))
+        .with_connect(Duration::from_secs(10))
+        .with_watch_silence(Duration::from_secs(30))
+        .with_watch_twice(false)
 }
 
 fn redis() -> ServiceName {
@@ -115,10 +113,7 @@ async fn a_primary_is_followed_across_servers_and_counts_when_it_confirms() {
 #[tokio::test]
 async fn following_times_out_without_an_answer() {
     let cluster = Cluster::start(1).await;
-    let options = Options {
-        deadline: Duration::from_millis(150),
-        ..options()
-    };
+    let options = options().with_deadline(Duration::from_millis(150));
     let client = Client::connect([cluster.api(0)], options).await.unwrap();
     let error = client.follow(redis()).await.unwrap_err();
     assert!(
@@ -140,10 +135,7 @@ async fn a_frozen_server_delays_no_update() {
             Watched::Hang,
         ],
     ]);
-    let options = Options {
-        watch_twice: true,
-        ..options()
-    };
+    let options = options().with_watch_twice(true);
     let client = Client::connect([cluster.api(0)], options).await.unwrap();
     let mut follow = client.follow(redis()).await.unwrap();
     let told = async {
@@ -175,10 +167,7 @@ async fn a_lagging_watch_delivers_no_stale_update() {
             Watched::Hang,
         ],
     ]);
-    let options = Options {
-        watch_twice: true,
-        ..options()
-    };
+    let options = options().with_watch_twice(true);
     let client = Client::connect([cluster.api(0)], options).await.unwrap();
     let mut follow = client.follow(redis()).await.unwrap();
     let mut epochs = Vec::new();
@@ -238,10 +227,7 @@ async fn requests_are_spread_over_peers_that_serve() {
         vec![changes(5, vec![peer(1, Health::Failing)]), Watched::Hang],
     ]);
     let client = Client::connect([cluster.api(0)], options()).await.unwrap();
-    let options = BalanceOptions {
-        failures: 1,
-        ..BalanceOptions::default()
-    };
+    let options = BalanceOptions::default().with_failures(1);
     let balance = client.balance(redis(), options).await.unwrap();
     let failing_is_left = async {
         while balance.endpoints().len() == 2 {
@@ -261,10 +247,7 @@ async fn requests_are_spread_over_peers_that_serve() {
         NodeId(2),
         "an ejected peer is better than none"
     );
-    let wrong = BalanceOptions {
-        failures: 0,
-        ..BalanceOptions::default()
-    };
+    let wrong = BalanceOptions::default().with_failures(0);
     let refused = client.balance(redis(), wrong).await.unwrap_err();
     assert!(matches!(refused, Error::Invalid(_)), "{refused:?}");
 }

@@ -23,13 +23,11 @@ use tenure_proto::{
 use tonic::{Code, Status};
 
 fn options() -> Options {
-    Options {
-        deadline: Duration::from_secs(60),
-        attempt: Duration::from_secs(30),
-        connect: Duration::from_secs(10),
-        actor: "ann".to_owned(),
-        ..Options::default()
-    }
+    Options::default()
+        .with_deadline(Duration::from_secs(60))
+        .with_attempt(Duration::from_secs(30))
+        .with_connect(Duration::from_secs(10))
+        .with_actor("ann".to_owned())
 }
 
 async fn connect(cluster: &Cluster) -> Client {
@@ -103,11 +101,9 @@ async fn moving_a_primary_returns_its_receipt() {
     let moved = moved.unwrap();
     assert_eq!((moved.node, moved.epoch), (NodeId(2), Epoch(7)));
     assert_eq!(moved.receipt, Some(receipt("redis", 7)));
-    let forced = FailoverOptions {
-        accept_loss: true,
-        fenced: true,
-        ..FailoverOptions::default()
-    };
+    let forced = FailoverOptions::default()
+        .with_accept_loss(true)
+        .with_fenced(true);
     let moved = admin.failover(&redis(), forced).await.unwrap();
     assert_eq!(moved.receipt, None);
     let asked = cluster.lock().asked_to_move.clone();

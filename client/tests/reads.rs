@@ -13,12 +13,10 @@ use tenure_core::{
 };
 
 fn options() -> Options {
-    Options {
-        deadline: Duration::from_secs(60),
-        attempt: Duration::from_secs(30),
-        connect: Duration::from_secs(10),
-        ..Options::default()
-    }
+    Options::default()
+        .with_deadline(Duration::from_secs(60))
+        .with_attempt(Duration::from_secs(30))
+        .with_connect(Duration::from_secs(10))
 }
 
 fn redis() -> ServiceName {
@@ -88,14 +86,7 @@ async fn a_service_is_resolved_with_its_primary() {
 async fn reads_go_to_the_leader_or_to_all() {
     for spread_reads in [false, true] {
         let cluster = Cluster::start(3).await;
-        let client = prepared(
-            &cluster,
-            Options {
-                spread_reads,
-                ..options()
-            },
-        )
-        .await;
+        let client = prepared(&cluster, options().with_spread_reads(spread_reads)).await;
         for _ in 0..12 {
             client
                 .discovery()

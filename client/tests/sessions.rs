@@ -26,12 +26,10 @@ fn member() -> Member {
 
 /// Options with timeouts far longer than any test needs.
 fn options() -> Options {
-    Options {
-        attempt: BOUND,
-        connect: Duration::from_secs(10),
-        watch_silence: BOUND,
-        ..Options::default()
-    }
+    Options::default()
+        .with_attempt(BOUND)
+        .with_connect(Duration::from_secs(10))
+        .with_watch_silence(BOUND)
 }
 
 async fn sessions(cluster: &Cluster) -> Sessions {

@@ -15,12 +15,10 @@ use tenure_proto::v1::{self, watch_response::Kind};
 
 /// Options with timeouts far longer than any test needs.
 fn options() -> Options {
-    Options {
-        attempt: Duration::from_secs(30),
-        connect: Duration::from_secs(10),
-        watch_silence: Duration::from_secs(30),
-        ..Options::default()
-    }
+    Options::default()
+        .with_attempt(Duration::from_secs(30))
+        .with_connect(Duration::from_secs(10))
+        .with_watch_silence(Duration::from_secs(30))
 }
 
 async fn watch(cluster: &Cluster) -> Watch {
@@ -163,10 +161,7 @@ async fn the_watch_leaves_silent_and_outdated_servers() {
         vec![progress(6, 1_001), Watched::Hang],
         vec![progress(7, 1_000), Watched::Hang],
     ]);
-    let options = Options {
-        watch_silence: Duration::from_secs(1),
-        ..options()
-    };
+    let options = options().with_watch_silence(Duration::from_secs(1));
     let client = Client::connect([cluster.api(0)], options).await.unwrap();
     let mut watch = client.watch(&Filter::default());
     assert_eq!(revision(&next(&mut watch).await.unwrap()), 6);

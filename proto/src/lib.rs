@@ -14,6 +14,7 @@ pub mod copies;
 pub mod durable;
 mod error;
 mod filter;
+#[cfg(feature = "tls")]
 pub mod identity;
 pub mod net;
 pub mod program;

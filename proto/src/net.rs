@@ -3,6 +3,9 @@
 //!
 //! All TLS is here too: [`Security`] for the end that opens a connection, [`Acceptor`] for the end that accepts it.
 
+// Without TLS, no port limits its connections.
+#![cfg_attr(not(feature = "tls"), expect(dead_code))]
+
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -22,20 +25,41 @@ use tonic::codegen::Service;
 use tonic::codegen::http::{Request, Uri, response};
 use tonic::transport::{Channel, Endpoint, Error};
 
+#[cfg(feature = "tls")]
 mod acceptor;
 mod connection;
 mod connections;
+#[cfg(feature = "tls")]
 mod tls;
 
+#[cfg(feature = "tls")]
 pub use acceptor::{Acceptor, Admission};
 pub use connection::Connection;
 pub use connections::{Connections, Remote};
+#[cfg(feature = "tls")]
 pub use tls::{Credentials, Expect, Security};
+
+/// How a connection is secured. This build has no TLS.
+#[cfg(not(feature = "tls"))]
+#[derive(Clone, Default)]
+pub enum Security {
+    /// For open clusters.
+    #[default]
+    Plain,
+}
+
+#[cfg(not(feature = "tls"))]
+impl Security {
+    async fn secure(&self, _to: String, wire: Box<dyn Wire>) -> io::Result<Box<dyn Wire>> {
+        Ok(wire)
+    }
+}
 
 /// The wait before the next address of a name is tried.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(20);
 /// After a network cut, TCP resends at growing intervals. So the kernel closes a connection whose data stay
 /// unacknowledged this long.
+#[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_MAX_MS: u32 = 5_000;
 
 /// A connection of a simulated network.
@@ -46,9 +70,11 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 type Later<T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send>>;
 
 /// The incoming connections of one address.
+#[doc(hidden)]
 pub type Accepted = Pin<Box<dyn Stream<Item = io::Result<Box<dyn Wire>>> + Send>>;
 
 /// A network that takes the place of TCP in this process.
+#[doc(hidden)]
 pub trait Network: Send + Sync {
     /// Listens at an address; port 0 takes a free one. Returns the bound address.
     fn listen(&self, at: SocketAddr) -> Later<(SocketAddr, Accepted)>;
@@ -60,6 +86,7 @@ static SIMULATED: OnceLock<Box<dyn Network>> = OnceLock::new();
 
 /// Replaces TCP with a simulated network for the rest of this process. Call it before the first listen or connect.
 /// Returns false, and changes nothing, if a network was set before.
+#[cfg(feature = "simulation")]
 pub fn simulate(network: Box<dyn Network>) -> bool {
     SIMULATED.set(network).is_ok()
 }
@@ -67,6 +94,7 @@ pub fn simulate(network: Box<dyn Network>) -> bool {
 /// Whether this process is a simulation. If so, every task must stay on the runtime that started it. Simulated time
 /// advances only there, so a task must not wait for anything outside that runtime.
 #[must_use]
+#[doc(hidden)]
 pub fn is_simulated() -> bool {
     SIMULATED.get().is_some()
 }
@@ -136,6 +164,7 @@ async fn open_tcp(to: String) -> io::Result<Box<dyn Wire>> {
         match attempt? {
             Ok(stream) => {
                 stream.set_nodelay(true)?;
+                #[cfg(target_os = "linux")]
                 rustix::net::sockopt::set_tcp_user_timeout(&stream, UNACKNOWLEDGED_MAX_MS)?;
                 return Ok(Box::new(stream));
             }
@@ -258,6 +287,7 @@ enum Source {
     Admitted(mpsc::Receiver<io::Result<Connection>>),
 }
 
+#[cfg(feature = "tls")]
 impl Incoming {
     /// The connections that an acceptor admits; all of them without an acceptor. Must be called within a runtime.
     #[must_use]

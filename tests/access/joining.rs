@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use tenure_client::access::{Invitation, Place, Terms};
-use tenure_client::{Client, Consistency, Login, Options, Target};
+use tenure_client::{Client, Consistency, Login, Target};
 use tenure_core::access::Role;
 use tenure_proto::identity::{InviteLine, LoginFile};
 use tenure_proto::secret;
@@ -48,10 +48,7 @@ async fn an_invite_admits_one_key() {
         .text(),
     )
     .expect("a line");
-    let short = Options {
-        deadline: Duration::from_secs(2),
-        ..patient(None)
-    };
+    let short = patient(None).with_deadline(Duration::from_secs(2));
     refused(
         elsewhere
             .join(Place::Invited, &world.file("x"), short)
@@ -93,10 +90,7 @@ async fn an_invite_admits_one_key() {
 async fn an_expired_invite_admits_no_key() {
     let world = World::start(1).await;
     let late = world
-        .invite(Terms {
-            valid: Duration::from_millis(1),
-            ..Terms::new(Role::Reader, "late")
-        })
+        .invite(Terms::new(Role::Reader, "late").with_valid(Duration::from_millis(1)))
         .await;
     findings(&world.root).await.expect("a status");
     refused(

@@ -179,10 +179,7 @@ async fn identities(world: &World) -> Vec<(&'static str, Login)> {
         .revoke("login/revoked", false)
         .await
         .expect("revoked");
-    let short = Terms {
-        lasts: Some(Duration::from_millis(1)),
-        ..Terms::new(Role::Admin, "ended")
-    };
+    let short = Terms::new(Role::Admin, "ended").with_lasts(Some(Duration::from_millis(1)));
     let ended = world
         .join(&world.invite(short).await, Place::Invited, "ended")
         .await;

@@ -60,10 +60,7 @@ impl World {
 
     pub async fn enrol(&self, role: Role, name: &str, services: &[&str]) -> Login {
         let services = services.iter().copied().map(service).collect();
-        let terms = Terms {
-            services,
-            ..Terms::new(role, name)
-        };
+        let terms = Terms::new(role, name).with_services(services);
         secure::enrol(&self.root, &terms, &self.file(name))
             .await
             .expect("it joins")
@@ -149,12 +146,10 @@ pub fn other_authority() -> Signer {
 /// Client options with long timeouts. On a busy machine, a retry would turn a refusal into an unknown outcome.
 pub fn patient(login: Option<Login>) -> Options {
     let long = Duration::from_secs(10);
-    Options {
-        deadline: 3 * long,
-        attempt: long,
-        connect: long,
-        ..secure::options(login)
-    }
+    secure::options(login)
+        .with_deadline(3 * long)
+        .with_attempt(long)
+        .with_connect(long)
 }
 
 pub fn client(login: &Login) -> Client {

@@ -170,15 +170,15 @@ impl Site {
             .expect("added");
         let mut holders = Vec::new();
         for number in 1..=3 {
-            let options = HolderOptions {
-                cluster: "test".to_owned(),
-                node: format!("store-{number}").parse().expect("a name"),
-                zone: None,
-                weight: None,
-                service: service.clone(),
-                endpoint: Endpoint::new(&format!("127.0.0.1:{number}")).expect("an endpoint"),
-                folder: number,
-            };
+            let options = HolderOptions::new(
+                format!("store-{number}").parse().expect("a name"),
+                service.clone(),
+                Endpoint::new(&format!("127.0.0.1:{number}")).expect("an endpoint"),
+            )
+            .with_cluster("test".to_owned())
+            .with_zone(None)
+            .with_weight(None)
+            .with_folder(number);
             let holder = Holder::join(client, options).await.expect("a holder");
             holder.set_space(700_000, 1_000_000);
             holders.push(holder);

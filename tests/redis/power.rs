@@ -43,10 +43,7 @@ impl Site {
 
     /// Why a failover that an operator asked for was refused.
     async fn failover_refused(&self, accept_loss: bool) -> String {
-        let options = FailoverOptions {
-            accept_loss,
-            ..FailoverOptions::default()
-        };
+        let options = FailoverOptions::default().with_accept_loss(accept_loss);
         let service = service();
         let moved = self.client.admin().failover(&service, options).await;
         moved.expect_err("refused").to_string()
@@ -114,11 +111,9 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
     let paused = ops.pause(&scope, End::Never, Note::default(), None);
     let paused = paused.await.expect("paused");
     site.policy(|it| it.loss = LossPolicy::Available).await;
-    let options = FailoverOptions {
-        to: Some(node(others[1])),
-        accept_loss: true,
-        ..FailoverOptions::default()
-    };
+    let options = FailoverOptions::default()
+        .with_to(Some(node(others[1])))
+        .with_accept_loss(true);
     let moved = admin.failover(&service(), options).await;
     assert_eq!(moved.expect("moved").node.0, others[1]);
     let resumed = ops.resume(&scope, Some(paused.revision)).await;

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tenure_client::Client;
-use tenure_client::core::{ServiceName, Severity};
+use tenure_core::{ServiceName, Severity};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

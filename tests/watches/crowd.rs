@@ -74,11 +74,9 @@ async fn a_crowd_of_watchers_is_served_while_writes_go_on() {
 
 async fn watchers_client(cluster: &Cluster) -> Client {
     // A thousand connections at once on a busy machine take their time.
-    let options = Options {
-        connect: Duration::from_secs(10),
-        attempt: Duration::from_secs(10),
-        ..Options::default()
-    };
+    let options = Options::default()
+        .with_connect(Duration::from_secs(10))
+        .with_attempt(Duration::from_secs(10));
     Client::connect(cluster.endpoints(), options)
         .await
         .expect("a client for the watchers")

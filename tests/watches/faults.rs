@@ -114,10 +114,7 @@ async fn watchers(
         let mut endpoints = cluster.endpoints();
         let servers = endpoints.len();
         endpoints.rotate_left(at % servers);
-        let options = Options {
-            watch_silence: SILENCE,
-            ..Options::default()
-        };
+        let options = Options::default().with_watch_silence(SILENCE);
         let client = Client::connect(endpoints, options)
             .await
             .expect("a client for a watcher");

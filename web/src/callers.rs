@@ -70,11 +70,9 @@ impl Callers {
     }
 
     pub(crate) fn of_server(login: PathBuf) -> Self {
-        let options = Options {
-            actor: "web".to_owned(),
-            deadline: 2 * PATIENCE,
-            ..Options::default()
-        };
+        let options = Options::default()
+            .with_actor("web".to_owned())
+            .with_deadline(2 * PATIENCE);
         Self {
             server_login: Some(login),
             ..Self::of_person(Vec::new(), options)

@@ -10,7 +10,7 @@ use std::{
 };
 use tenure_client::{
     Error,
-    ops::{Failure, ForecastView, Ops, ReceiptView, StatusView, node_name},
+    ops::{Failure, ForecastView, Ops, ReceiptView, node_name},
 };
 use tenure_core::{
     Epoch, Health, Kind, NodeRef, Receipt, Record, Service, ServiceName, State,
@@ -43,15 +43,9 @@ pub(super) async fn keep(ops: &Ops, rows: &watch::Sender<Rows>, news: &watch::Se
             overview.tell("failed", "status", &json!(failed));
             if let Ok(status) = status {
                 // The page has the primaries from its watch.
-                let primaries = Vec::new();
-                overview.tell(
-                    "site",
-                    "status",
-                    &json!(StatusView {
-                        primaries,
-                        ..status
-                    }),
-                );
+                let mut status = status;
+                status.primaries.clear();
+                overview.tell("site", "status", &json!(status));
             }
         }
     };

@@ -22,6 +22,7 @@ pub struct Invitation(InviteLine);
 
 /// The details that the cluster needs about the joining server, node or login.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Place {
     /// No details are needed, because the invite names the node or login.
     Invited,
@@ -40,6 +41,7 @@ pub enum Place {
 
 /// A new identity.
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct Enrolled {
     /// The login that was written to the file.
     pub login: Login,

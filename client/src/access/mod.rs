@@ -1,8 +1,11 @@
 //! Identities of a secure cluster: invite, join, renew, revoke. `docs/security.md` explains them.
 
+#[cfg(feature = "tls")]
 mod join;
+#[cfg(feature = "tls")]
 mod renew;
 
+#[cfg(feature = "tls")]
 pub use join::{Enrolled, Invitation, Place};
 
 use std::sync::Arc;
@@ -30,6 +33,7 @@ pub struct Access {
 
 /// What an invite allows.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Terms {
     /// The role of the new identity.
     pub role: Role,
@@ -62,6 +66,7 @@ impl Terms {
 
 /// An identity or an open invite.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct Entry {
     /// `server`, `node`, `login` or `invite`.
     pub kind: String,
@@ -226,3 +231,10 @@ fn done(changed: v1::AccessChanged) -> Done {
         created: None,
     }
 }
+
+setters!(Terms {
+    with_services => services: Vec<ServiceName>,
+    with_uses => uses: u32,
+    with_valid => valid: Duration,
+    with_lasts => lasts: Option<Duration>,
+});

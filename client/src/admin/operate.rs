@@ -15,6 +15,7 @@ use tenure_proto::v1;
 
 /// The result of a switchover or a failover.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct MovedPrimary {
     /// The node of the new primary.
     pub node: NodeId,
@@ -27,6 +28,7 @@ pub struct MovedPrimary {
 
 /// How to replace a failed primary.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct FailoverOptions {
     /// The node of the new primary. With None, the leader chooses.
     pub to: Option<NodeRef>,
@@ -282,3 +284,10 @@ fn moved(wire: v1::MovedResponse) -> Result<MovedPrimary, Error> {
         receipt,
     })
 }
+
+setters!(FailoverOptions {
+    with_to => to: Option<NodeRef>,
+    with_accept_loss => accept_loss: bool,
+    with_fenced => fenced: bool,
+    with_reason => reason: Note,
+});

@@ -8,6 +8,7 @@ use tenure_proto::v1;
 
 /// The server that a query is sent to.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub enum Target {
     /// Any server that answers.
     #[default]
@@ -26,6 +27,7 @@ impl From<ServerId> for Target {
 
 /// The leader, the servers and the problems of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ClusterStatus {
     /// The revision and the age of the answer.
     pub header: Header,
@@ -55,6 +57,7 @@ pub struct ClusterStatus {
 
 /// The primary of one service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct PrimaryStatus {
     /// The name of the service.
     pub service: String,
@@ -72,6 +75,7 @@ pub struct PrimaryStatus {
 
 /// One server, from the view of the server that answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ServerState {
     /// The server's id.
     pub id: ServerId,
@@ -89,6 +93,7 @@ pub struct ServerState {
 
 /// The role of a server in its Raft group.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
 pub enum RaftRole {
     /// The leader.
     Leader,
@@ -119,6 +124,7 @@ impl std::fmt::Display for RaftRole {
 
 /// One server's view of the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct RaftStatus {
     /// The server that answered.
     pub server: ServerId,
@@ -152,6 +158,7 @@ pub struct RaftStatus {
 
 /// The digest of one server's own state. Servers that have applied the same entries have equal digests.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ServerDigest {
     /// The server that answered.
     pub server: ServerId,

@@ -20,6 +20,7 @@ use usable::{Peer, usable};
 
 /// How to choose peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct BalanceOptions {
     /// The zone of the caller. Its peers come first. With None, the zone does not matter.
     pub zone: Option<Zone>,
@@ -213,3 +214,10 @@ async fn follow(mut pair: Pair, shown: &Mutex<Peers>) -> Error {
         }
     }
 }
+
+setters!(BalanceOptions {
+    with_zone => zone: Option<Zone>,
+    with_failures => failures: u32,
+    with_eject => eject: Duration,
+    with_eject_longest => eject_longest: Duration,
+});

@@ -10,7 +10,8 @@ pub use operate::{Balanced, BalancedNode, Obstacles, RebalanceAction};
 pub use status::{
     CopiesStatus, Differing, HolderSummary, RebalanceStatus, RepairStatus, VerifyStatus,
 };
-pub use tenure_core::copies::Refusal as ItemRefusal;
+pub use tenure_core::copies::{Checksum, CopyState, ItemName, Refusal as ItemRefusal, Reported};
+pub use tenure_core::{CopyOrder, OrderKind, StoredCopy};
 pub use types::{CopyOf, HolderAt, ItemCopies, Items, Located, Locations, PlaceItem};
 
 use crate::call::{Plan, Repeat, Route};
@@ -18,7 +19,7 @@ use crate::discovery::read_plan;
 use crate::shared::Shared;
 use crate::{Consistency, Error, Header, call};
 use std::sync::Arc;
-use tenure_core::copies::{Accepted, ItemName, Reported};
+use tenure_core::copies::Accepted;
 use tenure_core::{ServiceName, Zone};
 use tenure_proto::v1;
 

@@ -9,6 +9,7 @@ use tenure_proto::v1;
 
 /// What to do with the rebalancing of a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum RebalanceAction {
     /// Start a rebalance. A running one continues.
     Start,
@@ -37,6 +38,7 @@ impl RebalanceAction {
 
 /// The result of a dry run. All fields are 0 for other actions.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct Balanced {
     /// Number of checked items.
     pub looked: u64,
@@ -50,6 +52,7 @@ pub struct Balanced {
 
 /// The changes of one node in a dry run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct BalancedNode {
     /// The node's id.
     #[serde(rename = "node_id")]
@@ -62,6 +65,7 @@ pub struct BalancedNode {
 
 /// The items of one service that prevent the drain or the removal of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct Obstacles {
     /// The name of the service.
     pub service: String,

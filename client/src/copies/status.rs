@@ -12,6 +12,7 @@ use tenure_proto::v1;
 
 /// The status of the items of a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct CopiesStatus {
     /// The revision and the age of the answer.
     pub header: Header,
@@ -29,6 +30,7 @@ pub struct CopiesStatus {
 
 /// One node that holds copies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct HolderSummary {
     /// The node's id.
     #[serde(rename = "node_id")]
@@ -74,6 +76,7 @@ fn seconds<S: serde::Serializer>(
 
 /// The progress of the repair.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct RepairStatus {
     /// Number of items that lack copies.
     pub items: u64,
@@ -109,6 +112,7 @@ pub struct RepairStatus {
 
 /// The progress of a rebalance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct RebalanceStatus {
     /// Whether the rebalance is paused.
     pub paused: bool,
@@ -124,6 +128,7 @@ pub struct RebalanceStatus {
 
 /// The progress of a verification, which compares copies with their recorded checksums.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct VerifyStatus {
     /// Whether the verification runs.
     pub running: bool,
@@ -141,6 +146,7 @@ pub struct VerifyStatus {
 
 /// A copy that differs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct Differing {
     /// The name of the item.
     pub item: String,

@@ -12,6 +12,7 @@ pub use tenure_core::copies::Located;
 
 /// An item to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct PlaceItem {
     /// The item's name.
     pub name: ItemName,
@@ -29,6 +30,7 @@ impl PlaceItem {
 
 /// The address of a node that holds copies, for readers and writers.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct HolderAt {
     /// The node's name. None if this build cannot read it.
     pub name: Option<NodeName>,
@@ -40,6 +42,7 @@ pub struct HolderAt {
 
 /// The locations of items.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Locations {
     /// The revision and the age of the answer.
     pub header: Header,
@@ -59,6 +62,7 @@ impl Locations {
 
 /// An item with all of its copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "callers build it")]
 pub struct ItemCopies {
     /// The item's name.
     pub name: ItemName,
@@ -78,6 +82,7 @@ pub struct ItemCopies {
 
 /// One copy of an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "callers build it")]
 pub struct CopyOf {
     /// The node with the copy.
     pub node: NodeId,
@@ -89,6 +94,7 @@ pub struct CopyOf {
 
 /// Items with all of their copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Items {
     /// The revision and the age of the answer.
     pub header: Header,

@@ -10,6 +10,7 @@ use tokio::{sync::watch, task::JoinHandle};
 
 /// An assigned primary and its address.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Primary {
     /// The address of the instance.
     pub endpoint: Endpoint,
@@ -24,6 +25,7 @@ pub struct Primary {
 /// A change of primary has two steps: first the cluster decides it, then the new primary confirms that it
 /// serves. During the few milliseconds between them, no instance takes writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
 pub enum Primacy {
     /// The service has no primary, or does not exist.
     Nobody,

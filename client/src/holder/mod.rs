@@ -21,6 +21,7 @@ use tokio::{sync::watch, task::JoinSet};
 
 /// The identity and the settings of a holder of copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct HolderOptions {
     /// The name of the cluster. The holder refuses to join another cluster. Empty accepts any cluster.
     pub cluster: String,
@@ -40,8 +41,32 @@ pub struct HolderOptions {
     pub folder: u64,
 }
 
+impl HolderOptions {
+    /// The options of a holder in any cluster, whose data folder has no number.
+    #[must_use]
+    pub fn new(node: NodeName, service: ServiceName, endpoint: Endpoint) -> Self {
+        Self {
+            cluster: String::new(),
+            node,
+            zone: None,
+            weight: None,
+            service,
+            endpoint,
+            folder: 0,
+        }
+    }
+}
+
+setters!(HolderOptions {
+    with_cluster => cluster: String,
+    with_zone => zone: Option<Zone>,
+    with_weight => weight: Option<u32>,
+    with_folder => folder: u64,
+});
+
 /// Why a holder cannot continue.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum HolderError {
     /// The servers belong to another cluster: name the right ones.
     #[error("the servers belong to cluster {found:?}, not to {expected:?}: name the right servers")]
@@ -153,6 +178,7 @@ impl Holder {
 
     /// The state of its sessions with the servers.
     #[must_use]
+    #[doc(hidden)]
     pub fn session_states(&self) -> SessionStates {
         self.session_states.clone()
     }
@@ -198,13 +224,14 @@ async fn join(client: &Client, options: &HolderOptions) -> Result<Member, Holder
         labels: None,
         weight: options.weight,
     };
-    let joined = member::join(client, &spec).await;
+    let joined = member::join_alone(client, &spec).await;
     let joined = joined.map_err(|error| match error {
         JoinError::OtherCluster(found) => HolderError::OtherCluster {
             found,
             expected: spec.cluster,
         },
         JoinError::NotThisNode { .. } => HolderError::Displaced { node: spec.name },
+        JoinError::Refused(Error::Rejected(_)) => HolderError::Displaced { node: spec.name },
         JoinError::Refused(error) => HolderError::Refused(error),
     })?;
     tracing::info!(member = %joined.member, node = %options.node, "joined");

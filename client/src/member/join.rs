@@ -1,16 +1,18 @@
 //! Joins a node to the cluster. Each join begins a new incarnation of the node.
 
-use crate::{Client, Consistency, Error};
+use crate::{Client, Consistency, Error, Refusal};
 use std::{sync::Arc, time::Duration};
 use tenure_core::{
-    Attributes, Automation, Command, Created, Era, Filter, Incarnation, Member, Millis, Node,
-    NodeId, NodeName, NodeRef, Record, RecordKind, Zone,
+    Attributes, Automation, Command, Created, Detail, Era, Filter, Incarnation, Member, Millis,
+    Node, NodeId, NodeName, NodeRef, Record, RecordKind, Reject, Zone,
 };
 
 /// The pauses between attempts. They double each time.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_LONGEST: Duration = Duration::from_secs(1);
 
+/// A process of the same node may take this long to end after its successor has started.
+const OUTLIVES: Duration = Duration::from_secs(2);
 /// The default weight of a new node.
 const USUAL_WEIGHT: u32 = 100;
 
@@ -62,6 +64,7 @@ pub enum JoinError {
 /// Why an attempt failed.
 enum Failure {
     Again(String),
+    Failed(Error),
     Final(JoinError),
 }
 
@@ -74,7 +77,7 @@ impl From<Error> for Failure {
             | Error::Refused { .. }
             | Error::Unreachable { .. }
             | Error::Deadline { .. }
-            | Error::OutcomeUnknown { .. } => Self::Again(error.to_string()),
+            | Error::OutcomeUnknown { .. } => Self::Failed(error),
         }
     }
 }
@@ -84,21 +87,54 @@ impl From<Error> for Failure {
 /// # Errors
 /// [`JoinError`]; a retry cannot help.
 pub async fn join(client: &Client, spec: &NodeSpec) -> Result<Joined, JoinError> {
+    join_unless(client, spec, |_| false).await
+}
+
+/// As [`join`], for a program that must hear of its mistake. It fails if the login is refused, or if another process
+/// of the node is alive. The heartbeats of a process that has died are older than the first attempt.
+pub(crate) async fn join_alone(client: &Client, spec: &NodeSpec) -> Result<Joined, JoinError> {
+    let began = tokio::time::Instant::now();
+    let is_alive = |it: &Reject| matches!(it.values.detail, Some(Detail::AgentHeard(silent)) if began.elapsed() > Duration::from_millis(silent.0) + OUTLIVES);
+    join_unless(client, spec, |error| {
+        is_denied(error) || matches!(error, Error::Rejected(it) if is_alive(it))
+    })
+    .await
+}
+
+/// Whether the cluster refuses the caller's login, or the lack of one.
+pub(crate) fn is_denied(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Refused {
+            reason: Refusal::NotAllowed | Refusal::UnknownCaller,
+            ..
+        }
+    )
+}
+
+async fn join_unless(
+    client: &Client,
+    spec: &NodeSpec,
+    is_final: impl Fn(&Error) -> bool,
+) -> Result<Joined, JoinError> {
     let mut pause = PAUSE_FIRST;
     let mut logged = String::new();
     loop {
-        match attempt(client, spec).await {
+        let why = match attempt(client, spec).await {
             Ok(joined) => return Ok(joined),
             Err(Failure::Final(error)) => return Err(error),
-            Err(Failure::Again(why)) => {
-                if why != logged {
-                    tracing::warn!(%why, "cannot join yet");
-                    logged = why;
-                }
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_LONGEST);
+            Err(Failure::Failed(error)) if is_final(&error) => {
+                return Err(JoinError::Refused(error));
             }
+            Err(Failure::Failed(error)) => error.to_string(),
+            Err(Failure::Again(why)) => why,
+        };
+        if why != logged {
+            tracing::warn!(%why, "cannot join yet");
+            logged = why;
         }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(PAUSE_LONGEST);
     }
 }
 

@@ -5,4 +5,5 @@ mod join;
 mod register;
 
 pub use join::{JoinError, Joined, NodeSpec, join};
+pub(crate) use join::{is_denied, join_alone};
 pub use register::{InstanceSpec, Problem, Registrar};

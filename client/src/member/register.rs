@@ -118,7 +118,13 @@ impl Registrar {
         loop {
             let retry = problems.iter().any(Problem::is_transient);
             let found = match self.catch_up(&mut watch, &mut cache, retry).await {
-                Ok(true) => self.register(&mut cache).await,
+                Ok(true) => match self.register(&mut cache).await {
+                    Some(found) => found,
+                    None => {
+                        problems.clear();
+                        continue;
+                    }
+                },
                 Ok(false) => continue,
                 Err(error) => vec![Problem::Watch(error)],
             };
@@ -229,18 +235,18 @@ impl Registrar {
         }
     }
 
-    /// Sends the commands that are missing. Returns the problems.
-    async fn register(&self, cache: &mut Cache) -> Vec<Problem> {
+    /// Sends the commands that are missing. Returns the problems, or None while the records do not show the join.
+    async fn register(&self, cache: &mut Cache) -> Option<Vec<Problem>> {
         // The leader accepts no session of a removed node. Without this check, the wait below would never end.
         if let Some(problem) = self.displaced(cache) {
-            return vec![problem];
+            return Some(vec![problem]);
         }
         if cache
             .node
             .as_ref()
             .is_none_or(|it| it.incarnation < self.member.incarnation)
         {
-            return Vec::from_iter(self.come_back(cache.revision).await);
+            return self.come_back(cache.revision).await.map(|it| vec![it]);
         }
         if let Some(session_states) = &self.session_states {
             session_states.accepted().await;
@@ -276,7 +282,7 @@ impl Registrar {
         while let Some(Ok((name, result))) = under_way.join_next().await {
             problems.extend(note_result(cache, name, result));
         }
-        problems
+        Some(problems)
     }
 
     /// Tells a restored cluster of this member. Any other cluster only lags behind the join.

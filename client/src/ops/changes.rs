@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep};
 
 /// A command that was carried out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct DoneView {
     /// What was done, in words.
     pub what: String,
@@ -53,6 +54,7 @@ impl DoneView {
 
 /// A service that has its first primary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct StartView {
     pub service: ServiceName,
     pub primary: String,
@@ -63,6 +65,7 @@ pub struct StartView {
 
 /// Acknowledged failovers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct AckView {
     pub what: String,
     /// Empty when no failover was open.
@@ -88,6 +91,7 @@ pub struct PlanView {
 
 /// What a pause covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
 pub enum Scoped {
     Cluster,
     Service(ServiceName),
@@ -96,6 +100,7 @@ pub enum Scoped {
 
 /// When a pause or a pin ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
 pub enum End {
     /// When an operator removes it.
     Never,

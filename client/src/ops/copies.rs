@@ -20,6 +20,7 @@ use tenure_core::{
 
 /// The items of one service, and the progress of their repair.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct CopiesView {
     pub service: ServiceName,
     /// Critical when an item has no readable fresh copy. A warning when one lacks copies, or a node is lost.
@@ -34,6 +35,7 @@ pub struct CopiesView {
 
 /// Which items to list.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
 pub enum Selection {
     /// At most `limit` items after this one, in the order of their names.
     All {
@@ -49,6 +51,7 @@ pub enum Selection {
 
 /// Some items of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct ItemsView {
     /// The worst state among these items. A missing item is a warning.
     pub status: Severity,
@@ -61,6 +64,7 @@ pub struct ItemsView {
 
 /// An item with all of its copies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct ItemView {
     pub item: String,
     pub version: u64,
@@ -75,6 +79,7 @@ pub struct ItemView {
 
 /// One copy of an item.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct CopyView {
     pub node: String,
     pub node_id: NodeId,
@@ -86,6 +91,7 @@ pub struct CopyView {
 
 /// Where to read an item, and where to write it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct LocationView {
     pub version: u64,
     /// The holders of a fresh copy, the best first.
@@ -96,6 +102,7 @@ pub struct LocationView {
 
 /// What a rebalance would move.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct DryRunView {
     pub service: ServiceName,
     #[serde(flatten)]

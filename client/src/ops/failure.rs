@@ -9,6 +9,7 @@ use tenure_core::wording::Worded;
 /// The kind of a failure. Programs read these words, so they are stable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
 pub enum FailureKind {
     /// The request, or a file that it names, is invalid. The cluster received no command.
     Invalid,
@@ -75,6 +76,7 @@ impl FailureKind {
 /// Why a request failed, and what to do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, thiserror::Error)]
 #[error("{message}")]
+#[non_exhaustive]
 pub struct Failure {
     /// The kind of the failure.
     #[serde(rename = "error")]

@@ -17,6 +17,7 @@ use tenure_core::{
 
 /// The reason why the leader does nothing. `kind` and `number` name the kind of reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct HoldView {
     pub kind: HoldCode,
     pub number: u32,
@@ -36,6 +37,7 @@ impl From<Hold> for HoldView {
 
 /// What the leader does about a service (`decision`), or why it does nothing (`hold`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct ExplanationView {
     pub service: ServiceName,
     pub decision: Option<Worded<Activity>>,
@@ -67,6 +69,7 @@ impl ExplanationView {
 /// The predicted decision for one service: the new primary, or the reason why there is none (`hold`). The outage has a
 /// lower and an upper bound. Both are null when the service takes no writes until an operator acts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct ForecastView {
     pub service: ServiceName,
     pub takes_over: Option<String>,
@@ -96,6 +99,7 @@ impl ForecastView {
 
 /// A primary that was moved.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct MovedView {
     pub service: ServiceName,
     /// The node of the new primary.
@@ -108,6 +112,7 @@ pub struct MovedView {
 
 /// The evidence for one change of primary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct ReceiptView {
     pub service: ServiceName,
     pub epoch: Epoch,
@@ -139,6 +144,7 @@ pub struct ReceiptView {
 
 /// The proof that the old primary no longer serves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct FenceView {
     /// nobody, confirmed, exited, lease_over or operator.
     pub proof: &'static str,
@@ -148,6 +154,7 @@ pub struct FenceView {
 
 /// The proof of how complete the new primary's data are.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct CompletenessView {
     /// Whether no write that replicas had confirmed can be missing.
     pub lossless: bool,
@@ -161,6 +168,7 @@ pub struct CompletenessView {
 
 /// One candidate, and why it was passed over.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct CandidateView {
     pub node: String,
     pub node_id: NodeId,
@@ -172,6 +180,7 @@ pub struct CandidateView {
 /// The time of each step. A failover counts from the last sign of life of the old primary, a switchover from the pause
 /// of its writes. Null means that the step was skipped or is not done yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct TimelineView {
     pub detected_ms: Option<Millis>,
     pub fenced_ms: Option<Millis>,
@@ -182,6 +191,7 @@ pub struct TimelineView {
 
 /// How a former primary rejoined as a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct ReturnedView {
     #[serde(flatten)]
     pub returned: Returned,
@@ -246,6 +256,7 @@ fn completeness(state: &State, known: &Completeness) -> CompletenessView {
     let (proof, heard, lacks) = match known {
         Completeness::First => ("first", None, None),
         Completeness::Equal => ("equal", None, None),
+        Completeness::Stateless => ("stateless", None, None),
         Completeness::Proven { heard } => ("proven", Some(node_names(state, heard)), None),
         Completeness::Bounded { lacks } => ("bounded", None, Some(*lacks)),
         Completeness::Unknown => ("unknown", None, None),

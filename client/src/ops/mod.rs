@@ -177,10 +177,13 @@ impl Ops {
             let blind = Problem::Incomplete.of(service.into(), Severity::Unknown);
             return Ok(Judged::new(now, vec![blind]));
         }
-        Ok(Judged::new(
-            now,
-            self.client.admin().findings(service).await?,
-        ))
+        let mut findings = self.client.admin().findings(service).await?;
+        // Otherwise a failover between the two reads would give a dead primary the verdict on its successor.
+        let after = self.assignment(service).await?;
+        if after.epoch != now.epoch {
+            findings.insert(0, Problem::Incomplete.of(service.into(), Severity::Unknown));
+        }
+        Ok(Judged::new(after, findings))
     }
 
     async fn assignment(&self, service: &ServiceName) -> Result<AssignmentView, Error> {

@@ -28,6 +28,7 @@ pub fn node_names(state: &State, ids: &BTreeSet<NodeId>) -> Vec<String> {
 
 /// A service. `assignment` is null for kinds without a primary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct ServiceView {
     pub name: ServiceName,
     /// The kind, and the keys of that kind's policy. Times are in milliseconds.
@@ -53,6 +54,7 @@ impl ServiceView {
 
 /// A service, with the number of its healthy instances.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct ListedService {
     #[serde(flatten)]
     pub service: ServiceView,
@@ -73,6 +75,7 @@ impl ListedService {
 
 /// A service with its instances.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct ServiceDetail {
     pub service: ListedService,
     pub instances: Vec<InstanceView>,
@@ -80,6 +83,7 @@ pub struct ServiceDetail {
 
 /// The assigned primary of a service. `epoch` is the fencing token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct AssignmentView {
     pub service: ServiceName,
     pub primary: Option<PrimaryView>,
@@ -96,6 +100,7 @@ pub struct AssignmentView {
 
 /// The primary of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct PrimaryView {
     pub node: String,
     pub node_id: NodeId,
@@ -132,6 +137,7 @@ impl AssignmentView {
 /// The role that the assignment of a service gives an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
 pub enum Assigned {
     Primary,
     /// The replica holds every acknowledged write.
@@ -164,6 +170,7 @@ impl fmt::Display for Assigned {
 
 /// One service on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct InstanceView {
     pub service: ServiceName,
     pub node: String,
@@ -206,6 +213,7 @@ impl InstanceView {
 
 /// A node, with its pin and what the leader hears of it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct NodeView {
     #[serde(flatten)]
     pub node: Node,
@@ -233,6 +241,7 @@ impl NodeView {
 
 /// A node with its instances.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct NodeDetail {
     pub node: NodeView,
     pub instances: Vec<InstanceView>,
@@ -240,6 +249,7 @@ pub struct NodeDetail {
 
 /// A node's pin.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct PinView {
     pub node: String,
     #[serde(flatten)]
@@ -257,6 +267,7 @@ impl PinView {
 
 /// A pause of automation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct PauseView {
     /// cluster, service or node.
     pub scope: &'static str,
@@ -292,6 +303,7 @@ impl PauseView {
 
 /// The settings of the cluster, and all pauses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct ClusterView {
     pub settings: Settings,
     pub automation: Automation,
@@ -300,6 +312,7 @@ pub struct ClusterView {
 
 /// One line of a watch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[expect(clippy::exhaustive_structs, reason = "callers build it")]
 pub struct WatchLine {
     pub revision: Revision,
     pub what: Happened,
@@ -310,6 +323,7 @@ pub struct WatchLine {
 /// What happened to a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
 pub enum Happened {
     /// The record is part of the first snapshot.
     Present,
@@ -319,6 +333,7 @@ pub enum Happened {
 
 /// A record with its kind and its name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct NamedRecord {
     /// settings, server, node, service, assignment, instance, pin, automation or pause.
     pub kind: &'static str,
@@ -331,6 +346,7 @@ pub struct NamedRecord {
 /// Any record that a watch carries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(untagged)]
+#[expect(clippy::exhaustive_enums, reason = "it mirrors `Record`")]
 pub enum RecordView {
     Settings(Arc<Settings>),
     Server(Arc<ServerRecord>),

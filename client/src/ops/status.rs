@@ -11,6 +11,7 @@ use tenure_core::{Finding, Problem, Severity, Subject, wording::Worded};
 
 /// The leader's verdict on the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct StatusView {
     /// The severity of the worst finding.
     pub status: Severity,
@@ -32,10 +33,13 @@ pub struct StatusView {
 /// An answer about one service, with the leader's verdict on that service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "Judged{T}")]
+#[non_exhaustive]
 pub struct Judged<T> {
     #[serde(flatten)]
     pub answer: T,
-    /// The severity of the worst finding. The service serves if this is ok or warning.
+    /// Whether the service is seen to serve now. False also if that is unknown.
+    pub serving: bool,
+    /// The severity of the worst finding.
     pub status: Severity,
     /// The problems of the service, the worst first.
     pub findings: Vec<FindingView>,
@@ -45,6 +49,7 @@ impl<T> Judged<T> {
     pub(super) fn new(answer: T, findings: Vec<Finding>) -> Self {
         Self {
             answer,
+            serving: Severity::worst(&findings) <= Severity::Warning,
             status: Severity::worst(&findings),
             findings: findings.into_iter().map(Into::into).collect(),
         }
@@ -53,6 +58,7 @@ impl<T> Judged<T> {
 
 /// A problem.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct FindingView {
     pub severity: Severity,
     pub subject: Worded<Subject>,
@@ -61,6 +67,7 @@ pub struct FindingView {
 
 /// One server. The fields after `reachable` are its own words, and null when it does not answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct ServerView {
     pub id: u64,
     pub api: String,
@@ -166,6 +173,7 @@ impl ServerView {
 
 /// The digest of one server's state. If the server does not answer, all fields but `api` and `error` are null.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct DigestView {
     pub api: String,
     pub error: Option<String>,

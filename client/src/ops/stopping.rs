@@ -11,6 +11,7 @@ use tenure_core::{
 
 /// Whether a server and a node may stop now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
 pub struct StopView {
     /// Whether all services and the quorum would go on.
     pub may_stop: bool,

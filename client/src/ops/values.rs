@@ -144,6 +144,9 @@ pub fn new_policy(given: &[Pair]) -> Result<Policy, Error> {
         ))
     };
     let mut base = Policy::default_for(serde_json::from_value::<Kind>(text.into()).map_err(wrong)?);
+    if let (Policy::Primary(primary), Some("true")) = (&mut base, get(given, "stateless")) {
+        *primary = tenure_core::PrimaryPolicy::stateless();
+    }
     // The default of `write_acks` would be an error in a service without replicas.
     if let (Policy::Primary(primary), Some("0")) = (&mut base, get(given, "replicas")) {
         primary.write_acks = 0;

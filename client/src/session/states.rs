@@ -48,6 +48,7 @@ impl SessionStates {
 
 /// The state of the session with one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "only for the agent")]
 pub struct SessionState {
     /// The address of the server.
     pub api: Endpoint,

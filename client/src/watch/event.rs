@@ -11,6 +11,7 @@ use tenure_proto::{
 /// An event of a watch. A watch delivers the state, not its history: several changes of a record may be
 /// merged into the latest one.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
 pub enum WatchEvent {
     /// The complete state. It replaces everything that the watch delivered before.
     Snapshot {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use tenure_client::core::{Endpoint, NodeName, ServiceName, Zone};
+use tenure_client::{Endpoint, NodeName, ServiceName, Zone};
 
 /// The configuration of one node, as read from a TOML file.
 #[derive(Debug, Clone)]

@@ -9,7 +9,7 @@ use tenure_blobstore::config::Config;
 use tenure_blobstore::files::Files;
 use tenure_blobstore::node::{Node, folder_number};
 use tenure_blobstore::{orders, serve, sweep};
-use tenure_client::core::Endpoint;
+use tenure_client::Endpoint;
 use tenure_client::{Client, Holder, HolderOptions, Options};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -54,24 +54,18 @@ async fn serve_items(config: Config) -> Result<(), Box<dyn Error>> {
     let bound = Endpoint::new(&listener.local_addr()?.to_string())?;
     let endpoint = config.advertise.unwrap_or(bound);
     tracing::info!(%endpoint, items, bytes, "opened");
-    let options = Options {
-        actor: format!("blobstore on {}", config.node),
-        login: tenure_client::Login::from_env()?,
-        ..Options::default()
-    };
+    let options = Options::default()
+        .with_actor(format!("blobstore on {}", config.node))
+        .with_login(tenure_client::Login::from_env()?);
     let servers = config.servers.iter().map(Endpoint::to_string);
     let client = Client::new(servers, options)?;
     tokio::spawn(client.access().keep_login());
     let copies = client.copies(config.service.clone());
-    let options = HolderOptions {
-        cluster: config.cluster,
-        node: config.node,
-        zone: config.zone.clone(),
-        weight: config.weight,
-        service: config.service,
-        endpoint,
-        folder,
-    };
+    let options = HolderOptions::new(config.node, config.service, endpoint)
+        .with_cluster(config.cluster)
+        .with_zone(config.zone.clone())
+        .with_weight(config.weight)
+        .with_folder(folder);
     let holder = Holder::join(&client, options).await?;
     let id = holder.member().node;
     let node = Arc::new(Node::new(files, copies, id, config.zone));

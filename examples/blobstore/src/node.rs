@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tenure_client::Copies;
-use tenure_client::core::copies::ItemName;
-use tenure_client::core::{NodeId, Zone};
+use tenure_client::copies::ItemName;
+use tenure_client::{NodeId, Zone};
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::files::{FileError, Files, Sum};

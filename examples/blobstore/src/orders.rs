@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_client::core::{CopyOrder, OrderKind, StoredCopy};
+use tenure_client::copies::{CopyOrder, OrderKind, StoredCopy};
 use tenure_client::{Holder, HolderError, Order};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;

@@ -9,7 +9,7 @@ use hyper::header::HeaderValue;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use tenure_client::core::Endpoint;
+use tenure_client::Endpoint;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 

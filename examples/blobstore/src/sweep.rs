@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tenure_client::Consistency;
 use tenure_client::copies::ItemCopies;
-use tenure_client::core::copies::{CopyState, ItemName};
+use tenure_client::copies::{CopyState, ItemName};
 
 use crate::files::ListedItem;
 use crate::node::Node;
@@ -101,7 +101,7 @@ fn what_the_ledger_does_not_know_stays() {
         wanted: 1,
         counted: 1,
         copies: vec![tenure_client::copies::CopyOf {
-            node: tenure_client::core::NodeId(2),
+            node: tenure_client::NodeId(2),
             state,
             lost: false,
         }],

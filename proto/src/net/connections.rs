@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 
 use tenure_core::access::Fingerprint;
 use tokio::sync::oneshot;
 
+#[cfg(feature = "tls")]
 use crate::identity::Presented;
 
 /// The other end of one connection.
@@ -16,7 +17,8 @@ use crate::identity::Presented;
 pub struct Remote {
     number: u64,
     address: IpAddr,
-    pub(super) presented: OnceLock<Presented>,
+    #[cfg(feature = "tls")]
+    pub(super) presented: std::sync::OnceLock<Presented>,
     /// Whether the limits of time and bytes for strangers are lifted.
     stays: AtomicBool,
     /// Wakes the paused read when `stays` becomes true.
@@ -36,6 +38,7 @@ impl Remote {
 
     /// The claims of the other end's certificate. None without TLS, or without a certificate of Tenure.
     #[must_use]
+    #[cfg(feature = "tls")]
     pub fn presented(&self) -> Option<&Presented> {
         self.presented.get()
     }
@@ -165,7 +168,8 @@ impl Connections {
         let remote = Arc::new(Remote {
             number: lists.numbered,
             address,
-            presented: OnceLock::new(),
+            #[cfg(feature = "tls")]
+            presented: std::sync::OnceLock::new(),
             stays: AtomicBool::new(false),
             paused: Mutex::default(),
             known: AtomicBool::new(false),

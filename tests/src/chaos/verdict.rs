@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tenure_client::core::{
+use tenure_core::{
     Assignment, Filter, Instance, Key, LogIndex, Node, NodeId, NodeName, Record, Revision, State,
     invariants,
 };
@@ -129,7 +129,7 @@ mod tests {
     use crate::cluster::registers::{Register, add_node};
     use std::collections::BTreeSet;
     use std::time::Duration;
-    use tenure_client::core::{
+    use tenure_core::{
         Command, Created, Endpoint, Envelope, Epoch, LossPolicy, NodeRef, Note, Outcome, Policy,
         PrimaryPolicy, Timestamp,
     };

@@ -115,11 +115,9 @@ const DEADLINES: [Duration; CLIENTS] = [
 ];
 
 async fn client(endpoints: Vec<String>, deadline: Duration) -> Result<Client, ClusterError> {
-    let options = Options {
-        deadline,
-        attempt: Duration::from_millis(500),
-        ..Options::default()
-    };
+    let options = Options::default()
+        .with_deadline(deadline)
+        .with_attempt(Duration::from_millis(500));
     until("a connection to the cluster", SETTLE_BOUND, async || {
         let client = Client::connect(endpoints.clone(), options.clone()).await;
         client.map_err(|error| error.to_string())

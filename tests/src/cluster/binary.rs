@@ -39,6 +39,14 @@ pub fn blobstore() -> Result<PathBuf, ClusterError> {
         .map_err(ClusterError::Program)
 }
 
+/// An example of the client library, as for [`tenure`]. Cargo is asked at each call.
+///
+/// # Errors
+/// When the build fails. The message has the compiler's output.
+pub fn example(name: &str) -> Result<PathBuf, ClusterError> {
+    build(&format!("examples/{name}"), &format!("--example={name}")).map_err(ClusterError::Program)
+}
+
 /// The library that records a program's writes, as for [`tenure`].
 ///
 /// # Errors

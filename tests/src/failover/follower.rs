@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use tenure_client::core::ServiceName;
 use tenure_client::{Client, Error, PrimaryWatcher};
+use tenure_core::ServiceName;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 

@@ -20,6 +20,7 @@ pub fn lossless_policy() -> Policy {
         write_acks: 1,
         anti_flap_ms: Millis(0),
         outage_ms: Millis(0),
+        ..PrimaryPolicy::default()
     })
 }
 
@@ -36,14 +37,7 @@ pub async fn connect_as(
 ) -> Result<Client, Error> {
     let connect = async || {
         let endpoints = servers.iter().map(ToString::to_string);
-        let client = Client::connect(
-            endpoints,
-            Options {
-                login: login.clone(),
-                ..Options::default()
-            },
-        )
-        .await;
+        let client = Client::connect(endpoints, Options::default().with_login(login.clone())).await;
         client.map_err(|error| error.to_string())
     };
     wait.until("an answer from a server", connect).await
@@ -78,10 +72,7 @@ pub async fn choose_first_primary(
     wait: Wait,
 ) -> Result<(), Error> {
     let choose = async || {
-        let options = FailoverOptions {
-            to: Some(NodeRef::Name(node_name(1))),
-            ..FailoverOptions::default()
-        };
+        let options = FailoverOptions::default().with_to(Some(NodeRef::Name(node_name(1))));
         let moved = client.admin().failover(service, options).await;
         moved.map(drop).map_err(|error| error.to_string())
     };

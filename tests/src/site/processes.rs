@@ -65,10 +65,8 @@ impl<S: Store> Site<S> {
                 let AgentConfig {
                     node, state_dir, ..
                 } = AgentConfig::new(number, servers, &launcher.agents_dir);
-                let terms = Terms {
-                    services: services.clone(),
-                    ..Terms::new(tenure_core::access::Role::Node, node.as_str())
-                };
+                let terms = Terms::new(tenure_core::access::Role::Node, node.as_str())
+                    .with_services(services.clone());
                 super::secure::enrol(&client, &terms, &state_dir.join("login.pem")).await?;
             }
             let agent = launcher.agent(tenure, host, number, servers, &tables)?;

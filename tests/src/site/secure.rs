@@ -15,10 +15,7 @@ use crate::wait::Wait;
 /// The default options of a client, with a login.
 #[must_use]
 pub fn options(login: Option<Login>) -> Options {
-    Options {
-        login,
-        ..Options::default()
-    }
+    Options::default().with_login(login)
 }
 
 /// Invites a named node or login as `admin`, and joins. Waits for a leader.
@@ -32,10 +29,7 @@ pub async fn enrol(admin: &Client, terms: &Terms, file: &Path) -> Result<Login, 
     };
     let line = Wait::DEFAULT.until("an invite", invite).await?;
     let invitation = Invitation::parse(&line).map_err(Error::failed("reading the invite"))?;
-    let patient = Options {
-        deadline: Wait::DEFAULT.bound,
-        ..Options::default()
-    };
+    let patient = Options::default().with_deadline(Wait::DEFAULT.bound);
     let joined = invitation.join(Place::Invited, file, patient).await;
     Ok(joined.map_err(Error::failed("joining"))?.login)
 }

@@ -20,12 +20,10 @@ const VALUE_BYTES: usize = 1_000;
 /// # Errors
 /// No server answers.
 pub async fn patient(endpoints: &[String]) -> Result<Client, ClusterError> {
-    let options = Options {
-        deadline: Duration::from_secs(60),
-        attempt: Duration::from_secs(10),
-        connect: Duration::from_secs(2),
-        ..Options::default()
-    };
+    let options = Options::default()
+        .with_deadline(Duration::from_secs(60))
+        .with_attempt(Duration::from_secs(10))
+        .with_connect(Duration::from_secs(2));
     until("a connected client", SETTLE_BOUND, async || {
         let client = Client::connect(endpoints.iter().cloned(), options.clone()).await;
         client.map_err(|error| error.to_string())

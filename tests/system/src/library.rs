@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tenure_client::core::{Filter, NodeName, NodeRef, Record, RecordKind, RejectCode, Revision};
 use tenure_client::{Client, Consistency, Error, FailoverOptions, Options};
+use tenure_core::{Filter, NodeName, NodeRef, Record, RecordKind, RejectCode, Revision};
 use testkit::watches::picture::{Picture, Records, by_key, difference};
 
 use crate::nodes;
@@ -160,10 +160,8 @@ pub async fn use_it(told: Arc<Told>, pause: Duration) -> turmoil::Result<Records
 /// An operator names the first primary of the nodes' service.
 async fn choose() -> turmoil::Result {
     let client = client()?;
-    let first = FailoverOptions {
-        to: Some(NodeRef::Name(NodeName::new(&nodes::host(0))?)),
-        ..FailoverOptions::default()
-    };
+    let first =
+        FailoverOptions::default().with_to(Some(NodeRef::Name(NodeName::new(&nodes::host(0))?)));
     while let Err(why) = client
         .admin()
         .failover(&nodes::service(), first.clone())

@@ -30,6 +30,7 @@ pub fn policy() -> Policy {
         write_acks: 1,
         anti_flap_ms: Millis(2_000),
         outage_ms: Millis(400),
+        ..PrimaryPolicy::default()
     })
 }
 

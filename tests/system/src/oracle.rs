@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tenure_client::Consistency;
-use tenure_client::core::{Severity, Subject};
+use tenure_core::{Severity, Subject};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::library::{Told, client};

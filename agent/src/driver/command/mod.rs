@@ -1,74 +1,5 @@
 //! The driver that calls an operator's program. With such a program, the agent can manage any store.
-//!
-//! # The contract
-//!
-//! The agent runs the program with one more argument, the *verb*, and with facts in the environment. The
-//! program carries out the verb. It prints its answer on standard output, one `key=value` a line, 64 KiB at
-//! most. Then it exits with status 0. After any other status the agent assumes that the verb was carried out
-//! in part. The agent shows the beginning of standard error to operators.
-//!
-//! After `promote`, `follow`, `detach` and `fence` the agent runs `observe`. The verb has failed if the role contradicts it.
-//!
-//! The agent may repeat each verb, so a repetition must do no harm. If the program takes too long, the agent
-//! kills it with its whole process group. It also does so when a fence has to interrupt the verb.
-//!
-//! Every verb gets `TENURE_SERVICE`, and `TENURE_ENDPOINT`, the instance's own `HOST:PORT`.
-//!
-//! # The verbs of every service
-//!
-//! * `observe`: reports the state of the instance. The answer is `role` = `writable`, `fenced`, `following`
-//!   or `peer`, and more (see below).
-//! * `promote` with `TENURE_EPOCH`, `TENURE_WRITE_ACKS` and `TENURE_STRICT` (0 or 1): takes writes from now
-//!   on. This ends a fence and a pause. On disk the instance stays fenced, so that it takes no writes after a
-//!   restart.
-//! * `follow` with `TENURE_EPOCH` and `TENURE_PRIMARY`: follows this primary. First it saves writes that
-//!   exist only here. If the instance was primary before, the answer is `rejoin` = `identical`, `behind`,
-//!   `ahead` or `diverged`. A second line, `tail`, says where the writes were saved.
-//! * `fence` with `TENURE_ORDERLY` (1 in a switchover, where replicas stay attached): takes no more writes.
-//!   This must work in any state of the instance. The answer is the position afterwards.
-//! * `detach`: stops following, and keeps the data. The answer is the position afterwards.
-//! * `quiesce` with `TENURE_LASTING_MS`: holds writes back, for this time at most. The answer is the position
-//!   afterwards.
-//! * `resume`: takes writes again.
-//! * `permit` with `TENURE_MEMBERS` = `NODE=HOST:PORT`, separated by spaces: lets only these instances
-//!   acknowledge writes. The answer is the position afterwards.
-//! * `measure`: reads the position. The answer is the position.
-//! * `probe` with `TENURE_PRIMARY`: checks whether this primary answers. The answer is `sees` = `yes` or
-//!   `no`.
-//!
-//! A position is `history`, which names what the offset counts in, and `offset`, a number. Answer both or
-//! neither.
-//!
-//! `observe` may also answer:
-//!
-//! * `presence` = `running` (the default), `exited` or `unknown`;
-//! * `health` = `healthy` (the default while it runs), `starting`, `degraded` or `failing`;
-//! * `linked` = `yes` or `no`, while following;
-//! * a position;
-//! * `stalled_ms`: how long no real write has made progress. 0 says that one was just confirmed. Without this key,
-//!   the verdict on a primary is unknown;
-//! * `run`: a text that changes whenever acknowledged writes may be lost. A replica must then answer `starting` until
-//!   it has them again;
-//! * `pid`: the instance's process on this machine, whose exit the agent then notices at once;
-//! * `note`, and `attribute.NAME`.
-//!
-//! # The verbs of services of the kind `copies`
-//!
-//! The agent uses these verbs only with `copies = true`. It runs up to four orders at a time, also while
-//! another verb runs. An order is one of the first three verbs:
-//!
-//! * `fetch`: copies an item from the instance at `TENURE_FROM`. The copy must be durable when the program
-//!   exits. The program must discard data whose version or checksum differs from the order.
-//! * `drop`: deletes the copy, unless it has a later version.
-//! * `verify`: reads the copy from the disk.
-//! * `room`: reports the space for copies. The answer is `folder`, whose disk holds the copies, or `free` and
-//!   `total` in bytes. It may also have `load` in thousandths, and `data`, a text that changes when the
-//!   earlier copies are lost.
-//!
-//! Each order has `TENURE_ITEM`, `TENURE_VERSION`, `TENURE_CHECKSUM` (hexadecimal, empty if there is none)
-//! and `TENURE_SIZE`. The answer to an order is `missing` = `yes` if there is no copy afterwards. Otherwise
-//! it is the `checksum` of the data that were read. It also has `version` and `size` if they differ from the
-//! order.
+//! `docs/command.md` has the contract.
 
 mod answer;
 mod copies;
@@ -79,7 +10,7 @@ mod settings;
 use std::sync::Arc;
 
 use tenure_core::agent::{ActionResult, Observation, Observed};
-use tenure_core::{Attributes, Endpoint, Health, Millis, Note, Position, Presence};
+use tenure_core::{Attributes, Endpoint, Health, Millis, Note, Position, Presence, Report};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -87,7 +18,7 @@ use super::pid::LocalProcess;
 use super::presence::PresenceSender;
 use super::reconcile::{Attempt, Goal, Journal, Next, Repair, Store};
 use super::run::{CommandSpec, run};
-use super::store::Supervisor;
+use super::store::{Supervisor, add_attributes};
 use super::{ConfigError, CopyDriver, DriverError, InstanceAt, PresenceWatch};
 use answer::Answer;
 use settings::Settings;
@@ -232,13 +163,17 @@ impl Command {
             return seen.clone();
         }
         let answer = self.program.ask("observe", Vec::new()).await;
-        let seen = match answer.and_then(|answer| answer.observation()) {
+        let mut seen = match answer.and_then(|answer| answer.observation()) {
             Ok((seen, pid)) => {
                 self.watch(pid.filter(|_| seen.presence == Presence::Running));
                 seen
             }
             Err(error) => unanswered(&error),
         };
+        // Without this, the leader would replace a primary that runs on after its agent has died.
+        if !self.program.settings.copies {
+            add_attributes(&mut seen, [(Report::NEEDS_AGENT, "true".to_owned())]);
+        }
         self.presence.say(seen.presence);
         self.seen = Some((Instant::now(), seen.clone()));
         seen

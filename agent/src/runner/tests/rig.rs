@@ -73,6 +73,7 @@ pub(super) fn with_pledger(directive: &mut Directive, node: NodeId, agent: &Endp
         instance: endpoint(node),
         agent: Some(agent.clone()),
     };
+    directive.leaseholder = Some(member(1));
     match &mut directive.wanted {
         Wanted::Primary { members, .. } => drop(members.insert(node, pledger)),
         Wanted::Replica { .. } | Wanted::Standby | Wanted::Peer => panic!("no primary"),

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use sha2::{Digest as _, Sha256};
-use tenure_client::core::copies::Checksum;
+use tenure_client::copies::Checksum;
 
 /// A SHA-256 checksum.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use tenure_client::copies::ItemName;
 use tenure_client::copies::{ItemRefusal, Located, Locations};
-use tenure_client::core::copies::ItemName;
 use tenure_client::{Consistency, Error};
 use tokio::time::{Instant, sleep};
 
@@ -58,15 +58,11 @@ impl Attempt {
 
 impl From<Error> for Attempt {
     fn from(error: Error) -> Self {
-        match error {
-            Error::Invalid(_) => Self::Final(GatewayError::Refused(error.to_string())),
-            // Every request names the version that it replaces. So repeating it is harmless.
-            Error::Rejected(_)
-            | Error::Refused { .. }
-            | Error::Unreachable { .. }
-            | Error::Deadline { .. }
-            | Error::OutcomeUnknown { .. } => Self::Again(error.to_string()),
+        if let Error::Invalid(_) = error {
+            return Self::Final(GatewayError::Refused(error.to_string()));
         }
+        // Every request names the version that it replaces. So repeating it is harmless.
+        Self::Again(error.to_string())
     }
 }
 

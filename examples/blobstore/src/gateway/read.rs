@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use hyper::body::Bytes;
+use tenure_client::NodeId;
+use tenure_client::copies::ItemName;
 use tenure_client::copies::{Located, Locations};
-use tenure_client::core::NodeId;
-use tenure_client::core::copies::ItemName;
 
 use super::{Attempt, Gateway, GatewayError, Patience, found};
 use crate::files::{FileError, Sum};

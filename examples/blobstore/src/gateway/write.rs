@@ -11,9 +11,10 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use hyper::body::Bytes;
+use tenure_client::NodeId;
+use tenure_client::copies::Located;
+use tenure_client::copies::{ItemName, Reported};
 use tenure_client::copies::{ItemRefusal, Locations, PlaceItem};
-use tenure_client::core::NodeId;
-use tenure_client::core::copies::{ItemName, Located, Reported};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Attempt, Gateway, GatewayError, Patience, found, only, refused};

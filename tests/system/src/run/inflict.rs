@@ -3,7 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use tenure_client::{Target, core::ServerId};
+use tenure_client::Target;
+use tenure_core::ServerId;
 use testkit::power_loss::{Treatment, image::Image};
 
 use super::{Failure, Run};

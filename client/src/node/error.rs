@@ -1,0 +1,109 @@
+//! Why a program cannot be a node.
+
+use crate::member::{JoinError, Problem};
+use crate::{Error, Refusal};
+use tenure_core::{NodeName, Note, RejectCode, ServiceName};
+
+/// Why a program cannot join, or is no node any more. Its sentence says what to do. A retry helps only after that.
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum NodeError {
+    /// A name or an address is invalid, or an instance does not fit its service.
+    #[error("{0}")]
+    Invalid(String),
+    /// The cluster has no such service.
+    #[error(
+        "the cluster has no service {0}: check the name, or add it with `tenure service add {0} kind=primary \
+         stateless=true`; leave stateless out if it has data"
+    )]
+    NoService(ServiceName),
+    /// Another process runs as this node.
+    #[error(
+        "another process runs as node {0}: stop that one, or give each process a node name of its own"
+    )]
+    Taken(NodeName),
+    /// The login is not that of this node, or may not run the service.
+    #[error("{0}")]
+    NotAllowed(String),
+    /// An operator has removed the node.
+    #[error(
+        "node {node} was removed from the cluster ({reason}): join again to be a new node of that name"
+    )]
+    #[non_exhaustive]
+    Removed {
+        /// The name of the node.
+        node: NodeName,
+        /// The operator's reason.
+        reason: Note,
+    },
+    /// The cluster refuses the node or an instance for another reason.
+    #[error("the cluster refuses this node: {0}")]
+    Refused(Error),
+    /// Something in this process has failed.
+    #[error("the node has stopped: {0}")]
+    Stopped(String),
+}
+
+/// `main` prints its error in this form, and the advice must not get lost there.
+impl std::fmt::Debug for NodeError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
+}
+
+impl NodeError {
+    pub(super) fn needs_login(
+        why: impl std::fmt::Display,
+        node: &NodeName,
+        services: &[ServiceName],
+    ) -> Self {
+        let services: Vec<&str> = services.iter().map(ServiceName::as_str).collect();
+        Self::NotAllowed(format!(
+            "{why}. Each node needs a login of its own: an admin runs `tenure invite node {node} --services {}`, and you \
+             run `tenure join LINE --out FILE` and set TENURE_LOGIN=FILE",
+            services.join(",")
+        ))
+    }
+
+    pub(super) fn of_join(error: JoinError, node: &NodeName, services: &[ServiceName]) -> Self {
+        match error {
+            JoinError::Refused(Error::Rejected(it)) if it.code == RejectCode::NodeIsHeard => {
+                Self::Taken(node.clone())
+            }
+            JoinError::Refused(error @ Error::Refused { .. }) => {
+                Self::needs_login(error, node, services)
+            }
+            JoinError::Refused(error) => Self::Refused(error),
+            JoinError::OtherCluster(_) | JoinError::NotThisNode { .. } => {
+                Self::Invalid(error.to_string())
+            }
+        }
+    }
+
+    /// The end that a problem of the registration means. None if the node goes on. A node that has joined must not
+    /// lose its role over an instance that is slow to be registered again.
+    pub(super) fn of_problem(problem: &Problem, node: &NodeName, has_joined: bool) -> Option<Self> {
+        match problem {
+            Problem::Removed(it) => Some(Self::Removed {
+                node: node.clone(),
+                reason: it.reason.clone(),
+            }),
+            Problem::Displaced { .. } => Some(Self::Taken(node.clone())),
+            Problem::NoService(service) => Some(Self::NoService(service.clone())),
+            Problem::Command(..) if has_joined => None,
+            Problem::Command(
+                service,
+                Error::Refused {
+                    reason: Refusal::NotAllowed,
+                    ..
+                },
+            ) => Some(Self::NotAllowed(format!(
+                "node {node} may not run {service}: an admin allows it with `tenure access set node {node} allow={service}`"
+            ))),
+            // The node's first heartbeat changes the record too. The registrar then tries again.
+            Problem::Command(_, Error::Rejected(it)) if it.code == RejectCode::Changed => None,
+            Problem::Command(_, error @ Error::Rejected(_)) => Some(Self::Refused(error.clone())),
+            Problem::Command(..) | Problem::Forgotten(_) | Problem::Watch(_) => None,
+        }
+    }
+}

@@ -1,0 +1,300 @@
+//! The life of a node's thread: it checks the program's wishes, joins, serves, and leaves.
+
+use super::{NodeError, instance::Instance, program::Seat, run::Runner, store::AnyStore};
+use crate::member::{self, InstanceSpec, NodeSpec, Problem, Registrar};
+use crate::pledge::{self, PledgeListener, PledgeSender};
+use crate::{Client, Consistency, Error, Sessions, clock};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::{collections::BTreeMap, ops::ControlFlow, time::Duration};
+use tenure_core::agent::{PersistentState, Start};
+use tenure_core::{
+    Automation, Endpoint, Filter, Incarnation, Policy, Record, RecordKind, ServiceName,
+};
+use tokio::sync::{mpsc, oneshot, watch};
+
+/// The port that discards everything, by RFC 863.
+const NO_PORT: u16 = 9;
+/// The pause before the node asks again whether a leader answers.
+const AGAIN_AFTER: Duration = Duration::from_millis(200);
+
+/// An instance that the program wants to run.
+pub(super) struct Wanted {
+    pub endpoint: Option<Endpoint>,
+    pub store: Box<dyn AnyStore>,
+    /// None if the instance has data.
+    pub seat: Option<watch::Sender<Seat>>,
+}
+
+pub(super) struct Wishes {
+    pub spec: NodeSpec,
+    pub preference: Option<u32>,
+    pub pledges: Option<SocketAddr>,
+    pub instances: BTreeMap<ServiceName, Wanted>,
+}
+
+/// Runs the node until `left` resolves, or until it has sent an error to `end`.
+///
+/// The node has a runtime and connections of its own. On the program's runtime, a busy task would cost the lease.
+pub(super) fn live(
+    client: &Client,
+    wishes: Wishes,
+    joined: oneshot::Sender<()>,
+    left: oneshot::Receiver<()>,
+    end: &watch::Sender<Option<NodeError>>,
+) {
+    let fail = |why| drop(end.send_replace(Some(why)));
+    match tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+    {
+        Ok(runtime) => {
+            runtime.block_on(serve(client, wishes, joined, left, fail));
+            // A lookup of a name may still run. The node ends without it.
+            runtime.shutdown_background();
+        }
+        Err(why) => fail(NodeError::Stopped(format!(
+            "cannot start its runtime: {why}"
+        ))),
+    }
+}
+
+async fn serve(
+    client: &Client,
+    wishes: Wishes,
+    joined: oneshot::Sender<()>,
+    mut left: oneshot::Receiver<()>,
+    fail: impl Fn(NodeError),
+) {
+    let stores = wishes.instances.iter().filter(|(_, it)| it.seat.is_none());
+    let stores: Vec<ServiceName> = stores.map(|(name, _)| name.clone()).collect();
+    let (mut runner, registrar) = tokio::select! {
+        begun = begin(client, wishes) => match begun {
+            Ok(parts) => parts,
+            Err(why) => return fail(why),
+        },
+        _ = &mut left => return,
+    };
+    let (name, mut joined) = (registrar.name.clone(), Some(joined));
+    let registering = registrar.run(|problems: &[Problem]| {
+        let _gone = joined
+            .take_if(|_| problems.is_empty())
+            .map(|it| it.send(()));
+        let mut ends = problems
+            .iter()
+            .filter_map(|it| NodeError::of_problem(it, &name, joined.is_none()));
+        ends.next()
+            .map_or(ControlFlow::Continue(()), ControlFlow::Break)
+    });
+    let why = tokio::select! {
+        why = registering => Some(why),
+        why = runner.serve() => Some(why),
+        _ = left => None,
+    };
+    match why {
+        Some(why) => fail(why),
+        None => runner.hand_over(&stores).await,
+    }
+    runner.end().await;
+}
+
+async fn begin(client: &Client, wishes: Wishes) -> Result<(Runner, Registrar), NodeError> {
+    let client = client.with_own_connections().map_err(NodeError::Refused)?;
+    #[cfg(feature = "tls")]
+    tokio::spawn(client.access().keep_login());
+    let name = wishes.spec.name.clone();
+    let services = Vec::from_iter(wishes.instances.keys().cloned());
+    let records = read(&client)
+        .await
+        .map_err(|why| NodeError::needs_login(why, &name, &services))?;
+    check_name(&client, &wishes, &records)?;
+    let wanted = wishes.instances.iter();
+    let are_peers = wanted.map(|(service, it)| is_peer(service, it, &records));
+    let are_peers = are_peers.collect::<Result<Vec<bool>, NodeError>>()?;
+    let ip = own_address(&client).await?;
+    let questions = match are_peers.contains(&false) {
+        true => Some(listen(&client, wishes.pledges.unwrap_or((ip, 0).into())).await?),
+        false => None,
+    };
+    let joined = member::join_alone(&client, &wishes.spec).await;
+    let joined = joined.map_err(|why| NodeError::of_join(why, &name, &services))?;
+    tracing::info!(member = %joined.member, node = %name, "joined");
+
+    let (tell, told) = mpsc::unbounded_channel();
+    let (mut instances, mut specs) = (Vec::new(), Vec::new());
+    for ((service, wanted), is_peer) in wishes.instances.into_iter().zip(are_peers) {
+        wanted
+            .seat
+            .filter(|_| is_peer)
+            .inspect(|it| it.send_modify(Seat::make_peer));
+        let begun = Instance::begin(service.clone(), wanted.store, is_peer, tell.clone()).await;
+        instances.push(begun.map_err(|why| {
+            NodeError::Stopped(format!("its store of {service} is not idle: {why}"))
+        })?);
+        let endpoint = wanted
+            .endpoint
+            .map_or_else(|| endpoint((ip, NO_PORT).into()), Ok)?;
+        specs.push(InstanceSpec {
+            service,
+            endpoint,
+            preference: wishes.preference,
+        });
+    }
+    let start = Start {
+        member: joined.member,
+        session: clock::now().0,
+        agent: questions
+            .as_ref()
+            .map(|it| reachable(it.address(), ip))
+            .transpose()?,
+        services,
+        // Only a node that never ran before is known to have no open pledge.
+        kept: (joined.member.incarnation == Incarnation(1)).then(PersistentState::default),
+        before_boot: PersistentState::default(),
+        heartbeat: Automation::default().fast_heartbeat,
+        lease: joined.longest_lease,
+    };
+    let sessions = Sessions::start(&client, start.member, start.session, "");
+    let pledges = (questions, PledgeSender::of(&client));
+    let runner = Runner::new(start, sessions, (instances, told), pledges);
+    let registrar = Registrar {
+        client,
+        member: joined.member,
+        name,
+        instances: specs,
+        session_states: None,
+        waits_for_placement: true,
+    };
+    Ok((runner, registrar))
+}
+
+/// Waits for a leader. Fails only if the cluster does not know the caller.
+async fn read(client: &Client) -> Result<Vec<Record>, Error> {
+    let kinds = [RecordKind::Node, RecordKind::Service, RecordKind::Instance].into();
+    let filter = Filter {
+        kinds,
+        ..Filter::default()
+    };
+    loop {
+        match client
+            .discovery()
+            .list(&filter, Consistency::Linearizable)
+            .await
+        {
+            Ok(listed) => return Ok(listed.records),
+            Err(error) if member::is_denied(&error) => return Err(error),
+            Err(why) => tracing::warn!(%why, "cannot join yet"),
+        }
+        tokio::time::sleep(AGAIN_AFTER).await;
+    }
+}
+
+#[cfg_attr(not(feature = "tls"), expect(unused_variables))]
+fn check_name(client: &Client, wishes: &Wishes, records: &[Record]) -> Result<(), NodeError> {
+    let name = &wishes.spec.name;
+    let mut nodes = records.iter().filter_map(|it| {
+        if let Record::Node(node) = it {
+            Some(node)
+        } else {
+            None
+        }
+    });
+    let own = nodes
+        .find(|it| it.is_present() && it.name == *name)
+        .map(|it| it.id);
+    #[cfg(feature = "tls")]
+    if let Some(login) = client
+        .login()
+        .filter(|it| Some(it.principal()) != own.map(tenure_core::access::Principal::Node))
+    {
+        let why = format!("{} is not the login of node {name}", login.path().display());
+        return Err(NodeError::needs_login(
+            why,
+            name,
+            &Vec::from_iter(wishes.instances.keys().cloned()),
+        ));
+    }
+    // The join would tell the leader that every earlier process of the node has stopped, such as an agent's Redis.
+    for record in records {
+        if let Record::Instance(it) = record
+            && Some(it.node) == own
+            && !wishes.instances.contains_key(&it.service)
+        {
+            let service = &it.service;
+            return Err(NodeError::Invalid(format!(
+                "node {name} also runs {service}: give this process a node name of its own, or run \
+                 `tenure service instance remove {service} {name}`"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the service is of the kind `peers`. Fails if the instance does not fit its service.
+fn is_peer(service: &ServiceName, wanted: &Wanted, records: &[Record]) -> Result<bool, NodeError> {
+    let policy = records.iter().find_map(|record| {
+        let Record::Service(it) = record else {
+            return None;
+        };
+        (it.name == *service).then_some(it.policy)
+    });
+    let has_store = wanted.seat.is_none();
+    let why = match policy.ok_or_else(|| NodeError::NoService(service.clone()))? {
+        Policy::Primary(it) if it.stateless != has_store => return Ok(false),
+        Policy::Peers(_) if !has_store && wanted.endpoint.is_some() => return Ok(true),
+        Policy::Primary(_) if has_store => {
+            "is stateless, so Tenure would not protect its data: add it without stateless"
+        }
+        Policy::Primary(_) => {
+            "has data, and this instance has none: add the service with stateless=true, or join with a `Store`"
+        }
+        Policy::Peers(_) => {
+            "is of the kind peers: join it with `instance_at`, or add it with kind=primary"
+        }
+        Policy::Copies(_) => "is of the kind copies: join it as a `Holder`",
+    };
+    Err(NodeError::Invalid(format!("service {service} {why}")))
+}
+
+/// The address from which this machine reaches the servers. Connecting a UDP socket sends nothing.
+async fn own_address(client: &Client) -> Result<IpAddr, NodeError> {
+    for server in client.shared().servers.all().iter() {
+        for to in tokio::net::lookup_host(server.api())
+            .await
+            .into_iter()
+            .flatten()
+        {
+            let any = if to.is_ipv4() {
+                IpAddr::from(Ipv4Addr::UNSPECIFIED)
+            } else {
+                Ipv6Addr::UNSPECIFIED.into()
+            };
+            if let Ok(own) = UdpSocket::bind((any, 0))
+                .and_then(|it| it.connect(to).and_then(|()| it.local_addr()))
+            {
+                return Ok(own.ip());
+            }
+        }
+    }
+    Err(NodeError::Stopped(
+        "this machine has no route to any server".to_owned(),
+    ))
+}
+
+async fn listen(client: &Client, address: SocketAddr) -> Result<PledgeListener, NodeError> {
+    let listener = pledge::serve_for(address, client).await;
+    listener
+        .map_err(|why| NodeError::Invalid(format!("cannot listen for pledges at {address}: {why}")))
+}
+
+/// The endpoint of a listener for other machines. They cannot connect to an address such as `0.0.0.0`.
+fn reachable(mut address: SocketAddr, own: IpAddr) -> Result<Endpoint, NodeError> {
+    if address.ip().is_unspecified() {
+        address.set_ip(own);
+    }
+    endpoint(address)
+}
+
+fn endpoint(address: SocketAddr) -> Result<Endpoint, NodeError> {
+    Endpoint::new(&address.to_string())
+        .map_err(|why| NodeError::Invalid(format!("{address} is no endpoint: {why}")))
+}

@@ -1,0 +1,130 @@
+//! Makes a program a node. It runs the same state machine as `tenure agent`, on a thread of its own.
+
+mod builder;
+mod error;
+mod instance;
+mod join;
+mod lease;
+mod program;
+mod run;
+mod store;
+
+pub use builder::NodeBuilder;
+pub use error::NodeError;
+pub use lease::Validity;
+pub use program::{Lease, Role};
+pub use store::{Facts, Goal, Mode, Store};
+
+use program::Seat;
+use std::sync::{Mutex, mpsc};
+use std::{collections::BTreeMap, time::Duration};
+use tenure_core::ServiceName;
+use tokio::sync::{oneshot, watch};
+
+/// How long `drop` waits for the node to leave. The process may exit right after it.
+const DROPPED_WITHIN: Duration = Duration::from_millis(500);
+
+/// This program, as a member of the cluster. [`Client::node`](crate::Client::node) begins one.
+///
+/// A thread of the node sends the heartbeats. So a busy program keeps its lease, and a program that hangs keeps it
+/// too. Tell the node of that with [`set_failing`](Self::set_failing).
+///
+/// Dropping the node ends its leases, and blocks for up to 0.5 s to tell the leader. Prefer [`leave`](Self::leave).
+#[derive(Debug)]
+#[must_use = "dropping a node makes it leave"]
+pub struct Node {
+    seats: BTreeMap<ServiceName, watch::Sender<Seat>>,
+    /// The thread closes this when it has ended.
+    ended: watch::Receiver<Option<NodeError>>,
+    leave: Option<oneshot::Sender<()>>,
+    /// As `ended`, for a wait without a runtime.
+    gone: Mutex<mpsc::Receiver<()>>,
+}
+
+impl Node {
+    /// Waits until this node's instance of a stateless service is primary. Each lease has a higher epoch than any before.
+    /// You may drop the future and call again.
+    ///
+    /// # Errors
+    /// As for [`next_role`](Self::next_role).
+    pub async fn next_lease(&self, service: &str) -> Result<Lease, NodeError> {
+        loop {
+            if let Role::Primary(lease) = self.next_role(service).await? {
+                return Ok(lease);
+            }
+        }
+    }
+
+    /// Waits for a role that the program has not received yet. Quick changes may be merged into one. You may drop the
+    /// future and call again.
+    ///
+    /// # Errors
+    /// The node has ended, as [`ended`](Self::ended) tells. [`NodeError::Invalid`] if the node has no such instance,
+    /// or if that is a [`Store`].
+    pub async fn next_role(&self, service: &str) -> Result<Role, NodeError> {
+        let seat = self.seat(service)?;
+        tokio::select! {
+            biased;
+            why = self.ended() => Err(why),
+            role = program::next_role(seat) => Ok(role),
+        }
+    }
+
+    /// Says why the instance cannot do its work, or with None that it can again. Operators see the reason. A failing
+    /// instance gets no role and no requests. A primary that fails for 2 s is replaced, if a standby is ready.
+    ///
+    /// # Errors
+    /// [`NodeError::Invalid`] as for [`next_role`](Self::next_role).
+    pub fn set_failing(&self, service: &str, why: Option<&str>) -> Result<(), NodeError> {
+        self.seat(service)?
+            .send_modify(|it| it.trouble = why.map(str::to_owned));
+        Ok(())
+    }
+
+    /// Waits until the program is no node any more, and returns why. For example, an operator has removed the node.
+    /// A loss of the servers does not end it. You may drop the future and call again.
+    pub async fn ended(&self) -> NodeError {
+        why_it_ended(self.ended.clone()).await
+    }
+
+    /// Hands all roles over, and leaves. A [`Store`] that is primary gets up to 5 s for a switchover. A [`Lease`] is lost
+    /// at once, and the call waits until it is dropped or has run out.
+    ///
+    /// The cluster keeps the node's records, and expects it back. An operator removes the instances, and then the node.
+    pub async fn leave(mut self) {
+        self.begin_to_leave();
+        while self.ended.changed().await.is_ok() {}
+    }
+
+    fn begin_to_leave(&mut self) {
+        for seat in self.seats.values().filter(|_| self.leave.is_some()) {
+            seat.send_modify(Seat::resign);
+        }
+        self.leave = None;
+    }
+
+    fn seat(&self, service: &str) -> Result<&watch::Sender<Seat>, NodeError> {
+        let found = self.seats.iter().find(|(name, _)| name.as_str() == service);
+        found.map(|(_, seat)| seat).ok_or_else(|| {
+            NodeError::Invalid(format!(
+                "this node has no instance of {service:?} without a store: add it before `join`"
+            ))
+        })
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.begin_to_leave();
+        let _still_leaves = crate::lock(&self.gone).recv_timeout(DROPPED_WITHIN);
+    }
+}
+
+async fn why_it_ended(mut ended: watch::Receiver<Option<NodeError>>) -> NodeError {
+    let why = ended
+        .wait_for(Option::is_some)
+        .await
+        .ok()
+        .and_then(|it| it.clone());
+    why.unwrap_or_else(|| NodeError::Stopped("its thread has panicked".to_owned()))
+}

@@ -1,0 +1,244 @@
+//! An instance without data: the program itself. To the node it is one more [`Store`], whose goals become roles.
+
+use super::{Facts, Goal, Mode, Store, Validity};
+use std::{io, ops::Deref, time::Duration};
+use tenure_core::Endpoint;
+use tokio::{sync::watch, time::timeout};
+
+/// After this time, a program that has not asked for its lease counts as failing.
+const TAKEN_WITHIN: Duration = Duration::from_millis(200);
+
+/// What an instance is to be. [`Node::next_role`](super::Node::next_role) returns it.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Role {
+    /// The only active instance.
+    Primary(Lease),
+    /// A standby.
+    #[non_exhaustive]
+    Replica {
+        /// Where the primary is reached.
+        primary: Endpoint,
+    },
+    /// One of the equals of a service of the kind `peers`.
+    Peer,
+    /// A standby while the role moves, or while the service has no primary.
+    Idle,
+}
+
+/// The role of primary, for one epoch. It has the methods of [`Validity`].
+///
+/// Drop it when the work has stopped: the successor begins at once. If you keep it after it is
+/// [lost](Validity::lost), the successor waits until no time [remains](Validity::remaining).
+///
+/// If you drop it while it is valid, another instance takes over. This one is a candidate again from its next call
+/// of [`Node::next_lease`](super::Node::next_lease) or [`Node::next_role`](super::Node::next_role).
+#[derive(Debug)]
+#[must_use = "dropping a lease hands the role over"]
+pub struct Lease {
+    validity: Validity,
+    seat: watch::Sender<Seat>,
+}
+
+impl Lease {
+    /// A handle for other tasks and threads. Dropping that handle changes nothing.
+    #[must_use]
+    pub fn validity(&self) -> Validity {
+        self.validity.clone()
+    }
+}
+
+impl Deref for Lease {
+    type Target = Validity;
+
+    fn deref(&self) -> &Validity {
+        &self.validity
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let next = if self.is_valid() {
+            Grip::Withdrawn
+        } else {
+            Grip::Free
+        };
+        self.seat.send_modify(|seat| {
+            self.validity.revoke();
+            if matches!(&seat.grip, Grip::Holds(it) if it.epoch() == self.epoch()) {
+                if matches!(next, Grip::Withdrawn) {
+                    seat.resign();
+                }
+                seat.grip = next;
+            }
+        });
+    }
+}
+
+/// What the node and the program tell each other about one instance.
+#[derive(Debug, Default)]
+pub(super) struct Seat {
+    offer: Offer,
+    /// Whether the program has received `offer`.
+    is_taken: bool,
+    grip: Grip,
+    pub(super) trouble: Option<String>,
+    /// Whether the program has ended its latest lease on purpose, and without trouble.
+    has_resigned: bool,
+}
+
+#[derive(Debug, Default)]
+enum Offer {
+    #[default]
+    Idle,
+    Primary(Validity),
+    Replica(Endpoint),
+    Peer,
+}
+
+/// What the program has done with its latest lease.
+#[derive(Debug, Default)]
+enum Grip {
+    #[default]
+    Free,
+    Holds(Validity),
+    /// It has dropped a valid lease, and has not asked for a role since.
+    Withdrawn,
+}
+
+/// Waits for an offer that the program has not received yet.
+pub(super) async fn next_role(seat: &watch::Sender<Seat>) -> Role {
+    let mut changes = seat.subscribe();
+    seat.send_if_modified(|it| {
+        let is_back = matches!(it.grip, Grip::Withdrawn);
+        if is_back {
+            it.grip = Grip::Free;
+        }
+        is_back
+    });
+    loop {
+        let mut role = None;
+        seat.send_if_modified(|it| {
+            role = it.take(seat);
+            role.is_some()
+        });
+        match role {
+            Some(role) => return role,
+            // `seat` is a sender, so the channel stays open.
+            None => drop(changes.changed().await),
+        }
+    }
+}
+
+impl Seat {
+    fn take(&mut self, seat: &watch::Sender<Self>) -> Option<Role> {
+        if std::mem::replace(&mut self.is_taken, true) {
+            return None;
+        }
+        Some(match &self.offer {
+            Offer::Primary(validity) if validity.is_valid() => {
+                self.grip = Grip::Holds(validity.clone());
+                let (validity, seat) = (validity.clone(), seat.clone());
+                Role::Primary(Lease { validity, seat })
+            }
+            Offer::Idle | Offer::Primary(_) => Role::Idle,
+            Offer::Replica(primary) => Role::Replica {
+                primary: primary.clone(),
+            },
+            Offer::Peer => Role::Peer,
+        })
+    }
+
+    pub(super) fn resign(&mut self) {
+        self.has_resigned = self.trouble.is_none() && !std::thread::panicking();
+    }
+
+    pub(super) fn make_peer(&mut self) {
+        (self.offer, self.is_taken) = (Offer::Peer, false);
+    }
+}
+
+/// The node's end of a [`Seat`].
+pub(super) struct Program {
+    seat: watch::Sender<Seat>,
+    changes: watch::Receiver<Seat>,
+    /// Each lease is a run of its own. So the leader gives the next lease a new epoch, also on this node.
+    run: u64,
+}
+
+impl Program {
+    pub(super) fn new(seat: watch::Sender<Seat>) -> Self {
+        Self {
+            changes: seat.subscribe(),
+            seat,
+            run: 1,
+        }
+    }
+
+    /// Promise 1: the leader takes the end of a fence as proof that the program has stopped.
+    async fn until_released(&mut self) {
+        loop {
+            let left = match &self.changes.borrow_and_update().grip {
+                Grip::Holds(lease) => lease.remaining(),
+                Grip::Free | Grip::Withdrawn => Duration::ZERO,
+            };
+            if left.is_zero() {
+                return;
+            }
+            drop(timeout(left, self.changes.changed()).await);
+        }
+    }
+}
+
+impl Store for Program {
+    async fn read(&mut self) -> io::Result<Facts> {
+        let seat = self.changes.borrow_and_update();
+        let mut trouble = seat.trouble.as_deref();
+        let mode = match (&seat.offer, &seat.grip) {
+            (_, Grip::Withdrawn) => {
+                trouble = trouble.or(Some("the program has given up the role"));
+                Mode::Gone
+            }
+            (Offer::Primary(_), _) => {
+                trouble = trouble
+                    .or((!seat.is_taken).then_some("the program does not ask for its lease"));
+                Mode::Primary { confirms: true }
+            }
+            (Offer::Replica(_), _) => Mode::Replica { linked: true },
+            (Offer::Idle | Offer::Peer, _) => Mode::Idle,
+        };
+        let facts = Facts {
+            has_resigned: seat.has_resigned,
+            ..Facts::new(mode).in_run(self.run)
+        };
+        Ok(trouble.into_iter().fold(facts, Facts::failing))
+    }
+
+    async fn run(&mut self, goal: &Goal) -> io::Result<()> {
+        let next = match (goal, &self.seat.borrow().offer) {
+            (Goal::Primary { lease, .. }, Offer::Primary(now)) if now.epoch() == lease.epoch() => {
+                return Ok(());
+            }
+            (Goal::Replica { primary, .. }, Offer::Replica(now)) if now == primary => return Ok(()),
+            (Goal::Idle { .. }, Offer::Idle | Offer::Peer) => return Ok(()),
+            (Goal::Primary { lease, .. }, _) => Offer::Primary(lease.clone()),
+            (Goal::Replica { primary, .. }, _) => Offer::Replica(primary.clone()),
+            (Goal::Idle { .. }, _) => Offer::Idle,
+        };
+        self.until_released().await;
+        let is_primary = matches!(next, Offer::Primary(_));
+        self.seat.send_modify(|seat| {
+            self.run += u64::from(matches!(seat.offer, Offer::Primary(_)) && !is_primary);
+            (seat.offer, seat.is_taken) = (next, false);
+            seat.has_resigned &= !is_primary;
+        });
+        if is_primary {
+            drop(timeout(TAKEN_WITHIN, self.changes.wait_for(|it| it.is_taken)).await);
+        }
+        Ok(())
+    }
+
+    async fn changed(&mut self) {
+        drop(self.changes.changed().await);
+    }
+}
