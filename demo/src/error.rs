@@ -42,12 +42,9 @@ pub enum Error {
     /// A call to the servers failed.
     #[error(transparent)]
     Cluster(#[from] tenure_client::Error),
-    /// The file of the stand-in's agent is invalid.
+    /// A node of the stand-in cannot join, or has ended.
     #[error(transparent)]
-    Config(#[from] tenure_agent::ConfigError),
-    /// The stand-in's agent failed.
-    #[error(transparent)]
-    Agent(#[from] tenure_agent::Error),
+    Node(#[from] tenure_client::NodeError),
 }
 
 impl Error {

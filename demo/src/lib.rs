@@ -1,7 +1,7 @@
 //! `tenure dev`: a small site on this machine. The demo kills the site's primary under load, and shows what happened.
 //! Then the site stays up to be played with.
 //!
-//! The demo uses what users have: the client library, the agent's library, and the program `tenure`. Every server,
+//! The demo uses what users have: the client library, and the program `tenure`. Every server,
 //! agent and store is a process of its own, so that a person can kill it.
 
 mod error;
@@ -15,7 +15,7 @@ mod writer;
 
 pub use error::Error;
 
-use std::{net::SocketAddr, path::PathBuf};
+use std::net::SocketAddr;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The options of `tenure dev`.
@@ -47,12 +47,14 @@ pub enum Part {
         /// Address to listen on
         address: SocketAddr,
     },
-    /// Run an agent with the driver of the stand-in
-    Agent {
-        /// Configuration file of the agent
-        config: PathBuf,
+    /// Run the node of one instance of the stand-in
+    Node {
+        /// Name of the node
+        name: String,
         /// Address of the node's instance
         store: SocketAddr,
+        /// Addresses of the servers
+        servers: Vec<String>,
     },
 }
 
@@ -65,7 +67,11 @@ impl Part {
         match self {
             Self::Janitor => janitor::work(),
             Self::Store { address } => stand_in::serve(address).await,
-            Self::Agent { config, store } => stand_in::agent(&config, store).await,
+            Self::Node {
+                name,
+                store,
+                servers,
+            } => stand_in::node(&name, store, servers).await,
         }
     }
 }

@@ -12,12 +12,11 @@ use std::{
     time::{Duration, Instant},
 };
 use tenure_client::{
-    Client, Consistency, FailoverOptions, Options, Primary, PrimaryWatcher, Resolved,
-    core::{
-        Epoch, Health, Millis, NodeName, NodeRef, Phase, Policy, PrimaryPolicy, Role,
-        controller::HoldCode,
-    },
+    Client, Consistency, Epoch, FailoverOptions, Health, NodeName, Options, Primary,
+    PrimaryWatcher, Resolved,
+    records::{NodeRef, Policy, PrimaryPolicy},
 };
+use tenure_core::{Millis, Phase, Role, controller::HoldCode};
 use tokio::{process::Command, time::timeout};
 
 /// How long each step may take on a busy machine.
@@ -35,11 +34,9 @@ pub async fn run(site: &mut Site) -> Result<Infallible, Error> {
             .to_owned(),
     });
     site.start()?;
-    let options = Options {
-        actor: "tenure dev".to_owned(),
-        deadline: STEP_WITHIN,
-        ..Options::default()
-    };
+    let options = Options::default()
+        .with_actor("tenure dev".to_owned())
+        .with_deadline(STEP_WITHIN);
     let client = Client::new(site.servers(), options)?;
     let show = Show { site, client };
     let mut writer = tokio::select! {
@@ -78,10 +75,8 @@ impl Show<'_> {
         .await?;
         until("the first primary", async || {
             if self.healthy().await?.primary().is_none() {
-                let options = FailoverOptions {
-                    to: NodeName::new("db-1").ok().map(NodeRef::Name),
-                    ..FailoverOptions::default()
-                };
+                let options = FailoverOptions::default()
+                    .with_to(NodeName::new("db-1").ok().map(NodeRef::Name));
                 let named = admin.failover(service, options).await;
                 named.map_err(|why| why.to_string())?;
             }

@@ -9,7 +9,7 @@ use std::{
     os::unix::fs::PermissionsExt,
     path::PathBuf,
 };
-use tenure_client::core::ServiceName;
+use tenure_client::ServiceName;
 
 /// The numbers of the servers, and of the nodes with a store.
 pub const THREE: [u16; 3] = [1, 2, 3];
@@ -166,22 +166,23 @@ impl Site {
 
     fn start_agent(&mut self, node: u16) -> Result<(), Error> {
         let store = self.ports.store(node).to_string();
-        let driver = match self.redis {
-            Some(_) => "redis",
-            None => tenure_agent::EMBEDDED,
-        };
+        let (name, node_name) = (format!("agent-db-{node}"), format!("db-{node}"));
+        if self.redis.is_none() {
+            let [one, two, three] = self.servers();
+            return self.processes.start(
+                &name,
+                &self.tenure,
+                &["dev-part", "node", &node_name, &store, &one, &two, &three],
+            );
+        }
         let text = format!(
-            "pledge.listen = \"{}\"\n\n[[services]]\nname = \"{}\"\ndriver = \"{driver}\"\nendpoint = \"{store}\"\n",
+            "pledge.listen = \"{}\"\n\n[[services]]\nname = \"{}\"\ndriver = \"redis\"\nendpoint = \"{store}\"\n",
             self.ports.pledges(node),
             self.service
         );
-        let file = self.write_agent(&format!("db-{node}"), &text)?;
-        let words: &[&str] = match self.redis {
-            Some(_) => &["agent", "--config", &file],
-            None => &["dev-part", "agent", &file, &store],
-        };
-        let name = format!("agent-db-{node}");
-        self.processes.start(&name, &self.tenure, words)
+        let file = self.write_agent(&node_name, &text)?;
+        self.processes
+            .start(&name, &self.tenure, &["agent", "--config", &file])
     }
 
     fn write_agent(&self, node: &str, rest: &str) -> Result<String, Error> {

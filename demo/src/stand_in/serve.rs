@@ -1,21 +1,15 @@
-//! A running instance: it answers clients, replicas and its agent, and pulls data from its primary.
+//! A running instance: it answers clients, replicas and its node, and pulls data from its primary.
 
 use super::state::{Role, State, Track, number};
 use crate::{
     Error,
     line::{Answer, Line},
 };
-use std::{
-    collections::BTreeMap,
-    io,
-    net::SocketAddr,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     net::TcpListener,
     sync::{Semaphore, watch},
-    time::{sleep, timeout, timeout_at},
+    time::{sleep, timeout},
 };
 
 /// Maximum number of open connections.
@@ -99,12 +93,10 @@ impl Connection {
     }
 
     async fn set(&mut self, key: &str, value: &str) -> Result<String, String> {
-        let mut changes = self.shared.subscribe();
-        while let Some(until) = self.held() {
-            let changed = timeout_at(until.into(), changes.changed());
-            // After a change or a timeout, the loop checks again.
-            let _changed = changed.await;
-        }
+        until(&self.shared, Duration::from_millis(WAIT_MAX), |state| {
+            !state.is_paused
+        })
+        .await;
         let mut outcome = Ok(0);
         self.shared.send_if_modified(|state| {
             outcome = state.set(key, value);
@@ -112,12 +104,6 @@ impl Connection {
         });
         self.written = outcome?;
         Ok("+OK".to_owned())
-    }
-
-    /// The end of the pause of writes; None without a pause.
-    fn held(&self) -> Option<Instant> {
-        let until = self.shared.borrow().held_until;
-        until.filter(|until| Instant::now() < *until)
     }
 
     fn get(&self, key: &str) -> String {
@@ -204,7 +190,7 @@ async fn follow(shared: Shared, own: String) {
             let state = changes.borrow_and_update();
             match &state.role {
                 Role::Follows(primary) => (Some(primary.clone()), state.turn),
-                Role::Fenced | Role::HandsOver | Role::Primary | Role::Detached => (None, 0),
+                Role::Fenced | Role::HandsOver | Role::Primary => (None, 0),
             }
         };
         let Some(primary) = primary else {

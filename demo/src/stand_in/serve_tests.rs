@@ -1,4 +1,5 @@
 use super::*;
+use std::time::Instant;
 
 const WITHIN: Duration = Duration::from_secs(60);
 
@@ -42,7 +43,7 @@ async fn a_replica_acknowledges_takes_over_and_the_old_primary_follows() {
     let mut client = Line::connect(&first).await.unwrap();
     assert!(said(&mut client, "SET k 1").await.contains("READONLY"));
 
-    said(&mut one, "PROMOTE 1 1").await;
+    said(&mut one, &format!("PROMOTE 1 1 false {second}")).await;
     assert!(said(&mut client, "SET k 1").await.contains("NOREPLICAS"));
     said(&mut two, &format!("FOLLOW {first}")).await;
     becomes(&mut two, "linked").await;
@@ -50,14 +51,18 @@ async fn a_replica_acknowledges_takes_over_and_the_old_primary_follows() {
     assert_eq!(said(&mut client, "WAIT 1 60000").await, "1");
 
     // A paused write fails with READONLY when the role moves. It had no effect.
-    said(&mut one, "HOLD 60000").await;
+    said(&mut one, &format!("PROMOTE 1 1 true {second}")).await;
     client.send(&["SET k 2"]).await.unwrap();
-    assert!(said(&mut one, "FENCE orderly").await.starts_with("fenced"));
+    assert!(
+        said(&mut one, &format!("FENCE {second}"))
+            .await
+            .starts_with("fenced")
+    );
     let refused = client.answer(WITHIN).await.unwrap();
     assert!(matches!(refused, Answer::Refused(why) if why.contains("READONLY")));
 
-    said(&mut two, "DETACH").await;
-    said(&mut two, "PROMOTE 2 0").await;
+    said(&mut two, "FENCE").await;
+    said(&mut two, &format!("PROMOTE 2 0 false {first}")).await;
     let told = said(&mut one, &format!("FOLLOW {second}")).await;
     assert!(told.ends_with(" identical"), "{told}");
     let mut client = Line::connect(&second).await.unwrap();
@@ -71,11 +76,11 @@ async fn a_replica_acknowledges_takes_over_and_the_old_primary_follows() {
 async fn a_write_that_waits_during_a_fence_is_not_acknowledged() {
     let first = instance().await;
     let mut one = Line::connect(&first).await.unwrap();
-    said(&mut one, "PROMOTE 1 0").await;
+    said(&mut one, "PROMOTE 1 0 false").await;
     let mut client = Line::connect(&first).await.unwrap();
     assert_eq!(said(&mut client, "SET k 1").await, "OK");
     client.send(&["WAIT 1 60000"]).await.unwrap();
-    assert!(said(&mut one, "FENCE at-once").await.starts_with("fenced"));
+    assert!(said(&mut one, "FENCE").await.starts_with("fenced"));
     let refused = client.answer(WITHIN).await.unwrap();
     assert!(matches!(refused, Answer::Refused(why) if why.contains("FENCED")));
 }

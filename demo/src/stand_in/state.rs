@@ -1,9 +1,6 @@
-//! The role and the data of an instance, and the commands of its agent.
+//! The role and the data of an instance, and the commands of its node.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of keys. It is small because a replica receives all of them after each change.
 const KEYS_MAX: usize = 64;
@@ -20,8 +17,6 @@ pub enum Role {
     Primary,
     /// Follows the instance at this endpoint.
     Follows(String),
-    /// Follows no instance, and keeps its data.
-    Detached,
 }
 
 /// The replication position of an instance: a history, and the number of changes in it. The history is empty
@@ -42,12 +37,12 @@ pub struct State {
     before: Track,
     /// The position of each attached replica, and the number of its connection.
     pub attached: BTreeMap<String, (u64, u64)>,
-    /// The replicas that may attach. None permits all.
-    permits: Option<BTreeSet<String>>,
+    /// The replicas that may attach.
+    permits: BTreeSet<String>,
     /// The primary rejects writes with fewer attached replicas.
     least: usize,
-    /// The end of the pause of writes.
-    pub held_until: Option<Instant>,
+    /// Whether writes wait.
+    pub is_paused: bool,
     epoch: u64,
     /// Whether the instance was primary and has not followed another one since.
     pub was_primary: bool,
@@ -74,6 +69,9 @@ impl State {
     /// A write of a client. The error is the answer to the client.
     pub fn set(&mut self, key: &str, value: &str) -> Result<u64, &'static str> {
         self.admit()?;
+        if self.is_paused {
+            return Err("PAUSED the role is about to move");
+        }
         if self.values.len() >= KEYS_MAX && !self.values.contains_key(key) {
             return Err("FULL there is no room for another key");
         }
@@ -83,8 +81,7 @@ impl State {
     }
 
     pub fn may_attach(&self, replica: &str) -> bool {
-        let permitted = self.permits.as_ref().is_none_or(|it| it.contains(replica));
-        permitted && matches!(self.role, Role::Primary | Role::HandsOver)
+        self.permits.contains(replica) && matches!(self.role, Role::Primary | Role::HandsOver)
     }
 
     /// How many replicas have reached this position.
@@ -106,12 +103,11 @@ impl State {
         }
     }
 
-    /// Carries out a command of the agent; the error is a sentence.
+    /// Carries out a command of the node; the error is a sentence.
     pub fn obey(&mut self, words: &[&str]) -> Result<(), String> {
         match words {
             ["STATE"] => {}
-            ["TEST"] => self.admit()?,
-            ["PROMOTE", epoch, least] => {
+            ["PROMOTE", epoch, least, paused, replicas @ ..] => {
                 let (epoch, least) = (number(epoch)?, number(least)?);
                 if self.role != Role::Primary || self.epoch != epoch {
                     self.turn_to(Role::Primary);
@@ -121,8 +117,9 @@ impl State {
                 }
                 self.epoch = epoch;
                 self.least = usize::try_from(least).unwrap_or(usize::MAX);
-                self.held_until = None;
+                self.is_paused = *paused == "true";
                 self.was_primary = true;
+                self.permit(replicas);
             }
             ["FOLLOW", primary] => {
                 let role = Role::Follows((*primary).to_owned());
@@ -131,22 +128,13 @@ impl State {
                     self.turn_to(role);
                 }
             }
-            ["FENCE", "orderly"] if matches!(self.role, Role::Primary | Role::HandsOver) => {
-                self.role = Role::HandsOver;
-                self.held_until = None;
+            ["FENCE", replicas @ ..]
+                if !replicas.is_empty() && matches!(self.role, Role::Primary | Role::HandsOver) =>
+            {
+                (self.role, self.is_paused) = (Role::HandsOver, false);
+                self.permit(replicas);
             }
-            ["FENCE", _] => self.turn_to(Role::Fenced),
-            ["DETACH"] => self.turn_to(Role::Detached),
-            ["HOLD", ms] => {
-                let lasting = Duration::from_millis(number(ms)?);
-                self.held_until = Some(Instant::now() + lasting);
-            }
-            ["RESUME"] => self.held_until = None,
-            ["PERMIT", replicas @ ..] => {
-                let permits = replicas.iter().map(|it| (*it).to_owned()).collect();
-                let permits: &BTreeSet<String> = self.permits.insert(permits);
-                self.attached.retain(|replica, _| permits.contains(replica));
-            }
+            ["FENCE", ..] => self.turn_to(Role::Fenced),
             _ => {
                 return Err(
                     "ERR unknown command: the stand-in knows PING, GET, SET and WAIT".to_owned(),
@@ -156,21 +144,28 @@ impl State {
         Ok(())
     }
 
+    fn permit(&mut self, replicas: &[&str]) {
+        self.permits = replicas.iter().map(|it| (*it).to_owned()).collect();
+        self.attached
+            .retain(|replica, _| self.permits.contains(replica));
+    }
+
     fn turn_to(&mut self, role: Role) {
         self.role = role;
         self.turn += 1;
         self.linked = false;
-        self.held_until = None;
+        self.is_paused = false;
         self.attached.clear();
     }
 
-    /// The state for the agent: role, process id, history or `-`, offset, result of the rejoin or `-`.
+    /// The state for the node: role, process id, history or `-`, offset, result of the rejoin or `-`.
     pub fn told(&self) -> String {
         let role = match self.role {
             Role::Fenced | Role::HandsOver => "fenced",
-            Role::Primary => "primary",
+            Role::Primary if self.admit().is_ok() => "primary",
+            Role::Primary => "lonely",
             Role::Follows(_) if self.linked => "linked",
-            Role::Follows(_) | Role::Detached => "replica",
+            Role::Follows(_) => "replica",
         };
         let rejoin = self.rejoin.as_deref().unwrap_or("-");
         let (process, at) = (std::process::id(), &self.at);
@@ -207,12 +202,12 @@ mod tests {
     #[test]
     fn histories_are_compared_with_what_they_came_from() {
         let mut primary = State::default();
-        primary.obey(&["PROMOTE", "1", "0"]).unwrap();
+        primary.obey(&["PROMOTE", "1", "0", "false"]).unwrap();
         let first = primary.at.history.clone();
         for _ in 0..5 {
             primary.set("k", "v").unwrap();
         }
-        primary.obey(&["PROMOTE", "2", "0"]).unwrap();
+        primary.obey(&["PROMOTE", "2", "0", "false"]).unwrap();
         let at = |history: &str, offset| Track {
             history: history.to_owned(),
             offset,
@@ -232,13 +227,13 @@ mod tests {
     fn only_a_primary_with_enough_replicas_takes_writes() {
         let mut state = State::default();
         assert!(state.set("k", "v").unwrap_err().starts_with("READONLY"));
-        state.obey(&["PROMOTE", "1", "1"]).unwrap();
+        state.obey(&["PROMOTE", "1", "1", "false", "h:1"]).unwrap();
         assert!(state.set("k", "v").unwrap_err().starts_with("NOREPLICAS"));
         state.attached.insert("h:1".to_owned(), (0, 7));
         assert_eq!(state.set("k", "v"), Ok(1));
-        state.obey(&["PERMIT", "h:2"]).unwrap();
+        state.obey(&["PROMOTE", "1", "1", "false", "h:2"]).unwrap();
         assert!(!state.may_attach("h:1") && state.attached.is_empty());
-        state.obey(&["FENCE", "at-once"]).unwrap();
+        state.obey(&["FENCE"]).unwrap();
         assert!(state.set("k", "v").is_err() && !state.may_attach("h:2"));
     }
 }
