@@ -47,19 +47,18 @@ impl Context {
     /// The options of a client. The author of a change is `--actor`, or else `$USER`.
     pub fn options(&self, reach: &Reach) -> Result<Options, Failure> {
         let user = || Note::new(&std::env::var("USER").ok()?).ok();
-        Ok(Options {
-            deadline: self.global.deadline(),
-            change_deadline: self.global.patience(),
-            actor: self
-                .global
-                .actor
-                .clone()
-                .or_else(user)
-                .unwrap_or_default()
-                .to_string(),
-            login: reach.login()?,
-            ..Options::default()
-        })
+        Ok(Options::default()
+            .with_deadline(self.global.deadline())
+            .with_change_deadline(self.global.patience())
+            .with_actor(
+                self.global
+                    .actor
+                    .clone()
+                    .or_else(user)
+                    .unwrap_or_default()
+                    .to_string(),
+            )
+            .with_login(reach.login()?))
     }
 
     /// Connects to the cluster, once.
@@ -164,10 +163,7 @@ impl Context {
         let Ok(options) = self.options(reach) else {
             return;
         };
-        let options = Options {
-            deadline: TIDY_WITHIN,
-            ..options
-        };
+        let options = options.with_deadline(TIDY_WITHIN);
         // After a failure the old key is still valid, and the next command tries again.
         if reach.login == Some(Home::find().login())
             && let Ok(client) = Client::new(reach.servers.clone(), options)

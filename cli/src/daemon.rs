@@ -3,7 +3,9 @@
 use clap::Args;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::level_filters::LevelFilter;
-use tracing_subscriber::{Layer, filter::Targets, layer::SubscriberExt, util::SubscriberInitExt};
+use tracing_subscriber::{
+    Layer, filter::Targets, fmt::MakeWriter, layer::SubscriberExt, util::SubscriberInitExt,
+};
 
 /// The options of a long-running process.
 #[derive(Debug, Args)]
@@ -16,7 +18,13 @@ pub struct DaemonArgs {
 impl DaemonArgs {
     /// Applies the options to the whole process. Call it once, before anything else.
     pub fn take_up(&self, json: bool) {
-        let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+        self.log_to(std::io::stderr, json);
+        allow_more_files();
+    }
+
+    /// Applies only the log's options. The writer must lead to stderr.
+    pub fn log_to(&self, writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static, json: bool) {
+        let lines = tracing_subscriber::fmt::layer().with_writer(writer);
         let lines = match json {
             true => lines
                 .json()
@@ -31,7 +39,6 @@ impl DaemonArgs {
             .with(self.log.clone())
             .with(lines)
             .init();
-        allow_more_files();
     }
 }
 

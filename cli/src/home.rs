@@ -6,9 +6,6 @@ use tenure_client::Login;
 use tenure_core::Endpoint;
 use tokio::time::{Instant, sleep};
 
-/// The servers that `tenure dev` starts when its ports are free.
-const DEV_SERVERS: [&str; 3] = ["127.0.0.1:7410", "127.0.0.1:7420", "127.0.0.1:7430"];
-
 /// The folders that `init` and `join` write to.
 pub struct Home {
     /// For `server.toml`, `agent.toml` and `login.pem`.
@@ -110,7 +107,7 @@ impl Reach {
             .find(|it| !it.is_empty())
         {
             Some(servers) => servers.iter().map(Endpoint::to_string).collect(),
-            None => DEV_SERVERS.map(str::to_owned).into(),
+            None => tenure_client::Client::DEV_SERVERS.map(str::to_owned).into(),
         };
         Ok(Self { servers, login })
     }

@@ -13,6 +13,7 @@ mod home;
 mod output;
 #[cfg(test)]
 mod pages_tests;
+mod run;
 mod signals;
 
 use clap::FromArgMatches;

@@ -20,7 +20,7 @@ fn pages() -> Vec<String> {
 /// The first subcommand or long option in `arguments` that does not exist. Values may be placeholders.
 fn unknown_word<'a>(mut command: &clap::Command, arguments: &'a str) -> Option<&'a str> {
     let arguments = arguments.split(['#', '|', ';', '>']).next()?;
-    for word in arguments.split_whitespace() {
+    for word in arguments.split_whitespace().take_while(|it| *it != "--") {
         let word = word.trim_matches(['[', ']']);
         if let Some(long) = word.strip_prefix("--") {
             if !command

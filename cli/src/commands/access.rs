@@ -150,31 +150,23 @@ fn role(text: &str) -> Result<Role, String> {
 }
 
 pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, Failure> {
-    let terms = |role, name: &str| Terms {
-        valid: args.valid,
-        ..Terms::new(role, name)
-    };
+    let terms = |role, name: &str| Terms::new(role, name).with_valid(args.valid);
     let all = match args.whom {
-        Whom::Server { uses } => vec![Terms {
-            uses,
-            ..terms(Role::Server, "")
-        }],
+        Whom::Server { uses } => vec![terms(Role::Server, "").with_uses(uses)],
         Whom::Node {
             names,
             services,
             uses,
-        } if names.is_empty() => vec![Terms {
-            services,
-            uses,
-            ..terms(Role::Node, "")
-        }],
+        } if names.is_empty() => vec![
+            terms(Role::Node, "")
+                .with_services(services)
+                .with_uses(uses),
+        ],
         Whom::Node {
             names, services, ..
         } => {
-            let one = |name: &NodeName| Terms {
-                services: services.clone(),
-                ..terms(Role::Node, name.as_str())
-            };
+            let one =
+                |name: &NodeName| terms(Role::Node, name.as_str()).with_services(services.clone());
             names.iter().map(one).collect()
         }
         Whom::Login {
@@ -182,11 +174,11 @@ pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, 
             role,
             services,
             lasts,
-        } => vec![Terms {
-            services,
-            lasts,
-            ..terms(role, name.as_str())
-        }],
+        } => vec![
+            terms(role, name.as_str())
+                .with_services(services)
+                .with_lasts(lasts),
+        ],
     };
     let access = context.ops().await?.client().access();
     for terms in all {

@@ -206,7 +206,7 @@ impl Joining<'_> {
         if is_agent && config.is_none() {
             check_free(&[SocketAddr::new(pledges.ip(), 0)])?;
         }
-        let Enrolled { login, name } = self.enrol(place, &path).await?;
+        let Enrolled { login, name, .. } = self.enrol(place, &path).await?;
         let cluster = login.cluster();
         if is_agent && config.is_none() {
             let servers: Vec<String> = login.servers().into_iter().map(Into::into).collect();
@@ -238,7 +238,7 @@ impl Joining<'_> {
         if path.exists() && !self.args.again {
             return self.unchanged(&path);
         }
-        let Enrolled { login, name } = self.enrol(Place::Invited, &path).await?;
+        let Enrolled { login, name, .. } = self.enrol(Place::Invited, &path).await?;
         let next = match self.args.out {
             Some(_) => format!("use it: TENURE_LOGIN={}", path.display()),
             None => "try it: tenure status".to_owned(),
@@ -252,10 +252,7 @@ impl Joining<'_> {
     }
 
     async fn enrol(&self, place: Place, path: &Path) -> Result<Enrolled, Failure> {
-        let options = Options {
-            deadline: self.context.global.deadline(),
-            ..Options::default()
-        };
+        let options = Options::default().with_deadline(self.context.global.deadline());
         Ok(self.invitation.join(place, path, options).await?)
     }
 
@@ -339,7 +336,8 @@ fn has_server(home: &Home) -> Failure {
     ))
 }
 
-fn host_name() -> Result<NodeName, Failure> {
+/// The first label of this machine's name.
+pub fn host_name() -> Result<NodeName, Failure> {
     let name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let name = name
         .trim()

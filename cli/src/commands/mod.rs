@@ -22,6 +22,8 @@ mod status;
 mod ui;
 mod watch;
 
+pub use join::host_name;
+
 use crate::{
     agent,
     args::Global,
@@ -133,6 +135,8 @@ enum Command {
     Server(server::ServerArgs),
     /// Run the agent of a node, which carries out the leader's decisions there
     Agent(agent::AgentArgs),
+    /// Run a program on exactly one of the machines that call this
+    Run(crate::run::RunArgs),
     /// Check that the state image in a data folder is readable; the server starts this
     #[command(hide = true)]
     ProbeImage(server::ProbeImageArgs),
@@ -198,6 +202,7 @@ pub async fn run(cli: Cli, context: &Context) -> Result<Exit, Failure> {
         Command::Join(args) => join::join(args, context).await,
         Command::Server(args) => server::run(args, context.out.json).await,
         Command::Agent(args) => agent::run(args, context.out.json).await,
+        Command::Run(args) => crate::run::run(args, context).await,
         Command::ProbeImage(args) => server::probe_image(&args),
     }
 }

@@ -62,12 +62,11 @@ pub(super) async fn switchover(args: SwitchoverArgs, context: &Context) -> Resul
 }
 
 pub(super) async fn failover(args: FailoverArgs, context: &Context) -> Result<Exit, Failure> {
-    let options = FailoverOptions {
-        to: args.of.to,
-        accept_loss: args.accept_loss,
-        fenced: args.fenced,
-        reason: args.of.why.reason,
-    };
+    let options = FailoverOptions::default()
+        .with_to(args.of.to)
+        .with_accept_loss(args.accept_loss)
+        .with_fenced(args.fenced)
+        .with_reason(args.of.why.reason);
     tell(
         &context
             .ops()

@@ -133,13 +133,26 @@ pub(super) fn outage(receipt: &Receipt) -> Option<String> {
         (Completeness::First, _) => None,
         (_, None) => Some("the new primary has not confirmed yet that it serves".to_owned()),
         (Completeness::Equal, Some(after)) => Some(format!("writes were paused for {after}")),
+        (_, Some(after)) if is_planned(receipt) => Some(format!(
+            "the new primary served {after} after the old one was told to stop"
+        )),
         (
-            Completeness::Proven { .. } | Completeness::Bounded { .. } | Completeness::Unknown,
+            Completeness::Proven { .. }
+            | Completeness::Bounded { .. }
+            | Completeness::Unknown
+            | Completeness::Stateless,
             Some(after),
         ) => Some(format!(
             "the new primary served {after} after the last sign of life of the old one"
         )),
     }
+}
+
+fn is_planned(receipt: &Receipt) -> bool {
+    matches!(
+        receipt.account.cause,
+        tenure_core::Cause::Switchover | tenure_core::Cause::Drain
+    )
 }
 
 /// Puts the label before the first line only.
@@ -160,9 +173,11 @@ fn timeline(receipt: &Receipt) -> String {
     let since = match receipt.account.completeness {
         Completeness::First => "after the request",
         Completeness::Equal => "after writes were paused",
-        Completeness::Proven { .. } | Completeness::Bounded { .. } | Completeness::Unknown => {
-            "after the last sign of life"
-        }
+        _ if is_planned(receipt) => "after the old primary was told to stop",
+        Completeness::Proven { .. }
+        | Completeness::Bounded { .. }
+        | Completeness::Unknown
+        | Completeness::Stateless => "after the last sign of life",
     };
     let step = |(phase, at): (&Phase, &Millis)| format!("{phase} {at}");
     let steps: Vec<String> = timeline.iter().map(step).collect();

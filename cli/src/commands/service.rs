@@ -181,19 +181,25 @@ fn table(out: Out, all: &[ListedService]) -> String {
         "instances",
         "healthy",
     ];
-    out.table(header, all, |ListedService { service, healthy }| {
-        let now = service.assignment.as_ref();
-        [
-            service.name.to_string(),
-            dash(service.policy["kind"].as_str()),
-            dash(now.and_then(|now| now.primary.as_ref()).map(|it| &it.node)),
-            dash(now.map(|now| now.epoch)),
-            dash(now.map(|now| now.in_sync.len())),
-            dash(now.map(|now| now.syncing.len())),
-            service.instances.to_string(),
-            healthy.to_string(),
-        ]
-    })
+    out.table(
+        header,
+        all,
+        |ListedService {
+             service, healthy, ..
+         }| {
+            let now = service.assignment.as_ref();
+            [
+                service.name.to_string(),
+                dash(service.policy["kind"].as_str()),
+                dash(now.and_then(|now| now.primary.as_ref()).map(|it| &it.node)),
+                dash(now.map(|now| now.epoch)),
+                dash(now.map(|now| now.in_sync.len())),
+                dash(now.map(|now| now.syncing.len())),
+                service.instances.to_string(),
+                healthy.to_string(),
+            ]
+        },
+    )
 }
 
 fn describe(out: Out, shown: &ServiceDetail) -> String {

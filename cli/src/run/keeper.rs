@@ -1,0 +1,216 @@
+//! The keeper: it is the node, and runs the program during each lease.
+
+use super::backstop::{Timer, Tripwire};
+use super::{CANNOT_START, FRONT, RunArgs, Signals, Stop, asks_to_stop, tree};
+use crate::{context::Context, exit::Failure, home::Reach};
+use rustix::process::{self, Pid, Signal};
+use std::process::Command;
+use std::time::{Duration, Instant};
+use tenure_client::{Client, Lease, Node};
+use tenure_core::{NodeId, NodeRef, access::Principal};
+
+/// `pkill tenure` does not match this name. So the keeper lives to hand the role over.
+pub const NAME: &str = "run-keeper";
+
+/// How often the keeper looks whether the front is stopped.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The program gets SIGKILL this long before the lease ends, or a sixteenth of a shorter lease. The kernel's timer fires
+/// at half of it.
+const MARGIN: Duration = Duration::from_millis(50);
+
+struct Keeper<'a> {
+    args: &'a RunArgs,
+    front: Pid,
+    signals: Signals,
+    /// Whether a signal has asked the wrapper to end.
+    is_stopping: bool,
+}
+
+/// Returns the exit code of the wrapper.
+pub async fn run(args: &RunArgs, context: &Context, front: Pid) -> Result<i32, Stop> {
+    let signals = Signals::new()?;
+    // Ctrl-Z, or a signal to the front's process group, would hit both processes.
+    process::setsid()?;
+    rustix::thread::set_name(&std::ffi::CString::new(NAME).unwrap_or_default())?;
+    // Any signal would do that only wakes the keeper.
+    process::set_parent_process_death_signal(Some(Signal::CHILD))?;
+    tree::adopt_orphans()?;
+    let mut keeper = Keeper {
+        args,
+        front,
+        signals,
+        is_stopping: false,
+    };
+    let node = tokio::select! {
+        node = join(args, context) => node?,
+        () = async { while !keeper.must_end() { keeper.wake(LOOK_EVERY).await; } } => return Ok(0),
+    };
+    let ended = keeper.serve(&node).await;
+    node.leave().await;
+    ended
+}
+
+async fn join(args: &RunArgs, context: &Context) -> Result<Node, Stop> {
+    let reach = Reach::find(&context.global).await?;
+    let client =
+        Client::new(reach.servers.clone(), context.options(&reach)?).map_err(Failure::from)?;
+    let service = args.service.as_str();
+    let name = match (&args.node, client.login().map(|it| it.principal())) {
+        (Some(name), _) => name.to_string(),
+        (None, Some(Principal::Node(id))) => name_of(&client, id).await?,
+        (None, _) => format!("{}-{service}", crate::commands::host_name()?),
+    };
+    let mut node = match &args.endpoint {
+        Some(endpoint) => client.node(&name).instance_at(service, endpoint.as_str()),
+        None => client.node(&name).instance(service),
+    };
+    node = args
+        .zone
+        .iter()
+        .fold(node, |node, it| node.zone(it.as_str()));
+    node = args
+        .preference
+        .into_iter()
+        .fold(node, |node, it| node.preference(it));
+    node = args
+        .pledges
+        .into_iter()
+        .fold(node, |node, it| node.pledges_at(it));
+    Ok(node.join().await?)
+}
+
+/// A machine may boot before the servers, so this waits for them.
+async fn name_of(client: &Client, id: NodeId) -> Result<String, Stop> {
+    loop {
+        match client.ops().node(&NodeRef::Id(id)).await {
+            Ok(found) => return Ok(found.node.node.name.to_string()),
+            Err(why) if why.is_retryable() => tracing::warn!(%why, "cannot join yet"),
+            Err(why) => return Err(Failure::from(why).into()),
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+impl Keeper<'_> {
+    async fn serve(&mut self, node: &Node) -> Result<i32, Stop> {
+        let service = self.args.service.as_str();
+        tracing::info!(service, "waiting as a standby");
+        while !self.must_end() {
+            let is_stopped = tree::is_stopped(self.front);
+            node.set_failing(
+                service,
+                is_stopped.then_some("`tenure run` is stopped: send it SIGCONT"),
+            )?;
+            let lease = tokio::select! {
+                biased;
+                _ = self.wake(LOOK_EVERY) => continue,
+                lease = node.next_lease(service), if !is_stopped => lease?,
+            };
+            if let Some(code) = self.hold(node, lease).await? {
+                return Ok(code);
+            }
+        }
+        Ok(0)
+    }
+
+    /// Runs the program, and drops the lease once all its processes are gone. Returns the program's exit code, or None
+    /// if the wrapper goes on as a standby.
+    async fn hold(&mut self, node: &Node, lease: Lease) -> Result<Option<i32>, Stop> {
+        let (timer, margin) = (Timer::new()?, MARGIN.min(lease.remaining() / 16));
+        let arm = || timer.set(|| lease.remaining().saturating_sub(margin / 2));
+        arm()?;
+        let (program, tripwire) = self.start(&lease)?;
+        tracing::info!(epoch = lease.epoch().0, pid = %program, "the program has started");
+        // The end of the lease when the program got SIGTERM. A later renewal must not keep a program that winds down.
+        let mut deposed_until: Option<Instant> = None;
+        let status = loop {
+            arm()?;
+            if let Some(status) = tree::reap(program) {
+                break Some(status);
+            }
+            let rest = deposed_until.map(|it| it.saturating_duration_since(Instant::now()));
+            let left = lease.remaining().min(rest.unwrap_or(Duration::MAX));
+            if left <= margin || self.is_orphan() {
+                break None;
+            }
+            if rest.is_none()
+                && (!lease.is_valid() || left <= margin * 2 || tree::is_stopped(self.front))
+            {
+                deposed_until = Some(Instant::now() + left);
+                send(program, Signal::TERM);
+            }
+            // The timer must be set again well before it fires.
+            let next = LOOK_EVERY.min(left / 4).min(left - margin);
+            tokio::select! {
+                signal = self.wake(next) => signal.into_iter().for_each(|it| send(program, it)),
+                () = lease.lost(), if deposed_until.is_none() => {}
+            }
+        };
+        let is_deposed = deposed_until.is_some();
+        drop(tripwire);
+        tree::kill_all(&[]).await;
+        let code = status.map_or(128 + Signal::KILL.as_raw(), tree::exit_code);
+        // Otherwise the leader would take a crash for a handover, and `status` would not show it.
+        if self.is_orphan() {
+            node.set_failing(self.args.service.as_str(), Some("`tenure run` was killed"))?;
+        } else if code != 0 && !is_deposed && !self.is_stopping {
+            node.set_failing(
+                self.args.service.as_str(),
+                Some(&format!("the program has exited with code {code}")),
+            )?;
+        }
+        drop((timer, lease));
+        let goes_on = (is_deposed || status.is_none()) && !self.must_end();
+        match goes_on {
+            true => tracing::info!(code, "the lease has ended: waiting as a standby"),
+            false => tracing::info!(code, "the program has ended"),
+        }
+        Ok((!goes_on).then_some(code))
+    }
+
+    fn start(&self, lease: &Lease) -> Result<(Pid, Tripwire), Stop> {
+        let (program, arguments) = self
+            .args
+            .program
+            .split_first()
+            .ok_or_else(|| Failure::invalid("name a program after --"))?;
+        let mut command = Command::new(program);
+        command.args(arguments).env_remove(FRONT);
+        command
+            .env("TENURE_EPOCH", lease.epoch().to_string())
+            .env("TENURE_SERVICE", self.args.service.as_str());
+        let tripwire = Tripwire::around(&mut command)?;
+        let failed = |why| {
+            Stop(
+                CANNOT_START,
+                Failure::local(format!("cannot start {}: {why}", program.display())),
+            )
+        };
+        Ok((Pid::from_child(&command.spawn().map_err(failed)?), tripwire))
+    }
+
+    /// Waits at most this long. Returns a signal for the program. You may drop the future.
+    async fn wake(&mut self, within: Duration) -> Option<Signal> {
+        let signal = tokio::time::timeout(within, self.signals.next())
+            .await
+            .ok()?;
+        self.is_stopping |= asks_to_stop(signal);
+        (signal != Signal::CHILD).then_some(signal)
+    }
+
+    fn is_orphan(&self) -> bool {
+        process::getppid() != Some(self.front)
+    }
+
+    fn must_end(&self) -> bool {
+        self.is_stopping || self.is_orphan()
+    }
+}
+
+/// A terminal sends its keys to the whole group, and a shell waits for its child to die of them.
+fn send(program: Pid, signal: Signal) {
+    let _has_ended = match [Signal::INT, Signal::QUIT, Signal::WINCH].contains(&signal) {
+        true => process::kill_process_group(program, signal),
+        false => process::kill_process(program, signal),
+    };
+}

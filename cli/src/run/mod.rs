@@ -1,0 +1,213 @@
+//! `run`: runs a program while this machine holds a lease.
+//!
+//! It takes two processes, so that each can clean up after the other. The *front* is the one that the user starts. It
+//! starts the *keeper*, which is the node and the program's parent. If both fail, the kernel kills the program.
+
+mod backstop;
+mod keeper;
+mod log;
+mod tree;
+
+use crate::{
+    context::Context,
+    daemon::DaemonArgs,
+    exit::{Exit, Failure},
+};
+use rustix::process::{Pid, Signal, getpid, kill_process};
+use std::os::unix::{fs::PermissionsExt, process::CommandExt};
+use std::{ffi::OsString, future::poll_fn, io, path::PathBuf, process::Command, task::Poll};
+use tenure_core::{Endpoint, NodeName, ServiceName, Zone};
+use tokio::signal::unix::{SignalKind, signal};
+
+/// The variable that makes this process the keeper. Its value is the id of the front.
+const FRONT: &str = "TENURE_RUN_FRONT";
+
+/// The exit codes of a wrapper, as those of `env` and `timeout`.
+const OWN_FAILURE: i32 = 125;
+const CANNOT_START: i32 = 126;
+const NOT_FOUND: i32 = 127;
+
+/// The options of `run`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Call this on each machine that may run the program. One of them runs it, and the others wait. The program
+gets TENURE_EPOCH, which is higher at each start. If the role moves away, the program gets SIGTERM. Before the
+lease ends, all its processes get SIGKILL. This command then waits as a standby. docs/run.md has the details.
+
+Signals pass through. When the program exits by itself, this command exits with its code, and a standby takes over.
+Other exit codes: 125 Tenure failed, 126 the program cannot start, 127 it was not found.
+
+Add the service once: `tenure service add cron kind=primary stateless=true`.
+
+Example:
+  tenure run cron -- ./scheduler --verbose")]
+pub struct RunArgs {
+    /// Name of a stateless service
+    service: ServiceName,
+    /// The program and its arguments
+    #[arg(last = true, required = true, value_name = "PROGRAM")]
+    program: Vec<OsString>,
+    /// Name of this node; each call needs its own [default: that of the login, or else HOST-SERVICE]
+    #[arg(long, value_name = "NAME")]
+    node: Option<NodeName>,
+    /// Where clients reach the program, for `tenure primary`, DNS and proxies
+    #[arg(long, value_name = "HOST:PORT", value_parser = Endpoint::new)]
+    endpoint: Option<Endpoint>,
+    /// Failure domain of this node
+    #[arg(long)]
+    zone: Option<Zone>,
+    /// The standby with the highest preference takes over; 0 means never [default: 100]
+    #[arg(long, value_name = "N")]
+    preference: Option<u32>,
+    /// Where the other nodes ask for pledges while no server answers [default: a free port]
+    #[arg(long, value_name = "IP:PORT")]
+    pledges: Option<std::net::SocketAddr>,
+    #[command(flatten)]
+    daemon: DaemonArgs,
+}
+
+/// Why the wrapper ends without an exit code of the program.
+struct Stop(i32, Failure);
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Self {
+        Self(OWN_FAILURE, failure)
+    }
+}
+
+impl From<tenure_client::NodeError> for Stop {
+    fn from(why: tenure_client::NodeError) -> Self {
+        Failure::invalid(why).into()
+    }
+}
+
+impl From<io::Error> for Stop {
+    fn from(why: io::Error) -> Self {
+        Failure::local(format!("cannot manage the program's processes: {why}")).into()
+    }
+}
+
+impl From<rustix::io::Errno> for Stop {
+    fn from(why: rustix::io::Errno) -> Self {
+        io::Error::from(why).into()
+    }
+}
+
+/// Ends the process with the program's exit code.
+pub async fn run(args: RunArgs, context: &Context) -> Result<Exit, Failure> {
+    let log =
+        log::Log::start().map_err(|why| Failure::local(format!("cannot start a thread: {why}")))?;
+    let writer = log.clone();
+    args.daemon.log_to(move || writer.clone(), context.out.json);
+    let ended = match std::env::var(FRONT)
+        .ok()
+        .and_then(|it| Pid::from_raw(it.parse().ok()?))
+    {
+        Some(front) => keeper::run(&args, context, front).await,
+        None => front(&args).await,
+    };
+    let (out, code) = (context.out, ended.as_ref().map_or_else(|it| it.0, |it| *it));
+    log.end_with(move || ended.err().iter().for_each(|it| out.failure(&it.1)));
+    std::process::exit(code)
+}
+
+async fn front(args: &RunArgs) -> Result<i32, Stop> {
+    // A standby with a mistyped program would look ready until the failover.
+    check_program(args.program.first().map(PathBuf::from).unwrap_or_default())?;
+    let (mut signals, mut is_stopping) = (Signals::new()?, false);
+    let inherited = tree::adopt_orphans()?;
+    loop {
+        let mut command = Command::new("/proc/self/exe");
+        command.arg0(keeper::NAME).args(std::env::args_os().skip(1));
+        let keeper = Pid::from_child(&command.env(FRONT, getpid().to_string()).spawn()?);
+        let status = loop {
+            if let Some(status) = tree::reap(keeper) {
+                break status;
+            }
+            let signal = signals.next().await;
+            is_stopping |= asks_to_stop(signal);
+            if PASSED.contains(&signal) {
+                kill_process(keeper, signal)?;
+            }
+        };
+        if status.exited() {
+            return Ok(tree::exit_code(status));
+        }
+        tree::kill_all(&inherited).await;
+        if is_stopping || status.terminating_signal() != Some(Signal::KILL.as_raw()) {
+            return Ok(tree::exit_code(status));
+        }
+        tracing::warn!("the keeper was killed, and the program with it: joining again");
+    }
+}
+
+fn check_program(program: PathBuf) -> Result<(), Stop> {
+    let places: Vec<PathBuf> = match program.to_string_lossy().contains('/') {
+        true => vec![program.clone()],
+        false => {
+            let path = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
+            std::env::split_paths(&path)
+                .map(|it| it.join(&program))
+                .collect()
+        }
+    };
+    let found: Vec<_> = places.iter().filter_map(|it| it.metadata().ok()).collect();
+    let (code, why) = match found
+        .iter()
+        .any(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
+    {
+        true => return Ok(()),
+        false if found.is_empty() => (NOT_FOUND, "was not found: check its name and PATH"),
+        false => (CANNOT_START, "is not an executable file: check its mode"),
+    };
+    Err(Stop(
+        code,
+        Failure::invalid(format!("the program {} {why}", program.display())),
+    ))
+}
+
+/// The signals that reach the program.
+const PASSED: [Signal; 7] = [
+    Signal::TERM,
+    Signal::INT,
+    Signal::QUIT,
+    Signal::HUP,
+    Signal::USR1,
+    Signal::USR2,
+    Signal::WINCH,
+];
+
+fn asks_to_stop(signal: Signal) -> bool {
+    [Signal::TERM, Signal::INT, Signal::QUIT].contains(&signal)
+}
+
+/// Receives the signals that pass, and SIGCHLD.
+struct Signals(Vec<(Signal, tokio::signal::unix::Signal)>);
+
+impl Signals {
+    fn new() -> io::Result<Self> {
+        // Under `nohup`, a handler would undo the protection for the program too.
+        let wanted = PASSED
+            .into_iter()
+            .filter(|it| *it != Signal::HUP || !tree::ignores(*it));
+        let take = |it: Signal| Ok((it, signal(SignalKind::from_raw(it.as_raw()))?));
+        let taken = wanted
+            .chain([Signal::CHILD])
+            .map(take)
+            .collect::<io::Result<_>>()?;
+        backstop::unblock_signals()?;
+        Ok(Self(taken))
+    }
+
+    /// You may drop the future and call again.
+    async fn next(&mut self) -> Signal {
+        poll_fn(|cx| {
+            let ready = self
+                .0
+                .iter_mut()
+                .find_map(|(name, it)| it.poll_recv(cx).is_ready().then_some(*name));
+            ready.map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
+    }
+}

@@ -1,0 +1,79 @@
+//! The descendants of this process. Orphans become its children, so none escapes by a fork or a new session.
+
+use rustix::io::Errno;
+use rustix::process::{
+    Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, set_child_subreaper, wait,
+};
+use std::{fs, io, time::Duration};
+
+/// Returns the children that the process has already. A shell leaves its own to a program that it runs by `exec`.
+pub fn adopt_orphans() -> io::Result<Vec<Pid>> {
+    set_child_subreaper(Some(getpid()))?;
+    Ok(children())
+}
+
+/// Collects all children that have ended. Returns the status of `wanted` if it is among them.
+pub fn reap(wanted: Pid) -> Option<WaitStatus> {
+    let ended = std::iter::from_fn(|| wait(WaitOptions::NOHANG).ok().flatten());
+    ended.fold(None, |found, (pid, status)| {
+        found.or((pid == wanted).then_some(status))
+    })
+}
+
+/// Kills all descendants but the `spared` children, and waits until they are gone.
+pub async fn kill_all(spared: &[Pid]) {
+    loop {
+        reap(getpid());
+        let left = Vec::from_iter(children().into_iter().filter(|it| !spared.contains(it)));
+        if left.is_empty() {
+            return;
+        }
+        for child in left {
+            // A child of another user stays. The wait for it keeps the lease from being handed over early.
+            let _not_ours = kill_process(child, Signal::KILL);
+        }
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+fn children() -> Vec<Pid> {
+    use rustix::process::{WaitId, WaitIdOptions as Is, waitid};
+    // This spares a failover the walk through all processes.
+    if matches!(
+        waitid(WaitId::All, Is::EXITED | Is::NOHANG | Is::NOWAIT),
+        Err(Errno::CHILD)
+    ) {
+        return Vec::new();
+    }
+    let own = getpid().to_string();
+    let all = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let all = all.filter_map(|it| Pid::from_raw(it.file_name().to_str()?.parse().ok()?));
+    all.filter(|it| status(*it, "PPid:").is_some_and(|parent| parent == own))
+        .collect()
+}
+
+/// Whether a signal has stopped the process, such as by Ctrl-Z.
+pub fn is_stopped(process: Pid) -> bool {
+    status(process, "State:").is_some_and(|it| it.starts_with('T'))
+}
+
+/// Whether this process ignores a signal.
+pub fn ignores(signal: Signal) -> bool {
+    let mask = status(getpid(), "SigIgn:").and_then(|it| u64::from_str_radix(&it, 16).ok());
+    mask.is_some_and(|mask| mask >> (signal.as_raw() - 1) & 1 == 1)
+}
+
+fn status(process: Pid, key: &str) -> Option<String> {
+    let bytes = fs::read(format!("/proc/{process}/status")).ok()?;
+    String::from_utf8_lossy(&bytes)
+        .lines()
+        .find_map(|it| Some(it.strip_prefix(key)?.trim().to_owned()))
+}
+
+/// The code that a shell would report.
+pub fn exit_code(status: WaitStatus) -> i32 {
+    status
+        .exit_status()
+        .or(status.terminating_signal().map(|it| 128 + it))
+        .unwrap_or(super::OWN_FAILURE)
+}
