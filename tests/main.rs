@@ -14,6 +14,7 @@ mod membership;
 mod monitoring;
 mod mysql;
 mod namespaces;
+mod nodes;
 mod operator;
 mod ports;
 mod redis;

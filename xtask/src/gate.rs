@@ -116,7 +116,7 @@ pub fn fix() -> Result<(), Failure> {
 
 /// Builds the programs and the library that tests start.
 fn build() -> Cargo {
-    Cargo::new(&["build", "--locked", "--lib", "--bins"])
+    Cargo::new(&["build", "--locked", "--lib", "--bins", "--examples"])
 }
 
 /// `--package` would select other features, and cargo would compile the dependencies again.

@@ -42,10 +42,12 @@ const PROGRAMS: &[Program] = &[
     ("redis-sentinel", "redis-sentinel", "redis-sentinel", &[Tests, BenchFailover]),
     ("mariadbd",       "mariadb-server", "mariadbd",     &[Tests, BenchMysql]),
     ("mariadb-backup", "mariadb-backup", "mariadbd",     &[Tests, BenchMysql]),
-    ("ip",             "iproute2",       "namespaces",   &[Tests, BenchFailover, BenchMysql]),
+    ("ip",             "iproute2",       "namespaces",   &[Tests, Bench, BenchFailover, BenchMysql]),
     ("haproxy",        "haproxy",        "haproxy",      &[Tests]),
     ("promtool",       "prometheus",     "promtool",     &[Tests]),
     ("pip3",           "python3-pip",    "python3",      &[Tests]),
+    ("curl",           "curl",           "curl",         &[Tests]),
+    ("jq",             "jq",             "jq",           &[Tests]),
     ("npm",            "npm",            "node",         &[Tests]),
     ("chromium",       "chromium",       "chromium",     &[Tests]),
     ("dig",            "bind9-dnsutils", "dig",          &[Tests]),
@@ -54,6 +56,7 @@ const PROGRAMS: &[Program] = &[
     ("ruby",           "ruby",           "ruby",         &[Clients]),
     ("php",            "php-cli",        "php",          &[Clients]),
     ("etcd",           "etcd-server",    "etcd",         &[Bench]),
+    ("etcdctl",        "etcd-client",    "etcd",         &[Bench]),
 ];
 
 /// Everything that is needed from other registries, with its [word](Lack::word) and the check that needs it.

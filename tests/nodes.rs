@@ -1,0 +1,8 @@
+//! Programs that are nodes: by the client library, by `tenure run`, and by the `command` driver.
+#![allow(clippy::print_stdout, reason = "figures are read in the tests' output")]
+
+mod library;
+mod pages;
+mod singleton;
+mod site;
+mod wrapper;

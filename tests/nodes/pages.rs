@@ -1,0 +1,271 @@
+//! Runs the examples of the client library and of the documentation.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use tenure_core::{Kind, Note, Policy, PrimaryPolicy};
+use testkit::cluster::binary;
+use testkit::failover::network::Host;
+use testkit::process::Process;
+use testkit::site::config::node_name;
+use testkit::site::operator;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::site::{Site, WAIT, name, says};
+
+const HERE: &Host = &Host::LOOPBACK;
+
+/// The first block of code in this language.
+fn block<'a>(page: &'a str, language: &str) -> &'a str {
+    let (_, rest) = page
+        .split_once(&format!("```{language}\n"))
+        .expect("such a block");
+    rest.split_once("```").expect("its end").0
+}
+
+fn example(site: &Site, log: &str, name: &str, args: &[&str]) -> Process {
+    site.spawn(HERE, log, &binary::example(name).expect("it builds"), args)
+}
+
+async fn prints(process: &Process, words: &str) {
+    WAIT.eventually(words, async || process.log().contains(words).then_some(()))
+        .await;
+}
+
+#[test]
+fn the_front_page_shows_the_examples_as_they_are() {
+    let page = include_str!("../../client/README.md");
+    for example in [
+        include_str!("../../client/examples/follow.rs"),
+        include_str!("../../client/examples/hold.rs"),
+    ] {
+        // The line before is for this repository's lints.
+        let (_, code) = example.split_once(")]\n").expect("an attribute");
+        says(page, code.trim_start());
+    }
+}
+
+#[tokio::test]
+async fn a_frozen_holder_does_no_work_after_it_wakes() {
+    let site = Site::small().await;
+    let follower = example(&site, "follow", "follow", &["cron"]);
+    let a = example(&site, "a", "hold", &["a"]);
+    prints(&a, "working in epoch 1").await;
+    let b = example(&site, "b", "hold", &["b"]);
+    site.settled("cron", 2).await;
+    a.freeze().expect("a signal");
+    prints(&b, "working in epoch 2").await;
+    prints(&follower, "is primary in epoch 2").await;
+    let work = a.log().matches("working").count();
+    a.thaw().expect("a signal");
+    site.settled("cron", 2).await;
+    assert_eq!(a.log().matches("working").count(), work);
+}
+
+async fn ask(at: SocketAddr, line: &str) -> Option<String> {
+    let (mut stream, mut answer) = (TcpStream::connect(at).await.ok()?, String::new());
+    stream
+        .write_all(format!("{line}\n").as_bytes())
+        .await
+        .ok()?;
+    stream
+        .read_to_string(&mut answer)
+        .await
+        .ok()
+        .map(|_| answer)
+}
+
+#[tokio::test]
+async fn the_replicated_store_loses_no_word_that_it_has_acknowledged() {
+    let site = Site::small().await;
+    let Policy::Primary(usual) = Policy::default_for(Kind::Primary) else {
+        panic!("a primary's policy")
+    };
+    let policy = PrimaryPolicy {
+        anti_flap_ms: tenure_core::Millis(0),
+        ..usual
+    };
+    site.add("words", Policy::Primary(policy)).await;
+    let nodes = [1, 2, 3].map(|it| {
+        (
+            node_name(it).to_string(),
+            HERE.free_address().expect("a port"),
+        )
+    });
+    let mut stores = nodes
+        .each_ref()
+        .map(|(node, at)| example(&site, node, "store", &[node, &at.to_string()]));
+    operator::choose_first_primary(&site.client, &name("words"), WAIT)
+        .await
+        .expect("a primary");
+    let (acknowledged, counter) = (std::cell::RefCell::new(Vec::new()), std::cell::Cell::new(0));
+    let write = async {
+        for (_, at) in nodes.iter().cycle() {
+            let word = format!("w{}", counter.replace(counter.get() + 1));
+            if ask(*at, &format!("ADD {word}")).await.as_deref() == Some("OK\n") {
+                acknowledged.borrow_mut().push(word);
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(2)).await;
+        }
+    };
+    let faults = async {
+        for is_planned in [false, true, false] {
+            let (primary, epoch) = site.settled("words", 3).await;
+            let before = acknowledged.borrow().len();
+            WAIT.eventually("writes", async || {
+                (acknowledged.borrow().len() > before + 5).then_some(())
+            })
+            .await;
+            let store = &mut stores[nodes.iter().position(|it| it.0 == primary).expect("a node")];
+            if is_planned {
+                site.client
+                    .admin()
+                    .switchover(&name("words"), None, Note::default())
+                    .await
+                    .expect("it moves");
+            } else {
+                store
+                    .kill()
+                    .and_then(|()| store.start())
+                    .expect("a restart");
+            }
+            WAIT.eventually("a successor", async || {
+                (site.settled("words", 3).await.1 > epoch).then_some(())
+            })
+            .await;
+        }
+    };
+    tokio::select! { () = write => {}, () = faults => {} }
+    let (primary, _) = site.settled("words", 3).await;
+    let (_, at) = nodes.iter().find(|it| it.0 == primary).expect("a node");
+    let kept = ask(*at, "LIST").await.expect("the words");
+    for word in acknowledged.take() {
+        assert!(
+            kept.split_whitespace().any(|it| it == word),
+            "{word} is lost"
+        );
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs python3, curl, jq"]
+async fn the_followers_in_python_and_shell_live_through_a_move_and_a_dead_server() {
+    let mut site = Site::start(&[Host::LOOPBACK; 3], false).await;
+    let page = include_str!("../../docs/clients.md");
+    let urls = Vec::from_iter(site.apis.iter().map(|it| format!("http://{it}")));
+    // `timeout` leads a process group, and passes SIGTERM to all of it.
+    let mut followers = [("python", "python3"), ("bash", "bash")].map(|(language, program)| {
+        std::fs::write(site.launcher.dir.join(language), block(page, language)).expect("a file");
+        let args = [
+            "120",
+            program,
+            &format!("./{language}"),
+            "cron",
+            &urls[0],
+            &urls[1],
+            &urls[2],
+        ];
+        site.spawn(HERE, language, Path::new("timeout"), &args)
+    });
+    let mut a = site.run(HERE, "a", "exec sleep 1000");
+    site.settled("cron", 1).await;
+    let mut b = site.run(HERE, "b", "exec sleep 1000");
+    for follower in &followers {
+        prints(follower, ":9 serves in epoch 1").await;
+    }
+    site.settled("cron", 2).await;
+    site.servers[0]
+        .kill()
+        .and_then(|()| a.kill())
+        .expect("signals");
+    for follower in &followers {
+        prints(follower, ":9 serves in epoch 2").await;
+    }
+    b.kill().expect("a signal");
+    for follower in &mut followers {
+        WAIT.eventually("an outage", async || {
+            follower
+                .log()
+                .ends_with("no primary serves\n")
+                .then_some(())
+        })
+        .await;
+        follower.terminate().expect("a signal");
+    }
+}
+
+/// Kills the web servers of the example, which outlive their agents.
+struct Workers(Vec<std::path::PathBuf>);
+
+impl Workers {
+    fn kill(&self, at: usize) {
+        let _may_be_gone = std::process::Command::new("bash")
+            .args(["-c", "kill -9 $(< pid) && rm pid"])
+            .current_dir(&self.0[at])
+            .output();
+    }
+}
+
+impl Drop for Workers {
+    fn drop(&mut self) {
+        (0..self.0.len()).for_each(|at| self.kill(at));
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs python3"]
+async fn the_script_of_the_command_driver_never_runs_twice() {
+    let site = Site::small().await;
+    let page = include_str!("../../docs/command.md");
+    let script = site.launcher.dir.join("web.sh");
+    std::fs::write(&script, block(page, "bash")).expect("a file");
+    site.add("web", Policy::Primary(PrimaryPolicy::stateless()))
+        .await;
+    let workers = Workers(
+        [1, 2]
+            .map(|it| site.launcher.dir.join(format!("web-{it}")))
+            .into(),
+    );
+    let ports = [(); 2].map(|()| HERE.free_address().expect("a port"));
+    let mut agents = [0, 1].map(|at| {
+        std::fs::create_dir(&workers.0[at]).expect("a folder");
+        let table = block(page, "toml").replace("10.0.0.1:8080", &ports[at].to_string());
+        let table = table.replace(
+            "\"/etc/tenure/web.sh\", \"/srv/web\"",
+            &format!("\"bash\", {script:?}, {:?}", workers.0[at]),
+        );
+        site.launcher
+            .agent(&site.tenure, HERE, at + 1, &site.apis, &table)
+            .expect("an agent")
+    });
+    let running = async || {
+        [
+            TcpStream::connect(ports[0]).await.is_ok(),
+            TcpStream::connect(ports[1]).await.is_ok(),
+        ]
+    };
+    site.settled("web", 2).await;
+    site.client
+        .admin()
+        .switchover(&name("web"), None, Note::default())
+        .await
+        .expect("it moves");
+    let (primary, epoch) = site.settled("web", 2).await;
+    let at = usize::from(primary == node_name(2).as_str());
+    assert_eq!(running().await, [at == 0, at == 1]);
+
+    agents[at].kill().expect("a signal");
+    let explained = async || operator::diagnosis(&site.client, &name("web")).await;
+    WAIT.eventually("a hold", async || {
+        explained().await.contains("NotStopped").then_some(())
+    })
+    .await;
+    assert_eq!(running().await, [at == 0, at == 1]);
+    workers.kill(at);
+    WAIT.eventually("the successor", async || {
+        (running().await == [at == 1, at == 0]).then_some(())
+    })
+    .await;
+    assert_eq!(site.settled("web", 1).await.1, epoch + 1);
+}

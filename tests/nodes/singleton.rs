@@ -1,0 +1,300 @@
+//! `tenure run` on three machines, through seeded faults. `SINGLETON_STEPS` and `SINGLETON_SEED` choose others.
+//!
+//! The oracles share no code with Tenure. Every process of the program inherits a file lock, so the kernel tells whether
+//! two programs run at once. Each program also appends its epoch to one file, as to a resource that checks epochs.
+
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use tenure_core::Note;
+use testkit::failover::network::{Network, Place, enter_new};
+use testkit::power_loss::chance::Chance;
+use testkit::process::Process;
+use testkit::seeded::number;
+
+use super::site::{Site, WAIT, name};
+
+/// It ignores SIGTERM in every other epoch, and starts a daemon in a session of its own.
+const PROGRAM: &str = r#"
+exec 9> lock
+flock -n 9 || echo "epoch $TENURE_EPOCH began beside another" >> overlaps
+[ $((TENURE_EPOCH % 2)) = 0 ] && trap '' TERM
+(setsid sleep 100000 & echo $! > daemon)
+while echo "$TENURE_EPOCH $$ $PPID $(< daemon) NODE" >> resource; do sleep 0.02; done"#;
+
+#[derive(Debug, Clone, Copy)]
+enum Fault {
+    /// A signal to the holder's program, keeper and front.
+    Send(Signal, [bool; 3]),
+    Cut,
+    CutFromServers,
+    /// The holder sends, and receives nothing.
+    Deaf,
+    KillServer,
+    KillServers,
+    FreezeServer,
+    FreezeServers,
+    CutServer,
+    Switchover,
+}
+
+const FAULTS: [Fault; 19] = {
+    use {Fault::*, Signal as S};
+    [
+        Send(S::KILL, [true, false, false]),
+        Send(S::KILL, [false, true, false]),
+        Send(S::KILL, [false, false, true]),
+        Send(S::KILL, [false, true, true]),
+        Send(S::KILL, [true, true, true]),
+        Send(S::STOP, [true, false, false]),
+        Send(S::STOP, [false, true, false]),
+        Send(S::STOP, [false, false, true]),
+        Send(S::STOP, [false, true, true]),
+        Send(S::STOP, [true, true, true]),
+        Cut,
+        CutFromServers,
+        Deaf,
+        KillServer,
+        KillServers,
+        FreezeServer,
+        FreezeServers,
+        CutServer,
+        Switchover,
+    ]
+};
+
+impl Fault {
+    /// Whether a standby must take over while the fault lasts.
+    fn moves_the_role(self) -> bool {
+        match self {
+            Self::Send(signal, hit) => signal == Signal::KILL || hit[1] || hit[2],
+            Self::Cut | Self::CutFromServers | Self::Deaf | Self::Switchover => true,
+            Self::KillServer
+            | Self::KillServers
+            | Self::FreezeServer
+            | Self::FreezeServers
+            | Self::CutServer => false,
+        }
+    }
+}
+
+/// A line of the resource: epoch, program, keeper, daemon, and the number of the machine.
+type Request = [u64; 5];
+
+struct Trial {
+    fronts: Vec<Process>,
+    stopped: Vec<u64>,
+    site: Site,
+    network: Network,
+}
+
+fn send(process: u64, signal: Signal) {
+    let process = Pid::from_raw(process.try_into().expect("a pid")).expect("a pid");
+    let _may_be_gone = kill_process(process, signal);
+}
+
+impl Trial {
+    fn requests(&self) -> Vec<Request> {
+        let parse = |line: &str| {
+            Vec::from_iter(line.split(' ').flat_map(str::parse))
+                .try_into()
+                .ok()
+        };
+        self.site
+            .read("resource")
+            .lines()
+            .filter_map(parse)
+            .collect()
+    }
+
+    /// Waits for a request that comes after this call, in this epoch or a later one.
+    async fn request(&self, least: u64) -> Request {
+        let before = self.requests().len();
+        let fresh = async || {
+            self.requests()
+                .get(before..)?
+                .last()
+                .copied()
+                .filter(|it| it[0] >= least)
+        };
+        WAIT.every_ms(50).eventually("a request", fresh).await
+    }
+
+    async fn inflict(&mut self, fault: Fault, [_, program, keeper, daemon, machine]: Request) {
+        let (machine, servers) = (
+            usize::try_from(machine).expect("0 to 2"),
+            [0, 1, 2].map(Place::Host),
+        );
+        let leader = self
+            .site
+            .client
+            .leader()
+            .map_or(0, |it| usize::try_from(it.id.0).expect("1 to 3") - 1);
+        let holder = [Place::Host(3 + machine)];
+        let all = &mut self.site.servers;
+        match fault {
+            Fault::Send(signal, hit) => {
+                // docs/run.md: only the process group is guarded when both processes of Tenure fail.
+                if hit[1] && hit[2] {
+                    send(daemon, Signal::KILL);
+                }
+                let front = self.fronts[machine].pid().expect("it runs").into();
+                let hit = [program, keeper, front]
+                    .into_iter()
+                    .zip(hit)
+                    .filter(|it| it.1)
+                    .map(|it| it.0);
+                self.stopped.extend(
+                    hit.inspect(|it| send(*it, signal))
+                        .filter(|_| signal == Signal::STOP),
+                );
+            }
+            Fault::Cut => self.network.cut(3 + machine).expect("a cut"),
+            Fault::CutServer => self.network.cut(leader).expect("a cut"),
+            Fault::CutFromServers => self.network.silence(&holder, &servers).expect("a cut"),
+            Fault::Deaf => self
+                .network
+                .silence(&[0, 1, 2, 3, 4, 5].map(Place::Host), &holder)
+                .expect("a cut"),
+            Fault::KillServer => all[leader].kill().expect("a signal"),
+            Fault::FreezeServer => all[leader].freeze().expect("a signal"),
+            Fault::KillServers => all.iter_mut().try_for_each(Process::kill).expect("signals"),
+            Fault::FreezeServers => all.iter().try_for_each(Process::freeze).expect("signals"),
+            // Beside another fault it may be refused, or never be answered.
+            Fault::Switchover => {
+                let admin = self.site.client.admin();
+                tokio::spawn(async move {
+                    admin.switchover(&name("cron"), None, Note::default()).await
+                });
+            }
+        }
+    }
+
+    /// Ends all faults, and restarts what has ended, as a service manager would.
+    async fn heal(&mut self) -> u64 {
+        let hosts = [0, 1, 2, 3, 4, 5];
+        hosts
+            .iter()
+            .try_for_each(|it| self.network.heal(*it))
+            .expect("a link");
+        self.network
+            .let_hear(&hosts.map(Place::Host), &hosts.map(Place::Host))
+            .expect("a link");
+        self.stopped.drain(..).for_each(|it| send(it, Signal::CONT));
+        for server in &mut self.site.servers {
+            server
+                .start()
+                .and_then(|()| server.thaw())
+                .expect("a server");
+        }
+        let fronts = &mut self.fronts;
+        let restart = WAIT.eventually("the end", async || {
+            for front in fronts.iter_mut() {
+                let _has_ended = front.check();
+                front.start().expect("it starts");
+            }
+            None::<()>
+        });
+        let settle = async {
+            // The log learns of a fault a moment later. After one lease it has.
+            let (mut seen, mut since) = (
+                self.site.settled("cron", 3).await,
+                tokio::time::Instant::now(),
+            );
+            while since.elapsed() < Duration::from_millis(1_200) {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                let now = self.site.settled("cron", 3).await;
+                if now != seen {
+                    (seen, since) = (now, tokio::time::Instant::now());
+                }
+            }
+            seen.1
+        };
+        tokio::select! { () = restart => unreachable!("it never ends"), epoch = settle => epoch }
+    }
+
+    fn check(&self) {
+        assert_eq!(self.site.read("overlaps"), "");
+        for pair in self.requests().windows(2) {
+            let is_same = pair[0][..2] == pair[1][..2];
+            assert!(
+                is_same || pair[0][0] < pair[1][0],
+                "the resource has seen two holders: {pair:?}"
+            );
+        }
+    }
+}
+
+async fn trial(network: Network) {
+    let (steps, seed) = (
+        number("SINGLETON_STEPS").unwrap_or(19),
+        number("SINGLETON_SEED").unwrap_or(1),
+    );
+    let site = Site::start(&network.hosts[..3], false).await;
+    let run = |at: usize| {
+        site.run(
+            &network.hosts[3 + at],
+            &format!("m{at}"),
+            &PROGRAM.replace("NODE", &at.to_string()),
+        )
+    };
+    let mut trial = Trial {
+        fronts: [0, 1, 2].map(run).into(),
+        stopped: Vec::new(),
+        site,
+        network,
+    };
+    let (mut chance, mut faults) = (Chance::new(seed), 0);
+    for (step, fault) in (0..steps).zip(FAULTS.iter().cycle()) {
+        // The verdict says that it serves. So a program must be running.
+        let epoch = trial.heal().await;
+        let holder = trial.request(epoch).await;
+        let second = FAULTS[usize::try_from(chance.below(19)).expect("small")];
+        let second = (step >= 19 && chance.below(2) == 0).then_some(second);
+        println!(
+            "step {step} of seed {seed}, epoch {}: {fault:?}, {second:?}",
+            holder[0]
+        );
+        trial.inflict(*fault, holder).await;
+        // A fault lasts for a random time, so that its end meets each phase of a failover.
+        let mut pause = || tokio::time::sleep(Duration::from_millis(chance.below(1_500)));
+        match second {
+            None if fault.moves_the_role() => drop(trial.request(holder[0] + 1).await),
+            None => pause().await,
+            Some(second) => {
+                pause().await;
+                let latest = *trial.requests().last().expect("a request");
+                let is_gone = trial.site.servers.iter().any(|it| it.pid().is_none());
+                if !is_gone || !matches!(second, Fault::FreezeServer | Fault::FreezeServers) {
+                    trial.inflict(second, latest).await;
+                    faults += 1;
+                }
+                pause().await;
+            }
+        }
+        faults += 1;
+        trial.check();
+    }
+    let epoch = trial.heal().await;
+    trial.request(epoch).await;
+    trial.check();
+    println!(
+        "{faults} faults, {epoch} epochs, {} requests",
+        trial.requests().len()
+    );
+}
+
+#[test]
+#[ignore = "needs root for namespaces"]
+fn two_programs_never_run_at_once() {
+    let thread = std::thread::spawn(|| {
+        let dir = tempfile::tempdir().expect("a folder");
+        enter_new(dir.path()).expect("a namespace");
+        let network = Network::namespaces(6, None, dir.path()).expect("six machines");
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        runtime.expect("a runtime").block_on(trial(network));
+    });
+    thread.join().expect("the trial passes");
+}

@@ -1,0 +1,170 @@
+//! What a caller of `tenure run` sees: exit codes, signals, input and output.
+
+use std::process::Stdio;
+
+use testkit::failover::network::Host;
+use tokio::{io::AsyncWriteExt, process::Command};
+
+use super::site::{Site, WAIT, says, soon};
+
+async fn run(site: &Site, service: &str, program: &[&str]) -> (Option<i32>, String) {
+    let mut command = Command::new("env");
+    command
+        .arg(site.variable())
+        .arg(&site.tenure)
+        .args(["run", service, "--log", "off", "--"])
+        .args(program);
+    command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true);
+    let mut child = command.spawn().expect("it starts");
+    let _may_have_ended = child
+        .stdin
+        .take()
+        .expect("a pipe")
+        .write_all(b"hello\n")
+        .await;
+    let output = soon("the exit", child.wait_with_output())
+        .await
+        .expect("its output");
+    (
+        output.status.code(),
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+    )
+}
+
+#[tokio::test]
+async fn the_program_gets_its_epoch_and_its_input_and_its_exit_code_passes() {
+    let site = Site::small().await;
+    // The output ends only when the daemon is gone too.
+    let script = "setsid sleep 1000 & read word; echo $word $TENURE_EPOCH";
+    assert_eq!(
+        run(&site, "cron", &["sh", "-c", script]).await,
+        (Some(0), "hello 1\n".to_owned())
+    );
+    assert_eq!(
+        run(&site, "cron", &["sh", "-c", "echo $TENURE_EPOCH; exit 7"]).await,
+        (Some(7), "2\n".to_owned())
+    );
+    says(site.findings().await, "the program has exited with code 7");
+    assert_eq!(
+        run(&site, "cron", &["sh", "-c", "kill -SEGV $$"]).await.0,
+        Some(139)
+    );
+    for (service, program, code, advice) in [
+        ("cron", "no-such-program", 127, "check its name"),
+        ("cron", "/etc/passwd", 126, "check its mode"),
+        ("corn", "true", 125, "tenure service add corn"),
+    ] {
+        let (ended, said) = run(&site, service, &[program]).await;
+        assert_eq!(ended, Some(code));
+        says(said, advice);
+    }
+}
+
+#[tokio::test]
+async fn signals_pass_and_a_program_that_winds_down_keeps_its_role() {
+    let site = Site::small().await;
+    let script = "trap 'echo reload' HUP; trap 'echo stopping' TERM; echo up; until [ -e over ]; do sleep 0.01; done; exit 3";
+    let mut a = site.run(&Host::LOOPBACK, "a", script);
+    let prints = async |words| {
+        WAIT.eventually(words, async || {
+            site.read("a.log").contains(words).then_some(())
+        })
+        .await
+    };
+    prints("\nup\n").await;
+    let mut b = site.run(&Host::LOOPBACK, "b", "echo begun; exec sleep 1000");
+    let before = site.settled("cron", 2).await;
+    a.hang_up().expect("a signal");
+    prints("\nreload\n").await;
+    let pid =
+        rustix::process::Pid::from_raw(a.pid().and_then(|it| it.try_into().ok()).expect("it runs"));
+    rustix::process::kill_process(pid.expect("a pid"), rustix::process::Signal::TERM)
+        .expect("a signal");
+    prints("\nstopping\n").await;
+    assert_eq!(site.settled("cron", 2).await, before);
+    std::fs::write(site.launcher.dir.join("over"), "").expect("a file");
+    says(
+        WAIT.eventually("the exit", async || a.check().err()).await,
+        "exit status: 3",
+    );
+    WAIT.eventually("the successor", async || {
+        b.log().contains("\nbegun\n").then_some(())
+    })
+    .await;
+    assert!(
+        !site.findings().await.contains("failed over"),
+        "a stop is no fault"
+    );
+    b.check().expect("it runs");
+}
+
+#[tokio::test]
+async fn a_program_that_got_sigterm_is_killed_although_the_lease_is_renewed() {
+    let site = Site::small().await;
+    let script =
+        "trap 'echo stopping' TERM; echo epoch $TENURE_EPOCH; while :; do sleep 0.01; done";
+    let a = site.run(&Host::LOOPBACK, "a", script);
+    let prints = async |words| {
+        WAIT.eventually(words, async || a.log().contains(words).then_some(()))
+            .await
+    };
+    prints("\nepoch 1\n").await;
+    a.freeze().expect("a signal");
+    prints("\nstopping\n").await;
+    a.thaw().expect("a signal");
+    prints("\nepoch 2\n").await;
+}
+
+#[tokio::test]
+async fn a_service_can_be_removed_once_its_program_has_ended() {
+    let site = Site::small().await;
+    let mut a = site.run(
+        &Host::LOOPBACK,
+        "a",
+        "until [ -e over ]; do sleep 0.01; done",
+    );
+    site.settled("cron", 1).await;
+    let remove = async || {
+        let mut command = Command::new("env");
+        command
+            .arg(site.variable())
+            .arg(&site.tenure)
+            .args(["service", "remove", "cron"]);
+        command.output().await.expect("it runs")
+    };
+    says(
+        String::from_utf8_lossy(&remove().await.stderr),
+        "may still run",
+    );
+    std::fs::write(site.launcher.dir.join("over"), "").expect("a file");
+    WAIT.eventually("the exit", async || a.check().err()).await;
+    WAIT.eventually("the removal", async || {
+        remove().await.status.success().then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_log_that_nobody_reads_and_blocked_signals_stop_nothing() {
+    let site = Site::small().await;
+    let script = r#"mkfifo "$1" && exec 2<> "$1" && { timeout 0.2 yes >&2; exec env --block-signal "$0" run "$1" -- touch begun; }"#;
+    let tenure = site.tenure.display().to_string();
+    for (service, status) in [("corn", "exit status: 125"), ("cron", "exit status: 0")] {
+        let mut run = site.spawn(
+            &Host::LOOPBACK,
+            service,
+            "bash".as_ref(),
+            &["-c", script, &tenure, service],
+        );
+        says(
+            WAIT.eventually("the exit", async || run.check().err())
+                .await,
+            status,
+        );
+    }
+    assert!(site.launcher.dir.join("begun").exists());
+}
