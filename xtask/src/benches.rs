@@ -126,6 +126,28 @@ impl BenchSize {
     }
 }
 
+/// Measure how soon a standby's program starts, beside `etcdctl lock`.
+#[derive(Debug, Args)]
+#[command(disable_help_flag = true)]
+pub struct BenchSingleton {
+    /// Passed on to the bench, for instance `--rounds 5` or `--help`.
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    arguments: Vec<String>,
+}
+
+impl BenchSingleton {
+    /// Builds `tenure` and the bench for release, and runs the bench. Installs etcd, if permitted.
+    ///
+    /// # Errors
+    /// When a program is missing, something does not build, or the bench fails.
+    pub fn run(&self) -> Result<(), Failure> {
+        if !asks_for_help(&self.arguments) {
+            tools::ensure(Need::Bench)?;
+        }
+        run(&commands("singleton", &self.arguments))
+    }
+}
+
 /// Run Redis under short leases while all cores are busy.
 #[derive(Debug, Args)]
 pub struct Soak {

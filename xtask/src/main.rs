@@ -55,6 +55,8 @@ enum Chore {
     BenchFailover(benches::BenchFailover),
     /// Measure 10,000 agents, 10,000 watchers, 2,000 services and a million items. All arguments go to the bench.
     BenchSize(benches::BenchSize),
+    /// Compare `tenure run` with `etcdctl lock`. It needs root. All arguments go to the bench.
+    BenchSingleton(benches::BenchSingleton),
     /// Run short leases while all cores are busy. No primary may move.
     Soak(benches::Soak),
     /// Simulate the core under random faults: try more seeds than the gate, or replay one.
@@ -100,6 +102,7 @@ fn run(chore: Chore) -> Result<(), Failure> {
         Chore::BenchProxy(bench) => bench.run(),
         Chore::BenchFailover(bench) => bench.run(),
         Chore::BenchSize(bench) => bench.run(),
+        Chore::BenchSingleton(bench) => bench.run(),
         Chore::Soak(soak) => soak.run(),
         Chore::Simulate(simulate) => simulate.run(),
         Chore::Coverage(coverage) => coverage.run(),

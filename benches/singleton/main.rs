@@ -1,0 +1,256 @@
+//! Measures the time from a fault of a singleton's holder to the start of its successor: `tenure run` beside
+//! `etcdctl lock`. Three servers of each, and three machines for the programs, are in network namespaces.
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use clap::Parser;
+use rustix::process::{Pid, Signal, kill_process};
+use tenure_benches::{group::Group, run::bounded, run::version_of, summary};
+use tenure_core::{Millis, Policy, PrimaryPolicy};
+use testkit::Error;
+use testkit::failover::network::{Network, enter_new};
+use testkit::process::Process;
+use testkit::site::{launcher::Launcher, operator};
+use testkit::wait::Wait;
+
+const WAIT: Wait = Wait::seconds(60).every_ms(1);
+
+/// The program says where it runs, and ends cleanly when it gets SIGUSR1.
+const PROGRAM: &str =
+    r#"trap 'kill $!; exit 0' USR1; sleep 600 & echo "$1 $$ $PPID $!" >> "$0"; wait"#;
+
+/// Measure `tenure run` beside `etcdctl lock`. It needs root.
+#[derive(Parser)]
+struct Options {
+    /// The program to measure
+    #[arg(long, env = "TENURE_PROGRAM", default_value = "target/release/tenure")]
+    tenure: PathBuf,
+    /// Faults of each kind, for each system
+    #[arg(long, default_value_t = 5)]
+    rounds: u64,
+    /// The outage objective of Tenure's service
+    #[arg(long, default_value_t = 350)]
+    outage_ms: u64,
+    /// Time limit in seconds
+    #[arg(long, default_value_t = 1_800)]
+    limit_s: u64,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Fault {
+    CleanExit,
+    ProgramKilled,
+    WrapperKilled,
+    AllKilled,
+    Cut,
+}
+
+/// A system under test: the command line that wraps the program on a machine.
+type Wrapper<'a> = &'a dyn Fn(&str) -> Vec<String>;
+
+fn main() -> ExitCode {
+    let options = Options::parse();
+    // The runtime's threads must inherit the namespace.
+    let data = tempfile::tempdir().map_err(Error::failed("making a folder"));
+    let done = data.and_then(|data| {
+        enter_new(data.path()).map_err(Error::failed("making a namespace"))?;
+        bounded(
+            Duration::from_secs(options.limit_s),
+            bench(&options, data.path()),
+        )
+    });
+    match done {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            let _closed = writeln!(std::io::stderr(), "singleton: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn bench(options: &Options, data: &Path) -> Result<(), Error> {
+    let group = Group::begin(data).map_err(Error::file("watch over", data))?;
+    let network = Network::namespaces(6, Some(group.id()), data)
+        .map_err(Error::failed("making a network"))?;
+    let launcher = Launcher::new(data, Some(group.id()));
+    let (_servers, apis) = launcher.servers(&options.tenure, &network.hosts[..3])?;
+    let (_etcd, endpoints) = start_etcd(&launcher, &network)?;
+    let client = operator::connect(&apis, WAIT).await?;
+    let servers = Vec::from_iter(apis.iter().map(ToString::to_string)).join(",");
+    let policy = Policy::Primary(PrimaryPolicy {
+        outage_ms: Millis(options.outage_ms),
+        ..PrimaryPolicy::stateless()
+    });
+    operator::add_service(
+        &client,
+        &"cron".parse().map_err(Error::failed("a name"))?,
+        policy,
+        WAIT,
+    )
+    .await?;
+
+    let words = |text: String| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
+    let program = options.tenure.display().to_string();
+    let tenure = |node: &str| {
+        [
+            vec![program.clone()],
+            words(format!("run cron --server {servers} --node {node} --")),
+        ]
+        .concat()
+    };
+    // etcd raises this lease to its shortest: 2 s with its default election timeout.
+    let etcd = |_: &str| {
+        words(format!(
+            "etcdctl --endpoints {endpoints} lock --ttl 1 cron --"
+        ))
+    };
+    let mut rows = Vec::new();
+    for fault in [
+        Fault::CleanExit,
+        Fault::ProgramKilled,
+        Fault::WrapperKilled,
+        Fault::AllKilled,
+        Fault::Cut,
+    ] {
+        let mut times = [Vec::new(), Vec::new()];
+        for round in 0..options.rounds {
+            // The fault must meet each phase of the renewals.
+            let settle =
+                Duration::from_millis(3_500 + 700 * round / options.rounds + 37 * round % 100);
+            for (times, wrapper) in times.iter_mut().zip([&tenure as Wrapper<'_>, &etcd]) {
+                times.push(measure(&launcher, &network, wrapper, fault, settle).await?);
+            }
+        }
+        rows.push(row(fault, &times));
+    }
+    let head = [
+        "fault",
+        "tenure run, ms",
+        "etcdctl lock, ms",
+        "times faster",
+    ]
+    .map(str::to_owned);
+    let (etcd, table) = (version_of("etcd".as_ref())?, summary::table(&head, &rows));
+    let told = writeln!(
+        std::io::stdout(),
+        "{etcd}; medians of {}; outage={}ms\n{table}",
+        options.rounds,
+        options.outage_ms
+    );
+    told.map_err(Error::failed("printing"))
+}
+
+fn row(fault: Fault, times: &[Vec<f64>; 2]) -> Vec<String> {
+    let medians = times
+        .each_ref()
+        .map(|it| summary::median(it).unwrap_or(f64::NAN));
+    let mut row = vec![format!("{fault:?}")];
+    for (median, times) in medians.iter().zip(times) {
+        let (least, most) = summary::range(times).unwrap_or_default();
+        row.push(format!("{median:.1} ({least:.0} to {most:.0})"));
+    }
+    row.push(format!("{:.1}", medians[1] / medians[0]));
+    row
+}
+
+fn start_etcd(launcher: &Launcher, network: &Network) -> Result<(Vec<Process>, String), Error> {
+    let hosts = &network.hosts[..3];
+    let list = |form: &dyn Fn(std::net::Ipv4Addr) -> String| {
+        Vec::from_iter(hosts.iter().map(|it| form(it.ip))).join(",")
+    };
+    let (cluster, mut all) = (list(&|ip| format!("{ip}=http://{ip}:2380")), Vec::new());
+    for host in hosts {
+        let (ip, data) = (host.ip, launcher.dir.join(format!("etcd-{}", host.ip)));
+        let mut args = vec![
+            format!("--name={ip}"),
+            format!("--data-dir={}", data.display()),
+            format!("--initial-cluster={cluster}"),
+        ];
+        args.extend(
+            ["listen-peer", "initial-advertise-peer"]
+                .map(|it| format!("--{it}-urls=http://{ip}:2380")),
+        );
+        args.extend(
+            ["listen-client", "advertise-client"].map(|it| format!("--{it}-urls=http://{ip}:2379")),
+        );
+        let mut etcd = launcher.process(host, &format!("etcd-{ip}"), "etcd".as_ref(), args);
+        etcd.start()?;
+        all.push(etcd);
+    }
+    Ok((all, list(&|ip| format!("{ip}:2379"))))
+}
+
+/// Starts three wrappers, and returns the milliseconds from a fault to the next start of the program.
+async fn measure(
+    launcher: &Launcher,
+    network: &Network,
+    wrapper: Wrapper<'_>,
+    fault: Fault,
+    settle: Duration,
+) -> Result<f64, Error> {
+    let file = launcher.dir.join("starts");
+    std::fs::write(&file, "").map_err(Error::file("write", &file))?;
+    let mut wrappers = Vec::new();
+    for (at, host) in network.hosts[3..].iter().enumerate() {
+        let mut words = wrapper(&format!("m{at}"));
+        words.extend(["sh", "-c", PROGRAM].map(str::to_owned));
+        words.extend([file.display().to_string(), at.to_string()]);
+        let program = PathBuf::from(words.remove(0));
+        wrappers.push(launcher.process(host, &format!("m{at}"), &program, words));
+    }
+    wrappers.iter_mut().try_for_each(Process::start)?;
+    let starts = || -> Vec<[i32; 4]> {
+        let text = std::fs::read_to_string(&file).unwrap_or_default();
+        text.lines()
+            .filter_map(|it| {
+                Vec::from_iter(it.split(' ').flat_map(str::parse))
+                    .try_into()
+                    .ok()
+            })
+            .collect()
+    };
+    let start = async |number: usize| {
+        WAIT.until("a start", async || {
+            starts().get(number).copied().ok_or(String::new())
+        })
+        .await
+    };
+    let send = |pid: i32, signal| {
+        let _gone = Pid::from_raw(pid).map(|it| kill_process(it, signal));
+    };
+    start(0).await?;
+    tokio::time::sleep(settle).await;
+    let before = starts().len();
+    let [at, program, parent, child] = start(before - 1).await?;
+    let at = usize::try_from(at).unwrap_or_default();
+    let front = wrappers[at]
+        .pid()
+        .and_then(|it| it.try_into().ok())
+        .unwrap_or_default();
+    if matches!(fault, Fault::Cut) {
+        network.cut(3 + at).map_err(Error::failed("cutting"))?;
+    }
+    let began = Instant::now();
+    match fault {
+        Fault::CleanExit => send(program, Signal::USR1),
+        Fault::ProgramKilled => send(program, Signal::KILL),
+        Fault::WrapperKilled => send(front, Signal::KILL),
+        Fault::AllKilled => [parent, front, program]
+            .into_iter()
+            .for_each(|it| send(it, Signal::KILL)),
+        Fault::Cut => {}
+    }
+    start(before).await?;
+    let took = began.elapsed();
+    network.heal(3 + at).map_err(Error::failed("healing"))?;
+    drop(wrappers);
+    // `etcdctl` leaves its program running.
+    [program, child]
+        .into_iter()
+        .chain(starts()[before..].iter().flat_map(|it| [it[1], it[3]]))
+        .for_each(|it| send(it, Signal::KILL));
+    Ok(took.as_secs_f64() * 1e3)
+}
