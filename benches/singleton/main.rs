@@ -48,6 +48,18 @@ enum Fault {
     Cut,
 }
 
+impl Fault {
+    /// How long the holder runs before the fault. The leader measures a node for 10 s before it shortens the lease.
+    fn settle(self) -> Duration {
+        match self {
+            Self::CleanExit | Self::ProgramKilled | Self::WrapperKilled => {
+                Duration::from_millis(3_500)
+            }
+            Self::AllKilled | Self::Cut => Duration::from_secs(12),
+        }
+    }
+}
+
 /// A system under test: the command line that wraps the program on a machine.
 type Wrapper<'a> = &'a dyn Fn(&str) -> Vec<String>;
 
@@ -118,8 +130,8 @@ async fn bench(options: &Options, data: &Path) -> Result<(), Error> {
         let mut times = [Vec::new(), Vec::new()];
         for round in 0..options.rounds {
             // The fault must meet each phase of the renewals.
-            let settle =
-                Duration::from_millis(3_500 + 700 * round / options.rounds + 37 * round % 100);
+            let settle = fault.settle()
+                + Duration::from_millis(700 * round / options.rounds + 37 * round % 100);
             for (times, wrapper) in times.iter_mut().zip([&tenure as Wrapper<'_>, &etcd]) {
                 times.push(measure(&launcher, &network, wrapper, fault, settle).await?);
             }
