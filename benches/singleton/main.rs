@@ -257,8 +257,10 @@ async fn measure(
     }
     start(before).await?;
     let took = began.elapsed();
-    network.heal(3 + at).map_err(Error::failed("healing"))?;
+    // A node that came back now would show the leader a slow renewal, and get a longer lease in later rounds.
     drop(wrappers);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    network.heal(3 + at).map_err(Error::failed("healing"))?;
     // `etcdctl` leaves its program running.
     [program, child]
         .into_iter()
