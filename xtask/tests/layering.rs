@@ -20,8 +20,8 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("agent", &["core", "proto", "client", GARBLE, PORTS]),
     ("stores/redis", &["core", "proto", "agent", GARBLE, PORTS]),
     ("stores/mysql", &["core", "proto", "agent"]),
-    // The demo uses what users have.
-    ("demo", &["client", "agent"]),
+    // The demo uses what users have. The client does not export the types of the core.
+    ("demo", &["core", "client", "agent"]),
     (
         "cli",
         &[
