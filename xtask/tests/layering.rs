@@ -21,7 +21,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("stores/redis", &["core", "proto", "agent", GARBLE, PORTS]),
     ("stores/mysql", &["core", "proto", "agent"]),
     // The demo uses what users have. The client does not export the types of the core.
-    ("demo", &["core", "client", "agent"]),
+    ("demo", &["core", "client"]),
     (
         "cli",
         &[
