@@ -66,6 +66,13 @@ async fn carry_out(copy_driver: Arc<dyn CopyDriver>, order: Order) {
         done = copy_driver.carry_out(what) => done,
         // The leader has withdrawn the order. Cancel it.
         () = order.given_up() => return,
+        // The driver has its own time limit. Without this, the leader would take a long fetch for stuck.
+        () = async {
+            for looks in 1_u64.. {
+                tokio::time::sleep(LOOK_EVERY).await;
+                order.moved(looks);
+            }
+        } => return,
     };
     match done {
         Ok(Some(held)) => order.stored(held),

@@ -149,9 +149,10 @@ impl Site {
                     item: item.name,
                     replaces: 0,
                     version: 1,
-                    checksum: None,
+                    checksum: tenure_client::copies::Checksum::new(&[1; 8]).ok(),
                     size: 1 << 20,
                     holders,
+                    folders: Vec::new(),
                 });
             }
             for answer in copies

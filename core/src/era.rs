@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 const REVISIONS_PER_ERA: u64 = 1_000_000_000_000;
-/// Epochs, terms, incarnations, ids of nodes, and versions of an item.
+/// Epochs, terms, incarnations, and ids of nodes.
 const NUMBERS_PER_ERA: u64 = 1_000_000;
 const SERVERS_PER_ERA: u64 = 100;
 
@@ -33,7 +33,7 @@ impl Era {
         Revision(self.0.saturating_mul(REVISIONS_PER_ERA))
     }
 
-    /// A number above every epoch, term, incarnation, node id and version of an item of the earlier eras.
+    /// A number above every epoch, term, incarnation and node id of the earlier eras.
     #[must_use]
     pub fn floor(self) -> u64 {
         self.0.saturating_mul(NUMBERS_PER_ERA)

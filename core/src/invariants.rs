@@ -290,6 +290,7 @@ fn revisions(state: &State, found: &mut Found) {
             | Record::Holder(_)
             | Record::Access(_)
             | Record::Rebalance(_)
+            | Record::Floor(_)
             | Record::Item(_) => {
                 continue;
             }

@@ -64,7 +64,7 @@ pub struct OrderReport {
 pub enum OrderProgress {
     /// The holder has not started the order.
     Waiting,
-    /// The order is running, and has moved this many bytes so far.
+    /// The order is running, and has moved this many bytes so far. Any change of the number counts as progress.
     Moved(u64),
     /// The order is done. The value describes the copy that the node has stored durably.
     Stored(StoredCopy),

@@ -152,6 +152,9 @@ pub struct CopiesPolicy {
     #[n(3)] pub repair_grace_ms: Millis,
     /// How many transfers one node may send at once, and as many that it may receive; 1 to 128.
     #[n(4)] pub transfers_per_node: u32,
+    /// How often the holders read each copy and compare its checksum; up to a year. 0 means never.
+    #[cbor(default)]
+    #[n(5)] pub verify_every_ms: Millis,
 }
 
 impl Default for CopiesPolicy {
@@ -162,6 +165,7 @@ impl Default for CopiesPolicy {
             spread_zones: true,
             repair_grace_ms: Millis(600_000),
             transfers_per_node: 16,
+            verify_every_ms: Millis(604_800_000),
         }
     }
 }
@@ -283,6 +287,7 @@ impl Policy {
                 within("copies", p.copies.into(), 1, 16)?;
                 within("write_min", p.write_min.into(), 1, 16)?;
                 within("repair_grace_ms", p.repair_grace_ms.0, 0, 604_800_000)?;
+                within("verify_every_ms", p.verify_every_ms.0, 0, 31_536_000_000)?;
                 within("transfers_per_node", p.transfers_per_node.into(), 1, 128)?;
                 at_most("write_min", p.write_min, "copies", p.copies)
             }

@@ -1,7 +1,7 @@
 //! The state as records. Watchers receive them, checkpoints write them, and snapshots contain them.
 
 use crate::access::{AccessKey, AccessRecord};
-use crate::copies::{HolderRecord, ItemName, ItemRecord, Rebalance};
+use crate::copies::{Floor, HolderRecord, ItemName, ItemRecord, Rebalance};
 use crate::{
     Assignment, Automation, Client, ClientId, Epoch, HistoryEntry, Instance, Node, NodeId, Pause,
     Pin, Receipt, Revision, Scope, ServerId, ServerRecord, Service, ServiceName, Settings,
@@ -48,6 +48,8 @@ pub enum Key {
     Access(AccessKey),
     /// A hook's cursor in the history.
     Delivery(HookName),
+    /// The version from which new items count.
+    Floor(ServiceName),
 }
 
 impl Key {
@@ -63,6 +65,7 @@ impl Key {
                 | Self::Delivery(_)
                 | Self::Holder(..)
                 | Self::Rebalance(_)
+                | Self::Floor(_)
                 | Self::Item(..)
         )
     }
@@ -77,6 +80,7 @@ impl Key {
             | Self::Receipt(name, _)
             | Self::Holder(name, _)
             | Self::Rebalance(name)
+            | Self::Floor(name)
             | Self::Item(name, _)
             | Self::Pause(Scope::Service(name)) => Some(name),
             Self::Automation
@@ -110,6 +114,7 @@ impl fmt::Display for Key {
             Self::Pause(scope) => write!(f, "pause of {scope}"),
             Self::Receipt(service, epoch) => write!(f, "receipt of {service} at epoch {epoch}"),
             Self::Holder(service, node) => write!(f, "copies of {service} on node {node}"),
+            Self::Floor(service) => write!(f, "floor of {service}"),
             Self::Rebalance(service) => write!(f, "rebalance of {service}"),
             Self::Item(service, item) => write!(f, "item {item} of {service}"),
             Self::Access(key) => key.fmt(f),
@@ -154,6 +159,8 @@ pub enum Record {
     Access(AccessRecord),
     /// A hook's cursor in the history.
     Delivery(Arc<Delivery>),
+    /// The version from which new items count.
+    Floor(Arc<Floor>),
 }
 
 impl Record {
@@ -175,6 +182,7 @@ impl Record {
             Self::Pause(pause) => Key::Pause(pause.scope.clone()),
             Self::Receipt(receipt) => Key::Receipt(receipt.service.clone(), receipt.epoch),
             Self::Holder(holder) => Key::Holder(holder.service.clone(), holder.node),
+            Self::Floor(floor) => Key::Floor(floor.service.clone()),
             Self::Rebalance(rebalance) => Key::Rebalance(rebalance.service.clone()),
             Self::Item(item) => Key::Item(item.service.clone(), item.item.name.clone()),
             Self::Access(record) => Key::Access(record.key()),

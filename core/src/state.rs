@@ -213,6 +213,7 @@ impl State {
             Key::Holder(service, node) => self.holder(service, *node),
             Key::Rebalance(service) => self.rebalance(service).cloned().map(Record::Rebalance),
             Key::Item(service, name) => self.item(service, name),
+            Key::Floor(service) => self.floor(service),
             Key::Access(key) => self.access.get(key).map(Record::Access),
         }
     }
@@ -250,6 +251,7 @@ impl State {
             Record::Holder(holder) => self.put_holder(&holder),
             Record::Rebalance(one) => drop(self.rebalances.insert(one.service.clone(), one)),
             Record::Item(item) => self.put_item(&item),
+            Record::Floor(floor) => self.set_floor(&floor.service, floor.version),
             Record::Access(record) => self.access.put(record),
         }
     }
@@ -276,6 +278,7 @@ impl State {
             Key::Holder(service, node) => self.delete_holder(service, *node),
             Key::Rebalance(service) => drop(self.rebalances.remove(service)),
             Key::Item(service, name) => self.delete_item(service, name),
+            Key::Floor(service) => self.set_floor(service, 0),
             Key::Access(key) => self.access.delete(key),
         }
     }
@@ -325,6 +328,7 @@ impl State {
             .chain(self.copies_records())
             .chain(self.access.records().map(Record::Access))
             .chain(self.deliveries.values().cloned().map(Record::Delivery))
+            .chain(self.ledgers.keys().filter_map(|it| self.floor(it)))
     }
 
     /// The automation settings, if they were ever set.
@@ -464,6 +468,17 @@ impl State {
         let item = self.ledger(service)?.stored(name)?;
         let service = service.clone();
         Some(Record::Item(Arc::new(ItemRecord { service, item })))
+    }
+
+    fn floor(&self, service: &ServiceName) -> Option<Record> {
+        let (version, service) = (self.ledger(service)?.floor, service.clone());
+        (version > 0).then(|| Record::Floor(Arc::new(crate::copies::Floor { service, version })))
+    }
+
+    fn set_floor(&mut self, service: &ServiceName, version: u64) {
+        if let Some(ledger) = self.ledger_mut(service) {
+            ledger.floor = version;
+        }
     }
 
     fn holder(&self, service: &ServiceName, node: NodeId) -> Option<Record> {

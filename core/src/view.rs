@@ -64,6 +64,7 @@ impl RecordKind {
             | Key::Holder(..)
             | Key::Access(_)
             | Key::Rebalance(_)
+            | Key::Floor(_)
             | Key::Item(..) => None,
         }
     }

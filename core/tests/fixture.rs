@@ -72,6 +72,7 @@ impl World {
                 | Record::Holder(_)
                 | Record::Access(_)
                 | Record::Rebalance(_)
+                | Record::Floor(_)
                 | Record::Item(_),
             )
             | None => {

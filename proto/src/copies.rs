@@ -40,6 +40,7 @@ pub fn reported(wire: v1::ReportedItem) -> Result<Reported, Refusal> {
         checksum: checksum_from_wire(&wire.checksum)?,
         size: wire.size,
         holders: wire.holders.into_iter().map(NodeId).collect(),
+        folders: wire.folders,
     })
 }
 
@@ -52,6 +53,7 @@ impl From<&Reported> for v1::ReportedItem {
             checksum: checksum_to_wire(reported.checksum.as_ref()),
             size: reported.size,
             holders: ids(&reported.holders),
+            folders: reported.folders.clone(),
         }
     }
 }

@@ -199,9 +199,10 @@ impl Site {
             item,
             replaces: 0,
             version: 1,
-            checksum: None,
+            checksum: tenure_client::copies::Checksum::new(&[1; 8]).ok(),
             size: 1,
             holders: holders.iter().map(|it| it.member().node).collect(),
+            folders: Vec::new(),
         };
         let answers = copies.report(&[report]).await.expect("an answer");
         assert!(answers[0].is_ok(), "{answers:?}");

@@ -180,13 +180,20 @@ impl<'a> Changing<'a> {
         }
         for name in &self.holding {
             let status = self.ops.copies(name.clone()).await?;
-            let own = status
-                .holders
-                .iter()
-                .find(|it| it.node == self.node.id && it.items > 0);
+            let own = status.holders.iter().find(|it| it.node == self.node.id);
+            // A lost holder never reports that it has deleted its copies.
+            let left = match own {
+                Some(own) if own.lost => {
+                    let all = self.ops.obstacles(&self.node.id.into(), 1).await?;
+                    all.iter()
+                        .find(|it| it.service == name.as_str())
+                        .map_or(0, |it| it.removal)
+                }
+                own => own.map_or(0, |it| it.items),
+            };
             progress
                 .copies
-                .extend(own.map(|it| (name.clone(), it.items)));
+                .extend((left > 0).then(|| (name.clone(), left)));
         }
         Ok(progress)
     }

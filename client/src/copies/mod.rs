@@ -27,9 +27,9 @@ use tenure_proto::v1;
 ///
 /// To write an item:
 ///
-/// 1. Call [`Copies::locate`], or [`Copies::place`] for a new item.
+/// 1. Call [`Copies::locate`], or [`Copies::place`] for an item without data.
 /// 2. Write the data with a higher version to the nodes in `writable`.
-/// 3. Call [`Copies::report`] with the nodes that have stored it durably.
+/// 3. Call [`Copies::report`] with a checksum, the nodes that have stored it durably, and their [`Locations::folders`].
 ///
 /// The write is done once the cluster accepts the report. The same log entry marks all other copies as stale,
 /// and the cluster updates them.
@@ -225,7 +225,7 @@ impl Copies {
     ) -> Result<Vec<Result<Accepted, ItemRefusal>>, Error> {
         let request = v1::ReportCopiesRequest {
             service: self.name(),
-            items: items.iter().map(reported).collect(),
+            items: items.iter().map(Into::into).collect(),
             actor: self.actor(),
         };
         let answer = call::ask(&self.shared, &self.change(), request).await?;
@@ -258,20 +258,6 @@ impl Copies {
             None => Ok(()),
         };
         same_number(answer.items.into_iter().map(result).collect(), items.len())
-    }
-}
-
-fn reported(report: &Reported) -> v1::ReportedItem {
-    let checksum = report.checksum.as_ref();
-    v1::ReportedItem {
-        name: report.item.as_str().to_owned(),
-        replaces: report.replaces,
-        version: report.version,
-        checksum: checksum
-            .map_or_else(Vec::new, |it| it.as_bytes().to_vec())
-            .into(),
-        size: report.size,
-        holders: report.holders.iter().map(|node| node.0).collect(),
     }
 }
 

@@ -38,6 +38,8 @@ pub struct HolderAt {
     pub zone: Option<Zone>,
     /// The address of the node's instance of the service. None if the node has no instance.
     pub endpoint: Option<Endpoint>,
+    /// The id of its data folder. 0 if unknown.
+    pub folder: u64,
 }
 
 /// The locations of items.
@@ -53,6 +55,13 @@ pub struct Locations {
 }
 
 impl Locations {
+    /// The ids of these nodes' data folders, for [`Reported::folders`](super::Reported::folders).
+    #[must_use]
+    pub fn folders(&self, nodes: &[NodeId]) -> Vec<u64> {
+        let folder = |node| self.holders.get(node).map_or(0, |it| it.folder);
+        nodes.iter().map(folder).collect()
+    }
+
     /// The address of a node's instance.
     #[must_use]
     pub fn endpoint(&self, node: NodeId) -> Option<&Endpoint> {
@@ -66,9 +75,9 @@ impl Locations {
 pub struct ItemCopies {
     /// The item's name.
     pub name: ItemName,
-    /// The item's version; 0 before the first write.
+    /// The version that the next write replaces.
     pub version: u64,
-    /// The checksum of that version, if the service reports one.
+    /// The checksum of that version, if the item has data.
     pub checksum: Option<Checksum>,
     /// The item's size in bytes, if reported.
     pub size: u64,

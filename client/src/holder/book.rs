@@ -10,6 +10,9 @@ use tenure_core::{
 };
 use tokio::sync::{Notify, watch};
 
+/// Most bad copies that a heartbeat names. One is enough to have the leader verify all copies of the node.
+const DOUBTS_MAX: usize = 8;
+
 /// The identity of an order. It stays the same when the leader changes.
 pub(super) type OrderName = (OrderKind, ItemName, u64);
 
@@ -43,6 +46,8 @@ struct BookState {
     /// The orders that the process has not taken yet, oldest first.
     waiting: VecDeque<(OrderName, u64)>,
     next_serial: u64,
+    /// Copies that the process has found bad, oldest first. Each stays until an order names its item.
+    doubts: VecDeque<ItemName>,
     status: HolderStatus,
     health: Health,
     note: Note,
@@ -93,6 +98,7 @@ impl OrderBook {
                 orders: BTreeMap::new(),
                 waiting: VecDeque::new(),
                 next_serial: 1,
+                doubts: VecDeque::new(),
                 status,
                 health: Health::Healthy,
                 note: Note::default(),
@@ -143,6 +149,9 @@ impl OrderBook {
     /// Replaces all orders by those of a grant. A grant always contains the complete list.
     pub fn take(&self, orders: Vec<CopyOrder>) {
         let mut state = self.lock();
+        state
+            .doubts
+            .retain(|item| orders.iter().all(|it| it.item != *item));
         let wanted: BTreeMap<OrderName, CopyOrder> =
             orders.into_iter().map(|it| (name(&it), it)).collect();
         state.orders.retain(|name, entry| {
@@ -200,6 +209,19 @@ impl OrderBook {
         }
     }
 
+    /// Asks the leader to order a verification of this node's copy.
+    pub fn doubt(&self, item: &ItemName) {
+        let mut state = self.lock();
+        state.doubts.retain(|it| it != item);
+        state.doubts.push_back(item.clone());
+        if state.doubts.len() > DOUBTS_MAX {
+            state.doubts.pop_front();
+        }
+        state.news = true;
+        drop(state);
+        self.told.notify_one();
+    }
+
     /// Sets the number that identifies the data: see [`OrderBook::new`].
     pub fn set_folder(&self, folder: u64) {
         let mut state = self.lock();
@@ -251,8 +273,20 @@ impl OrderBook {
             version: name.2,
             progress: entry.progress.clone(),
         };
+        // No order has version 0, so the leader takes this report as a doubt.
+        let doubt = |item: &ItemName| OrderReport {
+            kind: OrderKind::Verify,
+            item: item.clone(),
+            version: 0,
+            progress: OrderProgress::Missing,
+        };
+        let reports = state
+            .orders
+            .iter()
+            .map(report)
+            .chain(state.doubts.iter().map(doubt));
         let status = HolderStatus {
-            orders: state.orders.iter().map(report).collect(),
+            orders: reports.collect(),
             ..state.status.clone()
         };
         Some(status)

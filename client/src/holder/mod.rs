@@ -198,6 +198,12 @@ impl Holder {
         }
     }
 
+    /// Reports that this node's copy of an item seems bad, such as after a failed read. The cluster orders the node
+    /// to verify it, and replaces it if it differs.
+    pub fn doubt(&self, item: &crate::copies::ItemName) {
+        self.book.doubt(item);
+    }
+
     /// Reports the free and the total space for copies, in bytes.
     pub fn set_space(&self, free: u64, total: u64) {
         self.book.set_space(free, total);

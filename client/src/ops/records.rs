@@ -384,6 +384,7 @@ impl NamedRecord {
             | Key::Holder(..)
             | Key::Access(_)
             | Key::Rebalance(_)
+            | Key::Floor(_)
             | Key::Item(..) => return None,
         };
         let record = state.get(key).and_then(|it| RecordView::of(state, it));
@@ -414,6 +415,7 @@ impl RecordView {
             | Record::Holder(_)
             | Record::Access(_)
             | Record::Rebalance(_)
+            | Record::Floor(_)
             | Record::Item(_) => return None,
         })
     }

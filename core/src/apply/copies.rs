@@ -51,6 +51,7 @@ fn take(change: &mut Change<'_>, name: &ServiceName, batch: &CopiesCommand) {
     let Some(ledger) = change.state.ledger_mut(name) else {
         return;
     };
+    let floor = ledger.floor;
     let (answers, names): (Vec<Answer>, Vec<&ItemName>) = match batch {
         CopiesCommand::Place(items) => {
             let place =
@@ -88,6 +89,9 @@ fn take(change: &mut Change<'_>, name: &ServiceName, batch: &CopiesCommand) {
         | CopiesCommand::Renew { .. }
         | CopiesCommand::Rebalance(_) => return,
     };
+    if ledger.floor != floor {
+        change.touched.push(Key::Floor(name.clone()));
+    }
     let changed = |answer: &Answer| matches!(answer, Ok(_) | Err(Refusal::ChecksumDiffers { .. }));
     for (answer, item) in answers.iter().zip(names) {
         if changed(answer) {

@@ -170,6 +170,7 @@ fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> Ve
     }
     check_stopped(change.state, &now)?;
     change.delete(&Key::Rebalance(name.clone()));
+    change.delete(&Key::Floor(name.clone()));
     if let Some(node) = primary {
         change.delete(&Key::Instance(name.clone(), node));
     }

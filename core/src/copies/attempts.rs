@@ -12,6 +12,8 @@ pub(super) struct Attempt {
     /// The node that sends. None while the transfer waits.
     pub(super) from: Option<NodeId>,
     pub(super) failures: u32,
+    /// The source of the latest failure.
+    pub(super) failed_from: Option<NodeId>,
     pub(super) not_before: Moment,
 }
 
@@ -37,6 +39,7 @@ impl Attempts {
             key,
             Attempt {
                 from,
+                failed_from: None,
                 failures,
                 not_before,
             },
@@ -50,12 +53,11 @@ impl Attempts {
 
     /// Notes that a transfer failed. The pause before the retry doubles with each failure.
     pub fn failed(&mut self, item: ItemId, to: NodeId, now: Moment, limits: &Limits) {
-        let failures = self
-            .0
-            .get(&(item, to))
-            .map_or(0, |attempt| attempt.failures);
+        let last = self.0.get(&(item, to));
+        let failures = last.map_or(0, |attempt| attempt.failures);
         let attempt = Attempt {
             from: None,
+            failed_from: last.and_then(|it| it.from),
             failures: failures.saturating_add(1),
             not_before: now.after(limits.pause_after(failures)),
         };

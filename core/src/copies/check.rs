@@ -119,6 +119,9 @@ pub fn check_step(before: &Ledger, after: &Ledger, lossy: bool) -> Vec<Violation
     let slots = 0..before.slab.end();
     for was in slots.filter_map(|slot| before.slab.get(slot)) {
         let Some(slot) = after.names.find(&after.slab, was.name()) else {
+            found.check(6, after.floor > was.version, || {
+                format!("version {} may be used again", was.version)
+            });
             continue;
         };
         let (old, now) = (
@@ -161,6 +164,7 @@ mod tests {
                 checksum: Checksum::new(&[1]).ok(),
                 size: 10,
                 holders: on,
+                folders: Vec::new(),
             };
             assert!(ledger.report(&[reported]).unwrap()[0].is_ok());
         }

@@ -169,8 +169,7 @@ impl fmt::Display for CopyState {
 #[cbor(index_only)]
 #[rustfmt::skip]
 pub enum Stage {
-    /// The item was placed and has no data yet. Its version is 0, or the last version of a removed item of the same
-    /// name. Otherwise a node could mistake the removed item's data for new data.
+    /// The item was placed and has no data yet. Its version is above those of all removed items.
     #[default]
     #[n(0)] Vacant,
     /// The item has data.
@@ -182,4 +181,4 @@ pub enum Stage {
 /// A short handle of an item, for plans and running transfers. It is valid in this process, for this
 /// ledger, until the item is removed. It is never stored or sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ItemId(pub(super) u32);
+pub struct ItemId(pub(crate) u32);

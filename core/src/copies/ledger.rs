@@ -18,6 +18,8 @@ pub struct Ledger {
     pub(super) names: Names,
     pub(super) holders: Holders,
     pub(super) counts: Counts,
+    /// The version of a new item. A late request about a removed item must not fit a new one of the same name.
+    pub floor: u64,
 }
 
 /// The totals of a service.
@@ -198,6 +200,16 @@ impl Ledger {
     #[must_use]
     pub fn find(&self, name: &ItemName) -> Option<ItemId> {
         self.row(name).ok().map(|(slot, _)| ItemId(slot))
+    }
+
+    /// The number of slots. Each item has one, and some are empty.
+    pub(crate) fn slots(&self) -> u32 {
+        self.slab.end()
+    }
+
+    /// The first item with a copy on the node, from the slot `least` on.
+    pub(crate) fn next_on(&self, node: NodeId, least: u32) -> Option<ItemId> {
+        self.holder(node)?.items.iter_from(least).next().map(ItemId)
     }
 
     pub(super) fn insert(&mut self, row: Row) -> ItemId {

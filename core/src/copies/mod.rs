@@ -17,7 +17,7 @@
 //! | C3 | names are distinct, ordered and complete | |
 //! | C4 | the counters equal a full count: per node, per service, and by danger | |
 //! | C5 | an item that has no data has no fresh copy | 3 |
-//! | C6 | an item's version never falls | 6 |
+//! | C6 | the version of a name never falls, also not when the name is used again | 6 |
 //! | C7 | no decision leaves an item with fewer fresh copies than before and than wanted | 9 |
 //!
 //! C7 has two exceptions. Reports may reduce the fresh copies: of writes that missed a copy, of copies
@@ -55,7 +55,7 @@ pub use item::{
     ITEMS_PER_REQUEST_MAX, ItemId, ItemName, Stage, WANTED_MAX,
 };
 pub use ledger::{Ledger, Summary, TooFew};
-pub use records::{HolderRecord, ItemRecord, Rebalance};
+pub use records::{Floor, HolderRecord, ItemRecord, Rebalance};
 pub use refusal::{Counted, NameFault, Obstacles, Refusal};
 pub(crate) use row::HOLDERS_MAX;
 pub use told::{Item, Located, Reader};

@@ -40,3 +40,13 @@ pub struct Rebalance {
     /// The index of the log entry that last started, paused or resumed the rebalance.
     #[n(2)] pub since: Revision,
 }
+
+/// The version from which the new items of a service count.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
+pub struct Floor {
+    /// The service whose items it applies to.
+    #[n(0)] pub service: ServiceName,
+    /// Above the last version of every removed item.
+    #[n(1)] pub version: u64,
+}

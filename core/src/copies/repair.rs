@@ -228,14 +228,14 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The number of fresh copies on lost nodes that may still return within the grace.
+    /// The number of copies on lost nodes that may still return within the grace. A stale one then only has to catch up.
     fn returning(&self, row: &Row) -> usize {
         let waited_for = |cell: &&Cell| {
             let holder = self.ledger.holders.get(cell.holder());
             let lost = holder.filter(|holder| holder.lost && !holder.draining);
             let view = lost.and_then(|holder| self.views.get(&holder.node));
             let lost_at = view.and_then(|view| view.lost_at);
-            cell.is_fresh() && lost_at.is_some_and(|at| self.now < at.after(self.limits.grace))
+            !cell.is_dropping() && lost_at.is_some_and(|at| self.now < at.after(self.limits.grace))
         };
         row.cells().iter().filter(waited_for).count()
     }
@@ -285,7 +285,8 @@ impl<'a> Planner<'a> {
             }
             Some(_) | None => {}
         }
-        let source = self.source(row).filter(|_| self.may_receive(to));
+        let source = self.source(row, attempt.and_then(|it| it.failed_from));
+        let source = source.filter(|_| self.may_receive(to));
         if let Some(from) = source {
             self.reserve(Some(from), to);
             let (version, checksum, bytes) = (row.version, row.checksum(), row.size);
@@ -303,13 +304,16 @@ impl<'a> Planner<'a> {
         Step::UnderWay
     }
 
-    /// The node to fetch from: the one that sends to the fewest nodes, then the least busy one.
-    fn source(&self, row: &Row) -> Option<NodeId> {
+    /// The node to fetch from: the one that sends to the fewest nodes, then the least busy one. A source that has
+    /// just failed is taken only if it is the only one. Otherwise a bad source that is always idle would always win.
+    fn source(&self, row: &Row, failed: Option<NodeId>) -> Option<NodeId> {
         let fresh = row.cells().iter().filter(|cell| cell.is_fresh());
         let holders = fresh.filter_map(|cell| self.ledger.holders.get(cell.holder()));
         let nodes = holders
             .filter(|holder| !holder.lost)
             .map(|holder| holder.node);
+        let has_others = nodes.clone().any(|it| Some(it) != failed);
+        let nodes = nodes.filter(|it| !has_others || Some(*it) != failed);
         let load = |node| {
             let sending = self.sending.get(&node).copied().unwrap_or_default();
             let load = self.views.get(&node).map_or(0, |view| view.load);

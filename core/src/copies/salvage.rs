@@ -1,7 +1,8 @@
 //! Looks for the data of items that have no fresh copy to repair from.
 //!
 //! After a disk is replaced, the ledger gives up every copy of that holder. But a writer may have reached the new
-//! disk before the leader heard of it. Without this search, an item whose only copy is there would stay unreadable.
+//! disk before the leader heard of it. And a copy becomes stale if its data are away during one verification. Without
+//! this search, an item that has only such copies would stay unreadable.
 
 use super::counts::Danger;
 use super::planned::Transfer;
@@ -38,7 +39,8 @@ impl Planner<'_> {
             return;
         };
         let cells = row.cells().iter();
-        let unknown = cells.filter(|cell| cell.state() == CopyState::Syncing);
+        let unknown =
+            cells.filter(|cell| matches!(cell.state(), CopyState::Syncing | CopyState::Stale));
         let holders = unknown.filter_map(|cell| ledger.holders.get(cell.holder()));
         for holder in holders.filter(|holder| !holder.lost) {
             self.plan.salvage.push(Transfer {

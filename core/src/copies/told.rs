@@ -17,9 +17,9 @@ use std::collections::BTreeMap;
 pub struct Item {
     /// The item's name, unique in its service.
     #[n(0)] pub name: ItemName,
-    /// The version of its data; 0 before the first write.
+    /// The version that the next write replaces.
     #[n(1)] pub version: u64,
-    /// The checksum of that version, if the service reports checksums.
+    /// The checksum of that version. None before the first write.
     #[n(2)] pub checksum: Option<Checksum>,
     /// The size of that version in bytes. 0 if the service does not report sizes.
     #[n(3)] pub size: u64,
@@ -58,9 +58,9 @@ pub struct Reader<'a> {
 /// Where an item is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Located {
-    /// The item's current version; 0 before the first write.
+    /// The version that the next write replaces.
     pub version: u64,
-    /// The checksum of that version, if known.
+    /// The checksum of that version. None before the first write.
     pub checksum: Option<Checksum>,
     /// The item's size in bytes, if the service reports sizes.
     pub size: u64,
@@ -272,7 +272,7 @@ impl PartialEq for Ledger {
             };
             ledger.holders().map(stand).collect()
         };
-        self.policy == other.policy
+        (self.policy, self.floor) == (other.policy, other.floor)
             && self.names.len() == other.names.len()
             && holders(self) == holders(other)
             && self.all_stored().eq(other.all_stored())

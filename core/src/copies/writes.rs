@@ -3,7 +3,7 @@
 use super::item::ITEMS_PER_REQUEST_MAX;
 use super::ledger::check_copies;
 use super::placement::{Chooser, key_of};
-use super::row::Row;
+use super::row::{Cell, Row};
 use super::{Checksum, CopyState, Counted, ItemId, ItemName, Ledger, Refusal, Stage};
 use crate::NodeId;
 use minicbor::{Decode, Encode};
@@ -20,12 +20,16 @@ pub struct Reported {
     /// The version that the holders have. If it is higher than the current one, the report is of a new
     /// write. If it is the current one, the holders caught up.
     #[n(2)] pub version: u64,
-    /// The checksum of that version's data.
+    /// The checksum of that version's data. A write must have one: it tells a repeated report from that of a second writer.
     #[n(3)] pub checksum: Option<Checksum>,
     /// Bytes of that version's data. 0 if unknown.
     #[n(4)] pub size: u64,
     /// The nodes that have stored this version completely and durably.
     #[n(5)] pub holders: Vec<NodeId>,
+    /// For each of `holders`, the id of its data folder when the write began. A node that has another folder by now
+    /// does not count. With 0 or without an entry, the node counts whatever its folder.
+    #[cbor(default, skip_if = "Vec::is_empty")]
+    #[n(6)] pub folders: Vec<u64>,
 }
 
 /// The result of an accepted report.
@@ -52,8 +56,8 @@ pub struct Checked {
 }
 
 impl Ledger {
-    /// Creates an item without data, with copies assigned to `nodes`. An item that exists already stays
-    /// as it is, so a retry is safe.
+    /// Creates an item without data, with copies assigned to `nodes`. An item with data stays as it is, so a retry is
+    /// safe. One without data gets some of `nodes` in place of those that are lost or drain.
     ///
     /// # Errors
     /// [`Refusal::BadWanted`]; [`Refusal::TooMany`] nodes; [`Refusal::TooFewCopies`] if `nodes` are fewer
@@ -66,6 +70,7 @@ impl Ledger {
         nodes: &[NodeId],
     ) -> Result<ItemId, Refusal> {
         if let Some(known) = self.find(item) {
+            self.fill_up(known.0, nodes);
             return Ok(known);
         }
         let follows = wanted == 0;
@@ -85,7 +90,10 @@ impl Ledger {
             }
             numbers.push(number);
         }
+        let floor = self.floor;
         let begin = |row: &mut Row| {
+            (row.version, row.size) = (floor, 0);
+            row.set_checksum(None);
             (row.wanted, row.follows, row.stage) = (wanted, follows, Stage::Vacant);
             for number in numbers {
                 row.set(number, CopyState::Syncing);
@@ -102,8 +110,29 @@ impl Ledger {
         Ok(self.insert(row))
     }
 
+    /// Repair leaves items without data alone. So this is the only way to their missing copies.
+    fn fill_up(&mut self, slot: u32, nodes: &[NodeId]) {
+        let takers = Vec::from_iter(nodes.iter().flat_map(|it| self.taker(*it)));
+        for number in takers {
+            let Some(row) = self.slab.get(slot).filter(|it| !it.is_written()) else {
+                return;
+            };
+            let counts = |it: &&Cell| {
+                !it.is_dropping()
+                    && self
+                        .holders
+                        .get(it.holder())
+                        .is_some_and(super::Holder::counts)
+            };
+            let have = row.cells().iter().filter(counts).count();
+            if have < row.wanted.into() && row.cells().len() < super::COPIES_MAX {
+                self.change(slot, |row| row.set(number, CopyState::Syncing));
+            }
+        }
+    }
+
     /// Removes an item that is at `version`. The ledger forgets the item once its nodes have deleted
-    /// their copies. If the name is placed again before that, the versions continue from the old one.
+    /// their copies. Later items begin above its version, so a repeated request removes none of them.
     ///
     /// # Errors
     /// [`Refusal::NoSuchItem`]; [`Refusal::Changed`] if the item is at another version.
@@ -117,6 +146,7 @@ impl Ledger {
                 actual,
             });
         }
+        self.floor = self.floor.max(version.saturating_add(1));
         self.change(slot, |row| {
             row.stage = Stage::Removed;
             let held: Vec<u16> = row.cells().iter().map(|cell| cell.holder()).collect();
@@ -157,9 +187,14 @@ impl Ledger {
         let is_write = self.check_report(report, row)?;
         let mut holders = Vec::with_capacity(report.holders.len());
         let mut usable = 0_usize;
-        for node in &report.holders {
+        for (at, node) in report.holders.iter().enumerate() {
             let number = self.holder_number(&report.item, row, *node)?;
-            if !holders.contains(&number) {
+            let now = self.holders.get(number).map(super::Holder::folder);
+            let is_replaced = report
+                .folders
+                .get(at)
+                .is_some_and(|it| *it != 0 && Some(*it) != now);
+            if !is_replaced && !holders.contains(&number) {
                 holders.push(number);
                 let lost = self.holders.get(number).is_none_or(|holder| holder.lost);
                 usable = usable.saturating_add((!lost).into());
@@ -186,7 +221,7 @@ impl Ledger {
 
     /// Checks a report. Returns true for a new write, and false for nodes that caught up.
     fn check_report(&self, report: &Reported, row: &Row) -> Result<bool, Refusal> {
-        check_copies(report.holders.len())?;
+        check_copies(report.holders.len().max(report.folders.len()))?;
         let (item, actual) = (report.item.clone(), row.version);
         if report.version < actual || report.version == 0 {
             let given = report.version;
@@ -217,8 +252,12 @@ impl Ledger {
             .checksum
             .as_ref()
             .map_or(0, |sum| sum.as_bytes().len());
-        let expected = row.checksum_length();
-        if given != expected && actual > 0 {
+        let expected = match row.checksum_length() {
+            0 if is_write && given > 0 => given,
+            0 if is_write => super::CHECKSUM_BYTES_MAX,
+            length => length,
+        };
+        if given != expected {
             return Err(Refusal::ChecksumLength { given, expected });
         }
         if !is_write && report.checksum != row.checksum() {
@@ -273,7 +312,7 @@ impl Ledger {
             }
         }
         let same = checked.found.is_some() && checked.found == row.checksum();
-        if !same && row.cell(number).is_some_and(super::row::Cell::is_fresh) {
+        if !same && row.cell(number).is_some_and(Cell::is_fresh) {
             self.change(slot, |row| row.set(number, CopyState::Stale));
         }
         Ok(same)

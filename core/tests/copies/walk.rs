@@ -200,6 +200,7 @@ impl World {
     /// Checks that a ledger restored from the stored rows equals this one.
     fn restore(&self) {
         let mut restored = Ledger::new(*self.ledger.policy());
+        restored.floor = self.ledger.floor;
         for holder in self.ledger.holders() {
             restored
                 .add_node(holder.node(), holder.zone().cloned(), holder.weight())

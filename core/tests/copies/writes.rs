@@ -1,12 +1,12 @@
 //! Reports of writers and nodes, and every way in which the ledger refuses them.
 
 use super::{REFUSE, ledger, name, nodes, put, sum, wrote, zone};
-use std::collections::BTreeMap;
-use tenure_core::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::copies::{
     Checked, Checksum, CopyState, Counted, ITEMS_PER_REQUEST_MAX, ItemName, Ledger, Reader,
     Refusal, Reported, TooFew, check,
 };
+use tenure_core::{CopiesPolicy, NodeId};
 
 fn report(ledger: &mut Ledger, one: Reported) -> Result<(u8, u8), Refusal> {
     let mut answers = ledger.report(&[one]).unwrap();
@@ -256,7 +256,7 @@ fn placing_is_checked_and_may_be_repeated() {
     assert_eq!(ledger.place(&a, 3, &nodes([1, 2, 3, 4])), Err(refusal));
     let id = ledger.place(&a, 3, &nodes([1, 2])).unwrap();
     assert_eq!(ledger.place(&a, 3, &nodes([2, 3])), Ok(id));
-    assert_eq!(state(&ledger, "a", 3), None);
+    assert_eq!(state(&ledger, "a", 3), Some(CopyState::Syncing));
     let summary = ledger.summary();
     assert_eq!(
         (summary.items, summary.unwritten, summary.under_replicated),
@@ -383,4 +383,46 @@ fn a_drain_or_removal_that_leaves_too_few_is_refused_with_the_items() {
     ledger.remove_node(NodeId(1), TooFew::AcceptLoss).unwrap();
     assert_eq!(ledger.summary().by_usable, BTreeMap::from([(2, 3), (3, 1)]));
     assert!(check(&ledger).is_empty(), "{:?}", check(&ledger));
+}
+
+/// An item `a` without data, on the nodes 1 to 3 of five.
+fn with_a() -> Ledger {
+    let mut ledger = Ledger::new(CopiesPolicy::default());
+    (1..=5).for_each(|it| ledger.add_node(NodeId(it), None, 100).unwrap());
+    ledger.place(&name("a"), 0, &nodes([1, 2, 3])).unwrap();
+    ledger
+}
+
+#[test]
+fn a_write_needs_a_checksum_and_counts_no_disk_that_was_replaced() {
+    let mut ledger = with_a();
+    let write = Reported {
+        folders: vec![7; 3],
+        ..wrote("a", 0, &nodes([1, 2, 3]))
+    };
+    let bare = Reported {
+        checksum: None,
+        ..write.clone()
+    };
+    (1..=3).for_each(|it| ledger.renew(NodeId(it), 7).unwrap());
+    ledger.renew(NodeId(3), 8).unwrap();
+    let answers = ledger.report(&[bare, write]).unwrap();
+    assert!(matches!(
+        answers[0],
+        Err(Refusal::ChecksumLength { given: 0, .. })
+    ));
+    assert_eq!(answers[1].as_ref().map(|it| it.usable), Ok(2));
+}
+
+#[test]
+fn placing_again_fills_up_an_item_without_data() {
+    let mut ledger = with_a();
+    ledger
+        .lose(NodeId(1))
+        .and_then(|()| ledger.lose(NodeId(2)))
+        .unwrap();
+    let proposed = ledger.propose(&name("a"), 3, &BTreeSet::new());
+    ledger.place(&name("a"), 0, &proposed).unwrap();
+    let answers = ledger.report(&[wrote("a", 0, &nodes([3, 4, 5]))]).unwrap();
+    assert_eq!(answers[0].as_ref().map(|it| it.missing), Ok(0));
 }

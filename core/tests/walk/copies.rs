@@ -135,6 +135,7 @@ impl Generator<'_> {
             checksum: sum(self.dice),
             size: self.dice.below(100),
             holders,
+            folders: Vec::new(),
         }
     }
 

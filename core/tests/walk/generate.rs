@@ -384,6 +384,7 @@ fn modified(record: &Record) -> Option<Revision> {
         | Record::Holder(_)
         | Record::Access(_)
         | Record::Rebalance(_)
+        | Record::Floor(_)
         | Record::Item(_) => return None,
     })
 }

@@ -68,10 +68,11 @@ async fn serve_items(config: Config) -> Result<(), Box<dyn Error>> {
         .with_folder(folder);
     let holder = Holder::join(&client, options).await?;
     let id = holder.member().node;
-    let node = Arc::new(Node::new(files, copies, id, config.zone));
+    let (damaged, doubts) = tokio::sync::mpsc::channel(64);
+    let node = Arc::new(Node::new(files, copies, id, config.zone, damaged));
     tokio::select! {
         () = serve::run(listener, node.clone()) => Ok(()),
         () = sweep::run(node.clone()) => Ok(()),
-        why = orders::run(node, holder) => Err(why.into()),
+        why = orders::run(node, holder, doubts) => Err(why.into()),
     }
 }

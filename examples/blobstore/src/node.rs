@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tenure_client::Copies;
 use tenure_client::copies::ItemName;
 use tenure_client::{NodeId, Zone};
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, MutexGuard, mpsc};
 
 use crate::files::{FileError, Files, Sum};
 
@@ -28,6 +28,8 @@ pub struct Node {
     pub id: NodeId,
     /// This node's failure domain.
     pub zone: Option<Zone>,
+    /// Takes the items whose copy here was found damaged.
+    pub damaged: mpsc::Sender<ItemName>,
     busy: AtomicUsize,
     lanes: Vec<Mutex<()>>,
 }
@@ -45,12 +47,19 @@ impl Drop for Busy<'_> {
 impl Node {
     /// A node with these files.
     #[must_use]
-    pub fn new(files: Files, copies: Copies, id: NodeId, zone: Option<Zone>) -> Self {
+    pub fn new(
+        files: Files,
+        copies: Copies,
+        id: NodeId,
+        zone: Option<Zone>,
+        damaged: mpsc::Sender<ItemName>,
+    ) -> Self {
         Self {
             files: Arc::new(files),
             copies,
             id,
             zone,
+            damaged,
             busy: AtomicUsize::new(0),
             lanes: (0..LANES).map(|_| Mutex::default()).collect(),
         }

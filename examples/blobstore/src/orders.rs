@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_client::copies::{CopyOrder, OrderKind, StoredCopy};
+use tenure_client::copies::{CopyOrder, ItemName, OrderKind, StoredCopy};
 use tenure_client::{Holder, HolderError, Order};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -23,7 +23,11 @@ const REPORT_EVERY: Duration = Duration::from_secs(2);
 const FETCH_WITHIN: Duration = Duration::from_secs(30);
 
 /// Carries out orders until the node is not a member any more. Returns the reason.
-pub async fn run(node: Arc<Node>, mut holder: Holder) -> HolderError {
+pub async fn run(
+    node: Arc<Node>,
+    mut holder: Holder,
+    mut doubts: mpsc::Receiver<ItemName>,
+) -> HolderError {
     let places = Arc::new(Semaphore::new(AT_A_TIME));
     let mut reports = interval(REPORT_EVERY);
     reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -32,6 +36,10 @@ pub async fn run(node: Arc<Node>, mut holder: Holder) -> HolderError {
         while tasks.try_join_next().is_some() {}
         let order = tokio::select! {
             order = holder.next() => order,
+            Some(item) = doubts.recv() => {
+                holder.doubt(&item);
+                continue;
+            }
             _ = reports.tick() => {
                 report(&node, &holder);
                 continue;

@@ -210,6 +210,9 @@ impl Handler {
             FileError::TooMany { .. } => 429,
             FileError::Disk { .. } => 500,
         };
+        if matches!(why, FileError::Damaged { .. }) {
+            drop(self.node.damaged.try_send(item.clone()));
+        }
         if status >= 410 {
             tracing::warn!(%item, %why, "a copy was not read or written");
         }

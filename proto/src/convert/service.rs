@@ -31,6 +31,7 @@ fn copies(wire: v1::CopiesPolicy) -> CopiesPolicy {
         write_min: wire.write_min,
         spread_zones: wire.spread_zones,
         repair_grace_ms: wire.repair_grace_ms.map_or(usual.repair_grace_ms, Millis),
+        verify_every_ms: wire.verify_every_ms.map_or(usual.verify_every_ms, Millis),
         transfers_per_node: transfers.unwrap_or(usual.transfers_per_node),
     }
 }
@@ -83,6 +84,7 @@ impl From<&Policy> for v1::Policy {
                 spread_zones: policy.spread_zones,
                 repair_grace_ms: Some(policy.repair_grace_ms.0),
                 transfers_per_node: Some(policy.transfers_per_node),
+                verify_every_ms: Some(policy.verify_every_ms.0),
             }),
         };
         Self { kind: Some(kind) }

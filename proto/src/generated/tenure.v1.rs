@@ -88,6 +88,9 @@ pub struct CopiesPolicy {
     /// 16.
     #[prost(uint32, optional, tag = "5")]
     pub transfers_per_node: ::core::option::Option<u32>,
+    /// How often the holders read each copy and compare its checksum. 0 means never. Absent means a week.
+    #[prost(uint64, optional, tag = "6")]
+    pub verify_every_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Policy {
@@ -5417,15 +5420,17 @@ pub struct Holder {
     /// The address of its instance of the service.
     #[prost(string, tag = "4")]
     pub endpoint: ::prost::alloc::string::String,
+    /// The id of its data folder, for `ReportedItem.folders`. 0 if unknown.
+    #[prost(uint64, tag = "5")]
+    pub folder: u64,
 }
 /// The location of an item, or the reason why there is none.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Located {
-    /// The version that the next write replaces. Before the first write it is 0, or the last version of a
-    /// removed item with this name.
+    /// The version that the next write replaces. A new item begins above the versions of all removed ones.
     #[prost(uint64, tag = "1")]
     pub version: u64,
-    /// Empty when the service reports none.
+    /// Empty before the first write.
     #[prost(bytes = "bytes", tag = "2")]
     pub checksum: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "3")]
@@ -5479,15 +5484,15 @@ pub struct PlaceItemsResponse {
 pub struct ReportedItem {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// The version that the write replaced; 0 for the first write. Ignored when `version` is the current
-    /// version.
+    /// The version that the write replaced, as `Located` had it. Ignored when `version` is the current one.
     #[prost(uint64, tag = "2")]
     pub replaces: u64,
     /// The version that the holders have. A higher version than the current one reports a write. The current
     /// version reports that the holders have caught up.
     #[prost(uint64, tag = "3")]
     pub version: u64,
-    /// 1 to 32 bytes, with the same length for all versions of an item. Empty when the service reports none.
+    /// 1 to 32 bytes, with the same length for all versions of an item. It tells a repeated report from that of
+    /// a second writer.
     #[prost(bytes = "bytes", tag = "4")]
     pub checksum: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "5")]
@@ -5496,6 +5501,10 @@ pub struct ReportedItem {
     /// missing here as stale.
     #[prost(uint64, repeated, tag = "6")]
     pub holders: ::prost::alloc::vec::Vec<u64>,
+    /// For each of `holders`, its `Holder.folder` when the write began. A node whose disk was replaced since then does not
+    /// count. With 0 or without an entry, the node counts whatever its folder.
+    #[prost(uint64, repeated, tag = "7")]
+    pub folders: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportCopiesRequest {

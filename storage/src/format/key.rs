@@ -26,6 +26,7 @@ const REBALANCE: u8 = 14;
 const ITEM: u8 = 15;
 const ACCESS: u8 = 16;
 const DELIVERY: u8 = 60;
+const FLOOR: u8 = 61;
 
 /// The records about access, in the order of the core's keys.
 const AUTHORITIES: u8 = 1;
@@ -60,6 +61,7 @@ pub fn encode_key(key: &Key) -> Vec<u8> {
         Key::Pause(scope) => [vec![PAUSE], encode_scope(scope)].concat(),
         Key::Receipt(service, epoch) => numbered(RECEIPT, service, epoch.0),
         Key::Holder(service, node) => numbered(HOLDER, service, node.0),
+        Key::Floor(service) => named(FLOOR, service),
         Key::Rebalance(service) => named(REBALANCE, service),
         Key::Access(key) => [vec![ACCESS], encode_access(key)].concat(),
         Key::Item(service, item) => {
@@ -113,6 +115,7 @@ pub fn decode_key(bytes: &[u8]) -> Result<(Key, &[u8]), FormatError> {
         PAUSE => Key::Pause(rest.scope()?),
         RECEIPT => Key::Receipt(rest.name(ServiceName::new)?, Epoch(rest.number()?)),
         HOLDER => Key::Holder(rest.name(ServiceName::new)?, NodeId(rest.number()?)),
+        FLOOR => Key::Floor(rest.name(ServiceName::new)?),
         REBALANCE => Key::Rebalance(rest.name(ServiceName::new)?),
         ACCESS => Key::Access(rest.access()?),
         ITEM => Key::Item(rest.name(ServiceName::new)?, rest.name(ItemName::new)?),

@@ -25,6 +25,7 @@ pub fn encode_record(record: &Record) -> Vec<u8> {
         Record::Pause(record) => seal(&**record),
         Record::Receipt(record) => seal(&**record),
         Record::Holder(record) => seal(&**record),
+        Record::Floor(record) => seal(&**record),
         Record::Rebalance(record) => seal(&**record),
         Record::Item(record) => seal(&**record),
         Record::Access(AccessRecord::Authorities(record)) => seal(&**record),
@@ -53,6 +54,7 @@ pub fn decode_record(key: &Key, bytes: &[u8]) -> Result<Record, FormatError> {
         Key::Pause(_) => Record::Pause(Arc::new(open(bytes)?)),
         Key::Receipt(..) => Record::Receipt(Arc::new(open(bytes)?)),
         Key::Holder(..) => Record::Holder(Arc::new(open(bytes)?)),
+        Key::Floor(_) => Record::Floor(Arc::new(open(bytes)?)),
         Key::Rebalance(_) => Record::Rebalance(Arc::new(open(bytes)?)),
         Key::Item(..) => Record::Item(Arc::new(open(bytes)?)),
         Key::Access(key) => Record::Access(match key {

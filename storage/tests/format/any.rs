@@ -76,6 +76,7 @@ fn policy() -> impl Strategy<Value = Policy> {
                 write_min,
                 spread_zones,
                 repair_grace_ms: Millis(grace),
+                verify_every_ms: Millis(!grace),
                 transfers_per_node,
             })
         },

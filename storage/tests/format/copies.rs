@@ -50,6 +50,7 @@ pub fn commands() -> Vec<(&'static str, Command)> {
         checksum: sum,
         size: 1 << 40,
         holders: vec![NodeId(300), NodeId(1)],
+        folders: vec![1 << 63, 0],
     };
     let checked = |found| Checked {
         item: name("repo/1"),
@@ -164,6 +165,10 @@ pub fn records() -> Vec<Record> {
             paused: true,
             since: Revision(700),
         })),
+        Record::Floor(Arc::new(tenure_core::copies::Floor {
+            service: service(),
+            version: 8,
+        })),
         record(item(Stage::Written, true, [InSync; 3])),
         record(item(Stage::Written, false, [InSync, Syncing, Stale])),
         record(item(Stage::Removed, false, [Dropping; 3])),
@@ -191,6 +196,7 @@ fn any_reported() -> impl Strategy<Value = Reported> {
             version,
             checksum,
             size,
+            folders: holders.iter().skip(1).map(|it| !it.0).collect(),
             holders,
         },
     )
@@ -240,6 +246,7 @@ pub fn key() -> impl Strategy<Value = Key> {
     prop_oneof![
         any::<u64>().prop_map(|node| Key::Holder(service(), NodeId(node))),
         Just(Key::Rebalance(service())),
+        Just(Key::Floor(service())),
         any_name().prop_map(|item| Key::Item(service(), item)),
     ]
 }

@@ -40,6 +40,7 @@ fn wrote(of: u64, replaces: u64, holders: Vec<NodeId>) -> Reported {
         checksum: Checksum::new(&replaces.to_be_bytes()).ok(),
         size: of,
         holders,
+        folders: Vec::new(),
     }
 }
 

@@ -196,9 +196,10 @@ async fn write_items(client: &Client) -> Result<(), tenure_client::Error> {
             item: item.name,
             replaces: 0,
             version: 1,
-            checksum: None,
+            checksum: tenure_client::copies::Checksum::new(&[1; 8]).ok(),
             size: 1 << 20,
             holders: at.expect("three healthy nodes have room").writable,
+            folders: Vec::new(),
         });
         copies.report(&written.collect::<Vec<_>>()).await?;
     }

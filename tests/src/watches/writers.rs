@@ -94,6 +94,7 @@ pub fn value_of(record: Option<&Record>) -> Option<u64> {
         | Record::Holder(_)
         | Record::Access(_)
         | Record::Rebalance(_)
+        | Record::Floor(_)
         | Record::Item(_) => None,
     }
 }

@@ -103,3 +103,13 @@ fn an_order_withdrawn_early_is_never_handed_out() {
     assert_eq!(next(&book).unwrap().what().version, 999);
     assert!(next(&book).is_none());
 }
+
+#[test]
+fn a_doubt_is_reported_until_an_order_names_its_item() {
+    let book = OrderBook::new(7);
+    book.doubt(&order("a", 1).item);
+    book.take(Vec::new());
+    assert_eq!(told(&book), [("a".to_owned(), OrderProgress::Missing)]);
+    book.take(vec![order("a", 1)]);
+    assert_eq!(told(&book), [("a".to_owned(), OrderProgress::Waiting)]);
+}

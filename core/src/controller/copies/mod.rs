@@ -12,6 +12,7 @@ mod deferred;
 mod orders;
 mod progress;
 mod results;
+mod scrub;
 mod verify;
 
 pub use progress::{CopiesProgress, RebalanceProgress, RepairProgress, VerifyProgress};
@@ -82,6 +83,7 @@ pub(super) struct CopiesState {
     tally: Tally,
     moves: Moves,
     verification: Option<Verification>,
+    scrub: scrub::Scrub,
 }
 
 /// The progress of a rebalance.
@@ -193,6 +195,10 @@ impl CopiesState {
             decided.extend(self.move_on(ledger, &views, &limits));
         }
         self.verify_on(ctx, ledger);
+        if !self.is_verifying() {
+            self.scrub
+                .step(ctx, ledger, &mut self.orders, &mut self.news);
+        }
         self.plan = plan;
         let every = if is_idle && decided.is_empty() && !self.is_verifying() {
             IDLE_EVERY
@@ -337,8 +343,8 @@ impl CopiesState {
         let (mut nodes, mut batch) = (Vec::new(), Vec::new());
         for holder in ledger.holders() {
             let node = holder.node();
-            if !holder.is_lost() {
-                self.lost_at.remove(&node);
+            if !holder.is_lost() && self.lost_at.remove(&node).is_some() {
+                self.scrub.restart(node);
             }
             let change = change_of(ctx, cluster, service, holder);
             if let Some(what) = change
@@ -494,7 +500,8 @@ fn change_of(
     if folder != 0 && folder != holder.folder() && !silent {
         return Some(CopiesCommand::Renew { member, folder });
     }
-    let gone = status.is_some_and(|status| status.presence == Presence::Exited);
+    let gone = status
+        .is_some_and(|it| it.presence == Presence::Exited || it.report.health == Health::Failing);
     let runs = status.is_some_and(|status| status.presence == Presence::Running);
     match (holder.is_lost(), silent || gone) {
         (false, true) => Some(CopiesCommand::Lose { member }),

@@ -29,7 +29,8 @@ pub(super) struct Ordered {
     pub(super) order: CopyOrder,
     pub(super) id: ItemId,
     pub(super) stage: Stage,
-    pub(super) moved: u64,
+    /// None until the node has begun.
+    pub(super) moved: Option<u64>,
     /// When the order was given, or last made progress.
     pub(super) moved_at: Moment,
 }
@@ -85,6 +86,18 @@ impl Orders {
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Ordered> {
         self.0.values_mut().flat_map(BTreeMap::values_mut)
+    }
+
+    /// Notes progress of a node. Its orders that wait in a queue behind the running ones are not stuck.
+    pub(super) fn queue_moved(&mut self, node: NodeId, now: Moment) {
+        let of_node = self
+            .0
+            .get_mut(&node)
+            .into_iter()
+            .flat_map(BTreeMap::values_mut);
+        of_node
+            .filter(|it| it.moved.is_none())
+            .for_each(|it| it.moved_at = now);
     }
 
     /// How many orders of a kind a node has.
@@ -168,7 +181,7 @@ impl Orders {
             order,
             id,
             stage: Stage::Open,
-            moved: 0,
+            moved: None,
             moved_at: now,
         };
         of_node.insert(key, ordered);
@@ -202,7 +215,7 @@ impl Ordered {
     pub(super) fn wake(&mut self, now: Moment) -> bool {
         let over = matches!(self.stage, Stage::Resting(until) if until <= now);
         if over {
-            (self.stage, self.moved, self.moved_at) = (Stage::Open, 0, now);
+            (self.stage, self.moved, self.moved_at) = (Stage::Open, None, now);
         }
         over
     }

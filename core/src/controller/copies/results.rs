@@ -65,8 +65,12 @@ impl CopiesState {
         status: &HolderStatus,
         effects: &mut Effects,
     ) {
+        let mut has_moved = false;
         for report in &status.orders {
             let Some((key, ordered)) = self.orders.answered(node, report) else {
+                if (report.kind, &report.progress) == (OrderKind::Verify, &OrderProgress::Missing) {
+                    self.scrub.doubt_copy(ledger, node, &report.item);
+                }
                 self.claim(ctx, node, report, effects);
                 continue;
             };
@@ -77,15 +81,27 @@ impl CopiesState {
                 OrderProgress::Waiting => {}
                 OrderProgress::Moved(moved) => {
                     if let Some(open) = self.orders.get_mut(node, &key)
-                        && open.moved != *moved
+                        && open.moved != Some(*moved)
                     {
-                        (open.moved, open.moved_at) = (*moved, ctx.now);
+                        (open.moved, open.moved_at, has_moved) = (Some(*moved), ctx.now, true);
                     }
+                }
+                // The item was written during the fetch. The next plan lets the node catch up.
+                OrderProgress::Stored(_) | OrderProgress::Missing | OrderProgress::Failed(_)
+                    if key.kind == OrderKind::Fetch
+                        && ledger.version(ordered.id) != ordered.order.version =>
+                {
+                    self.fetched(ctx, node, &key, false);
+                    self.news.insert(node);
+                    self.due = crate::Moment(0);
                 }
                 OrderProgress::Stored(held) => self.held(ctx, ledger, node, key, &ordered, held),
                 OrderProgress::Missing => self.missing(ctx, node, key, &ordered),
                 OrderProgress::Failed(why) => self.failed(ctx, node, key, &ordered, why, effects),
             }
+        }
+        if has_moved {
+            self.orders.queue_moved(node, ctx.now);
         }
     }
 
@@ -129,6 +145,7 @@ impl CopiesState {
                     checksum: order.checksum,
                     size: 0,
                     holders: vec![node],
+                    folders: Vec::new(),
                 });
                 self.results.reports_of.push((node, key.clone()));
                 self.confirm(node, &key);
@@ -141,12 +158,17 @@ impl CopiesState {
             OrderKind::Verify => {
                 let stands = ledger.find(&key.item) == Some(ordered.id)
                     && ledger.version(ordered.id) == order.version;
-                if !stands || held.version > order.version {
+                // A later version alone does not help a reader: its write may never be reported.
+                if !stands {
                     return self.unread(node, &key);
                 }
                 let found = held.checksum.filter(|_| held.version == order.version);
                 if found.is_none() && held.version == order.version {
                     return self.unread(node, &key);
+                }
+                if found.is_some() && found == ledger.item(ordered.id).and_then(|it| it.checksum) {
+                    // The ledger would not change, so the log needs no entry.
+                    return self.compared(ctx, node, &key, Ok(Accepted::default()));
                 }
                 self.check(node, key, ordered, found);
             }
@@ -227,7 +249,8 @@ impl CopiesState {
         };
         self.news.insert(node);
         // A search for lost data mostly finds nothing. It must not count as a failed transfer.
-        if ordered.order.from.is_some() {
+        if let Some(source) = &ordered.order.from {
+            self.scrub.copies.insert((source.node, ordered.id));
             let limits = crate::copies::repair::Limits::default();
             self.attempts.failed(ordered.id, node, ctx.now, &limits);
             self.tally.failed = self.tally.failed.saturating_add(1);
@@ -237,7 +260,7 @@ impl CopiesState {
     pub(super) fn unread(&mut self, node: NodeId, key: &OrderKey) {
         if self.orders.remove(node, key).is_some() {
             self.news.insert(node);
-            if let Some(verification) = &mut self.verification {
+            if let Some(verification) = self.verification.as_mut().filter(|it| it.running) {
                 verification.unread();
             }
         }
@@ -264,15 +287,33 @@ impl CopiesState {
             match key.kind {
                 OrderKind::Fetch => self.fetched(ctx, node, &key, answer.is_ok()),
                 OrderKind::Drop => drop(self.orders.remove(node, &key)),
-                OrderKind::Verify => {
-                    let known = self.orders.remove(node, &key);
-                    if let (Some(_), Some(verification)) = (known, &mut self.verification) {
-                        verification.compared(node, &key.item, answer);
-                    }
-                }
+                OrderKind::Verify => self.compared(ctx, node, &key, answer),
             }
         }
         self.due = crate::Moment(0);
+    }
+
+    fn compared(
+        &mut self,
+        ctx: Context<'_>,
+        node: NodeId,
+        key: &OrderKey,
+        answer: Result<Accepted, Refusal>,
+    ) {
+        if self.orders.remove(node, key).is_none() {
+            return;
+        }
+        self.news.insert(node);
+        if matches!(answer, Err(Refusal::ChecksumDiffers { .. })) {
+            self.scrub.doubt_holder(node);
+        }
+        match self.verification.as_mut().filter(|it| it.running) {
+            Some(verification) => {
+                verification.compared(node, &key.item, answer);
+                self.due = crate::Moment(0);
+            }
+            None => self.due = self.due.min(ctx.now.after(super::PLAN_EVERY)),
+        }
     }
 
     fn fetched(&mut self, ctx: Context<'_>, node: NodeId, key: &OrderKey, counts: bool) {
@@ -298,7 +339,8 @@ impl CopiesState {
             let wanted = match key.kind {
                 OrderKind::Fetch => {
                     let open = matches!(state, Some(CopyState::Syncing | CopyState::Stale));
-                    open && present && !source.is_some_and(lost)
+                    // A fetch that ended at each write would never end for a large and busy item.
+                    open && (present || ordered.moved.is_some()) && !source.is_some_and(lost)
                 }
                 OrderKind::Drop => state == Some(CopyState::Dropping),
                 OrderKind::Verify => {

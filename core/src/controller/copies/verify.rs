@@ -77,6 +77,8 @@ impl CopiesState {
                 .filter_map(|name| ledger.item(ledger.find(name)?));
             known.map(|item| fresh(&item)).sum()
         };
+        // Reads that are under way would be counted too.
+        self.end_verification();
         self.verification = Some(Verification {
             named: (!items.is_empty()).then(|| items.into()),
             after: None,

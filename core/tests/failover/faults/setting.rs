@@ -122,6 +122,7 @@ fn stored(dice: &mut Dice, nodes: u64) -> CopiesPolicy {
         spread_zones: dice.percent(70),
         repair_grace_ms: Millis(dice.below(4_000)),
         transfers_per_node: u32::try_from(1 + dice.below(8)).expect("in range"),
+        verify_every_ms: Millis(10_000),
     }
 }
 

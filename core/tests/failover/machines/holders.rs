@@ -52,6 +52,8 @@ pub struct Bench {
     pub hears: bool,
     /// The id of the data folder that the next heartbeats report.
     pub folder: u64,
+    /// The node whose holder says that it fails.
+    pub failing: Option<u64>,
 }
 
 impl Bench {
@@ -65,12 +67,14 @@ impl Bench {
             notes: Vec::new(),
             hears: true,
             folder: 1,
+            failing: None,
         };
         bench.commit(Command::AddService {
             name: service(),
             policy: Policy::Copies(CopiesPolicy {
                 repair_grace_ms: Millis(grace),
                 transfers_per_node: 4,
+                verify_every_ms: Millis(0),
                 ..CopiesPolicy::default()
             }),
         });
@@ -99,6 +103,7 @@ impl Bench {
             checksum: sum(1),
             size: 10,
             holders,
+            folders: Vec::new(),
         };
         bench.on_copies(CopiesCommand::Report(both().map(wrote).collect()));
         bench.lead(5);
@@ -213,8 +218,13 @@ impl Bench {
 
     pub fn tell(&mut self, input: Input) -> Vec<Output> {
         let mut out = Vec::new();
-        self.controller
-            .handle(self.now, Timestamp(0), &self.state, input, &mut out);
+        self.controller.handle(
+            self.now,
+            Timestamp(self.now.0 / 1_000),
+            &self.state,
+            input,
+            &mut out,
+        );
         let mut all = Vec::new();
         for output in out {
             match output {
@@ -257,7 +267,11 @@ impl Bench {
             roster: None,
             service: service(),
             report: Report {
-                health: Health::Healthy,
+                health: if self.failing == Some(node) {
+                    Health::Failing
+                } else {
+                    Health::Healthy
+                },
                 role: Some((Role::Peer, Epoch(0))),
                 ..Report::default()
             },

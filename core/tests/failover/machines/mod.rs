@@ -3,6 +3,7 @@
 mod adoption;
 mod controller;
 mod copies;
+mod doubts;
 mod edges;
 mod endpoints;
 mod grants;

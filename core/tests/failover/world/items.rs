@@ -3,6 +3,7 @@
 
 mod checks;
 mod clients;
+mod damage;
 
 use super::{Place, World};
 use crate::failover::store::Process;
@@ -11,7 +12,9 @@ use tenure_core::{
     CopyOrder, HolderStatus, Moment, NodeId, OrderKind, OrderProgress, OrderReport, Outcome,
     StoredCopy,
     agent::Input,
-    copies::{Checksum, CopiesCommand, Item, ItemName, Ledger, RebalanceStep, Reported, Stage},
+    copies::{
+        Checksum, CopiesCommand, Item, ItemName, Ledger, RebalanceStep, Removing, Reported, Stage,
+    },
 };
 
 /// How many items there are.
@@ -29,6 +32,10 @@ pub struct Shelf {
     pub files: Files,
     orders: Vec<CopyOrder>,
     reports: BTreeMap<OrderKey, OrderProgress>,
+    /// Fetches that have read their data, and when each stores them.
+    fetching: BTreeMap<OrderKey, (Checksum, Moment)>,
+    /// The files at the latest snapshot of the disk.
+    snapshot: Files,
 }
 
 /// A write that has reached nodes but is not reported to the cluster yet.
@@ -50,6 +57,12 @@ pub struct Items {
     acked: BTreeMap<ItemName, (u64, Checksum)>,
     /// The items whose copies were all lost with their disks.
     lost: BTreeSet<ItemName>,
+    /// The versions that a node has lost without anybody's knowledge.
+    damaged: BTreeSet<(ItemName, u64, NodeId)>,
+    /// The highest version that was ever acknowledged under each name.
+    highest: BTreeMap<ItemName, u64>,
+    /// Removals that have succeeded. Their clients may repeat them at any time.
+    removed: Vec<Removing>,
     /// Versions that another client may have used for an unreported write.
     used: BTreeMap<ItemName, u64>,
     /// Clients have stopped writing items.
@@ -210,6 +223,7 @@ impl World {
         let shelf = self.items.shelf(node);
         shelf.orders = orders;
         shelf.reports.retain(|key, _| keys.contains(key));
+        shelf.fetching.retain(|key, _| keys.contains(key));
     }
 
     /// A restarted holder keeps its files but forgets its orders.
@@ -220,6 +234,7 @@ impl World {
         let shelf = self.items.shelf(node);
         shelf.orders.clear();
         shelf.reports.clear();
+        shelf.fetching.clear();
     }
 
     /// Replaces a node's disk. Items with no other copy are lost.
@@ -229,10 +244,11 @@ impl World {
         }
         let folder = self.items.number();
         let shelf = self.items.shelf(node);
-        (shelf.folder, shelf.files) = (folder, Files::default());
-        // The model assumes that reporting a write takes less time than replacing a disk.
-        for pending in &mut self.items.pending {
-            pending.report.holders.retain(|holder| holder.0 != node);
+        (shelf.folder, shelf.files, shelf.snapshot) = (folder, Files::default(), Files::default());
+        // A writer cannot name a disk that the ledger has not heard of.
+        for Pending { report, .. } in &mut self.items.pending {
+            let named = std::iter::zip(report.holders.clone(), report.folders.clone());
+            (report.holders, report.folders) = named.filter(|it| *it != (NodeId(node), 0)).unzip();
         }
         self.forget_orders(node);
         let gone: Vec<ItemName> = self
@@ -267,13 +283,17 @@ impl World {
         self.report_what_is_due();
         if self.writing && !self.items.at_rest && self.dice.percent(6) {
             self.write_item();
+            self.maybe_damage();
         }
         self.check_items();
     }
 
     fn carry_out_orders(&mut self, node: u64) {
-        let shelf = self.items.shelf(node);
-        let open = |order: &&CopyOrder| !shelf.reports.contains_key(&key(order));
+        let (now, shelf) = (self.now, self.items.shelf(node));
+        let open = |order: &&CopyOrder| match shelf.fetching.get(&key(order)) {
+            Some((_, due)) => *due <= now,
+            None => !shelf.reports.contains_key(&key(order)),
+        };
         let Some(order) = shelf.orders.iter().find(open).cloned() else {
             return;
         };
@@ -296,6 +316,10 @@ impl World {
     }
 
     fn fetch(&mut self, node: u64, order: &CopyOrder) -> OrderProgress {
+        if let Some((sum, _)) = self.items.shelf(node).fetching.remove(&key(order)) {
+            self.count("slow fetch ended");
+            return self.store_fetched(node, order, sum);
+        }
         let Some(from) = order.from.as_ref().map(|from| from.node.0) else {
             return OrderProgress::Failed("from nobody".to_owned());
         };
@@ -309,6 +333,18 @@ impl World {
             self.count("fetch failed");
             return OrderProgress::Failed("it has other data".to_owned());
         };
+        if self.dice.percent(20) {
+            let due = self.now.after(tenure_core::Millis(self.dice.below(3_000)));
+            self.items
+                .shelf(node)
+                .fetching
+                .insert(key(order), (sum, due));
+            return OrderProgress::Moved(1);
+        }
+        self.store_fetched(node, order, sum)
+    }
+
+    fn store_fetched(&mut self, node: u64, order: &CopyOrder, sum: Checksum) -> OrderProgress {
         self.count("copy fetched");
         let shelf = self.items.shelf(node);
         shelf.keep(&order.item, order.version, sum, true);

@@ -44,7 +44,7 @@ impl Gateway {
     async fn get_once(&self, item: &ItemName) -> Result<ReadItem, Attempt> {
         let locations = self.locate(item).await?;
         let located = found(item, &locations)?;
-        let Some(checksum) = located.checksum.filter(|_| located.version > 0) else {
+        let Some(checksum) = located.checksum else {
             // The item was placed, but its first write is not reported yet.
             return Err(Attempt::Final(GatewayError::NotFound(item.clone())));
         };
@@ -89,11 +89,11 @@ impl Gateway {
         match read.await {
             Ok((held, data)) if held.sum == sum => Ok(data.into()),
             Ok((held, _)) => {
-                self.doubt(item).await;
+                drop(self.node().damaged.try_send(item.clone()));
                 Err(format!("this node's copy has checksum {}", held.sum))
             }
             Err(why @ FileError::Damaged { .. }) => {
-                self.doubt(item).await;
+                drop(self.node().damaged.try_send(item.clone()));
                 Err(why.to_string())
             }
             Err(
@@ -102,15 +102,6 @@ impl Gateway {
                 | FileError::TooMany { .. }
                 | FileError::Disk { .. }),
             ) => Err(why.to_string()),
-        }
-    }
-
-    /// Asks the cluster to verify the copies of an item after one was found damaged. The cluster then
-    /// replaces that copy.
-    async fn doubt(&self, item: &ItemName) {
-        let asked = self.node().copies.verify(std::slice::from_ref(item)).await;
-        if let Err(why) = asked {
-            tracing::warn!(%item, %why, "the copies of a damaged item are not verified now");
         }
     }
 }

@@ -82,7 +82,7 @@ impl Gateway {
             });
         }
         // A restored ledger may lack versions that holders have.
-        let floor = locations.header.revision.era().floor();
+        let floor = locations.header.revision.era().first_revision().0;
         let version = located
             .version
             .max(before.used)
@@ -100,6 +100,7 @@ impl Gateway {
             version,
             checksum: sum.checksum(),
             size: u64::try_from(data.len()).unwrap_or(u64::MAX),
+            folders: locations.folders(&holders),
             holders,
         };
         before.reported.insert(version);
@@ -117,11 +118,11 @@ impl Gateway {
         }
     }
 
-    /// The holders of an item. Places the item first if it is new.
+    /// The holders of an item. Places the item first if it has no data.
     async fn locate_or_place(&self, item: &ItemName) -> Result<Locations, Attempt> {
         let locations = self.locate(item).await?;
         match locations.items.first() {
-            Some(Err(ItemRefusal::NoSuchItem(_))) => {
+            Some(Err(ItemRefusal::NoSuchItem(_)) | Ok(Located { checksum: None, .. })) => {
                 let wanted = [PlaceItem::new(item.clone())];
                 Ok(self.node().copies.place(&wanted).await?)
             }

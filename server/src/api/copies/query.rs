@@ -24,8 +24,10 @@ type Answer = Result<Located, Refusal>;
 fn holder_at(state: &State, service: &ServiceName, node: NodeId) -> v1::Holder {
     let record = state.nodes().get(&node);
     let instance = state.instance(service, node);
+    let holder = state.ledger(service).and_then(|it| it.holder(node));
     v1::Holder {
         node: node.0,
+        folder: holder.map_or(0, |it| it.folder()),
         name: record.map(|it| it.name.to_string()).unwrap_or_default(),
         zone: record
             .and_then(|it| it.zone.as_ref())

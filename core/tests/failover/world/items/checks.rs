@@ -7,7 +7,8 @@ use tenure_core::{
 };
 
 impl World {
-    /// Checks that every fresh copy in the ledger really exists. An acknowledged version must not
+    /// Checks that every fresh copy in the ledger really exists, unless it was damaged unnoticed.
+    /// An acknowledged version must not
     /// roll back, nor vanish while one of its disks remains.
     pub(super) fn check_items(&mut self) {
         let Some(ledger) = self.ledger() else { return };
@@ -20,7 +21,12 @@ impl World {
                     .is_some_and(|it| it.folder() == shelf.folder);
                 let fresh = *state == CopyState::InSync;
                 let has = shelf.has(&item.name, item.version) == item.checksum;
-                if same_disk && fresh && !has {
+                let is_damaged = || {
+                    self.items
+                        .damaged
+                        .contains(&(item.name.clone(), item.version, *node))
+                };
+                if same_disk && fresh && !has && !is_damaged() {
                     let has = shelf.files.get(&item.name);
                     found.push(format!("{node} has {has:?} of {item:?}"));
                 }
@@ -35,7 +41,10 @@ impl World {
             }
         }
         for item in self.written() {
-            if !self.items.lost.contains(&item.name) && !self.exists(&item) {
+            if !self.items.lost.contains(&item.name)
+                && !self.exists(&item)
+                && !self.was_damaged(&item)
+            {
                 found.push(format!("no node has {item:?}"));
             }
         }
@@ -45,7 +54,7 @@ impl World {
     }
 
     /// Whether every item has exactly the wanted copies, and all dropped copies are deleted.
-    /// Ignores items that were lost with their disks.
+    /// An item may be lost with its disks or by damage, but then no copy of it may count as fresh.
     pub fn items_are_whole(&self) -> bool {
         let Some(ledger) = self.ledger() else {
             return true;
@@ -62,16 +71,22 @@ impl World {
             };
             let wanted = wanted.min(takers);
             // A copy on a replaced disk does not count, even if the ledger calls it fresh.
-            let fresh = |(node, state): &&(NodeId, CopyState)| {
+            let has = |node: NodeId| {
                 let index = usize::try_from(node.0).expect("in range") - 1;
-                let has = self.items.shelves[index].has(&item.name, item.version);
-                *state == CopyState::InSync && has == item.checksum
+                self.items.shelves[index].has(&item.name, item.version) == item.checksum
             };
+            let fresh =
+                |(node, state): &&(NodeId, CopyState)| *state == CopyState::InSync && has(*node);
             let fresh = item.copies.iter().filter(fresh).count();
             match item.stage {
                 Stage::Written => {
                     let whole = fresh == wanted && item.copies.len() == wanted;
-                    whole || self.items.lost.contains(&item.name)
+                    let may_be_lost =
+                        self.items.lost.contains(&item.name) || self.was_damaged(&item);
+                    let is_lost = item.copies.iter().all(|it| {
+                        it.1 != CopyState::InSync && (it.1 == CopyState::Dropping || !has(it.0))
+                    });
+                    whole || (may_be_lost && is_lost)
                 }
                 Stage::Removed => false,
                 Stage::Vacant => true,
@@ -92,7 +107,7 @@ impl World {
             .items
             .shelves
             .iter()
-            .map(|it| (it.folder, &it.orders, &it.reports))
+            .map(|it| format!("{:?}", (it.folder, &it.orders, &it.reports, &it.files)))
             .collect();
         format!("items {items:#?}\nstores {holders:?}\nshelves {shelves:#?}\n")
     }

@@ -29,6 +29,10 @@ impl World {
     pub(super) fn write_item(&mut self) {
         let number = self.dice.below(ITEMS);
         let item = name(number);
+        self.repeat_a_removal();
+        if self.located(&item).is_some_and(|it| it.checksum.is_none()) {
+            self.place_item(item.clone());
+        }
         let Some(located) = self.located(&item) else {
             return self.place_item(item);
         };
@@ -51,6 +55,11 @@ impl World {
         }
         let (late, report) = (self.dice.below(300), self.dice.percent(90));
         if report {
+            let folder = |node: &NodeId| Some(self.ledger()?.holder(*node)?.folder());
+            let folders = holders
+                .iter()
+                .map(|it| folder(it).unwrap_or_default())
+                .collect();
             let report = Reported {
                 item,
                 replaces: located.version,
@@ -58,6 +67,7 @@ impl World {
                 checksum: Some(sum),
                 size: 1,
                 holders,
+                folders,
             };
             let due = Moment(self.now.0 + late * late * 10);
             self.items.pending.push(Pending { report, due });
@@ -82,11 +92,25 @@ impl World {
             item: item.clone(),
             version,
         };
-        let outcome = self.ask(CopiesCommand::Remove(vec![removing]));
+        let outcome = self.ask(CopiesCommand::Remove(vec![removing.clone()]));
         if matches!(outcome, Some(Outcome::Answered { answers, .. }) if answers[0].is_ok()) {
+            self.items.removed.push(removing);
             self.items.acked.remove(&item);
             self.items.lost.remove(&item);
             self.count("item removed");
+        }
+    }
+
+    fn repeat_a_removal(&mut self) {
+        let at = usize::try_from(self.dice.below(50)).expect("in range");
+        let Some(removing) = self.items.removed.iter().rev().nth(at).cloned() else {
+            return;
+        };
+        let outcome = self.ask(CopiesCommand::Remove(vec![removing.clone()]));
+        if matches!(outcome, Some(Outcome::Answered { answers, .. }) if answers[0].is_ok()) {
+            self.broken(&format!(
+                "the repeated {removing:?} has removed a later item"
+            ));
         }
     }
 
@@ -105,6 +129,9 @@ impl World {
     fn report_write(&mut self, report: Reported) {
         let (item, version) = (report.item.clone(), report.version);
         let (sum, holders) = (report.checksum, report.holders.clone());
+        let mut named = std::iter::zip(&holders, &report.folders);
+        let met_old_disk =
+            named.any(|(node, it)| ![0, self.items.shelf(node.0).folder].contains(it));
         let again = self.dice.percent(10).then(|| report.clone());
         let outcome = self.ask(CopiesCommand::Report(vec![report]));
         let Some(Outcome::Answered { answers, .. }) = outcome else {
@@ -121,9 +148,24 @@ impl World {
         }
         let sum = sum.expect("the write has a checksum");
         let latest = self.items.acked.get(&item).map_or(0, |(latest, _)| *latest);
+        if self.items.highest.insert(item.clone(), version) >= Some(version) {
+            self.broken(&format!(
+                "version {version} of {item} was acknowledged after one as high"
+            ));
+        }
         if version >= latest {
             self.items.acked.insert(item.clone(), (version, sum));
             self.items.lost.remove(&item);
+        }
+        // The ledger may hear of the new disk only after this report.
+        if met_old_disk
+            && self
+                .items
+                .shelves
+                .iter()
+                .all(|it| it.has(&item, version) != Some(sum))
+        {
+            self.items.lost.insert(item.clone());
         }
         for NodeId(node) in holders {
             if self.dice.percent(80) {

@@ -1,0 +1,165 @@
+//! Has holders read their copies in the background: all of them by schedule, and sooner those that are in doubt.
+//!
+//! A new leader forgets the doubts. It takes its place in the schedule from the wall clock, so elections do not keep
+//! the last items from being read.
+
+use super::{IDLE_EVERY, orders::Orders};
+use crate::controller::Context;
+use crate::copies::{CopyState, ItemId, ItemName, Ledger};
+use crate::{Incarnation, Millis, Moment, NodeId, OrderKind};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Most copies that one node reads at a time. Its disk also serves clients and repair.
+const READS_PER_NODE: usize = 2;
+/// Most items that one step looks at, for the schedule and for each holder in doubt.
+const LOOK: usize = 64;
+/// Most single copies in doubt. Beyond that, reports of holders must be repeated.
+const DOUBTS_MAX: usize = 1_024;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Scrub {
+    /// The slot that the schedule reads next, and when the one before was due.
+    schedule: Option<(u32, Moment)>,
+    /// Holders whose copies are all in doubt, each with the slot to read next.
+    holders: BTreeMap<NodeId, u32>,
+    /// Single copies in doubt.
+    pub(super) copies: BTreeSet<(NodeId, ItemId)>,
+    /// A holder in another incarnation may have started from a snapshot of its disk.
+    incarnations: BTreeMap<NodeId, Incarnation>,
+}
+
+impl Scrub {
+    pub(super) fn doubt_copy(&mut self, ledger: &Ledger, node: NodeId, item: &ItemName) {
+        if self.copies.len() < DOUBTS_MAX {
+            self.copies.extend(ledger.find(item).map(|id| (node, id)));
+        }
+    }
+
+    /// One bad copy casts doubt on the others of its disk.
+    pub(super) fn doubt_holder(&mut self, node: NodeId) {
+        self.holders.entry(node).or_default();
+    }
+
+    /// Anything may have happened to the disk of a holder that was away, also to the copies that were just read.
+    pub(super) fn restart(&mut self, node: NodeId) {
+        self.holders.insert(node, 0);
+    }
+
+    /// Gives the next orders, and adds their nodes to `news`.
+    pub(super) fn step(
+        &mut self,
+        ctx: Context<'_>,
+        ledger: &Ledger,
+        orders: &mut Orders,
+        news: &mut BTreeSet<NodeId>,
+    ) {
+        self.note_restarts(ctx, ledger);
+        let mut reads = Reads {
+            now: ctx.now,
+            ledger,
+            orders,
+            news,
+        };
+        self.copies.retain(|(node, id)| !reads.order(*node, *id));
+        self.holders.retain(|node, next| {
+            for _ in 0..LOOK {
+                match ledger.next_on(*node, *next) {
+                    None => return false,
+                    Some(id) if reads.order(*node, id) => *next = id.0.saturating_add(1),
+                    Some(_) => break,
+                }
+            }
+            true
+        });
+        self.follow_schedule(ctx, &mut reads);
+    }
+
+    fn note_restarts(&mut self, ctx: Context<'_>, ledger: &Ledger) {
+        let nodes = ledger
+            .holders()
+            .filter_map(|it| ctx.state.nodes().get(&it.node()));
+        let now = nodes.map(|it| (it.id, it.incarnation)).collect();
+        for (node, before) in std::mem::replace(&mut self.incarnations, now) {
+            if self.incarnations.get(&node) != Some(&before) {
+                self.restart(node);
+            }
+        }
+    }
+
+    fn follow_schedule(&mut self, ctx: Context<'_>, reads: &mut Reads<'_>) {
+        let (every, slots) = (
+            reads.ledger.policy().verify_every_ms.0,
+            reads.ledger.slots(),
+        );
+        let Some(pace) = every.checked_div(slots.into()).filter(|_| every > 0) else {
+            return;
+        };
+        let pace = pace.max(1);
+        let ago = |millis: u64| Moment(ctx.now.0.saturating_sub(millis.saturating_mul(1_000)));
+        let (next, last) = self.schedule.get_or_insert_with(|| {
+            let turns = ctx
+                .wall
+                .0
+                .checked_div(pace)
+                .and_then(|it| it.checked_rem(slots.into()));
+            let next = turns
+                .and_then(|it| u32::try_from(it).ok())
+                .unwrap_or_default();
+            (next, ago(ctx.wall.0.checked_rem(pace).unwrap_or_default()))
+        });
+        for _ in 0..LOOK {
+            if ctx.now < last.after(Millis(pace)) {
+                return;
+            }
+            let id = ItemId(*next);
+            let copies = reads
+                .ledger
+                .item(id)
+                .map(|it| it.copies)
+                .unwrap_or_default();
+            if copies.iter().any(|(node, _)| reads.is_busy(*node)) {
+                return;
+            }
+            for (node, _) in copies {
+                reads.order(node, id);
+            }
+            *next = next
+                .saturating_add(1)
+                .checked_rem(slots)
+                .unwrap_or_default();
+            // Without the bound, the holders would make up for a long pause at full speed.
+            *last = last.after(Millis(pace)).max(ago(IDLE_EVERY.0));
+        }
+    }
+}
+
+struct Reads<'a> {
+    now: Moment,
+    ledger: &'a Ledger,
+    orders: &'a mut Orders,
+    news: &'a mut BTreeSet<NodeId>,
+}
+
+impl Reads<'_> {
+    fn is_busy(&self, node: NodeId) -> bool {
+        self.orders.count(node, OrderKind::Verify) >= READS_PER_NODE
+    }
+
+    /// Orders the node to read its copy, if that counts as fresh. Returns false if the node is busy.
+    fn order(&mut self, node: NodeId, id: ItemId) -> bool {
+        if self.is_busy(node) {
+            return false;
+        }
+        let ledger = self.ledger;
+        if let Some(name) = ledger.name(id)
+            && let Some(CopyState::InSync | CopyState::Leaving) = ledger.copy_state(id, &name, node)
+            && ledger.holder(node).is_some_and(|it| !it.is_lost())
+            && self
+                .orders
+                .verify(self.now, node, id, name, ledger.version(id))
+        {
+            self.news.insert(node);
+        }
+        true
+    }
+}
