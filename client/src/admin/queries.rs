@@ -19,6 +19,8 @@ use tenure_proto::v1;
 
 /// For a verdict, the leader waits for servers that do not answer, and for those that lag.
 pub(crate) const VERDICT_WITHIN: Duration = Duration::from_secs(4);
+/// A server that runs has answered by then, although it waits a second for those that do not.
+const ASK_ALL_AFTER: Duration = Duration::from_millis(1_500);
 
 impl Admin {
     /// Returns the leader's verdict: the servers, each primary and all problems. With [`Consistency::ANY_AGE`], any
@@ -37,7 +39,25 @@ impl Admin {
             consistency,
             service: String::new(),
         };
-        cluster_status(call::ask(&self.shared, &plan, request).await?)
+        let in_turn = call::ask(&self.shared, &plan, request.clone());
+        if consistency != Consistency::ANY_AGE {
+            return cluster_status(in_turn.await?);
+        }
+        // In turn, two frozen servers would use up the deadline before the one that runs is asked.
+        let at_once = async {
+            tokio::time::sleep(ASK_ALL_AFTER).await;
+            let ask = async |server: Arc<Server>| {
+                let route = Route::One(server);
+                call::ask(&self.shared, &Plan { route, ..plan }, request.clone()).await
+            };
+            let all = self.shared.servers.all();
+            futures::future::select_ok(all.iter().cloned().map(ask).map(Box::pin)).await
+        };
+        cluster_status(tokio::select! {
+            biased;
+            answer = in_turn => answer?,
+            Ok((answer, _)) = at_once => answer,
+        })
     }
 
     /// Returns the part of that verdict that is about one service, the worst finding first. The leader asks no other
