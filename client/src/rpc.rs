@@ -54,6 +54,8 @@ requests! {
     admin.switchover(SwitchoverRequest) -> MovedResponse;
     admin.transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse;
     admin.what_if(WhatIfRequest) -> WhatIfResponse;
+    copies.accept(AcceptCopiesRequest) -> ReportCopiesResponse;
+    copies.admit(AdmitRequest) -> AdmitResponse;
     copies.empty_holder(EmptyHolderRequest) -> EmptyHolderResponse;
     copies.list(ListItemsRequest) -> ListItemsResponse;
     copies.locate(LocateRequest) -> LocateResponse;

@@ -70,6 +70,8 @@ pub enum HistoryEvent {
     },
     /// An operator discarded all copies of an instance.
     #[n(14)] Emptied { #[n(0)] holder: Subject, #[n(1)] accept_loss: bool },
+    /// An operator entered what the disks have of this many items into a ledger.
+    #[n(26)] Accepted { #[n(0)] service: ServiceName, #[n(1)] items: u64, #[n(2)] first: Note },
     /// An admin made an invite.
     #[n(15)] Invited { #[n(0)] role: Role, #[n(1)] name: Option<LoginName>, #[n(2)] uses: u32 },
     /// A server, node or login got its identity.

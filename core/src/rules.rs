@@ -108,9 +108,9 @@ impl Rules<'_> {
             CopiesCommand::Place(_) | CopiesCommand::Report(_) | CopiesCommand::Remove(_) => {
                 self.own_service(service)
             }
-            CopiesCommand::Empty { .. } | CopiesCommand::Rebalance(_) => {
-                self.at_least(Role::Operator)
-            }
+            CopiesCommand::Empty { .. }
+            | CopiesCommand::Rebalance(_)
+            | CopiesCommand::Accept(_) => self.at_least(Role::Operator),
             CopiesCommand::Verify(_)
             | CopiesCommand::Assign(_)
             | CopiesCommand::Drop(_)

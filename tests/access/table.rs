@@ -85,7 +85,8 @@ fn request(method: &str) -> Vec<u8> {
     });
     match method.rsplit('.').next().unwrap_or_default() {
         "Session/Attend" => raw::hello(OWN).encode_to_vec(),
-        "Copies/Place" => v1::PlaceItemsRequest {
+        // Both requests begin with the service.
+        "Copies/Place" | "Copies/Admit" => v1::PlaceItemsRequest {
             service,
             ..Default::default()
         }

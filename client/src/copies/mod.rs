@@ -233,6 +233,43 @@ impl Copies {
         same_number(results, items.len())
     }
 
+    /// Records what an operator has found on the disks: each item gets this version, and exactly these holders are
+    /// fresh. The item need not be known. A version below one that the ledger has, or has removed, is refused.
+    ///
+    /// # Errors
+    /// As for [`Copies::report`].
+    pub async fn accept(&self, items: &[Reported]) -> Result<Vec<Result<(), ItemRefusal>>, Error> {
+        let request = v1::AcceptCopiesRequest {
+            service: self.name(),
+            items: items.iter().map(Into::into).collect(),
+            actor: self.actor(),
+        };
+        let answer = call::ask(&self.shared, &self.change(), request).await?;
+        let results = answer.items.into_iter().map(|it| accepted(it).map(drop));
+        same_number(results.collect(), items.len())
+    }
+
+    /// For a holder: why the owner of this certificate may not read and write the items. None if it may. This needs no
+    /// quorum.
+    ///
+    /// # Errors
+    /// No server answers. A retry is safe.
+    #[doc(hidden)]
+    #[cfg(feature = "tls")]
+    pub async fn refusal_of(
+        &self,
+        caller: &tenure_proto::identity::Presented,
+    ) -> Result<Option<String>, Error> {
+        let request = v1::AdmitRequest {
+            service: self.name(),
+            principal: caller.principal.to_string(),
+            key: caller.key.0.to_vec().into(),
+        };
+        let plan = read_plan(&self.shared, Consistency::Linearizable);
+        let answer = call::ask(&self.shared, &plan, request).await?;
+        Ok(Some(answer.refusal).filter(|it| !it.is_empty()))
+    }
+
     /// Removes items that still have these versions, and orders their nodes to delete the copies. The answers
     /// are in the order of the items.
     ///

@@ -23,7 +23,8 @@ pub(super) fn run(change: &mut Change<'_>, name: &ServiceName, what: &CopiesComm
         let reject = Reject::new(RejectCode::NotACopiesService, name);
         return Err(reject.detail(Detail::Kind(kind)));
     }
-    if what.changes_items() && change.state.is_ledger_in_doubt(name) {
+    let mends = matches!(what, CopiesCommand::Accept(_));
+    if what.changes_items() && !mends && change.state.is_ledger_in_doubt(name) {
         return Err(Reject::new(RejectCode::Recovering, name));
     }
     at_most(Subject::Batch, what.items(), ITEMS_PER_REQUEST_MAX)?;
@@ -39,8 +40,15 @@ pub(super) fn run(change: &mut Change<'_>, name: &ServiceName, what: &CopiesComm
         | CopiesCommand::Assign(_)
         | CopiesCommand::Drop(_)
         | CopiesCommand::Dropped(_)
+        | CopiesCommand::Accept(_)
         | CopiesCommand::Remove(_)) => {
             take(change, name, batch);
+            // Items have no revision. Without one, the history would lack an operator's word.
+            if mends && change.answers.iter().flatten().any(Result::is_ok) {
+                let mut service = crate::Service::clone(&*known_service(change.state, name)?);
+                service.modified = change.revision;
+                change.put(Record::Service(Arc::new(service)));
+            }
             Ok(None)
         }
     }
@@ -62,6 +70,13 @@ fn take(change: &mut Change<'_>, name: &ServiceName, batch: &CopiesCommand) {
         CopiesCommand::Report(items) => {
             let answers = ledger.report(items).unwrap_or_default();
             (answers, items.iter().map(|one| &one.item).collect())
+        }
+        CopiesCommand::Accept(items) => {
+            let answers = items.iter().map(|one| ledger.accept(one).map(nothing));
+            (
+                answers.collect(),
+                items.iter().map(|one| &one.item).collect(),
+            )
         }
         CopiesCommand::Verify(items) => {
             let answers = ledger.verify(items).unwrap_or_default().into_iter();

@@ -80,6 +80,9 @@ fn event(state: &State, command: &Command) -> Option<Event> {
             let holder = instance(service, &NodeRef::Id(*node));
             Event::Emptied { holder, accept_loss: *accept_loss }
         }
+        Command::Copies { service, what: CopiesCommand::Accept(items) } => {
+            Event::Accepted { service: service.clone(), items: items.len() as u64, first: Note::truncated(items.first()?.item.as_str()) }
+        }
         Command::Acknowledge { service, epoch } => Event::Acknowledged { service: service.clone(), epoch: *epoch },
         // An agent repeats its latest act in each report, so that no change of leader loses it.
         Command::ReportInstance { service, member, report, .. } => {

@@ -4,7 +4,7 @@ use super::ItemId;
 use super::counts::Danger;
 use super::planned::{Limits, Transfer};
 use crate::{Moment, NodeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A transfer that is running, or that failed and waits for its retry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +68,12 @@ impl Attempts {
     pub fn retain(&mut self, keep: impl Fn(ItemId, NodeId) -> bool) {
         self.0
             .retain(|(item, to), attempt| attempt.from.is_some() || keep(*item, *to));
+    }
+
+    /// Forgets running transfers that have no order any more. Each would keep its copy from being repaired for good.
+    pub(crate) fn keep_ordered(&mut self, ordered: &BTreeSet<(ItemId, NodeId)>) {
+        self.0
+            .retain(|key, attempt| attempt.from.is_none() || ordered.contains(key));
     }
 
     /// Marks every transfer from or to a lost node as failed.

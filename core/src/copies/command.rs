@@ -100,6 +100,8 @@ pub enum CopiesCommand {
     },
     /// Start, pause, resume or end a rebalance.
     #[n(11)] Rebalance(#[n(0)] RebalanceStep),
+    /// [`Ledger::accept`](super::Ledger::accept) for each item.
+    #[n(12)] Accept(#[n(0)] Vec<Reported>),
 }
 
 impl CopiesCommand {
@@ -115,6 +117,7 @@ impl CopiesCommand {
             | Self::Drop(_)
             | Self::Dropped(_)
             | Self::Remove(_)
+            | Self::Accept(_)
             | Self::Empty { .. }
             | Self::Renew { .. } => true,
             Self::Lose { .. } | Self::Regain { .. } | Self::Rebalance(_) => false,
@@ -126,7 +129,7 @@ impl CopiesCommand {
     pub fn items(&self) -> usize {
         match self {
             Self::Place(items) => items.len(),
-            Self::Report(items) => items.len(),
+            Self::Report(items) | Self::Accept(items) => items.len(),
             Self::Verify(items) => items.len(),
             Self::Assign(items) | Self::Drop(items) | Self::Dropped(items) => items.len(),
             Self::Remove(items) => items.len(),
@@ -162,6 +165,7 @@ impl Command {
         };
         match what {
             CopiesCommand::Report(_)
+            | CopiesCommand::Accept(_)
             | CopiesCommand::Verify(_)
             | CopiesCommand::Lose { .. }
             | CopiesCommand::Renew { .. } => true,

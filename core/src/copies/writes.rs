@@ -219,6 +219,73 @@ impl Ledger {
         })
     }
 
+    /// Takes what an operator has found on the disks. Afterwards the item has this version, and exactly these holders
+    /// are fresh. The item need not be known, and the holders need not be assigned. `replaces` is ignored.
+    ///
+    /// # Errors
+    /// [`Refusal::OldVersion`] if the ledger has, or has removed, a later version. [`Refusal::ChecksumDiffers`] if it has
+    /// other data under this version. [`Refusal::ChecksumLength`], [`Refusal::NoSuchNode`], [`Refusal::TooMany`] copies,
+    /// [`Refusal::TooFewCopies`] without a holder.
+    pub fn accept(&mut self, found: &Reported) -> Result<(), Refusal> {
+        let (item, given) = (found.item.clone(), found.version);
+        let slot = self.names.find(&self.slab, item.as_str().as_bytes());
+        let row = slot.and_then(|slot| self.slab.get(slot));
+        let written = row.filter(|row| row.is_written());
+        let actual = match row {
+            Some(row) if !row.is_removed() => row.version,
+            Some(_) | None => self.floor,
+        };
+        let is_known = written.is_some_and(|row| row.version == given);
+        if given < actual || given == 0 {
+            return Err(Refusal::OldVersion {
+                item,
+                given,
+                actual,
+            });
+        }
+        if found.checksum.is_none() {
+            let (given, expected) = (0, super::CHECKSUM_BYTES_MAX);
+            return Err(Refusal::ChecksumLength { given, expected });
+        }
+        if is_known && written.is_some_and(|row| row.checksum() != found.checksum) {
+            return Err(Refusal::ChecksumDiffers {
+                item,
+                version: given,
+            });
+        }
+        let numbers = found.holders.iter().map(|node| self.holders.number(*node));
+        let mut numbers = numbers.collect::<Result<BTreeSet<u16>, _>>()?;
+        let cell = |number: &u16| row.and_then(|row| row.cell(*number));
+        // An order to delete this very version may be under way.
+        numbers.retain(|it| !(is_known && cell(it).is_some_and(Cell::is_dropping)));
+        let added = numbers.iter().filter(|it| cell(it).is_none()).count();
+        check_copies(added.saturating_add(row.map_or(0, |row| row.cells().len())))?;
+        if numbers.is_empty() {
+            return Err(Refusal::TooFewCopies {
+                item,
+                have: 0,
+                need: 1,
+            });
+        }
+        let wanted = self.wanted(0)?;
+        let take = |row: &mut Row| {
+            overwrite(row, found);
+            for number in numbers {
+                row.set(number, CopyState::InSync);
+            }
+        };
+        match slot {
+            Some(slot) => self.change(slot, take),
+            None => {
+                let mut row = Row::new(item.as_str(), wanted);
+                row.follows = true;
+                take(&mut row);
+                self.insert(row);
+            }
+        }
+        Ok(())
+    }
+
     /// Checks a report. Returns true for a new write, and false for nodes that caught up.
     fn check_report(&self, report: &Reported, row: &Row) -> Result<bool, Refusal> {
         check_copies(report.holders.len().max(report.folders.len()))?;

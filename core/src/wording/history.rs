@@ -85,6 +85,14 @@ impl fmt::Display for HistoryEvent {
                 "{subject} came with a key that is newer than the restored log"
             ),
             Self::RotationFinished => write!(f, "the old authorities were retired"),
+            Self::Accepted {
+                service,
+                items,
+                first,
+            } => write!(
+                f,
+                "{items} item(s) of {service} were entered as the disks have them, the first being {first}"
+            ),
             Self::Emptied {
                 holder,
                 accept_loss,

@@ -66,8 +66,8 @@ impl fmt::Display for Problem {
             }
             Self::LedgerInDoubt(service) => write!(
                 f,
-                "its ledger was restored, so no item is read, written or deleted; `tenure resume {service}` accepts the \
-                 ledger without the later writes (docs/trouble.md)"
+                "its ledger was restored, so no item is read, written or deleted; `tenure copies rebuild --service \
+                 {service}` adds the later writes from the holders' disks (docs/trouble.md)"
             ),
             Self::BackupOld { age, why } => write!(f, "has written no backup for {}; {why}", crate::Period(*age)),
             Self::NoPrimary => write!(f, "has no primary"),

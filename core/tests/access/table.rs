@@ -74,7 +74,7 @@ fn all() -> Vec<(String, Command)> {
     let (member, of, expected) = (member(1, 1), || who("node/1"), Revision(1));
     let copies = [
         Copies::Place(none()), Copies::Report(none()), Copies::Remove(none()), Copies::Verify(none()),
-        Copies::Assign(none()), Copies::Drop(none()), Copies::Dropped(none()),
+        Copies::Accept(none()), Copies::Assign(none()), Copies::Drop(none()), Copies::Dropped(none()),
         Copies::Lose { member }, Copies::Regain { member }, Copies::Renew { member, folder: 1 },
         Copies::Empty { node: NodeId(1), accept_loss: true }, Copies::Rebalance(RebalanceStep::Start),
     ];

@@ -426,3 +426,38 @@ fn placing_again_fills_up_an_item_without_data() {
     let answers = ledger.report(&[wrote("a", 0, &nodes([3, 4, 5]))]).unwrap();
     assert_eq!(answers[0].as_ref().map(|it| it.missing), Ok(0));
 }
+
+#[test]
+fn what_an_operator_finds_on_the_disks_sets_no_item_back() {
+    let mut ledger = ledger(4, 4);
+    let found = |version, on: &[NodeId]| Reported {
+        version,
+        ..wrote("a", version - 1, on)
+    };
+    assert_eq!(ledger.accept(&found(5, &nodes([1, 2]))), Ok(()));
+    assert!(matches!(
+        ledger.accept(&found(4, &nodes([3]))),
+        Err(Refusal::OldVersion { actual: 5, .. })
+    ));
+    let rival = Reported {
+        checksum: found(6, &[]).checksum,
+        ..found(5, &nodes([3]))
+    };
+    assert!(matches!(
+        ledger.accept(&rival),
+        Err(Refusal::ChecksumDiffers { .. })
+    ));
+    assert_eq!(ledger.accept(&found(7, &nodes([2, 4]))), Ok(()));
+    let (stale, fresh) = (Some(CopyState::Stale), Some(CopyState::InSync));
+    assert_eq!(
+        [1, 2, 3, 4].map(|it| state(&ledger, "a", it)),
+        [stale, fresh, None, fresh]
+    );
+    // A disk that was away must not bring a removed item back.
+    ledger.remove_item(&name("a"), 7).unwrap();
+    assert!(matches!(
+        ledger.accept(&found(7, &nodes([4]))),
+        Err(Refusal::OldVersion { .. })
+    ));
+    assert!(check(&ledger).is_empty(), "{:?}", check(&ledger));
+}

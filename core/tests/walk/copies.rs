@@ -30,7 +30,8 @@ impl Generator<'_> {
     fn on_items(&mut self, service: &ServiceName) -> CopiesCommand {
         match self.dice.below(30) {
             0..6 => CopiesCommand::Place(self.each(|it| it.placing(service))),
-            6..16 => CopiesCommand::Report(self.each(|it| it.reported(service))),
+            6..15 => CopiesCommand::Report(self.each(|it| it.reported(service))),
+            15..16 => CopiesCommand::Accept(self.each(|it| it.reported(service))),
             16..18 => CopiesCommand::Verify(self.each(|it| it.checked(service))),
             18..20 => CopiesCommand::Assign(self.each(|it| it.one_copy(service))),
             20..22 => CopiesCommand::Drop(self.each(|it| it.one_copy(service))),

@@ -5740,6 +5740,9 @@ pub struct HolderSummary {
     pub total_bytes: ::core::option::Option<u64>,
     #[prost(uint32, tag = "12")]
     pub load_permille: u32,
+    /// The id of its data folder. 0 if unknown.
+    #[prost(uint64, tag = "13")]
+    pub folder: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RepairStatus {
@@ -6030,6 +6033,33 @@ pub struct EmptyHolderRequest {
 pub struct EmptyHolderResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<Header>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AcceptCopiesRequest {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    /// At most 4,096. `replaces` and `folders` are ignored.
+    #[prost(message, repeated, tag = "2")]
+    pub items: ::prost::alloc::vec::Vec<ReportedItem>,
+    #[prost(string, tag = "3")]
+    pub actor: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdmitRequest {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    /// The name in the caller's certificate, such as `login/shop`.
+    #[prost(string, tag = "2")]
+    pub principal: ::prost::alloc::string::String,
+    /// The SHA-256 of the certificate's key.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub key: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdmitResponse {
+    /// Why the caller is refused, as a sentence. Empty if it is admitted.
+    #[prost(string, tag = "1")]
+    pub refusal: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -6393,6 +6423,49 @@ pub mod copies_client {
                 .insert(GrpcMethod::new("tenure.v1.Copies", "EmptyHolder"));
             self.inner.unary(req, path, codec).await
         }
+        /// Records what an operator has found on the disks: each item gets this version, and exactly these holders are fresh.
+        /// It works while the ledger is in doubt. A version below one that the ledger has, or has removed, is refused.
+        pub async fn accept(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AcceptCopiesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportCopiesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Small::default();
+            let path = http::uri::PathAndQuery::from_static("/tenure.v1.Copies/Accept");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Copies", "Accept"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Tells a holder whether one of its callers may read and write the service's items. Any server answers from its
+        /// own state.
+        pub async fn admit(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AdmitRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdmitResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Small::default();
+            let path = http::uri::PathAndQuery::from_static("/tenure.v1.Copies/Admit");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Copies", "Admit"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -6486,6 +6559,21 @@ pub mod copies_server {
             tonic::Response<super::EmptyHolderResponse>,
             tonic::Status,
         >;
+        /// Records what an operator has found on the disks: each item gets this version, and exactly these holders are fresh.
+        /// It works while the ledger is in doubt. A version below one that the ledger has, or has removed, is refused.
+        async fn accept(
+            &self,
+            request: tonic::Request<super::AcceptCopiesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportCopiesResponse>,
+            tonic::Status,
+        >;
+        /// Tells a holder whether one of its callers may read and write the service's items. Any server answers from its
+        /// own state.
+        async fn admit(
+            &self,
+            request: tonic::Request<super::AdmitRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdmitResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct CopiesServer<T> {
@@ -6986,6 +7074,94 @@ pub mod copies_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = EmptyHolderSvc(inner);
+                        let codec = crate::codec::Small::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tenure.v1.Copies/Accept" => {
+                    #[allow(non_camel_case_types)]
+                    struct AcceptSvc<T: Copies>(pub Arc<T>);
+                    impl<
+                        T: Copies,
+                    > tonic::server::UnaryService<super::AcceptCopiesRequest>
+                    for AcceptSvc<T> {
+                        type Response = super::ReportCopiesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AcceptCopiesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Copies>::accept(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AcceptSvc(inner);
+                        let codec = crate::codec::Small::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tenure.v1.Copies/Admit" => {
+                    #[allow(non_camel_case_types)]
+                    struct AdmitSvc<T: Copies>(pub Arc<T>);
+                    impl<T: Copies> tonic::server::UnaryService<super::AdmitRequest>
+                    for AdmitSvc<T> {
+                        type Response = super::AdmitResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AdmitRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Copies>::admit(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AdmitSvc(inner);
                         let codec = crate::codec::Small::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

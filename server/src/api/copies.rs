@@ -8,6 +8,7 @@ use crate::consensus::Consensus;
 use crate::control::Control;
 use crate::hub::HeartbeatHub;
 use std::sync::Arc;
+use tenure_core::access::{Fingerprint, Principal};
 use tenure_core::copies::{
     Accepted, CopiesCommand, ITEMS_PER_REQUEST_MAX, ItemName, Placing, RebalanceStep, Refusal,
     Removing, Reported,
@@ -203,6 +204,41 @@ impl v1::copies_server::Copies for Service {
             header: Some(self.header()),
             items: answers.iter().map(result).collect(),
         }))
+    }
+
+    async fn accept(
+        &self,
+        request: Request<v1::AcceptCopiesRequest>,
+    ) -> Reply<v1::ReportCopiesResponse> {
+        let author = parse::author(&request, &request.get_ref().actor)?;
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        bounded(request.items.len())?;
+        let service = self.writable(&caller, &request.service)?;
+        let items = request.items.into_iter().map(wire::reported).collect();
+        let answers = self
+            .commit(&author, &service, items, CopiesCommand::Accept)
+            .await?;
+        Ok(Response::new(v1::ReportCopiesResponse {
+            header: Some(self.header()),
+            items: answers.iter().map(wire::accepted_to_wire).collect(),
+        }))
+    }
+
+    async fn admit(&self, request: Request<v1::AdmitRequest>) -> Reply<v1::AdmitResponse> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let service = parse::service(&request.service)?;
+        let (ask, now) = (Ask::Items(&service), crate::clock::wall());
+        refusal::unless_allowed(&self.consensus, &caller, ask, "to hold items")?;
+        let key = request.key[..].try_into().ok().map(Fingerprint);
+        let (who, key) = Principal::parse(&request.principal)
+            .zip(key)
+            .ok_or_else(|| refusal::invalid("principal or key: give those of a certificate"))?;
+        let verdict = self.consensus.reader().read(|state| {
+            state.identify(&who, &key, now)?;
+            state.may(&who, ask, now)
+        });
+        let refusal = verdict.err().map(|why| why.to_string()).unwrap_or_default();
+        Ok(Response::new(v1::AdmitResponse { refusal }))
     }
 
     async fn locate(&self, request: Request<v1::LocateRequest>) -> Reply<v1::LocateResponse> {

@@ -48,7 +48,8 @@ impl<'a> Event<'a> {
 
     fn service(&self) -> Option<&ServiceName> {
         use HistoryEvent::{
-            Acknowledged, Added, Changed, Destroyed, Emptied, Paused, Promoted, Removed, Resumed,
+            Accepted, Acknowledged, Added, Changed, Destroyed, Emptied, Paused, Promoted, Removed,
+            Resumed,
         };
         let what = &self.entry.what;
         if let Added(of)
@@ -64,7 +65,9 @@ impl<'a> Event<'a> {
         {
             return Some(service);
         }
-        let (Promoted { service, .. } | Acknowledged { service, .. }) = what else {
+        let (Promoted { service, .. } | Acknowledged { service, .. } | Accepted { service, .. }) =
+            what
+        else {
             return None;
         };
         Some(service)

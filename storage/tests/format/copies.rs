@@ -69,6 +69,10 @@ pub fn commands() -> Vec<(&'static str, Command)> {
     };
     let mut all = vec![
         ("Copies.Place", on(CopiesCommand::Place(vec![placing]))),
+        (
+            "Copies.Accept",
+            on(CopiesCommand::Accept(vec![reported.clone()])),
+        ),
         ("Copies.Report", on(CopiesCommand::Report(vec![reported]))),
         (
             "Copies.Verify",

@@ -330,6 +330,13 @@ impl CopiesState {
     pub(super) fn prune(&mut self, ctx: Context<'_>, ledger: &Ledger) {
         self.attempts
             .retain(|item, node| ledger.is_unfinished(item, node));
+        // A search for lost data takes the place of a fetch of the same copy.
+        let fetches = self
+            .orders
+            .iter()
+            .filter(|(_, _, it)| it.order.from.is_some());
+        self.attempts
+            .keep_ordered(&fetches.map(|(node, _, it)| (it.id, node)).collect());
         let mut ended = Vec::new();
         for (node, key, ordered) in self.orders.iter() {
             let state = ledger.copy_state(ordered.id, &key.item, node);

@@ -2,7 +2,7 @@
 
 use super::holders::{Bench, held, item, report, service, sum};
 use std::collections::BTreeSet;
-use tenure_core::copies::{CopiesCommand, CopyState, Reported};
+use tenure_core::copies::{Checked, CopiesCommand, CopyState, Reported};
 use tenure_core::{
     Command, CopiesPolicy, CopyOrder, Millis, NodeId, OrderKind, OrderProgress, OrderReport,
     Policy, Presence,
@@ -213,4 +213,27 @@ fn a_write_during_a_short_absence_copies_nothing_to_other_nodes() {
     bench.failing = None;
     serve(&mut bench, &ALL, 3, well);
     assert_eq!(copies(&bench, 0, CopyState::InSync), on);
+}
+
+#[test]
+fn a_search_that_takes_the_place_of_a_fetch_blocks_no_later_repair() {
+    let mut bench = begun(1, 600_000);
+    let on = copies(&bench, 0, CopyState::InSync);
+    write(&mut bench, 2, &on[..2]);
+    let fetches = serve(&mut bench, &ALL, 2, |_, _| OrderProgress::Moved(1));
+    assert_eq!(of_kind(&fetches, OrderKind::Fetch).len(), 1);
+    let rotten = |node: &u64| Checked {
+        item: item(0),
+        node: NodeId(*node),
+        version: 2,
+        found: None,
+    };
+    bench.on_copies(CopiesCommand::Verify(on[..2].iter().map(rotten).collect()));
+    serve(&mut bench, &ALL, 3, |_, order| match order.kind {
+        OrderKind::Fetch => OrderProgress::Moved(1),
+        OrderKind::Drop | OrderKind::Verify => OrderProgress::Missing,
+    });
+    write(&mut bench, 3, &on[..2]);
+    serve(&mut bench, &ALL, 10, well);
+    assert_eq!(bench.lacking(), 0);
 }

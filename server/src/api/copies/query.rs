@@ -267,6 +267,7 @@ fn summaries(
             name: holder_at(state, service, holder.node()).name,
             free_bytes: report.and_then(|report| report.free),
             total_bytes: report.and_then(|report| report.total),
+            folder: holder.folder(),
             load_permille: report.map_or(0, |report| report.load),
             ..holder.into()
         }

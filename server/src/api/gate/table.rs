@@ -22,7 +22,7 @@ pub(super) fn rule(path: &str) -> Option<Rule> {
         }
         ("tenure.v1.Admin", "Execute")
         | ("tenure.v1.Session", "Attend")
-        | ("tenure.v1.Copies", "Place" | "Report" | "Remove")
+        | ("tenure.v1.Copies", "Place" | "Report" | "Remove" | "Admit")
         | ("tenure.v1.Access", "Standing" | "Renew" | "Confirm") => Rule::Identity,
         ("tenure.v1.Discovery", "Resolve" | "GetInstance" | "List" | "Watch")
         | ("tenure.v1.Calls", "Exchange")
@@ -39,7 +39,7 @@ pub(super) fn rule(path: &str) -> Option<Rule> {
             "tenure.v1.Admin",
             "Switchover" | "Failover" | "TransferLeader" | "Checkpoint" | "Digest",
         )
-        | ("tenure.v1.Copies", "Verify" | "Rebalance" | "EmptyHolder")
+        | ("tenure.v1.Copies", "Verify" | "Rebalance" | "EmptyHolder" | "Accept")
         | ("tenure.v1.Access", "Who") => Rule::Needs(Ask::Operate),
         ("tenure.v1.Admin", "AddServer" | "RemoveServer" | "Backup")
         | ("tenure.v1.Access", "Invite" | "Revoke" | "SetRights" | "RotateAuthority") => {
