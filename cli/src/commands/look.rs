@@ -96,10 +96,10 @@ pub enum WhatIfCommand {
 /// The assumed event on a node.
 #[derive(Debug, Subcommand)]
 pub enum NodeEvent {
-    /// Assume that the node is lost now: show which node would take over each primary, and how soon
+    /// Assume that the node is lost now: show who would take over each primary, and what peers and copies are left
     #[command(after_help = "\
 This command changes nothing. Exit code 0 when another node would take over every primary, 1 when a service
-would stop taking writes.
+would stop taking writes, would have too few peers, or could not read an item.
 
 Example:
   tenure what-if node lost db-1")]
@@ -115,14 +115,28 @@ Example:
 pub(super) async fn what_if(command: WhatIfCommand, context: &Context) -> Result<Exit, Failure> {
     let WhatIfCommand::Node(NodeEvent::Lost { of, verbose }) = command;
     let all = context.ops().await?.what_if_lost(&of.node).await?;
-    context.out.show(&all, || match all.is_empty() {
+    let (primaries, others) = all.split_at(all.partition_point(|it| it.spread.is_none()));
+    let moves = match primaries.is_empty() {
         true => format!(
             "{} is not primary of any service: no primary would move",
             of.node
         ),
-        false => forecasts(context.out, &all, verbose),
+        false => forecasts(context.out, primaries, verbose),
+    };
+    let left = others.iter().filter_map(|it| {
+        Some(format!(
+            "{} without {}: {}",
+            it.service,
+            of.node,
+            it.spread.as_ref()?
+        ))
+    });
+    context.out.show(&all, || {
+        Vec::from_iter([moves].into_iter().chain(left.map(|it| escape(&it)))).join("\n\n")
     })?;
-    Ok(Exit::ok_if(all.iter().all(|it| it.hold.is_none())))
+    let serves =
+        |it: &ForecastView| it.hold.is_none() && it.spread.as_ref().is_none_or(|it| it.serves());
+    Ok(Exit::ok_if(all.iter().all(serves)))
 }
 
 fn forecasts(out: Out, all: &[ForecastView], verbose: bool) -> String {

@@ -28,6 +28,8 @@ pub struct CopiesView {
     #[serde(flatten)]
     pub summary: Summary,
     pub holders: Vec<HolderSummary>,
+    /// What holders say about themselves, by node: why one fails, or that it has data that the ledger lacks.
+    pub notes: std::collections::BTreeMap<String, String>,
     pub repair: Option<RepairStatus>,
     pub rebalance: Option<RebalanceStatus>,
     pub verify: Option<VerifyStatus>,
@@ -165,7 +167,21 @@ impl Ops {
             .is_some_and(|items| *items > 0);
         let lost = now.holders.iter().any(|it| it.lost);
         let differ = now.verify.as_ref().is_some_and(|it| it.differ > 0);
+        let state = self
+            .state(super::OF_SERVICES, std::slice::from_ref(&service))
+            .await?;
+        let noted = state
+            .instances(&service)
+            .filter(|it| !it.report.note.as_str().is_empty());
         Ok(CopiesView {
+            notes: noted
+                .map(|it| {
+                    (
+                        super::node_name(&state, it.node),
+                        it.report.note.to_string(),
+                    )
+                })
+                .collect(),
             service,
             status: severity(
                 unreadable,
@@ -206,7 +222,7 @@ impl Ops {
             .iter()
             .filter(|name| found.items.iter().all(|it| it.name != **name));
         let missing: Vec<String> = missing.map(ToString::to_string).collect();
-        let written = || found.items.iter().filter(|it| it.version > 0);
+        let written = || found.items.iter().filter(|it| it.checksum.is_some());
         let readable = |copy: &CopyOf| {
             matches!(copy.state, CopyState::InSync | CopyState::Leaving) && !copy.lost
         };

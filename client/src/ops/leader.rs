@@ -43,6 +43,8 @@ pub struct ExplanationView {
     pub decision: Option<Worded<Activity>>,
     pub hold: Option<HoldView>,
     pub facts: Vec<Worded<Fact>>,
+    /// Only a service without a primary has this. It has nothing of the above.
+    pub spread: Option<super::SpreadView>,
 }
 
 impl ExplanationView {
@@ -54,6 +56,7 @@ impl ExplanationView {
             decision: explained.decision.clone().ok().map(Worded::new),
             hold: explained.decision.err().map(Into::into),
             facts: explained.facts.into_iter().map(Worded::new).collect(),
+            spread: None,
         }
     }
 
@@ -62,6 +65,7 @@ impl ExplanationView {
     pub fn sentence(&self) -> String {
         let held = self.hold.as_ref().map(|it| wording::held(&it.hold.reason));
         held.or(self.decision.as_ref().map(ToString::to_string))
+            .or(self.spread.as_ref().map(ToString::to_string))
             .unwrap_or_default()
     }
 }
@@ -78,9 +82,24 @@ pub struct ForecastView {
     pub outage_least_ms: Option<u64>,
     pub outage_most_ms: Option<u64>,
     pub facts: Vec<Worded<Fact>>,
+    /// Only a service without a primary has this. It has nothing of the above.
+    pub spread: Option<super::SpreadView>,
 }
 
 impl ForecastView {
+    pub(super) fn of_spread((service, spread): (ServiceName, super::SpreadView)) -> Self {
+        Self {
+            service,
+            takes_over: None,
+            takes_over_id: None,
+            hold: None,
+            outage_least_ms: None,
+            outage_most_ms: None,
+            facts: Vec::new(),
+            spread: Some(spread),
+        }
+    }
+
     /// The forecast, with the name of the new primary's node from the state.
     #[must_use]
     pub fn new(state: &State, forecast: Forecast) -> Self {
@@ -93,6 +112,7 @@ impl ForecastView {
             outage_least_ms: forecast.outage_ms.map(|(least, _)| least),
             outage_most_ms: forecast.outage_ms.map(|(_, most)| most),
             facts: forecast.facts.into_iter().map(Worded::new).collect(),
+            spread: None,
         }
     }
 }

@@ -19,6 +19,7 @@ mod copies;
 mod failure;
 mod leader;
 mod records;
+mod spread;
 mod status;
 mod stopping;
 pub mod topology;
@@ -29,6 +30,7 @@ pub use copies::{CopiesView, CopyView, DryRunView, ItemView, ItemsView, Location
 pub use failure::{Failure, FailureKind};
 pub use leader::*;
 pub use records::*;
+pub use spread::{ItemsAtRisk, SpreadView};
 pub use status::{DigestView, FindingView, Judged, ServerView, StatusView};
 pub use stopping::StopView;
 
@@ -201,20 +203,25 @@ impl Ops {
         let admin = self.client.admin();
         let ((_, explained), findings) =
             tokio::try_join!(admin.explain(service), admin.findings(service))?;
-        Ok(Judged::new(
-            ExplanationView::new(service, explained),
-            findings,
-        ))
+        let mut view = ExplanationView::new(service, explained);
+        if let Some((_, spread)) = self.spreads(Some(service), None).await?.pop() {
+            (view.hold, view.spread) = (None, Some(spread));
+        }
+        Ok(Judged::new(view, findings))
     }
 
-    /// What the leader would decide for each primary on a node, if that node were lost now.
+    /// What the leader would decide for each primary on a node, if that node were lost now. The node's services without a
+    /// primary follow, each with what would be left of it.
     pub async fn what_if_lost(&self, node: &NodeRef) -> Result<Vec<ForecastView>, Error> {
         let state = self.state(&[RecordKind::Node], &[]).await?;
-        let node = find_node(&state, node)?.id.into();
-        let (_, forecasts) = self.client.admin().what_if_lost(&node).await?;
-        Ok(forecasts
+        let node = find_node(&state, node)?.id;
+        let (_, forecasts) = self.client.admin().what_if_lost(&node.into()).await?;
+        let forecasts = forecasts
             .into_iter()
-            .map(|it| ForecastView::new(&state, it))
+            .map(|it| ForecastView::new(&state, it));
+        let spreads = self.spreads(None, Some(node)).await?.into_iter();
+        Ok(forecasts
+            .chain(spreads.map(ForecastView::of_spread))
             .collect())
     }
 

@@ -54,8 +54,8 @@ impl Ops {
                 .services_on(id)
                 .filter_map(|it| state.services().get(it));
             obstacles.extend(services.filter_map(|it| of_service(&status, &state, it, id)));
-            for forecast in self.what_if_lost(node).await? {
-                if forecast.takes_over.is_none() {
+            for forecast in self.client.admin().what_if_lost(&id.into()).await?.1 {
+                if forecast.decision.is_err() {
                     let service = forecast.service;
                     obstacles.push(format!(
                         "{service} would get no new primary; `tenure what-if node lost {node}` says why"
@@ -100,6 +100,29 @@ fn of_server(status: &StatusView, server: ServerId) -> Result<Option<String>, Er
     }))
 }
 
+/// The nodes whose instances of a service are heard, are healthy and have their role.
+pub(super) fn serving(
+    status: &StatusView,
+    state: &State,
+    name: &tenure_core::ServiceName,
+) -> Vec<NodeId> {
+    let serves = |it: &&std::sync::Arc<Instance>| {
+        let own = state
+            .nodes()
+            .get(&it.node)
+            .map(|it| Subject::from(&it.name));
+        let is_unheard = |it: &super::FindingView| {
+            matches!(it.what.reason, Problem::Unheard(_))
+                && Some(&it.subject.reason) == own.as_ref()
+        };
+        let has_role = state.assignment(name).map_or(state.takes_load(it.node), |now| {
+            now.in_sync.contains(&it.node) && matches!(it.report.role, Some((Role::Primary | Role::Replica, epoch)) if epoch == now.epoch)
+        });
+        has_role && state.health(it).serves() && !status.findings.iter().any(is_unheard)
+    };
+    Vec::from_iter(state.instances(name).filter(serves).map(|it| it.node))
+}
+
 fn of_service(
     status: &StatusView,
     state: &State,
@@ -123,21 +146,7 @@ fn of_service(
     if let Some(it) = findings().find(is_open) {
         return Some(format!("{name} {}", it.what));
     }
-    let serves = |it: &&std::sync::Arc<Instance>| {
-        let own = state
-            .nodes()
-            .get(&it.node)
-            .map(|it| Subject::from(&it.name));
-        let is_unheard = |it: &super::FindingView| {
-            matches!(it.what.reason, Problem::Unheard(_))
-                && Some(&it.subject.reason) == own.as_ref()
-        };
-        let has_role = state.assignment(name).map_or(state.takes_load(it.node), |now| {
-            now.in_sync.contains(&it.node) && matches!(it.report.role, Some((Role::Primary | Role::Replica, epoch)) if epoch == now.epoch)
-        });
-        has_role && state.health(it).serves() && !status.findings.iter().any(is_unheard)
-    };
-    let serving = Vec::from_iter(state.instances(name).filter(serves).map(|it| it.node));
+    let serving = serving(status, state, name);
     // The leader's count is newer than the reports in the log.
     let seen = findings().find_map(|it| {
         let Problem::TooFewReplicas { have, .. } = it.what.reason else {

@@ -55,6 +55,12 @@ fn text(out: Out, status: &CopiesView) -> String {
         lines.push(format!("  {items} with {copies} fresh"));
     }
     lines.extend(status.repair.iter().flat_map(repair));
+    lines.extend(
+        status
+            .notes
+            .iter()
+            .map(|(node, note)| format!("{node}: {note}")),
+    );
     lines.extend(status.rebalance.map(rebalance));
     lines.extend(status.verify.as_ref().map(verification));
     format!("{}\n\n{}", lines.join("\n"), holders(out, &status.holders))
