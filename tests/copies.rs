@@ -1,13 +1,17 @@
-//! The example store on a real cluster, under load. Nodes are lost, return, drain, join and are
+//! The holders of files and repositories on a real cluster, under load. Nodes are lost, return, drain, join and are
 //! removed, and a leader dies during each event. Afterwards every item must have three fresh copies
 //! of its last acknowledged write.
 
+#![allow(clippy::print_stdout, reason = "the trial prints its figures")]
+
+mod faults;
+mod files;
+mod git;
 mod operators;
-mod site;
 mod traffic;
 mod verdict;
 
-use site::Site;
+use testkit::site::holders::{FILES, Site, Wanted};
 use traffic::Traffic;
 
 const ITEMS: &str = "TENURE_COPIES_ITEMS";
@@ -15,8 +19,6 @@ const ITEMS_IN_GATE: usize = 50;
 
 /// The number of reads and writes to wait for after each event.
 const MORE: u64 = 20;
-
-const FIVE: [&str; 5] = ["a", "a", "b", "b", "c"];
 
 /// How many items there are.
 fn items() -> usize {
@@ -27,9 +29,17 @@ fn items() -> usize {
     number.unwrap_or_else(|| panic!("{ITEMS} = {text:?} is no number of items"))
 }
 
-async fn set_up(zones: &[&str]) -> (Site, Traffic) {
-    let site = Site::start(zones).await;
-    let traffic = Traffic::start(site.endpoints(), items()).await;
+async fn start(wanted: Wanted) -> Site {
+    Site::start(
+        &testkit::cluster::binary::tenure().expect("it is built"),
+        wanted,
+    )
+    .await
+}
+
+async fn set_up(wanted: Wanted) -> (Site, Traffic) {
+    let site = start(wanted).await;
+    let traffic = Traffic::start(site.ports(FILES), items()).await;
     traffic.goes_on(MORE).await;
     (site, traffic)
 }
@@ -37,7 +47,7 @@ async fn set_up(zones: &[&str]) -> (Site, Traffic) {
 /// Stops the traffic, waits for all repairs, and checks every copy.
 async fn judge(site: Site, traffic: Traffic) {
     let acknowledged = traffic.stop().await;
-    site.whole().await;
+    site.whole(FILES).await;
     verdict::all_is_there(&site, &acknowledged).await;
     site.stop().await;
 }
@@ -45,11 +55,11 @@ async fn judge(site: Site, traffic: Traffic) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_node_that_is_lost_for_good_is_replaced() {
-    let (mut site, traffic) = set_up(&FIVE).await;
-    site.kill_store(4);
-    traffic.speak_with(site.endpoints());
+    let (mut site, traffic) = set_up(Wanted::FIVE).await;
+    site.stores[4].process.kill().expect("it ran");
+    traffic.speak_with(site.ports(FILES));
     site.lose_leader().await;
-    site.whole().await;
+    site.whole(FILES).await;
     traffic.goes_on(MORE).await;
     judge(site, traffic).await;
 }
@@ -57,14 +67,14 @@ async fn a_node_that_is_lost_for_good_is_replaced() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_node_that_returns_with_old_data_catches_up() {
-    let (mut site, traffic) = set_up(&FIVE).await;
-    site.kill_store(0);
-    traffic.speak_with(site.endpoints());
+    let (mut site, traffic) = set_up(Wanted::FIVE).await;
+    site.stores[0].process.kill().expect("it ran");
+    traffic.speak_with(site.ports(FILES));
     traffic.goes_on(MORE).await;
-    site.start_store(0);
+    site.stores[0].process.start().expect("it starts");
     site.lose_leader().await;
     site.joined(5).await;
-    traffic.speak_with(site.endpoints());
+    traffic.speak_with(site.ports(FILES));
     traffic.goes_on(MORE).await;
     judge(site, traffic).await;
 }
@@ -72,10 +82,10 @@ async fn a_node_that_returns_with_old_data_catches_up() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "nightly"]
 async fn a_zone_that_is_lost_fails_no_read() {
-    let (mut site, traffic) = set_up(&FIVE).await;
-    site.kill_store(2);
-    site.kill_store(3);
-    traffic.speak_with(site.endpoints());
+    let (mut site, traffic) = set_up(Wanted::FIVE).await;
+    site.stores[2].process.kill().expect("it ran");
+    site.stores[3].process.kill().expect("it ran");
+    traffic.speak_with(site.ports(FILES));
     site.lose_leader().await;
     traffic.goes_on(MORE).await;
     judge(site, traffic).await;
@@ -84,13 +94,13 @@ async fn a_zone_that_is_lost_fails_no_read() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_node_that_returns_without_its_data_is_given_all_of_it_again() {
-    let (mut site, traffic) = set_up(&FIVE).await;
-    site.kill_store(1);
-    site.wipe_store(1);
-    traffic.speak_with(site.endpoints());
-    site.start_store(1);
+    let (mut site, traffic) = set_up(Wanted::FIVE).await;
+    site.stores[1].process.kill().expect("it ran");
+    site.stores[1].new_disk();
+    traffic.speak_with(site.ports(FILES));
+    site.stores[1].process.start().expect("it starts");
     site.joined(5).await;
-    traffic.speak_with(site.endpoints());
+    traffic.speak_with(site.ports(FILES));
     traffic.goes_on(MORE).await;
     judge(site, traffic).await;
 }

@@ -94,6 +94,9 @@ impl Startup {
             tasks.spawn(checks::serve(listener, Protocol::Line, context.clone()));
         }
         let client = self.client()?;
+        for driver in self.drivers.values_mut() {
+            driver.attach(&client, &self.config.node);
+        }
         let _proxies = Proxies::start(&self.config, &context.proxies, &client)?;
         tasks.spawn(client.access().keep_login());
         let questions = questions(&self.config, &client).await?;

@@ -42,7 +42,12 @@ pub struct AgentArgs {
 }
 
 /// The stores that this program can manage.
-pub const STORES: [tenure_agent::driver::Kind; 2] = [tenure_mysql::KIND, tenure_redis::KIND];
+pub const STORES: [tenure_agent::driver::Kind; 4] = [
+    tenure_mysql::KIND,
+    tenure_redis::KIND,
+    tenure_copies::FILES,
+    tenure_copies::GIT,
+];
 
 pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, Failure> {
     args.daemon.take_up(json);

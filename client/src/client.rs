@@ -93,7 +93,8 @@ impl Client {
     }
 
     /// A client of the same cluster whose connections belong to the present runtime.
-    pub(crate) fn with_own_connections(&self) -> Result<Self, Error> {
+    #[doc(hidden)]
+    pub fn with_own_connections(&self) -> Result<Self, Error> {
         let servers = self.shared.servers.all();
         Self::new(
             servers.iter().map(|it| it.api().to_owned()),

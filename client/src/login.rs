@@ -110,7 +110,10 @@ impl Login {
         self.credentials().to_servers().open(server).await
     }
 
-    pub(crate) fn credentials(&self) -> &Credentials {
+    /// The key and the authorities, for Tenure's own ports.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn credentials(&self) -> &Credentials {
         &self.0.credentials
     }
 

@@ -5,8 +5,8 @@ use std::process::Output;
 use serde_json::Value;
 use tenure_core::copies::ItemName;
 
-use super::site::Site;
-use super::{FIVE, MORE, judge, set_up};
+use super::{MORE, judge, set_up};
+use testkit::site::holders::{FILES, Site, Wanted};
 
 fn told(output: &Output) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -19,7 +19,7 @@ fn json(output: &Output) -> Value {
 
 /// Runs a command, and checks its exit code.
 async fn tenure(site: &Site, args: &[&str], code: i32) -> Output {
-    let output = site.tenure(args).await;
+    let output = site.begin(args).await.expect("nothing panics");
     let ended = output.status.code();
     assert_eq!(
         ended,
@@ -33,7 +33,7 @@ async fn tenure(site: &Site, args: &[&str], code: i32) -> Output {
 
 /// How many items each node has copies of, by name.
 async fn held(site: &Site) -> Vec<(String, u64)> {
-    let status = site.whole().await;
+    let status = site.whole(FILES).await;
     let held = status.holders.into_iter().map(|it| (it.name, it.items));
     held.collect()
 }
@@ -41,7 +41,7 @@ async fn held(site: &Site) -> Vec<(String, u64)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_drained_node_holds_nothing_and_a_removed_one_is_gone() {
-    let (mut site, traffic) = set_up(&FIVE).await;
+    let (mut site, traffic) = set_up(Wanted::FIVE).await;
     let drain = site.begin(&["node", "drain", "store-1", "--json"]);
     site.lose_leader().await;
     let drain = drain.await.expect("nothing panics");
@@ -58,8 +58,8 @@ async fn a_drained_node_holds_nothing_and_a_removed_one_is_gone() {
     let left = held(&site).await;
     assert_eq!(left.len(), 4, "{left:?}");
     assert!(left.iter().all(|(name, _)| name != "store-2"), "{left:?}");
-    site.store_ends(1).await;
-    traffic.speak_with(site.endpoints());
+    site.stores[1].process.kill().expect("it ran");
+    traffic.speak_with(site.ports(FILES));
     traffic.goes_on(MORE).await;
     judge(site, traffic).await;
 }
@@ -67,7 +67,7 @@ async fn a_drained_node_holds_nothing_and_a_removed_one_is_gone() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_drain_that_leaves_too_few_nodes_is_refused_with_the_items() {
-    let (site, traffic) = set_up(&["a", "b", "c"]).await;
+    let (site, traffic) = set_up(Wanted::THREE).await;
     let refused = tenure(&site, &["node", "drain", "store-3"], 1).await;
     let sentence = told(&refused);
     assert!(sentence.contains("box-0/item"), "{sentence}");
@@ -84,10 +84,10 @@ async fn a_drain_that_leaves_too_few_nodes_is_refused_with_the_items() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_node_that_joins_is_given_its_share() {
-    let (mut site, traffic) = set_up(&FIVE).await;
-    site.add_store("c");
+    let (mut site, traffic) = set_up(Wanted::FIVE).await;
+    site.add_store("c").await;
     site.joined(6).await;
-    traffic.speak_with(site.endpoints());
+    traffic.speak_with(site.ports(FILES));
     let dry = tenure(&site, &["copies", "rebalance", "--dry-run", "--json"], 0).await;
     let moves = json(&dry)["moves"].as_u64().expect("a number");
     assert!(moves > 0, "{}", told(&dry));
@@ -111,7 +111,7 @@ async fn a_node_that_joins_is_given_its_share() {
 
 /// Starts, suspends, resumes and ends a rebalance, while a pause prevents all moves.
 async fn begin_wait_and_end(site: &Site) {
-    tenure(site, &["pause", "blobs", "--reason", "a look at it"], 0).await;
+    tenure(site, &["pause", FILES, "--reason", "a look at it"], 0).await;
     let step = async |flag: &[&str]| {
         let args = [&["copies", "rebalance", "--no-wait", "--json"], flag].concat();
         json(&tenure(site, &args, 0).await)["rebalance"].clone()
@@ -120,21 +120,21 @@ async fn begin_wait_and_end(site: &Site) {
     assert_eq!(step(&["--pause"]).await["paused"], true);
     assert_eq!(step(&["--resume"]).await["paused"], false);
     assert_eq!(step(&["--cancel"]).await, Value::Null);
-    tenure(site, &["resume", "blobs"], 0).await;
+    tenure(site, &["resume", FILES], 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_corrupt_copy_is_found_and_replaced() {
-    let (site, traffic) = set_up(&["a", "b", "c"]).await;
+    let (site, traffic) = set_up(Wanted::THREE).await;
     let acknowledged = traffic.stop().await;
-    site.whole().await;
+    site.whole(FILES).await;
     tenure(&site, &["copies", "verify"], 0).await;
     let item = ItemName::new("box-1/item").expect("a name");
-    site.damage(0, item.as_str());
+    assert_eq!(site.stores[0].rot(FILES, item.as_str()), 1);
     let found = tenure(&site, &["copies", "verify", "--json"], 1).await;
     assert_eq!(json(&found)["differ"], 1, "{}", told(&found));
-    site.whole().await;
+    site.whole(FILES).await;
     tenure(&site, &["copies", "verify"], 0).await;
     let shown = tenure(&site, &["copies", "list", item.as_str(), "--json"], 0).await;
     assert_eq!(json(&shown)["items"][0]["counted"], 3, "{}", told(&shown));

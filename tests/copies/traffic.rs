@@ -2,12 +2,12 @@
 //! data.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use tenure_blobstore::remote::{self, RemoteError};
-use tenure_core::Endpoint;
+use testkit::site::holders::http;
 use tokio::task::JoinSet;
 
 /// How long a user retries across nodes before that counts as an error. Longer than a node's own
@@ -30,7 +30,7 @@ struct Written {
 #[derive(Debug, Default)]
 struct Ground {
     items: Mutex<BTreeMap<String, Written>>,
-    nodes: Mutex<Vec<Endpoint>>,
+    nodes: Mutex<Vec<SocketAddr>>,
     wrong: Mutex<Vec<String>>,
     ended: AtomicBool,
     reads: AtomicU64,
@@ -80,11 +80,11 @@ impl Ground {
     }
 
     /// Picks a different node each time.
-    fn node(&self) -> Endpoint {
+    fn node(&self) -> SocketAddr {
         let nodes = lock(&self.nodes);
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let at = usize::try_from(turn).unwrap_or(0) % nodes.len();
-        nodes[at].clone()
+        nodes[at]
     }
 
     async fn write(&self, item: &str) {
@@ -96,12 +96,12 @@ impl Ground {
         };
         let began = Instant::now();
         loop {
-            match remote::put_item(&self.node(), item, data(item, number).into()).await {
-                Ok(_) => break,
-                Err(why) if began.elapsed() > TRIES_FOR => {
-                    return self.complain(format!("{item} cannot be written: {why}"));
+            match http(self.node(), "PUT", item, &data(item, number)).await {
+                Ok((200, _)) => break,
+                why if began.elapsed() > TRIES_FOR => {
+                    return self.complain(format!("{item} cannot be written: {why:?}"));
                 }
-                Err(_) => tokio::time::sleep(PAUSE).await,
+                _ => tokio::time::sleep(PAUSE).await,
             }
         }
         self.writes.fetch_add(1, Ordering::Relaxed);
@@ -114,12 +114,12 @@ impl Ground {
         let least = lock(&self.items).get(item).copied().unwrap_or_default();
         let began = Instant::now();
         let found = loop {
-            match remote::get_item(&self.node(), item).await {
-                Ok((_, found)) => break Ok(found),
+            match http(self.node(), "GET", item, b"").await {
+                Ok((200, found)) => break Ok(found),
                 // A running node finds a copy by itself. Retry elsewhere only if the node was
                 // killed.
-                Err(why @ (RemoteError::Absent { .. } | RemoteError::Refused { .. })) => {
-                    break Err(why);
+                Ok((status, why)) => {
+                    break Err(format!("{status} {}", String::from_utf8_lossy(&why)));
                 }
                 Err(why) if began.elapsed() > TRIES_FOR => break Err(why),
                 Err(_) => tokio::time::sleep(PAUSE).await,
@@ -134,7 +134,6 @@ impl Ground {
                 least.acknowledged
             )),
             Ok(None) => self.complain(format!("{item}: these data were never written")),
-            Err(RemoteError::Absent { .. }) if least.acknowledged == 0 => {}
             Err(why) => self.complain(format!("{item} cannot be read: {why}")),
         }
     }
@@ -142,7 +141,7 @@ impl Ground {
 
 impl Traffic {
     /// Writes `items` items once, then starts continuous writers and readers.
-    pub async fn start(nodes: Vec<Endpoint>, items: usize) -> Self {
+    pub async fn start(nodes: Vec<SocketAddr>, items: usize) -> Self {
         let ground = Arc::new(Ground::default());
         *lock(&ground.nodes) = nodes;
         let names: Vec<String> = (0..items).map(|at| format!("box-{at}/item")).collect();
@@ -189,7 +188,7 @@ impl Traffic {
     }
 
     /// Sends the users to these running nodes from now on.
-    pub fn speak_with(&self, nodes: Vec<Endpoint>) {
+    pub fn speak_with(&self, nodes: Vec<SocketAddr>) {
         *lock(&self.ground.nodes) = nodes;
     }
 

@@ -1,63 +1,78 @@
-//! The final check: every item has its fresh copies, each with the last acknowledged write.
+//! The oracle. It reads the disks of the copies that count as fresh, and shares no code with the holders.
 
-use std::collections::BTreeSet;
+use std::path::PathBuf;
 
-use futures::StreamExt as _;
-use futures::stream;
-use tenure_blobstore::files::Sum;
-use tenure_blobstore::remote;
 use tenure_client::Consistency;
-use tenure_client::copies::ItemCopies;
 use tenure_core::copies::{CopyState, ItemName};
+use testkit::site::holders::{FILES, Site};
 
-use super::site::Site;
 use super::traffic::is_write;
 
-/// Items that are read back at a time.
-const AT_A_TIME: usize = 8;
-const PAGE: usize = 1_000;
-const WANTED: usize = 3;
-
-/// Checks every copy of every item.
-pub async fn all_is_there(site: &Site, acknowledged: &[(String, u64)]) {
-    for part in acknowledged.chunks(PAGE) {
-        let names: Vec<ItemName> = part
+/// The ledger's version of an item, and each fresh copy: its node's place in the site, and its folder.
+pub async fn fresh(site: &Site, service: &str, item: &str) -> (u64, Vec<(usize, Option<PathBuf>)>) {
+    let (copies, names) = (site.copies(service), [ItemName::new(item).expect("a name")]);
+    let found = site
+        .wait("the ledger answers", async || {
+            copies
+                .items(&names, Consistency::Linearizable)
+                .await
+                .map_err(|why| why.to_string())
+        })
+        .await;
+    let known = found
+        .items
+        .first()
+        .unwrap_or_else(|| panic!("the ledger lacks {item}"));
+    let counts = known
+        .copies
+        .iter()
+        .filter(|it| matches!(it.state, CopyState::InSync | CopyState::Leaving) && !it.lost);
+    let place = |node| {
+        let name = found.holders[&node].name.as_ref().expect("it has a name");
+        let at = site
+            .stores
             .iter()
-            .map(|(item, _)| ItemName::new(item).expect("a name"))
-            .collect();
-        let found = site.copies.items(&names, Consistency::Linearizable).await;
-        let found = found.expect("the cluster locates the items");
-        assert_eq!(found.items.len(), part.len(), "items that are not known");
-        let looks = found
-            .items
-            .iter()
-            .zip(part)
-            .map(async |(item, (name, number))| {
-                assert_eq!(item.name.as_str(), name);
-                let holders = &found.holders;
-                let endpoint = |node| holders.get(&node).and_then(|at| at.endpoint.clone());
-                let copies = fresh(item);
-                assert_eq!(copies.len(), WANTED, "{name}: {item:?}");
-                let sum = item.checksum.as_ref().map(Sum::try_from);
-                let sum = sum.expect("it has one").expect("of this store");
-                for node in copies {
-                    let at = endpoint(node).expect("it has an instance");
-                    let within = std::time::Duration::from_secs(10);
-                    let data = remote::fetch(&at, name, item.version, Some(sum), within).await;
-                    let data = data.unwrap_or_else(|why| panic!("{name} on node {node}: {why}"));
-                    assert!(
-                        is_write(name, *number, &data),
-                        "{name} on node {node} is not write {number}"
-                    );
-                }
-            });
-        let mut looks = stream::iter(looks).buffer_unordered(AT_A_TIME);
-        while looks.next().await.is_some() {}
-    }
+            .position(|it| it.name == name.as_str())
+            .expect("a node of the site");
+        (at, site.stores[at].folder_of(service, item))
+    };
+    (known.version, counts.map(|it| place(it.node)).collect())
 }
 
-fn fresh(item: &ItemCopies) -> BTreeSet<tenure_core::NodeId> {
-    let fresh = item.copies.iter();
-    let fresh = fresh.filter(|copy| copy.state == CopyState::InSync && !copy.lost);
-    fresh.map(|copy| copy.node).collect()
+/// What the fresh copies of a file have under the ledger's version.
+pub async fn contents(site: &Site, item: &str) -> Vec<(usize, Option<Vec<u8>>)> {
+    let (version, copies) = fresh(site, FILES, item).await;
+    let read = |folder: PathBuf| {
+        let mut files = Vec::from_iter(
+            std::fs::read_dir(folder)
+                .ok()?
+                .flatten()
+                .map(|it| it.path()),
+        );
+        // The current version has no suffix.
+        files.sort_by_key(|it| it.extension().is_some());
+        let is_it = |it: &&PathBuf| {
+            it.file_name()
+                .is_some_and(|it| it.to_string_lossy().starts_with(&format!("{version}-")))
+        };
+        std::fs::read(files.iter().find(is_it)?).ok()
+    };
+    copies
+        .into_iter()
+        .map(|(at, folder)| (at, folder.and_then(read)))
+        .collect()
+}
+
+/// Checks that each file has three fresh copies of its last acknowledged write.
+pub async fn all_is_there(site: &Site, acknowledged: &[(String, u64)]) {
+    for (item, number) in acknowledged {
+        let copies = contents(site, item).await;
+        assert_eq!(copies.len(), 3, "{item}");
+        for (at, data) in copies {
+            assert!(
+                data.is_some_and(|it| is_write(item, *number, &it)),
+                "{item} on node {at} is not write {number}"
+            );
+        }
+    }
 }

@@ -249,12 +249,18 @@ impl Stores {
     }
 }
 
-/// Lose, drain, remove and join nodes of the example store under load.
+/// Lose, drain, remove and join holders under load. The test `faults` also cuts, rots and restores them.
 #[derive(Debug, Args)]
 pub struct Copies {
     /// Items in the store; the gate has 50.
     #[arg(long, default_value_t = 3_000)]
     items: u32,
+    /// Faults in the test `faults`; the gate has one of each kind.
+    #[arg(long, default_value_t = 300)]
+    steps: u32,
+    /// Repeat the faults that printed this seed.
+    #[arg(long)]
+    seed: Option<u64>,
     /// Run only the tests whose names begin with this, such as `operators` or `a_zone`.
     #[arg(value_name = "TEST")]
     only: Option<String>,
@@ -272,7 +278,10 @@ impl Copies {
 
     fn command(&self) -> Cargo {
         let only = self.only.as_deref().unwrap_or_default();
-        tests_named(&format!("copies::{only}")).env("TENURE_COPIES_ITEMS", self.items.to_string())
+        tests_named(&format!("copies::{only}"))
+            .env("TENURE_COPIES_ITEMS", self.items.to_string())
+            .env("TENURE_HOLDERS_STEPS", self.steps.to_string())
+            .env("TENURE_HOLDERS_SEED", seed(self.seed))
     }
 }
 

@@ -47,6 +47,8 @@ const PROGRAMS: &[Program] = &[
     ("promtool",       "prometheus",     "promtool",     &[Tests]),
     ("pip3",           "python3-pip",    "python3",      &[Tests]),
     ("curl",           "curl",           "curl",         &[Tests]),
+    ("git",            "git",            "git",          &[Tests]),
+    ("sshd",           "openssh-server", "sshd",         &[Tests]),
     ("jq",             "jq",             "jq",           &[Tests]),
     ("npm",            "npm",            "node",         &[Tests]),
     ("chromium",       "chromium",       "chromium",     &[Tests]),

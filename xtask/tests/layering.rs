@@ -20,6 +20,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("agent", &["core", "proto", "client", GARBLE, PORTS]),
     ("stores/redis", &["core", "proto", "agent", GARBLE, PORTS]),
     ("stores/mysql", &["core", "proto", "agent"]),
+    ("stores/copies", &["core", "proto", "client", "agent"]),
     // The demo uses what users have. The client does not export the types of the core.
     ("demo", &["core", "client"]),
     (
@@ -30,6 +31,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "agent",
             "stores/redis",
             "stores/mysql",
+            "stores/copies",
             "client",
             "web",
             "demo",
@@ -43,8 +45,6 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     (PORTS, &[]),
     ("benches", EVERYTHING),
     ("xtask", &[]),
-    // Users copy this example, so the client library must be enough.
-    ("examples/blobstore", &["client"]),
 ];
 
 /// Garbled bytes for the tests of decoders.
@@ -62,6 +62,7 @@ const EVERYTHING: &[&str] = &[
     "agent",
     "stores/redis",
     "stores/mysql",
+    "stores/copies",
     "web",
     "demo",
     "cli",
@@ -72,24 +73,13 @@ const EVERYTHING: &[&str] = &[
     PORTS,
     "benches",
     "xtask",
-    "examples/blobstore",
 ];
 
 /// A third-party crate, and the only folders whose manifests may name it.
 const OWNED: &[(&str, &[&str])] = &[
     ("openraft", &["storage", "server", "tests"]),
     ("sled", &["storage"]),
-    (
-        "clap",
-        &[
-            "cli",
-            "demo",
-            "benches",
-            "xtask",
-            "tests/system",
-            "examples/blobstore",
-        ],
-    ),
+    ("clap", &["cli", "demo", "benches", "xtask", "tests/system"]),
     // The agent derives the passwords of stores, and reads the dates of their certificates.
     // The server hashes the passwords of its Sentinel port.
     ("aws-lc-rs", &["proto", "agent", "stores/mysql", "server"]),

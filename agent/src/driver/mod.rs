@@ -50,6 +50,9 @@ pub trait Driver: Send {
     /// [`DriverError`]. A retry is always safe. [`DriverError::retry_helps`] says whether it can help.
     fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>>;
 
+    /// Gives the driver the agent's client and the name of its node. The agent calls this once, before it joins.
+    fn attach(&mut self, _client: &tenure_client::Client, _node: &tenure_core::NodeName) {}
+
     /// Says whether the node is in maintenance. There a driver keeps the fence, and repairs nothing else.
     fn set_maintenance(&mut self, _in_maintenance: bool) {}
 
@@ -106,6 +109,11 @@ pub trait CopyDriver: Send + Sync {
     /// # Errors
     /// [`DriverError`]. A retry is safe.
     fn capacity(&self) -> DriverFuture<'_, Result<Capacity, DriverError>>;
+
+    /// The items whose copies have seemed bad since the last call. The leader has them verified.
+    fn take_doubts(&self) -> Vec<tenure_core::copies::ItemName> {
+        Vec::new()
+    }
 }
 
 /// The space that an instance has for copies, and its load.

@@ -267,7 +267,7 @@ fn consequences(recovery: &Recovery, is_secure: bool) -> Vec<String> {
         .filter(|it| state.is_ledger_in_doubt(it))
     {
         all.push(format!(
-            "{service} serves no item until you accept its old ledger: `tenure resume {service}`"
+            "{service} serves no item until its ledger has the later writes: `tenure copies rebuild --service {service}`"
         ));
     }
     if state.access().authorities.is_empty() {

@@ -1,5 +1,6 @@
 //! `copies`: the items that a service keeps on several nodes, and the repair of items that lack copies.
 
+mod data;
 mod status;
 
 use super::Context;
@@ -11,13 +12,15 @@ use crate::{
 use clap::{Args, Subcommand};
 use tenure_client::{
     copies::{Obstacles, RebalanceAction, VerifyStatus},
-    ops::{ItemView, Selection},
+    ops::{FailureKind, ItemView, Selection},
 };
-use tenure_core::{ServiceName, Zone, copies::ItemName, wording::join};
+use tenure_core::{ServiceName, Severity, Zone, copies::ItemName, wording::join};
 
 /// The commands of `copies`.
 #[derive(Debug, Subcommand)]
 pub enum CopiesCommand {
+    #[command(flatten)]
+    Data(data::DataCommand),
     /// Show how many items lack copies, how much each node holds, and the progress of the repair
     #[command(after_help = "\
 Exit code 0 when every item has its fresh copies, 1 when some lack copies or a node is lost, 2 when an item
@@ -58,7 +61,8 @@ Example:
     /// Compare the copies on the nodes with their recorded checksums
     #[command(after_help = "\
 Each node reads its copies. Tenure marks a copy that differs or is missing as stale, and replaces it. The command
-waits for at most --deadline. Exit code 1 when copies differ, or when the comparison still runs then.
+waits for at most --deadline. Exit code 1 when copies differ or were not read, or when the comparison still runs
+then. Exit code 2 when an item has no fresh copy to compare.
 
 Example:
   tenure copies verify --deadline 1h
@@ -152,6 +156,7 @@ pub struct RebalanceArgs {
 
 pub(super) async fn run(command: CopiesCommand, context: &Context) -> Result<Exit, Failure> {
     match command {
+        CopiesCommand::Data(command) => data::run(command, context).await,
         CopiesCommand::Status { service, wait } => status::run(service, wait, context).await,
         CopiesCommand::List(args) => list(args, context).await,
         CopiesCommand::Locate { item, of, zone } => {
@@ -230,6 +235,24 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, Failure> {
         copies.cancel_verify().await?;
         return context.say("no comparison is running");
     }
+    let (service, which) = (
+        copies.service().clone(),
+        Selection::Named(args.items.clone()),
+    );
+    // Only fresh copies are compared. So an item without any would pass.
+    let before = match args.items.is_empty() {
+        true => ops.copies(service.clone()).await?.status,
+        false => {
+            let found = ops.items(Some(service.clone()), which).await?;
+            if let Some(name) = found.missing.first() {
+                return Err(Failure::new(
+                    FailureKind::NotFound,
+                    format!("there is no item {name}"),
+                ));
+            }
+            found.status
+        }
+    };
     copies.verify(&args.items).await?;
     let mut bar = Bar::new(context.out.json || args.no_wait);
     let now = loop {
@@ -248,15 +271,23 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, Failure> {
         }
     };
     drop(bar);
-    let differing = now
-        .differing
-        .iter()
-        .map(|it| format!("  {} on node {}: {}", it.item, it.node, it.why));
+    let holders = ops.copies(service).await?.holders;
+    let differing = now.differing.iter().map(|it| {
+        let name = holders.iter().find(|holder| holder.node == it.node);
+        let name = name.map_or_else(|| format!("id:{}", it.node), |it| it.name.clone());
+        format!("  {} on {name}: {}", it.item, it.why)
+    });
     context.out.show(&now, || {
         lines([verification(&now)].into_iter().chain(differing))
     })?;
+    if before == Severity::Critical {
+        remark(
+            "an item has no fresh copy to compare; `tenure copies list --under-replicated` shows it",
+        );
+        return Ok(Exit::Critical);
+    }
     Ok(Exit::ok_if(
-        now.differ == 0 && (!now.running || args.no_wait),
+        now.differ + now.unread == 0 && (!now.running || args.no_wait),
     ))
 }
 

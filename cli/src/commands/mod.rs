@@ -103,7 +103,7 @@ enum Command {
     /// Services: list, add, start, set a policy, acknowledge a failover
     #[command(subcommand)]
     Service(service::ServiceCommand),
-    /// Items that a service keeps on several nodes: list, verify, rebalance
+    /// Files and repositories with copies on several nodes: put, get, list, verify
     #[command(subcommand)]
     Copies(copies::CopiesCommand),
     /// The whole cluster: its settings, and topology files

@@ -34,9 +34,8 @@ impl Admin {
         if consistency == Consistency::Linearizable {
             plan.route = Route::Leader;
         }
-        let consistency = consistency.to_wire();
         let request = v1::StatusRequest {
-            consistency,
+            consistency: consistency.to_wire(),
             service: String::new(),
         };
         let in_turn = call::ask(&self.shared, &plan, request.clone());

@@ -27,18 +27,6 @@ pub fn tenure() -> Result<PathBuf, ClusterError> {
         .map_err(ClusterError::Program)
 }
 
-/// The program `blobstore` of the profile that this test was built with, as for [`tenure`].
-///
-/// # Errors
-/// When the build fails. The message has the compiler's output.
-pub fn blobstore() -> Result<PathBuf, ClusterError> {
-    static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    BUILT
-        .get_or_init(|| build("blobstore", "--bin=blobstore"))
-        .clone()
-        .map_err(ClusterError::Program)
-}
-
 /// An example of the client library, as for [`tenure`]. Cargo is asked at each call.
 ///
 /// # Errors

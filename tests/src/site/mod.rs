@@ -2,6 +2,7 @@
 
 pub mod config;
 pub mod example;
+pub mod holders;
 pub mod in_process;
 pub mod launcher;
 pub mod operator;

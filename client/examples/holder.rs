@@ -1,0 +1,54 @@
+//! The orders of a holder of your own: `holder NODE HOST:PORT`, for the service `notes` of the kind `copies`.
+//!
+//! Its data are in memory, so each start is a new folder. `fetch` stands for your service's own transfer.
+
+use std::collections::BTreeMap;
+use std::time::UNIX_EPOCH;
+use tenure_client::copies::{CopyOrder, OrderKind, StoredCopy};
+use tenure_client::{Client, Endpoint, Holder, HolderOptions};
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let mut words = std::env::args().skip(1);
+    let (node, endpoint) = words
+        .next()
+        .zip(words.next())
+        .ok_or("usage: holder NODE HOST:PORT")?;
+    let options = HolderOptions::new(node.parse()?, "notes".parse()?, Endpoint::new(&endpoint)?);
+    let options = options.with_folder(UNIX_EPOCH.elapsed()?.as_micros().try_into()?);
+    let mut holder = Holder::join(&Client::from_env().await?, options).await?;
+    let mut copies = BTreeMap::<_, StoredCopy>::new();
+    loop {
+        let order = holder.next().await?;
+        let what = order.what();
+        // A writer may have stored a later version meanwhile. No order deletes or replaces that.
+        if copies
+            .get(&what.item)
+            .is_none_or(|it| it.version <= what.version)
+        {
+            match what.kind {
+                OrderKind::Drop => drop(copies.remove(&what.item)),
+                OrderKind::Verify => {}
+                OrderKind::Fetch => match fetch(what).await {
+                    Ok(copy) => drop(copies.insert(what.item.clone(), copy)),
+                    Err(why) => {
+                        order.failed(why);
+                        continue;
+                    }
+                },
+            }
+        }
+        match copies.get(&what.item) {
+            Some(copy) => order.stored(*copy),
+            None => order.missing(),
+        }
+    }
+}
+
+/// Gets the version from `order.from`, checks it against `order.checksum`, and stores it durably.
+async fn fetch(order: &CopyOrder) -> Result<StoredCopy, String> {
+    Err(format!(
+        "this example cannot transfer {}: put your protocol here",
+        order.item
+    ))
+}

@@ -1,0 +1,100 @@
+//! Why a read or a write failed.
+
+use hyper::StatusCode;
+use std::{io, path::Path};
+
+/// A failure, with a sentence for people.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct Error {
+    /// What a program can do about it.
+    pub cause: Cause,
+    text: String,
+}
+
+/// The kinds of failure. If holders give several, the caller hears of the first in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// Another write came first. Nothing changed; a retry may help.
+    Raced,
+    /// The request or its data are wrong. Nothing changed; a retry cannot help.
+    Invalid,
+    /// The caller lacks the right. Nothing changed.
+    Denied,
+    /// The item is not as the caller's condition says. Nothing changed.
+    Unexpected,
+    /// Too few holders have room. Nothing changed.
+    Full,
+    /// Servers or holders do not answer. A write may have taken effect; a retry is safe.
+    Unavailable,
+    /// A copy differs from its checksum.
+    Damaged,
+    /// There is no such item.
+    Absent,
+}
+
+const STATUSES: [(Cause, StatusCode); 8] = [
+    (Cause::Raced, StatusCode::CONFLICT),
+    (Cause::Invalid, StatusCode::BAD_REQUEST),
+    (Cause::Denied, StatusCode::FORBIDDEN),
+    (Cause::Unexpected, StatusCode::PRECONDITION_FAILED),
+    (Cause::Full, StatusCode::INSUFFICIENT_STORAGE),
+    (Cause::Unavailable, StatusCode::SERVICE_UNAVAILABLE),
+    (Cause::Damaged, StatusCode::INTERNAL_SERVER_ERROR),
+    (Cause::Absent, StatusCode::NOT_FOUND),
+];
+
+impl Cause {
+    pub(crate) fn of(self, text: impl ToString) -> Error {
+        let text = text.to_string();
+        Error { cause: self, text }
+    }
+
+    pub(crate) fn status(self) -> StatusCode {
+        let found = STATUSES.iter().find(|it| it.0 == self);
+        found.map_or(StatusCode::SERVICE_UNAVAILABLE, |it| it.1)
+    }
+
+    pub(crate) fn from_status(status: StatusCode) -> Self {
+        let found = STATUSES.iter().find(|it| it.1 == status);
+        found.map_or(Self::Unavailable, |it| it.0)
+    }
+}
+
+impl From<io::Error> for Error {
+    fn from(why: io::Error) -> Self {
+        use io::ErrorKind::{QuotaExceeded, StorageFull};
+        match matches!(why.kind(), StorageFull | QuotaExceeded) {
+            true => Cause::Full.of(format!("{why}: free some space, or add a holder")),
+            false => Cause::Unavailable.of(why),
+        }
+    }
+}
+
+impl From<serde_json::Error> for Error {
+    fn from(why: serde_json::Error) -> Self {
+        Cause::Invalid.of(format!("a message cannot be read: {why}"))
+    }
+}
+
+impl From<tenure_client::Error> for Error {
+    fn from(why: tenure_client::Error) -> Self {
+        use tenure_client::ops::{Failure, FailureKind};
+        match Failure::from(why.clone()).kind {
+            FailureKind::Denied => Cause::Denied.of(why),
+            FailureKind::Invalid | FailureKind::NotFound => Cause::Invalid.of(why),
+            FailureKind::Rejected
+            | FailureKind::Refused
+            | FailureKind::Held
+            | FailureKind::Unreachable
+            | FailureKind::Deadline
+            | FailureKind::OutcomeUnknown
+            | FailureKind::Local => Cause::Unavailable.of(why),
+        }
+    }
+}
+
+/// Names the path in the error of an operation on it.
+pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> Error {
+    move |why| io::Error::new(why.kind(), format!("{}: {why}", path.display())).into()
+}

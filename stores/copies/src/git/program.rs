@@ -1,0 +1,465 @@
+//! The calls of `git`, and the files of a bare repository. Every function here blocks.
+
+use super::refs::{BRANCHES, Refs, is_id};
+use crate::{
+    Cause, Error,
+    error::at,
+    item::OWN,
+    shelf::{make_folder, names, sync, write_durably},
+    stream::CHUNK,
+};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::BTreeSet,
+    fs,
+    io::{self, BufRead, BufReader, Cursor, Read, Write},
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+    thread,
+};
+
+/// Each push adds a pack. With more than this many, the small ones are merged.
+const PACKS_MAX: usize = 24;
+const PACKS: &str = "objects/pack";
+
+/// How `git upload-pack` talks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Mode {
+    /// The first request over HTTP.
+    Advertise,
+    /// A later request over HTTP.
+    Request,
+    /// A whole conversation over SSH.
+    Session,
+}
+
+/// A call that no setting of this machine changes.
+fn git(repository: &Path, words: &[&str]) -> Command {
+    // With a bare name and a changed environment, the standard library would fork the whole agent for each call.
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let found = std::env::split_paths(&path)
+        .map(|it| it.join("git"))
+        .find(|it| it.is_file());
+    let mut command = Command::new(found.unwrap_or_else(|| "git".into()));
+    command.env_clear().env("PATH", path);
+    command.env("GIT_DIR", repository).envs([
+        ("GIT_CONFIG_NOSYSTEM", "1"),
+        ("GIT_NO_REPLACE_OBJECTS", "1"),
+    ]);
+    command
+        .args(["-c", "core.fsync=all", "-c", "safe.directory=*"])
+        .args(words);
+    command
+}
+
+/// Runs `git`. If it ends with an error, the result has the cause `failure` and git's own words. Lines for which
+/// `is_remark` holds are no errors.
+fn run_with(
+    mut command: Command,
+    mut input: impl BufRead + Send + 'static,
+    output: &mut dyn Write,
+    failure: Cause,
+    is_remark: fn(&str) -> bool,
+) -> Result<(), Error> {
+    let spawned = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn();
+    let mut child =
+        spawned.map_err(|why| Cause::Unavailable.of(format!("git cannot be started: {why}")))?;
+    let (Some(mut stdin), Some(stdout), Some(stderr)) =
+        (child.stdin.take(), child.stdout.take(), child.stderr.take())
+    else {
+        return Err(Cause::Unavailable.of("git has no pipes"));
+    };
+    // Nobody waits for this thread: a caller may keep its end open after git has ended.
+    thread::Builder::new().spawn(move || forward(&mut input, &mut stdin))?;
+    let errors = thread::Builder::new().spawn(move || {
+        let lines = BufReader::new(stderr).split(b'\n').map_while(Result::ok);
+        let lines = lines.map(|it| String::from_utf8_lossy(&it).into_owned());
+        lines.fold((String::new(), false), |(mut said, remarked), line| {
+            if !is_remark(&line) && said.len() < 500 {
+                said.extend(line.chars().take(500).chain([' ']));
+            }
+            (said, remarked || is_remark(&line))
+        })
+    })?;
+    let copied = forward(&mut BufReader::with_capacity(CHUNK / 8, stdout), output);
+    if copied.is_err() {
+        child.kill()?;
+    }
+    let status = child.wait()?;
+    copied?;
+    let (said, remarked) = errors.join().unwrap_or_default();
+    match status.code() {
+        Some(0) => Ok(()),
+        Some(1..128) if said.is_empty() && remarked => Ok(()),
+        Some(_) if said.contains("No space left") || said.contains("quota exceeded") => {
+            Err(io::Error::from(io::ErrorKind::StorageFull).into())
+        }
+        Some(_) => Err(failure.of(format!("git: {}", said.trim_end()))),
+        None => Err(Cause::Unavailable.of(format!("git has ended with {status}"))),
+    }
+}
+
+/// Unlike [`io::copy`], this never holds bytes back while it waits for more.
+pub(crate) fn forward(from: &mut dyn BufRead, to: &mut dyn Write) -> io::Result<()> {
+    while let chunk @ [_, ..] = from.fill_buf()? {
+        to.write_all(chunk)?;
+        let count = chunk.len();
+        from.consume(count);
+    }
+    Ok(())
+}
+
+fn run(command: Command, input: String, failure: Cause) -> Result<Vec<u8>, Error> {
+    let mut output = Vec::new();
+    run_with(command, Cursor::new(input), &mut output, failure, |_| false).map(|()| output)
+}
+
+/// Fails unless a `git` with durable writes is installed.
+pub(crate) fn check_version() -> Result<(), Error> {
+    let said = run(
+        git(Path::new("."), &["version"]),
+        String::new(),
+        Cause::Unavailable,
+    )?;
+    let said = String::from_utf8_lossy(&said);
+    let numbers = said
+        .split([' ', '.'])
+        .filter_map(|it| it.trim().parse::<u32>().ok());
+    match numbers.take(2).ge([2, 36]) {
+        true => Ok(()),
+        false => {
+            Err(Cause::Unavailable.of(format!("{} is too old: install 2.36 or later", said.trim())))
+        }
+    }
+}
+
+const SKELETON: [(&str, &str); 2] = [
+    (
+        "config",
+        "[core]\n\trepositoryformatversion = 0\n\tbare = true\n",
+    ),
+    ("HEAD", "ref: refs/heads/main\n"),
+];
+
+/// Makes an empty bare repository, durably.
+pub(crate) fn create(repository: &Path) -> Result<(), Error> {
+    make_folder(&repository.join(PACKS))?;
+    SKELETON
+        .iter()
+        .try_for_each(|(name, text)| write_durably(&repository.join(name), text.as_bytes()))?;
+    make_folder(&repository.join("refs"))
+}
+
+/// Makes the folder of a write a repository that sees the objects of `base`. What it receives stays apart from those.
+pub(crate) fn prepare(work: &Path, base: Option<&Path>) -> Result<(), Error> {
+    let mut folders = [PACKS, "objects/info", "refs"].iter();
+    folders.try_for_each(|it| fs::create_dir_all(work.join(it)))?;
+    SKELETON
+        .iter()
+        .try_for_each(|(name, text)| fs::write(work.join(name), text))?;
+    let line = base.map(|it| format!("{}/objects\n", it.display()));
+    Ok(fs::write(
+        work.join("objects/info/alternates"),
+        line.unwrap_or_default(),
+    )?)
+}
+
+/// Stores a pack durably. Git computes the id of each object, so it notices every damage.
+pub(crate) fn index_pack(
+    work: &Path,
+    mut pack: impl BufRead + Send + 'static,
+) -> Result<(), Error> {
+    let mut head = Vec::new();
+    pack.by_ref().take(12).read_to_end(&mut head)?;
+    // A push that only deletes has no pack. One that only moves refs has a pack without objects.
+    if head.is_empty() || head == b"PACK\0\0\0\x02\0\0\0\0" {
+        return Ok(io::copy(&mut pack.take(32), &mut io::sink()).map(drop)?);
+    }
+    let command = git(
+        work,
+        &[
+            "-c",
+            "pack.writeReverseIndex=false",
+            "index-pack",
+            "--stdin",
+            "--fix-thin",
+        ],
+    );
+    let stored = run_with(
+        command,
+        Cursor::new(head).chain(pack),
+        &mut io::sink(),
+        Cause::Invalid,
+        |_| false,
+    );
+    stored.map_err(|why| why.cause.of(format!("the pack cannot be stored: {why}")))
+}
+
+/// Checks that the repository has all that the new refs lead to, and that each branch is a commit.
+pub(crate) fn check(work: &Path, before: Option<&Refs>, after: &Refs) -> Result<(), Error> {
+    let is_new =
+        |(name, id): &(&String, &String)| before.and_then(|it| it.all.get(*name)) != Some(*id);
+    let new = Vec::from_iter(after.all.iter().filter(is_new));
+    if new.is_empty() {
+        return Ok(());
+    }
+    let tips: String = new.iter().map(|(_, id)| format!("{id}\n")).collect();
+    let kinds = run(
+        git(work, &["cat-file", "--batch-check=%(objecttype)"]),
+        tips.clone(),
+        Cause::Invalid,
+    )?;
+    for ((name, id), kind) in new.iter().zip(String::from_utf8_lossy(&kinds).lines()) {
+        if name.starts_with(BRANCHES) && kind != "commit" {
+            return Err(Cause::Invalid.of(format!(
+                "{name}: {id} is not a commit of the push or the repository"
+            )));
+        }
+    }
+    let known = BTreeSet::from_iter(before.iter().flat_map(|it| it.all.values()));
+    let walk = known.iter().fold(tips, |all, id| all + "^" + id + "\n");
+    let walked = run(
+        git(work, &["rev-list", "--objects", "--stdin", "--quiet"]),
+        walk,
+        Cause::Invalid,
+    );
+    let lacking = |why: Error| {
+        why.cause
+            .of(format!("objects are missing, as in a shallow clone: {why}"))
+    };
+    walked.map(drop).map_err(lacking)
+}
+
+/// Adds the packs of a write to a repository, durably.
+pub(crate) fn link_packs(work: &Path, repository: &Path) -> Result<(), Error> {
+    let (from, to) = (work.join(PACKS), repository.join(PACKS));
+    let mut all = names(&from)?;
+    // Git uses a pack once it sees the index. So the index comes last.
+    all.sort_by_key(|it| it.ends_with(".idx"));
+    for name in all.iter().filter(|it| it.starts_with("pack-")) {
+        match fs::hard_link(from.join(name), to.join(name)) {
+            Err(why) if why.kind() != io::ErrorKind::AlreadyExists => return Err(at(&to)(why)),
+            Ok(()) | Err(_) => {}
+        }
+    }
+    sync(&to)
+}
+
+/// Fails if a ref has a file of its own. Tenure writes none, and it would hide the packed one.
+pub(crate) fn check_loose_refs(repository: &Path) -> Result<(), Error> {
+    let mut folders = vec![repository.join("refs")];
+    while let Some(folder) = folders.pop() {
+        let damaged = |why: String| Cause::Damaged.of(format!("{}: {why}", folder.display()));
+        if !folder.is_dir() {
+            return Err(damaged(
+                "somebody has changed the refs past Tenure".to_owned(),
+            ));
+        }
+        folders.extend(
+            names(&folder)?
+                .iter()
+                .filter(|it| !it.ends_with(".lock"))
+                .map(|it| folder.join(it)),
+        );
+    }
+    Ok(())
+}
+
+/// Gives a repository these packed refs, in one step. They are derived from a durable file, so nothing is synced.
+pub(crate) fn set_refs(repository: &Path, refs: &Refs) -> Result<(), Error> {
+    let packed = format!("# pack-refs with: sorted \n{}", refs.lines());
+    for (name, text) in [
+        ("packed-refs", packed),
+        ("HEAD", format!("ref: {}\n", refs.head)),
+    ] {
+        let (path, new) = (repository.join(name), repository.join("tenure.new"));
+        if !fs::read(&path).is_ok_and(|it| it == text.as_bytes()) {
+            fs::write(&new, text)
+                .and_then(|()| fs::rename(&new, &path))
+                .map_err(at(&path))?;
+        }
+    }
+    Ok(())
+}
+
+/// The refs as git sees them.
+pub(crate) fn read_refs(repository: &Path) -> Result<Refs, Error> {
+    let head = run(
+        git(repository, &["symbolic-ref", "HEAD"]),
+        String::new(),
+        Cause::Invalid,
+    );
+    let head = head.unwrap_or_else(|_| format!("{BRANCHES}main\n").into_bytes());
+    let list = git(
+        repository,
+        &["for-each-ref", "--format=%(objectname) %(refname)"],
+    );
+    // Git leaves a broken ref out with a mere warning. `show-ref` fails on it.
+    let shown = run(
+        git(repository, &["show-ref"]),
+        String::new(),
+        Cause::Invalid,
+    );
+    let list = run(list, String::new(), Cause::Invalid)?;
+    if !list.is_empty() {
+        shown?;
+    }
+    Refs::parse(&[b"ref: ".to_vec(), head, list].concat())
+}
+
+pub(crate) fn pack_refs(repository: &Path) -> Result<(), Error> {
+    run(
+        git(repository, &["pack-refs", "--all"]),
+        String::new(),
+        Cause::Damaged,
+    )
+    .map(drop)
+}
+
+/// Reads every object. An old commit with an odd date or address is the same on all holders, so it is no damage.
+pub(crate) fn fsck(repository: &Path) -> Result<(), Error> {
+    let is_remark = |line: &str| {
+        ["error in ", "warning", "notice"]
+            .iter()
+            .any(|it| line.starts_with(it))
+    };
+    let (command, mut missing) = (
+        git(repository, &["fsck", "--no-dangling", "--no-progress"]),
+        Vec::new(),
+    );
+    let checked = run_with(
+        command,
+        io::empty(),
+        &mut missing,
+        Cause::Damaged,
+        is_remark,
+    );
+    match String::from_utf8_lossy(&missing).lines().next() {
+        Some(line) => Err(Cause::Damaged.of(format!("git fsck: {line}"))),
+        None => checked,
+    }
+}
+
+/// Writes a pack. `tips` has a line for each wanted object, and one with `^` for each that the receiver has.
+pub(crate) fn pack(repository: &Path, tips: &str, output: &mut dyn Write) -> Result<(), Error> {
+    let had: String = tips
+        .lines()
+        .filter_map(|it| it.strip_prefix('^'))
+        .filter(|it| is_id(it))
+        .flat_map(|it| [it, "\n"])
+        .collect();
+    let known = run(
+        git(repository, &["cat-file", "--batch-check=%(objectname)"]),
+        had,
+        Cause::Damaged,
+    )?;
+    let known = String::from_utf8_lossy(&known);
+    let known = known
+        .lines()
+        .filter(|it| is_id(it))
+        .flat_map(|it| ["^", it, "\n"]);
+    let walk: String = tips
+        .lines()
+        .filter(|it| is_id(it))
+        .flat_map(|it| [it, "\n"])
+        .chain(known)
+        .collect();
+    let command = git(
+        repository,
+        &[
+            "pack-objects",
+            "--revs",
+            "--stdout",
+            "--delta-base-offset",
+            "--quiet",
+        ],
+    );
+    run_with(command, Cursor::new(walk), output, Cause::Damaged, |_| {
+        false
+    })
+}
+
+pub(crate) fn upload_pack(
+    repository: &Path,
+    (mode, v2): (Mode, bool),
+    input: impl BufRead + Send + 'static,
+    output: &mut dyn Write,
+) -> Result<(), Error> {
+    // Over HTTP, another holder may have advertised a tip that a push has replaced since.
+    let settings = [
+        "-c",
+        "uploadpack.allowAnySHA1InWant=true",
+        "-c",
+        "uploadpack.allowFilter=true",
+    ];
+    let mut command = git(repository, &settings);
+    command.args(["upload-pack", "--strict"]).args(match mode {
+        Mode::Advertise => &["--stateless-rpc", "--advertise-refs"][..],
+        Mode::Request => &["--stateless-rpc"],
+        Mode::Session => &[],
+    });
+    command
+        .arg(repository)
+        .envs(v2.then_some(("GIT_PROTOCOL", "version=2")));
+    run_with(command, input, output, Cause::Unavailable, |_| false)
+}
+
+/// Merges small packs, if there are many. It deletes no object.
+pub(crate) fn repack(repository: &Path) -> Result<(), Error> {
+    if names(&repository.join(PACKS))?
+        .iter()
+        .filter(|it| it.ends_with(".pack"))
+        .count()
+        <= PACKS_MAX
+    {
+        return Ok(());
+    }
+    let command = git(
+        repository,
+        &[
+            "repack",
+            "-d",
+            "-n",
+            "-q",
+            "--geometric=2",
+            "--no-write-bitmap-index",
+        ],
+    );
+    run(command, String::new(), Cause::Unavailable).map(drop)
+}
+
+/// The bytes of all packs.
+pub(crate) fn size(repository: &Path) -> Result<u64, Error> {
+    let folder = repository.join(PACKS);
+    let all = names(&folder)?.into_iter();
+    Ok(all
+        .flat_map(|it| fs::metadata(folder.join(it)))
+        .map(|it| it.len())
+        .sum())
+}
+
+/// The repositories below a folder, bare or not. Each has its path from there, and its git folder. With `nested`,
+/// also those that lie inside another one.
+pub(crate) fn repositories(top: &Path, nested: bool) -> Result<Vec<(String, PathBuf)>, Error> {
+    let is_bare = |it: &Path| it.join("HEAD").is_file() && it.join("objects").is_dir();
+    let (mut found, mut left) = (Vec::new(), names(top)?);
+    while let Some(name) = left.pop() {
+        let path = top.join(&name);
+        let inner = path.join(".git");
+        let is_repository =
+            inner.exists() || is_bare(&path) || (name.ends_with(".git") && path.is_dir());
+        let is_folder = name != OWN && name != "lost+found" && path.is_dir() && !path.is_symlink();
+        if is_folder && (nested || !is_repository) {
+            let inside = names(&path)?.into_iter().filter(|it| it != ".git");
+            left.extend(inside.map(|it| format!("{name}/{it}")));
+        }
+        if is_repository {
+            found.push((name, if inner.exists() { inner } else { path }));
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,130 @@
+//! The refs of a repository, and what a push does to them.
+
+use crate::{Cause, Error};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The object id that stands for a missing ref.
+pub(crate) const ZERO: &str = "0000000000000000000000000000000000000000";
+pub(crate) const BRANCHES: &str = "refs/heads/";
+
+/// All refs. Their text is what the ledger's checksum covers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Refs {
+    /// The branch that a clone checks out. It need not exist.
+    pub(crate) head: String,
+    /// Object ids by the ref's name.
+    pub(crate) all: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Change {
+    pub(crate) name: String,
+    pub(crate) old: String,
+    pub(crate) new: String,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Push {
+    pub(crate) changes: Vec<Change>,
+    /// None keeps the head while its branch exists.
+    pub(crate) head: Option<String>,
+}
+
+impl Default for Refs {
+    fn default() -> Self {
+        let (head, all) = (format!("{BRANCHES}main"), BTreeMap::new());
+        Self { head, all }
+    }
+}
+
+impl Refs {
+    /// The content of `HEAD`, followed by the lines of `packed-refs`.
+    pub(crate) fn text(&self) -> Vec<u8> {
+        format!("ref: {}\n{}", self.head, self.lines()).into_bytes()
+    }
+
+    pub(crate) fn lines(&self) -> String {
+        self.all
+            .iter()
+            .map(|(name, id)| format!("{id} {name}\n"))
+            .collect()
+    }
+
+    pub(crate) fn parse(text: &[u8]) -> Result<Self, Error> {
+        let parse = || {
+            let mut lines = str::from_utf8(text).ok()?.split_terminator('\n');
+            let head = lines
+                .next()?
+                .strip_prefix("ref: ")
+                .filter(|it| is_name(it))?;
+            let one = |line: &str| {
+                let (id, name) = line
+                    .split_once(' ')
+                    .filter(|it| is_id(it.0) && is_name(it.1))?;
+                Some((name.to_owned(), id.to_owned()))
+            };
+            let (head, all) = (head.to_owned(), lines.map(one).collect::<Option<_>>()?);
+            Some(Self { head, all })
+        };
+        parse().ok_or_else(|| {
+            Cause::Invalid.of("a ref has a name that is not UTF-8, or an id that is not SHA-1")
+        })
+    }
+
+    /// The refs after a push. It applies as a whole or not at all. A change that has already happened is no conflict,
+    /// so a push may be repeated.
+    pub(crate) fn after(&self, push: &Push) -> Result<Self, Error> {
+        let mut after = self.clone();
+        for Change { name, old, new } in &push.changes {
+            if !(is_name(name) && is_id(new)) {
+                return Err(Cause::Invalid.of(format!("{name:?} is not a valid ref")));
+            }
+            let now = self.all.get(name).map_or(ZERO, String::as_str);
+            if now != old && now != new {
+                return Err(Cause::Invalid.of(format!("{name} has changed meanwhile: fetch first")));
+            }
+            match new == ZERO {
+                true => after.all.remove(name),
+                false => after.all.insert(name.clone(), new.clone()),
+            };
+        }
+        for name in after.all.keys() {
+            let mut folders = name.match_indices('/').map(|(at, _)| &name[..at]);
+            if let Some(other) = folders.find(|it| after.all.contains_key(*it)) {
+                return Err(Cause::Invalid.of(format!("{other} and {name} cannot both exist")));
+            }
+        }
+        let usual = [
+            self.head.clone(),
+            format!("{BRANCHES}main"),
+            format!("{BRANCHES}master"),
+        ];
+        let branches = after.all.keys().filter(|it| it.starts_with(BRANCHES));
+        let existing = usual
+            .iter()
+            .chain(branches)
+            .find(|it| after.all.contains_key(*it));
+        let asked = push.head.as_ref().filter(|it| is_name(it));
+        after.head = asked.or(existing).unwrap_or(&self.head).clone();
+        Ok(after)
+    }
+}
+
+pub(crate) fn is_id(text: &str) -> bool {
+    text.len() == ZERO.len()
+        && text
+            .bytes()
+            .all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+/// The rules of `git check-ref-format`. Each part must also fit a file name, or a clone could not store the ref.
+fn is_name(text: &str) -> bool {
+    let is_part =
+        |it: &str| (1..=250).contains(&it.len()) && !it.starts_with('.') && !it.ends_with(".lock");
+    text.starts_with("refs/")
+        && text.len() <= 1_000
+        && text.split('/').all(is_part)
+        && !text.contains(|it: char| it.is_ascii_control() || " ~^:?*[\\".contains(it))
+        && !(text.contains("..") || text.contains("@{") || text.ends_with('.'))
+}

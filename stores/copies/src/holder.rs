@@ -1,0 +1,745 @@
+//! The driver: it decides whether its folder may serve, carries out the leader's orders, and looks for unknown data.
+//!
+//! All its work runs on threads of its own, at a lower priority. So bulk data never delay the agent's fences.
+
+use crate::{
+    Cause, Error, Front, Kind, blocking, git,
+    item::Id,
+    link::{Ask, Held, MESSAGE_BYTES_MAX, Peer, Step, id_of},
+    lock, port, random,
+    shelf::{Marker, Shelf, Stage, WEEK, make_folder},
+    stream::{self, Reader},
+};
+use axum::body::Body;
+use futures::StreamExt;
+use serde::Deserialize;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::File,
+    net::SocketAddr,
+    path::PathBuf,
+    sync::{Arc, Mutex, OnceLock},
+    time::Duration,
+};
+use tenure_agent::driver::{
+    Capacity, ConfigError, CopyDriver, Driver, DriverError, DriverFuture, InstanceAt,
+    PresenceSender, PresenceWatch, settings,
+};
+use tenure_client::{Client, Consistency};
+use tenure_core::{
+    Attributes, CopyOrder, Era, Health, NodeName, Note, OrderKind, Presence, StoredCopy,
+    agent::{Action, ActionResult, Observation, Observed},
+    copies::{CopyState, ItemName},
+};
+use tokio::{
+    runtime::{Builder, Handle},
+    task::JoinSet,
+    time::{Instant, sleep, timeout},
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The pause between two looks while the folder does not serve.
+const LOOK_SOON: Duration = Duration::from_millis(100);
+/// A disk that takes longer for a look counts as failed.
+const DISK_WITHIN: Duration = Duration::from_secs(30);
+const SWEEP_EVERY: Duration = Duration::from_secs(600);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Settings {
+    folder: PathBuf,
+    /// Needed only if the instance's endpoint is not an address of this machine.
+    listen: Option<SocketAddr>,
+}
+
+/// Whether the folder may serve.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// No server has said whether the ledger knows this folder.
+    Unknown,
+    /// The folder tells the leader its id, and waits for the ledger to have it.
+    Claimed(u64),
+    /// The ledger knows the folder, and has lost nothing since.
+    Bound(u64),
+    /// The folder has data of another cluster, or of a time that the ledger has lost. It serves and deletes nothing.
+    Foreign,
+    Broken(Error),
+}
+
+impl Standing {
+    /// Judges the folder by its marker, and by the folder id and the era of the ledger.
+    fn judge(&self, marker: Option<Marker>, is_empty: bool, (known, era): (u64, Era)) -> Self {
+        match marker.filter(|it| it.era == era) {
+            Some(it) if it.id == known => Self::Bound(it.id),
+            Some(it) if is_empty || *self == Self::Claimed(it.id) => Self::Claimed(it.id),
+            Some(_) | None => Self::Foreign,
+        }
+    }
+}
+
+/// What the tasks of one holder share.
+pub(crate) struct Holder {
+    pub(crate) shelf: Shelf,
+    pub(crate) front: Front,
+    node: NodeName,
+    /// Also keeps a look and an operator's word from overtaking each other.
+    looking: tokio::sync::Mutex<()>,
+    standing: Mutex<Standing>,
+    pub(crate) doubts: Mutex<BTreeSet<ItemName>>,
+    /// The items on the disk that the ledger does not place here, and since when. A restart begins their week anew.
+    unknown: Mutex<BTreeMap<ItemName, Instant>>,
+    /// One repack at a time is enough.
+    pub(crate) repacking: Mutex<()>,
+    /// When the next [spot check](Self::spot_check) may begin.
+    next_check: Mutex<Instant>,
+}
+
+struct HolderDriver {
+    kind: Kind,
+    at: InstanceAt,
+    settings: Settings,
+    run: u64,
+    presence: PresenceSender,
+    running: Arc<Running>,
+    _stop: Option<DropGuard>,
+}
+
+/// The holder and its runtime, or why there is none.
+#[derive(Default)]
+struct Running(OnceLock<Result<(Arc<Holder>, Handle), Error>>);
+
+pub(crate) fn make(
+    kind: Kind,
+    at: InstanceAt,
+    table: toml::Table,
+) -> Result<Box<dyn Driver>, ConfigError> {
+    let settings: Settings = settings::typed(table)?;
+    if !settings.folder.is_absolute() {
+        return Err(ConfigError(format!(
+            "folder = {:?} is relative: give the whole path",
+            settings.folder
+        )));
+    }
+    Ok(Box::new(HolderDriver {
+        kind,
+        at,
+        settings,
+        run: random().map_err(|why| ConfigError(why.to_string()))?,
+        presence: PresenceSender::new(),
+        running: Arc::default(),
+        _stop: None,
+    }))
+}
+
+impl Driver for HolderDriver {
+    fn attach(&mut self, client: &Client, node: &NodeName) {
+        let (stop, running) = (CancellationToken::new(), self.running.clone());
+        self._stop = Some(stop.clone().drop_guard());
+        let (client, node, service) = (client.clone(), node.clone(), self.at.service.clone());
+        let shelf = Shelf::new(self.kind, self.settings.folder.clone());
+        let listen = self
+            .settings
+            .listen
+            .map_or(self.at.endpoint.to_string(), |it| it.to_string());
+        let live = move || {
+            // Linux applies this to the calling thread, and to the threads and programs that it starts.
+            #[cfg(target_os = "linux")]
+            let _same_priority = rustix::process::nice(5);
+            let runtime = Builder::new_multi_thread()
+                .enable_all()
+                .max_blocking_threads(2_048)
+                .build()?;
+            let ended = runtime.block_on(async {
+                let holder = Arc::new(Holder {
+                    shelf,
+                    front: Front::new(client.with_own_connections()?, service),
+                    node,
+                    looking: tokio::sync::Mutex::default(),
+                    standing: Mutex::new(Standing::Unknown),
+                    doubts: Mutex::default(),
+                    unknown: Mutex::default(),
+                    repacking: Mutex::default(),
+                    next_check: Mutex::new(Instant::now()),
+                });
+                running
+                    .0
+                    .get_or_init(|| Ok((holder.clone(), Handle::current())));
+                stop.run_until_cancelled(holder.live(&listen)).await;
+                Ok(())
+            });
+            runtime.shutdown_background();
+            ended
+        };
+        let running = self.running.clone();
+        let thread = std::thread::Builder::new().name("tenure-holder".to_owned());
+        if let Err(why) =
+            thread.spawn(move || live().map_err(|why: Error| drop(running.0.set(Err(why)))))
+        {
+            self.running.0.get_or_init(|| Err(why.into()));
+        }
+        self.presence.say(Presence::Running);
+    }
+
+    fn observe(&mut self) -> DriverFuture<'_, Observation> {
+        let (health, note) = match self.running.0.get() {
+            None => (Health::Starting, String::new()),
+            Some(Err(why)) => (Health::Failing, why.to_string()),
+            Some(Ok((holder, _))) => holder.health(),
+        };
+        let holds = [(Kind::ATTRIBUTE.to_owned(), self.kind.word().to_owned())];
+        Box::pin(std::future::ready(Observation {
+            presence: Presence::Running,
+            run: self.run,
+            health,
+            role: Observed::Peer,
+            note: Note::truncated(&note),
+            attributes: Attributes::new(holds.into()).unwrap_or_default(),
+            ..Observation::nothing()
+        }))
+    }
+
+    fn act(&mut self, _: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
+        let why = "has no primary: its service must be of the kind copies";
+        Box::pin(std::future::ready(Err(DriverError::Unsupported {
+            driver: "files or git",
+            why,
+        })))
+    }
+
+    fn copy_driver(&mut self) -> Option<Arc<dyn CopyDriver>> {
+        Some(self.running.clone())
+    }
+
+    fn presence(&mut self) -> PresenceWatch {
+        self.presence.watch()
+    }
+}
+
+impl Running {
+    /// Runs work on the holder's threads, until its end or until the future is dropped.
+    async fn run<T: Send + 'static, F>(
+        &self,
+        what: &str,
+        work: impl FnOnce(Arc<Holder>) -> F,
+    ) -> Result<T, DriverError>
+    where
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        let failed = |why: String| DriverError::Local {
+            what: what.to_owned(),
+            why,
+        };
+        let Some(Ok((holder, runtime))) = self.0.get() else {
+            return Err(failed("the holder has not started".to_owned()));
+        };
+        let mut task = JoinSet::new();
+        task.spawn_on(work(holder.clone()), runtime);
+        let done = task.join_next().await.and_then(Result::ok);
+        done.ok_or_else(|| failed("the holder has stopped".to_owned()))?
+            .map_err(|why| failed(why.to_string()))
+    }
+}
+
+impl CopyDriver for Running {
+    fn carry_out(
+        &self,
+        order: CopyOrder,
+    ) -> DriverFuture<'_, Result<Option<StoredCopy>, DriverError>> {
+        Box::pin(self.run("an order", |holder| async move {
+            let held = holder.carry_out(order).await?;
+            Ok(held.map(|it| StoredCopy {
+                version: it.id.version,
+                checksum: it.id.checksum(),
+                size: it.size,
+            }))
+        }))
+    }
+
+    fn capacity(&self) -> DriverFuture<'_, Result<Capacity, DriverError>> {
+        if self.0.get().is_none() {
+            return Box::pin(std::future::ready(Ok(Capacity::default())));
+        }
+        Box::pin(self.run("measuring the folder", |holder| {
+            blocking(move || {
+                let disk = rustix::fs::statvfs(&holder.shelf.folder).ok();
+                let bytes = disk.map(|it| {
+                    (
+                        it.f_bavail.saturating_mul(it.f_frsize),
+                        it.f_blocks.saturating_mul(it.f_frsize),
+                    )
+                });
+                let folder = match holder.standing() {
+                    Standing::Claimed(id) | Standing::Bound(id) => id,
+                    Standing::Unknown | Standing::Foreign | Standing::Broken(_) => 0,
+                };
+                Ok(Capacity {
+                    folder,
+                    bytes,
+                    load: 0,
+                })
+            })
+        }))
+    }
+
+    fn take_doubts(&self) -> Vec<ItemName> {
+        let holder = self.0.get().and_then(|it| it.as_ref().ok());
+        holder.map_or(Vec::new(), |it| {
+            std::mem::take(&mut *lock(&it.0.doubts))
+                .into_iter()
+                .collect()
+        })
+    }
+}
+
+impl Holder {
+    pub(crate) fn standing(&self) -> Standing {
+        lock(&self.standing).clone()
+    }
+
+    fn health(&self) -> (Health, String) {
+        let service = self.front.copies.service();
+        match self.standing() {
+            Standing::Unknown | Standing::Claimed(_) => (
+                Health::Starting,
+                format!("the ledger of {service} does not know its folder yet"),
+            ),
+            Standing::Broken(why) => (Health::Failing, why.to_string()),
+            Standing::Foreign => (
+                Health::Failing,
+                format!(
+                    "its folder has data that this ledger does not know: run `tenure copies rebuild --service {service}`, or give it an empty folder"
+                ),
+            ),
+            Standing::Bound(_) => {
+                let unknown = lock(&self.unknown);
+                let first = unknown.keys().next().map(|first| {
+                    format!("{} items on its disk are not in the ledger, and are deleted after a week; the first is {first}", unknown.len())
+                });
+                (Health::Healthy, first.unwrap_or_default())
+            }
+        }
+    }
+
+    /// Fails unless the folder belongs to the ledger. Reads also go on while no server has answered.
+    pub(crate) fn check(&self, reads: bool) -> Result<(), Error> {
+        match self.standing() {
+            Standing::Bound(_) => Ok(()),
+            Standing::Unknown if reads => Ok(()),
+            Standing::Unknown | Standing::Claimed(_) | Standing::Foreign | Standing::Broken(_) => {
+                Err(Cause::Unavailable.of(self.health().1))
+            }
+        }
+    }
+
+    /// Runs work on the shelf, on a thread that may block.
+    pub(crate) async fn on_shelf<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Shelf) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let this = self.clone();
+        blocking(move || work(&this.shelf)).await
+    }
+
+    fn turn(&self, to: Standing) {
+        if std::mem::replace(&mut *lock(&self.standing), to.clone()) != to
+            && self.health().0 == Health::Failing
+        {
+            tracing::warn!(folder = %self.shelf.folder.display(), why = self.health().1, "the holder does not serve");
+        }
+    }
+
+    async fn live(self: Arc<Self>, listen: &str) {
+        let (_sole_user, incoming) = loop {
+            match self.start(listen).await {
+                Ok(started) => break started,
+                Err(why) => self.turn(Standing::Broken(why)),
+            }
+            sleep(LOOK_EVERY).await;
+        };
+        self.turn(Standing::Unknown);
+        let looks = async {
+            loop {
+                self.look(false).await;
+                let is_near = matches!(self.standing(), Standing::Claimed(_));
+                sleep(if is_near { LOOK_SOON } else { LOOK_EVERY }).await;
+            }
+        };
+        let sweeps = async {
+            loop {
+                let swept = self.sweep().await;
+                sleep(if swept.is_ok() {
+                    SWEEP_EVERY
+                } else {
+                    LOOK_EVERY
+                })
+                .await;
+            }
+        };
+        tokio::join!(port::serve(self.clone(), incoming), looks, sweeps);
+    }
+
+    async fn start(
+        self: &Arc<Self>,
+        listen: &str,
+    ) -> Result<(File, tenure_proto::net::Incoming), Error> {
+        // Only the first start makes the folder.
+        let is_first =
+            !self.shelf.folder.is_dir() && self.ledger().await.is_some_and(|it| it.0 == 0);
+        let folder = self.on_shelf(move |shelf| {
+            (shelf.kind == Kind::Git)
+                .then(git::check_version)
+                .transpose()?;
+            is_first.then(|| make_folder(&shelf.folder)).transpose()?;
+            shelf.is_empty()?;
+            let folder = File::open(&shelf.folder)?;
+            let taken = |_| {
+                Cause::Invalid.of(format!(
+                    "another holder uses {}: give each its own folder",
+                    shelf.folder.display()
+                ))
+            };
+            folder.try_lock().map_err(taken)?;
+            shelf.tidy(true).map(|()| folder)
+        });
+        Ok((
+            folder.await?,
+            port::listen(listen, self.front.client.login()).await?,
+        ))
+    }
+
+    /// The folder id that the ledger has for this node, and its era. None without a leader.
+    async fn ledger(&self) -> Option<(u64, Era)> {
+        let status = timeout(
+            2 * LOOK_EVERY,
+            self.front.copies.status(Consistency::Linearizable),
+        )
+        .await;
+        status.ok().and_then(Result::ok).map(|it| {
+            let own = it.holders.iter().find(|it| it.name == self.node.as_str());
+            lock(&self.front.roster).own = own.map(|it| it.node);
+            (own.map_or(0, |it| it.folder), it.header.revision.era())
+        })
+    }
+
+    /// Reads the ledger and the folder, and judges them. `is_entered` is the operator's word that the ledger has the
+    /// folder's items.
+    pub(crate) async fn look(self: &Arc<Self>, is_entered: bool) {
+        let _alone = self.looking.lock().await;
+        let _stays = timeout(2 * LOOK_EVERY, self.front.refresh(Consistency::ANY_AGE)).await;
+        let ledger = self.ledger().await;
+        let before = self.standing();
+        let others = self.front.kind();
+        let judged = self.on_shelf(move |shelf| {
+            if let Some(others) = others.filter(|it| *it != shelf.kind) {
+                return Err(Cause::Invalid.of(format!(
+                    "the other holders store {}: change its driver",
+                    others.word()
+                )));
+            }
+            let (mut marker, is_empty) = (shelf.marker()?, shelf.is_empty()?);
+            if let Some((_, era)) = ledger
+                && (is_empty || is_entered)
+                && marker.is_none_or(|it| it.era != era)
+            {
+                marker = Some(shelf.mark(era)?);
+            }
+            marker.map(|_| shelf.probe()).transpose()?;
+            Ok(match (ledger, before) {
+                (Some(ledger), before) => before.judge(marker, is_empty || is_entered, ledger),
+                (None, Standing::Broken(_)) => Standing::Unknown,
+                (None, before) => before,
+            })
+        });
+        tokio::pin!(judged);
+        let judged = match timeout(DISK_WITHIN, &mut judged).await {
+            Ok(judged) => judged,
+            Err(_) => {
+                self.turn(Standing::Broken(
+                    Cause::Unavailable.of("its disk does not answer"),
+                ));
+                judged.await
+            }
+        };
+        self.turn(judged.unwrap_or_else(Standing::Broken));
+    }
+
+    /// Compares the names on the disk with the ledger. It reads no data.
+    ///
+    /// A fresh copy that the disk lacks is doubted: the leader cannot see that a disk was set back during a short restart.
+    /// An item that the ledger does not place here is noted, and deleted after a week.
+    async fn sweep(self: &Arc<Self>) -> Result<(), Error> {
+        self.check(false)?;
+        let all = self.on_shelf(|shelf| shelf.tidy(false).and_then(|()| shelf.items()));
+        let (mut unplaced, own, mut after) = (
+            BTreeSet::from_iter(all.await?),
+            lock(&self.front.roster).own,
+            None,
+        );
+        loop {
+            let page = self
+                .front
+                .copies
+                .list(after.as_ref(), 4_096, Consistency::Linearizable)
+                .await?;
+            after = page.items.last().map(|it| it.name.clone());
+            let mut fresh = Vec::new();
+            for item in page.items {
+                let Some(copy) = item.copies.iter().find(|it| Some(it.node) == own) else {
+                    continue;
+                };
+                unplaced.remove(&item.name);
+                let is_fresh = matches!(copy.state, CopyState::InSync | CopyState::Leaving);
+                fresh.extend(
+                    Id::of(item.version, item.checksum)
+                        .filter(|_| is_fresh)
+                        .map(|id| (item.name, id)),
+                );
+            }
+            let lacking = self.on_shelf(|shelf| {
+                let has = |name: &ItemName, id| {
+                    shelf.lock(name)?.all().map(|all| {
+                        all.iter()
+                            .any(|it| it.stage != Stage::Damaged && it.id.covers(id))
+                    })
+                };
+                Ok(fresh
+                    .into_iter()
+                    .find(|(name, id)| has(name, *id) != Ok(true)))
+            });
+            // One bad copy makes the leader verify all of this disk.
+            let lacking = lacking.await?;
+            lock(&self.doubts).extend(lacking.map(|it| it.0));
+            if !page.more {
+                break;
+            }
+        }
+        let (before, mut unknown) = (lock(&self.unknown).clone(), BTreeMap::new());
+        for name in unplaced {
+            let (since, item) = (
+                before.get(&name).copied().unwrap_or_else(Instant::now),
+                name.clone(),
+            );
+            let is_due = since.elapsed() >= WEEK && self.see_another_copy(&name).await.is_ok();
+            self.check(false)?;
+            let is_left = self.on_shelf(move |shelf| {
+                let item = shelf.lock(&item)?;
+                if is_due {
+                    tracing::warn!(item = %item.name, "data that the ledger has not known for a week are deleted");
+                    item.drop_up_to(u64::MAX)?;
+                }
+                Ok(!item.all()?.is_empty())
+            });
+            unknown.extend(is_left.await?.then_some((name, since)));
+        }
+        *lock(&self.unknown) = unknown;
+        Ok(())
+    }
+
+    async fn carry_out(self: Arc<Self>, order: CopyOrder) -> Result<Option<Held>, Error> {
+        self.check(false)?;
+        let (name, version) = (order.item.clone(), order.version);
+        if order.kind == OrderKind::Drop {
+            self.see_another_copy(&name).await?;
+            return self
+                .on_shelf(move |shelf| shelf.lock(&name)?.drop_up_to(version))
+                .await;
+        }
+        let id = match Id::of(version, order.checksum) {
+            // An order to verify has no checksum, and the commit of this version may not have come.
+            None => self
+                .front
+                .locate(&name)
+                .await?
+                .and_then(|it| it.id)
+                .filter(|it| it.version == version),
+            id => id,
+        };
+        if order.from.is_some() {
+            self.yield_to_ledger(&name).await?;
+        }
+        let sound = self
+            .on_shelf(move |shelf| shelf.verify(&name, version, id))
+            .await?;
+        match order.from.zip(id).filter(|_| sound.is_none()) {
+            None => Ok(sound),
+            Some((from, id)) => {
+                let source = Peer {
+                    node: from.node,
+                    name: from.endpoint.to_string(),
+                    endpoint: from.endpoint,
+                };
+                self.fetch(&order.item, id, &source).await.map(Some)
+            }
+        }
+    }
+
+    /// Promise 11: fails unless the item is removed, or another holder has just read a sound copy. The ledger may count
+    /// copies that are dead or rotten.
+    async fn see_another_copy(&self, name: &ItemName) -> Result<(), Error> {
+        let place = self.front.locate(name).await?;
+        let Some((id, peers)) = place.and_then(|it| Some((it.id?, it.fresh))) else {
+            return Ok(());
+        };
+        let (own, check) = (
+            lock(&self.front.roster).own,
+            Ask::Item(name.clone(), Step::Check(id)),
+        );
+        for peer in peers.iter().filter(|it| Some(it.node) != own) {
+            let checked = timeout(
+                stream::IDLE_MAX,
+                self.front.link.call::<()>(peer, &check, Body::empty()),
+            );
+            if matches!(checked.await, Ok(Ok(()))) {
+                return Ok(());
+            }
+        }
+        Err(Cause::Unavailable.of(format!("no other holder shows a sound copy, so {} keeps its own; `tenure copies accept` can take it", self.node)))
+    }
+
+    /// Sets a version aside that is above the ledger's. It is from another ledger, and would block every repair.
+    async fn yield_to_ledger(self: &Arc<Self>, name: &ItemName) -> Result<(), Error> {
+        let item = name.clone();
+        let Some(had) = self
+            .on_shelf(move |shelf| shelf.lock(&item)?.latest())
+            .await?
+        else {
+            return Ok(());
+        };
+        // The disk is read first. So a write in between cannot make it seem ahead.
+        let (known, item) = (
+            self.front.locate(name).await?.and_then(|it| it.id),
+            name.clone(),
+        );
+        match known.is_some_and(|it| it.version < had.id.version) {
+            true => {
+                self.on_shelf(move |shelf| shelf.lock(&item)?.set_aside())
+                    .await
+            }
+            false => Ok(()),
+        }
+    }
+
+    /// Verifies a repository that was just used, in at most a twentieth of the time. Git sends the bytes of a pack
+    /// unchecked, so only its client would notice rot. Without this, clones would fail until the schedule comes round.
+    pub(crate) fn spot_check(self: &Arc<Self>, name: ItemName) {
+        let this = self.clone();
+        tokio::task::spawn_blocking(move || {
+            let began = Instant::now();
+            if let Some(mut next) = this.next_check.try_lock().ok().filter(|it| **it <= began) {
+                if matches!(this.shelf.verify(&name, 0, None), Ok(None)) {
+                    lock(&this.doubts).insert(name);
+                }
+                *next = began + 20 * began.elapsed();
+            }
+        });
+    }
+
+    /// Brings a repository that is behind up to a write's base. Without this, a busy one might never be fresh again.
+    pub(crate) async fn catch_up(
+        self: &Arc<Self>,
+        name: &ItemName,
+        write: crate::link::Write,
+    ) -> Result<(), Error> {
+        let peers = lock(&self.front.roster).peers.clone();
+        let source = peers.iter().find(|it| Some(it.node) == write.source);
+        let (Kind::Git, Some(base), Some(source), item) =
+            (self.shelf.kind, write.base, source, name.clone())
+        else {
+            return Ok(());
+        };
+        let current = self.on_shelf(move |shelf| {
+            let item = shelf.lock(&item)?;
+            item.commit(base)?;
+            item.latest()
+        });
+        match current.await? {
+            Some(it) if !it.id.covers(base) => self.fetch(name, base, source).await.map(drop),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Gets the version `id`, or a later one, from another holder.
+    async fn fetch(
+        self: &Arc<Self>,
+        name: &ItemName,
+        id: Id,
+        source: &Peer,
+    ) -> Result<Held, Error> {
+        // A thread that reads a body goes on when its task is dropped. This ends the body then.
+        let given_up = CancellationToken::new();
+        let (_on_drop, write, link) = (given_up.clone().drop_guard(), random()?, &self.front.link);
+        let reader = |body: Body| {
+            Reader::new(Body::from_stream(
+                body.into_data_stream()
+                    .take_until(given_up.clone().cancelled_owned()),
+            ))
+        };
+        let answer = link
+            .ask(
+                source,
+                &Ask::Item(name.clone(), Step::Read(id)),
+                Body::empty(),
+            )
+            .await?;
+        let (id, item, work) = (id_of(&answer)?, name.clone(), Work(self.clone(), write));
+        let (data, pack, base): (Box<dyn std::io::BufRead + Send>, _, _) =
+            if self.shelf.kind == Kind::Git {
+                let text = stream::whole(answer.into_body(), MESSAGE_BYTES_MAX).await?;
+                let own = name.clone();
+                let had = self.on_shelf(move |shelf| {
+                    let item = shelf.lock(&own)?;
+                    Ok(item
+                        .current(None)
+                        .and_then(|it| Ok((it.id, item.refs(it)?)))
+                        .ok())
+                });
+                let had = had.await?;
+                let tips = git::Refs::parse(&text)?
+                    .all
+                    .into_values()
+                    .map(|it| it + "\n");
+                let tips: String = tips
+                    .chain(
+                        had.iter()
+                            .flat_map(|it| it.1.all.values())
+                            .map(|it| format!("^{it}\n")),
+                    )
+                    .collect();
+                let pack = link
+                    .ask(
+                        source,
+                        &Ask::Item(name.clone(), Step::Pack(id)),
+                        tips.into(),
+                    )
+                    .await?;
+                (
+                    Box::new(std::io::Cursor::new(text)),
+                    Some(reader(pack.into_body())),
+                    had.map(|it| it.0),
+                )
+            } else {
+                (Box::new(reader(answer.into_body())), None, None)
+            };
+        self.on_shelf(move |shelf| {
+            let (_work, mut data) = (work, data);
+            if shelf.receive(write, &mut data)? != id.sum {
+                return Err(Cause::Damaged.of("the fetched data differ from their checksum"));
+            }
+            pack.map(|it| shelf.receive_pack(&item, write, base, it))
+                .transpose()?;
+            shelf.lock(&item)?.install(write, id, base)
+        })
+        .await
+    }
+}
+
+/// Deletes the folder of a fetch, however that ends.
+struct Work(Arc<Holder>, u64);
+
+impl Drop for Work {
+    fn drop(&mut self) {
+        // A later sweep tries again.
+        let _stays = crate::shelf::delete(&self.0.shelf.work(self.1));
+    }
+}

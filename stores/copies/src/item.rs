@@ -1,0 +1,143 @@
+//! The names of items, and of their versions.
+
+use crate::{Cause, Error};
+use serde::{Deserialize, Serialize};
+use std::{fmt, str::FromStr};
+use tenure_core::copies::{Checksum, ItemName};
+
+/// File systems allow 255 bytes in a name, and a repository's folder adds `.git`.
+const NAME_BYTES_MAX: usize = 250;
+/// The folder with the holder's own files.
+pub(crate) const OWN: &str = ".tenure";
+
+/// What the holders of a service store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// Files, each written as a whole.
+    Files,
+    /// Git repositories.
+    Git,
+}
+
+impl Kind {
+    /// The attribute by which a holder tells its kind.
+    pub(crate) const ATTRIBUTE: &str = "holds";
+
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            Self::Files => "files",
+            Self::Git => "repositories",
+        }
+    }
+
+    /// The item that a user means by this text. The name of a repository loses a final `.git`.
+    ///
+    /// # Errors
+    /// [`Cause::Invalid`] unless the text is a relative path that stays inside its folder, and is no option.
+    pub fn name(self, text: &str) -> Result<ItemName, Error> {
+        let bare = text.strip_suffix(".git").filter(|_| self == Self::Git);
+        let name = ItemName::new(bare.unwrap_or(text))
+            .map_err(|why| Cause::Invalid.of(format!("name {text:?}: {why}")))?;
+        self.check(&name).map(|()| name)
+    }
+
+    pub(crate) fn check(self, name: &ItemName) -> Result<(), Error> {
+        let text = name.as_str();
+        let has = |is: fn(&str) -> bool| text.split('/').any(is);
+        let fault = if has(|it| matches!(it, "" | "." | "..")) {
+            "a part between slashes is empty, `.` or `..`"
+        } else if text.starts_with('-') {
+            "it begins with `-`"
+        } else if flat(name).len() > NAME_BYTES_MAX {
+            "it has more than 250 bytes, where each `/` and `%` counts as three"
+        } else if self == Self::Git && has(|it| it == OWN || it.ends_with(".git")) {
+            "a part is `.tenure`, or ends in `.git` before the end"
+        } else {
+            return Ok(());
+        };
+        Err(Cause::Invalid.of(format!(
+            "name {text:?}: {fault}; use one such as team/report"
+        )))
+    }
+}
+
+/// An item's name as one name of a file system.
+pub(crate) fn flat(name: &ItemName) -> String {
+    name.as_str().replace('%', "%25").replace('/', "%2F")
+}
+
+/// The first 24 bytes of a BLAKE3 hash.
+pub(crate) type Sum = [u8; 24];
+
+pub(crate) fn sum(hash: blake3::Hash) -> Sum {
+    std::array::from_fn(|at| hash.as_bytes()[at])
+}
+
+/// One write of an item. Two writers may choose the same version, and even send the same data. So the ledger's checksum
+/// is the hash of the data, followed by the random number of the write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub(crate) struct Id {
+    pub(crate) version: u64,
+    pub(crate) sum: Sum,
+    pub(crate) write: u64,
+}
+
+impl Id {
+    /// None for an item without data, and for the checksum of another kind of holder.
+    pub(crate) fn of(version: u64, checksum: Option<Checksum>) -> Option<Self> {
+        let checksum = checksum?;
+        let (sum, write) = checksum.as_bytes().split_first_chunk()?;
+        let write = u64::from_be_bytes(write.try_into().ok()?);
+        Some(Self {
+            version,
+            sum: *sum,
+            write,
+        })
+    }
+
+    pub(crate) fn checksum(&self) -> Option<Checksum> {
+        Checksum::new(&[&self.sum[..], &self.write.to_be_bytes()].concat()).ok()
+    }
+
+    pub(crate) fn hash(&self) -> String {
+        self.sum.iter().map(|it| format!("{it:02x}")).collect()
+    }
+
+    /// Whether a reader who asks for `wanted` may get this instead.
+    pub(crate) fn covers(&self, wanted: Self) -> bool {
+        *self == wanted || self.version > wanted.version
+    }
+}
+
+impl fmt::Display for Id {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}{:016x}", self.version, self.hash(), self.write)
+    }
+}
+
+impl FromStr for Id {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let parsed = text.split_once('-').and_then(|(version, sum)| {
+            let bytes = blake3::Hash::from_hex(sum).ok()?;
+            Self::of(version.parse().ok()?, Checksum::new(bytes.as_bytes()).ok())
+        });
+        parsed.ok_or_else(|| Cause::Invalid.of(format!("{text:?} is not VERSION-CHECKSUM")))
+    }
+}
+
+impl TryFrom<String> for Id {
+    type Error = Error;
+
+    fn try_from(text: String) -> Result<Self, Error> {
+        text.parse()
+    }
+}
+
+impl From<Id> for String {
+    fn from(id: Id) -> Self {
+        id.to_string()
+    }
+}

@@ -1,0 +1,62 @@
+//! The agent's drivers `files` and `git`: a holder that stores items in a folder, and the [`Front`] that reads and
+//! writes them.
+//!
+//! A write has four steps. The front *uploads* the data to all holders. Each holder *stages* them durably under the next
+//! version. The front reports them to the ledger, and that log entry decides. Then the holders *commit*. Every later
+//! request names the ledger's version, so a holder that missed the last step makes up for it.
+//!
+//! A repository is stored like a file whose content is its list of refs. Its objects only ever grow.
+//!
+//! The order of the steps follows GitHub's Spokes, with Raft in place of its three-phase commit.
+
+mod error;
+mod front;
+mod git;
+mod holder;
+mod item;
+mod link;
+mod mend;
+mod port;
+mod shelf;
+mod stream;
+
+pub use error::{Cause, Error};
+pub use front::{Adopted, Condition, Front, Written};
+pub use git::serve_ssh;
+pub use item::Kind;
+pub use mend::Rebuilt;
+
+use tenure_agent::driver;
+
+/// The driver `files`.
+pub const FILES: driver::Kind = driver::Kind {
+    name: "files",
+    barriers: None,
+    make: |at, table| holder::make(Kind::Files, at, table),
+};
+
+/// The driver `git`.
+pub const GIT: driver::Kind = driver::Kind {
+    name: "git",
+    barriers: None,
+    make: |at, table| holder::make(Kind::Git, at, table),
+};
+
+/// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex
+        .lock()
+        .unwrap_or_else(std::sync::PoisonError::into_inner)
+}
+
+fn random() -> Result<u64, Error> {
+    getrandom::u64().map_err(|why| Cause::Unavailable.of(format!("no random numbers: {why}")))
+}
+
+/// Runs work that waits for a disk or for `git`. It runs to its end, also if the caller goes away.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|why| Cause::Unavailable.of(why))?
+}

@@ -1,0 +1,365 @@
+//! An operator's commands that put what the disks have into the ledger.
+
+use crate::{
+    Cause, Error, Front, Written,
+    front::{NEEDED_WITHIN, gather},
+    item::{Id, Sum},
+    link::{Ask, Held, Inventory, Peer, Step},
+    lock,
+};
+use axum::body::Body;
+use bytes::Bytes;
+use serde::Serialize;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+use tenure_client::{
+    Consistency,
+    copies::Reported,
+    records::{Command, Filter, Record, RecordKind},
+};
+use tenure_core::{NodeId, Scope, State, copies::ItemName};
+
+/// How long a holder may take to list its folder.
+const LIST_WITHIN: Duration = Duration::from_secs(600);
+const PAGE: usize = 1_024;
+
+/// The result of a rebuild.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct Rebuilt {
+    /// The holders that have listed their folders.
+    pub holders: Vec<String>,
+    /// The holders that have not answered.
+    pub absent: Vec<String>,
+    /// How many items the ledger has in the version that the disks have.
+    pub items: usize,
+    /// Items on a disk that the ledger has removed.
+    pub outdated: Vec<ItemName>,
+    /// Items of which a late holder has a higher version, from another ledger. They stay as they are.
+    pub conflicts: Vec<ItemName>,
+    /// Items of the ledger that no disk has. They may have been removed after the backup.
+    pub missing: Vec<ItemName>,
+}
+
+/// One version of an item on the disks.
+#[derive(Debug, Default)]
+struct Found {
+    is_current: bool,
+    size: u64,
+    holders: Vec<NodeId>,
+}
+
+/// For each item, the writes that have its highest version. The likeliest winner comes first. The ledger takes the
+/// first that does not contradict it.
+fn latest(inventories: &[(Peer, Inventory)]) -> Vec<Reported> {
+    let mut all = BTreeMap::<&ItemName, BTreeMap<Id, Found>>::new();
+    for (peer, inventory) in inventories {
+        // The present ledger knows which staged writes have won. An earlier ledger has taken that with it.
+        for (name, id, size, is_current) in inventory
+            .items
+            .iter()
+            .filter(|it| it.3 || !inventory.is_bound)
+        {
+            let found = all.entry(name).or_default().entry(*id).or_default();
+            (found.is_current, found.size) = (found.is_current || *is_current, *size);
+            found.holders.push(peer.node);
+        }
+    }
+    let best = |(name, versions): (&ItemName, BTreeMap<Id, Found>)| {
+        let highest = versions.keys().map(|it| it.version).max();
+        let mut best = Vec::from_iter(
+            versions
+                .into_iter()
+                .filter(|it| Some(it.0.version) == highest),
+        );
+        best.sort_by_key(|(_, it)| Reverse((it.is_current, it.holders.len())));
+        Vec::from_iter(
+            best.into_iter()
+                .map(|(id, it)| reported(name, id, it.size, it.holders)),
+        )
+    };
+    all.into_iter().flat_map(best).collect()
+}
+
+fn reported(name: &ItemName, id: Id, size: u64, holders: Vec<NodeId>) -> Reported {
+    Reported {
+        item: name.clone(),
+        replaces: 0,
+        version: id.version,
+        checksum: id.checksum(),
+        size,
+        holders,
+        folders: Vec::new(),
+    }
+}
+
+impl Front {
+    /// Enters the latest version of each item on the holders' disks into the ledger, and binds their folders to it. It
+    /// never sets an item back, and deletes nothing. Returns when the holders serve.
+    ///
+    /// # Errors
+    /// [`Cause::Unavailable`] if a holder does not answer, unless `without_absent` is set. A retry is safe.
+    pub async fn rebuild(&self, without_absent: bool) -> Result<Rebuilt, Error> {
+        self.refresh(Consistency::Linearizable).await?;
+        let (before, era) = self.listed().await?;
+        let (inventories, absent) = self.inventories(without_absent).await?;
+        let held = |is_bound: bool| {
+            let all = inventories
+                .iter()
+                .filter(move |it| it.1.is_bound == is_bound);
+            all.flat_map(|(peer, it)| it.items.iter().map(move |it| (&it.0, it.1, peer)))
+        };
+        // A write of this ledger may have a lower version than one of another cluster. Only eras order them.
+        let is_served = |(name, id, _): &(&ItemName, Id, &Peer)| {
+            before
+                .get(*name)
+                .is_some_and(|it| *id == *it && it.version > era)
+        };
+        let served = BTreeSet::from_iter(held(true).filter(is_served).map(|it| it.0));
+        let (kept, found): (Vec<_>, Vec<_>) = latest(&inventories)
+            .into_iter()
+            .partition(|it| served.contains(&it.item));
+        let mut taken = BTreeMap::from_iter(served.iter().map(|it| ((*it).clone(), true)));
+        for part in found.chunks(PAGE) {
+            for (one, answer) in part.iter().zip(self.copies.accept(part).await?) {
+                *taken.entry(one.item.clone()).or_insert(false) |= answer.is_ok();
+            }
+        }
+        let present = Vec::from_iter(inventories.iter().map(|it| it.0.clone()));
+        self.bind(&present).await?;
+        let after = self.listed().await?.0;
+        taken
+            .iter_mut()
+            .for_each(|(name, it)| *it |= after.contains_key(name));
+        // The ledger refuses a version below one that it has removed, under any name. A late holder's item may be new to it.
+        let mut late = Vec::from_iter(held(false));
+        late.sort_by_key(|it| Reverse(it.1));
+        for (name, id, peer) in &late {
+            if taken.get(*name) == Some(&false) {
+                self.relabel(name, peer, false, Some(id.sum)).await?;
+                taken.insert((*name).clone(), true);
+            }
+        }
+        let on_disks = BTreeSet::from_iter(held(true).chain(held(false)).map(|it| it.0));
+        let is_missing = |(name, id): &(&ItemName, &Id)| {
+            !on_disks.contains(name)
+                && (before.is_empty() && era > 0 || before.get(*name) == Some(*id))
+        };
+        let is_conflict = |it: &Reported| {
+            after
+                .get(&it.item)
+                .is_some_and(|id| id.version < it.version)
+        };
+        Ok(Rebuilt {
+            holders: present.into_iter().map(|it| it.name).collect(),
+            absent,
+            items: taken.values().filter(|it| **it).count(),
+            outdated: taken
+                .into_iter()
+                .filter(|it| !it.1)
+                .map(|it| it.0)
+                .collect(),
+            conflicts: kept
+                .into_iter()
+                .filter(is_conflict)
+                .map(|it| it.item)
+                .collect(),
+            missing: after
+                .iter()
+                .filter(is_missing)
+                .map(|it| it.0.clone())
+                .collect(),
+        })
+    }
+
+    /// Lets the service and these holders serve again.
+    async fn bind(&self, holders: &[Peer]) -> Result<(), Error> {
+        self.end_doubt().await?;
+        let binds = self.ask_all::<()>(holders, &Ask::Bind, &Bytes::new());
+        gather(binds, holders.len(), 2 * NEEDED_WITHIN)
+            .await
+            .1
+            .map_or(Ok(()), Err)
+    }
+
+    /// The ledger's items, and the version above which those of the present era lie. A ledger in doubt lists nothing.
+    async fn listed(&self) -> Result<(BTreeMap<ItemName, Id>, u64), Error> {
+        let era = self
+            .copies
+            .status(Consistency::Linearizable)
+            .await?
+            .header
+            .revision
+            .era();
+        let (mut all, mut after) = (BTreeMap::new(), None);
+        loop {
+            let page = match self
+                .copies
+                .list(after.as_ref(), PAGE as u32, Consistency::Linearizable)
+                .await
+            {
+                Err(tenure_client::Error::Rejected(_)) => break,
+                page => page?,
+            };
+            after = page.items.last().map(|it| it.name.clone());
+            all.extend(
+                page.items
+                    .into_iter()
+                    .filter_map(|it| Some((it.name, Id::of(it.version, it.checksum)?))),
+            );
+            if !page.more {
+                break;
+            }
+        }
+        Ok((all, era.first_revision().0))
+    }
+
+    /// What the holders have, and the names of those that do not answer.
+    async fn inventories(
+        &self,
+        without_absent: bool,
+    ) -> Result<(Vec<(Peer, Inventory)>, Vec<String>), Error> {
+        let peers = lock(&self.roster).peers.clone();
+        let looks = self.ask_all::<Inventory>(&peers, &Ask::Inventory, &Bytes::new());
+        let (inventories, why) = gather(looks, peers.len(), LIST_WITHIN).await;
+        let absent = peers
+            .into_iter()
+            .filter(|peer| inventories.iter().all(|it| it.0 != *peer));
+        let absent = Vec::from_iter(absent.map(|it| it.name));
+        if inventories.is_empty() || !(absent.is_empty() || without_absent) {
+            let why = why.map_or(
+                "the service has no holder: start its agents".to_owned(),
+                |why| {
+                    format!(
+                        "{why}; it may have the latest writes, so start it, or give --accept-loss"
+                    )
+                },
+            );
+            return Err(Cause::Unavailable.of(why));
+        }
+        Ok((inventories, absent))
+    }
+
+    /// Ends the pause that a restore has begun. An operator's own pause stays.
+    async fn end_doubt(&self) -> Result<(), Error> {
+        let (service, filter) = (
+            self.copies.service(),
+            Filter {
+                kinds: [RecordKind::Pause].into(),
+                ..Filter::default()
+            },
+        );
+        let listed = self
+            .client
+            .discovery()
+            .list(&filter, Consistency::Linearizable)
+            .await?;
+        let (scope, first) = (
+            Scope::Service(service.clone()),
+            listed.header.revision.era().first_revision(),
+        );
+        let mut state = State::default();
+        listed
+            .records
+            .into_iter()
+            .for_each(|it: Record| state.put(it));
+        if state
+            .pauses()
+            .get(&scope)
+            .is_some_and(|it| it.modified == first)
+        {
+            self.client
+                .admin()
+                .execute(Command::RemovePause {
+                    scope,
+                    expected: first,
+                })
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Makes what one holder has of an item its next version, whatever the checksum was. The other copies are then
+    /// replaced.
+    ///
+    /// # Errors
+    /// [`Cause::Unexpected`] if the item has a fresh copy, unless `over_fresh` is set. [`Cause::Absent`] if the holder
+    /// has nothing. [`Cause::Damaged`] for a repository that fails `git fsck`. A retry is safe.
+    pub async fn accept(
+        &self,
+        name: &ItemName,
+        holder: &str,
+        over_fresh: bool,
+    ) -> Result<Written, Error> {
+        let peers = lock(&self.roster).peers.clone();
+        let peer = peers.iter().find(|it| it.name == holder);
+        let peer = peer.ok_or_else(|| {
+            Cause::Invalid.of(format!(
+                "{holder} is no holder of {}",
+                self.copies.service()
+            ))
+        })?;
+        self.relabel(name, peer, over_fresh, None).await
+    }
+
+    /// Enters a holder's data under a version above all others. With `sum`, only if they have that hash.
+    async fn relabel(
+        &self,
+        name: &ItemName,
+        peer: &Peer,
+        over_fresh: bool,
+        sum: Option<Sum>,
+    ) -> Result<Written, Error> {
+        let (place, peers) = (self.place(name).await?, lock(&self.roster).peers.clone());
+        if !(place.located.fresh.is_empty() || over_fresh) {
+            let why = format!(
+                "{name} has a fresh copy, which this would replace: give --accept-loss if you mean that"
+            );
+            return Err(Cause::Unexpected.of(why));
+        }
+        let looks = self.ask_all::<Id>(&peers, &Ask::Item(name.clone(), Step::Look), &Bytes::new());
+        let seen = gather(looks, 1, Duration::from_secs(2)).await.0;
+        let version = seen
+            .iter()
+            .map(|it| it.1.version.saturating_add(1))
+            .fold(place.next, u64::max);
+        let accepted = async {
+            let held: Held = self
+                .link
+                .call(
+                    peer,
+                    &Ask::Item(name.clone(), Step::Relabel(version)),
+                    Body::empty(),
+                )
+                .await?;
+            if sum.is_some_and(|it| it != held.id.sum) {
+                return Err(Cause::Damaged.of(format!(
+                    "holder {}: its copy of {name} differs from its checksum",
+                    peer.name
+                )));
+            }
+            let answer = self
+                .copies
+                .accept(&[reported(name, held.id, held.size, vec![peer.node])])
+                .await?
+                .pop();
+            answer.transpose().map_err(|why| Cause::Raced.of(why))?;
+            let commit = Ask::Item(
+                name.clone(),
+                Step::Commit {
+                    write: 0,
+                    id: Some(held.id),
+                },
+            );
+            self.link.call::<()>(peer, &commit, Body::empty()).await?;
+            Ok(Written::new(name, held.id, held.size, 1))
+        };
+        let accepted = accepted.await;
+        if accepted.is_err() {
+            self.unplace(name, &place).await;
+        }
+        accepted
+    }
+}

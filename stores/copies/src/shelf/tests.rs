@@ -1,0 +1,64 @@
+use super::*;
+use proptest::prelude::*;
+
+#[derive(Debug, Clone)]
+enum Event {
+    /// A writer stages these data on the ledger's version, and may win.
+    Write {
+        data: u8,
+        wins: bool,
+    },
+    Read,
+    /// The latest commit is lost in a power cut.
+    Forget,
+    /// An order to drop a version that has been replaced since.
+    LateDrop,
+    /// The commit of a version that has been replaced since.
+    LateCommit,
+}
+
+fn event() -> impl Strategy<Value = Event> {
+    let write = (0..3_u8, any::<bool>()).prop_map(|(data, wins)| Event::Write { data, wins });
+    prop_oneof![4 => write, 2 => Just(Event::Read), 1 => Just(Event::Forget), 1 => Just(Event::LateDrop), 1 => Just(Event::LateCommit)]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn a_reader_gets_the_ledgers_version_whatever_losers_and_late_requests_do(events in prop::collection::vec(event(), 1..16)) {
+        let (folder, name) = (tempfile::tempdir().unwrap(), ItemName::new("a/b").unwrap());
+        let shelf = Shelf::new(Kind::Files, folder.path().to_owned());
+        shelf.mark(Era(0)).unwrap();
+        let mut ledger = Vec::<(Id, u8)>::new();
+        for (write, event) in (0..).zip(events.into_iter().chain([Event::Read])) {
+            let (base, replaced) = (ledger.last().copied(), ledger.iter().rev().nth(1).map(|it| it.0));
+            match (event, base, replaced) {
+                (Event::Write { data, wins }, ..) => {
+                    shelf.receive(write, &mut [data].as_slice()).unwrap();
+                    let write = Write { write, base: base.map(|it| it.0), source: None, version: ledger.len() as u64 + 1 };
+                    let held = shelf.lock(&name).unwrap().stage(write, None).unwrap();
+                    ledger.extend(wins.then_some((held.id, data)));
+                }
+                (Event::Read, Some((id, data)), _) => prop_assert_eq!(shelf.open(&name, id).unwrap().2().unwrap(), [data]),
+                (Event::Forget, ..) => {
+                    let item = shelf.lock(&name).unwrap();
+                    item.latest().unwrap().into_iter().for_each(|it| item.turn(it, Stage::Staged).unwrap());
+                }
+                (Event::LateDrop, _, Some(id)) => prop_assert!(shelf.lock(&name).unwrap().drop_up_to(id.version).unwrap().is_some()),
+                (Event::LateCommit, _, Some(id)) => shelf.lock(&name).unwrap().commit(id).unwrap(),
+                (Event::Read | Event::LateDrop | Event::LateCommit, ..) => {}
+            }
+        }
+    }
+
+    #[test]
+    fn no_name_leads_out_of_the_folder(text in "([./%a-]|\\.git|\\.tenure){1,8}", is_git: bool) {
+        let kind = if is_git { Kind::Git } else { Kind::Files };
+        let (shelf, name) = (Shelf::new(kind, "/srv".into()), ItemName::new(&text).unwrap());
+        if let Ok(item) = shelf.lock(&name) {
+            let inside = item.root.to_str().unwrap().strip_prefix("/srv/").unwrap();
+            prop_assert!(inside.split('/').all(|it| !matches!(it, "" | "." | "..")) && !inside.starts_with(".tenure/"), "{inside}");
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Streams of bytes between tasks, and between tasks and threads. A stream that is cut ends with an error, so that
+//! nobody takes a part for the whole.
+
+use crate::{Cause, Error, blocking};
+use axum::body::{Body, BodyDataStream};
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use std::{
+    io::{self, BufRead, Read, Write},
+    time::Duration,
+};
+use tokio::{runtime::Handle, sync::mpsc, time::timeout};
+
+/// The size of a read from a disk or a pipe.
+pub(crate) const CHUNK: usize = 512 << 10;
+/// How long a stream may stand still. `git` is silent for minutes while it packs a large repository.
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(600);
+/// How long the rest of a refused request is read. A connection that closes at once loses the refusal.
+const LINGER: Duration = Duration::from_secs(2);
+
+/// The sending end of a body. Without [`Pipe::finish`], the body ends with an error.
+pub(crate) struct Pipe(mpsc::Sender<Option<Bytes>>);
+
+pub(crate) fn pipe() -> (Pipe, Body) {
+    let (sender, receiver) = mpsc::channel::<Option<Bytes>>(4);
+    let chunks = stream::try_unfold(receiver, |mut receiver| async {
+        match receiver.recv().await {
+            Some(chunk) => Ok(chunk.map(|it| (it, receiver))),
+            None => Err(io::Error::other("the sender has failed")),
+        }
+    });
+    (Pipe(sender), Body::from_stream(chunks))
+}
+
+impl Pipe {
+    /// False if the receiver has gone, or takes nothing for this long.
+    pub(crate) async fn send(&self, chunk: Bytes, within: Duration) -> bool {
+        self.0.send_timeout(Some(chunk), within).await.is_ok()
+    }
+
+    pub(crate) async fn finish(self, within: Duration) {
+        // The receiver then gets an error, and reports it.
+        let _stalled = self.0.send_timeout(None, within).await;
+    }
+}
+
+impl Write for Pipe {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let sent = self.send(Bytes::copy_from_slice(bytes), IDLE_MAX);
+        match Handle::current().block_on(sent) {
+            true => Ok(bytes.len()),
+            false => Err(io::ErrorKind::BrokenPipe.into()),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The body that a thread writes.
+pub(crate) fn produce(work: impl FnOnce(&mut Pipe) -> Result<(), Error> + Send + 'static) -> Body {
+    let (mut pipe, body) = pipe();
+    tokio::task::spawn_blocking(move || match work(&mut pipe) {
+        Ok(()) => Handle::current().block_on(pipe.finish(IDLE_MAX)),
+        Err(why) => tracing::info!(%why, "a transfer has ended early"),
+    });
+    body
+}
+
+/// The body of the chunks that `next` returns, up to an empty one. A slow receiver holds no thread.
+pub(crate) fn chunks(next: impl FnMut() -> Result<Vec<u8>, Error> + Send + 'static) -> Body {
+    Body::from_stream(stream::try_unfold(next, |mut next| async {
+        let (chunk, next) = blocking(move || Ok((next()?, next))).await?;
+        Ok::<_, Error>((!chunk.is_empty()).then(|| (Bytes::from(chunk), next)))
+    }))
+}
+
+/// The next chunk of a body. None at its end.
+pub(crate) async fn next(
+    body: &mut BodyDataStream,
+    within: Duration,
+) -> Result<Option<Bytes>, Error> {
+    let cut = |why: String| Cause::Unavailable.of(format!("the data were cut short: {why}"));
+    let chunk = timeout(within, body.next()).await;
+    let chunk = chunk.map_err(|_| cut(format!("none came for {} s", within.as_secs())))?;
+    chunk.transpose().map_err(|why| cut(why.to_string()))
+}
+
+/// The same body, but it fails if it stands still for this long.
+pub(crate) fn impatient(body: Body, within: Duration) -> Body {
+    Body::from_stream(stream::try_unfold(
+        body.into_data_stream(),
+        move |mut body| async move {
+            next(&mut body, within)
+                .await
+                .map(|it| it.map(|chunk| (chunk, body)))
+        },
+    ))
+}
+
+/// A whole body of at most `limit` bytes.
+pub(crate) async fn whole(body: Body, limit: usize) -> Result<Vec<u8>, Error> {
+    let (mut body, mut all) = (body.into_data_stream(), Vec::new());
+    while let Some(chunk) = next(&mut body, IDLE_MAX).await? {
+        if all.len() + chunk.len() > limit {
+            return Err(Cause::Invalid.of(format!("a message has more than {limit} bytes")));
+        }
+        all.extend_from_slice(&chunk);
+    }
+    Ok(all)
+}
+
+/// Reads a body on a thread that may block.
+pub(crate) struct Reader {
+    body: BodyDataStream,
+    rest: Bytes,
+    runtime: Handle,
+}
+
+impl Reader {
+    pub(crate) fn new(body: Body) -> Self {
+        Self {
+            body: body.into_data_stream(),
+            rest: Bytes::new(),
+            runtime: Handle::current(),
+        }
+    }
+
+    /// What has not been read yet.
+    pub(crate) fn into_body(mut self) -> Body {
+        let first = stream::iter([Ok(std::mem::take(&mut self.rest))]);
+        Body::from_stream(first.chain(self.take_body()))
+    }
+
+    fn take_body(&mut self) -> BodyDataStream {
+        std::mem::replace(&mut self.body, Body::empty().into_data_stream())
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        linger(&self.runtime.clone(), self.take_body());
+    }
+}
+
+/// Discards the rest of a request for a moment.
+pub(crate) fn linger(runtime: &Handle, mut body: BodyDataStream) {
+    let discard = async move { while let Some(Ok(_)) = body.next().await {} };
+    runtime.spawn(async move { timeout(LINGER, discard).await });
+}
+
+impl BufRead for Reader {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        while self.rest.is_empty() {
+            match self.runtime.block_on(next(&mut self.body, IDLE_MAX)) {
+                Ok(Some(chunk)) => self.rest = chunk,
+                Ok(None) => {
+                    drop(self.take_body());
+                    break;
+                }
+                Err(why) => return Err(io::Error::other(why)),
+            }
+        }
+        Ok(&self.rest)
+    }
+
+    fn consume(&mut self, count: usize) {
+        drop(self.rest.split_to(count));
+    }
+}
+
+impl Read for Reader {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let count = self.fill_buf()?.read(into)?;
+        self.consume(count);
+        Ok(count)
+    }
+}

@@ -1,0 +1,369 @@
+//! Two writers of files and of pushes, five holders in network namespaces, and random faults. After each fault an oracle
+//! reads the disks: every copy that counts as fresh has every acknowledged write.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use testkit::failover::network::enter_new;
+use testkit::power_loss::chance::Chance;
+use testkit::seeded::Seeded;
+use testkit::site::holders::{FILES, GIT, Site, Wanted, http, program_in};
+use tokio::sync::RwLock;
+
+use super::{start, verdict};
+
+const ITEMS: usize = 4;
+const NODES: usize = 5;
+
+#[derive(Debug, Clone, Copy)]
+enum Fault {
+    Kill,
+    Freeze,
+    Cut,
+    NewDisk,
+    Snapshot,
+    Rot,
+    Drain,
+    Leader,
+    Restore,
+}
+
+/// One write of a file. It has no end if it was not acknowledged.
+struct Put {
+    item: String,
+    data: Vec<u8>,
+    began: Instant,
+    ended: Option<Instant>,
+}
+
+/// What the writers have done.
+#[derive(Default)]
+struct Journal {
+    puts: Vec<Put>,
+    /// The acknowledged commits of each repository. Nobody deletes a ref or forces a push.
+    pushes: BTreeMap<String, Vec<String>>,
+}
+
+struct Writer {
+    own: usize,
+    dir: PathBuf,
+    ports: [Vec<SocketAddr>; 2],
+    journal: Arc<Mutex<Journal>>,
+    /// The oracle takes this, so that the disks stand still.
+    turn: Arc<RwLock<()>>,
+}
+
+impl Writer {
+    async fn run(self) {
+        let own = self.own;
+        self.shell(&format!("git init -q writer-{own}"))
+            .await
+            .expect("git runs");
+        for round in own.. {
+            let _turn = self.turn.read().await;
+            let (item, node) = (format!("item-{}", round % ITEMS), round * (own + 1) % NODES);
+            let (data, began) = (
+                format!("{item} {own} {round}\n")
+                    .repeat(1 + round % 7 * 9_000)
+                    .into_bytes(),
+                Instant::now(),
+            );
+            let put = tokio::time::timeout(
+                Duration::from_secs(5),
+                http(self.ports[0][node], "PUT", &item, &data),
+            )
+            .await;
+            let ended = matches!(put, Ok(Ok((200, _)))).then(Instant::now);
+            self.journal.lock().expect("no writer dies").puts.push(Put {
+                item: item.clone(),
+                data,
+                began,
+                ended,
+            });
+            let to = format!("http://{}/{item}", self.ports[1][node]);
+            let script = format!(
+                "cd writer-{own}; echo {round} > {item}; git add .; git commit -qm {round}; timeout 5 git push -q {to} HEAD:refs/heads/by-{own}; git rev-parse HEAD"
+            );
+            if let Some(commit) = self.shell(&script).await {
+                self.journal
+                    .lock()
+                    .expect("no writer dies")
+                    .pushes
+                    .entry(item)
+                    .or_default()
+                    .push(commit);
+            }
+        }
+    }
+
+    async fn shell(&self, script: &str) -> Option<String> {
+        let output = program_in(&self.dir, "sh")
+            .args(["-ec", script])
+            .output()
+            .await
+            .ok()?;
+        output
+            .status
+            .success()
+            .then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    }
+}
+
+/// The first fresh copy that lacks an acknowledged write, except on the node `spared`. Also fails with fewer copies than `least`.
+async fn judge(
+    site: &Site,
+    journal: &Mutex<Journal>,
+    spared: Option<usize>,
+    least: usize,
+) -> Result<(), String> {
+    for item in (0..ITEMS).map(|it| format!("item-{it}")) {
+        let (files, repositories) = (
+            verdict::contents(site, &item).await,
+            verdict::fresh(site, GIT, &item).await.1,
+        );
+        if files.len().min(repositories.len()) < least {
+            return Err(format!(
+                "{item} has {} and {} fresh copies",
+                files.len(),
+                repositories.len()
+            ));
+        }
+        for (at, data) in files.into_iter().filter(|it| Some(it.0) != spared) {
+            let journal = journal.lock().expect("no writer dies");
+            let puts = || journal.puts.iter().filter(|it| it.item == item);
+            let found = puts()
+                .find(|it| Some(&it.data) == data.as_ref())
+                .ok_or(format!("file {item} on node {at} has no write"))?;
+            if puts().any(|later| {
+                later.ended.is_some() && found.ended.is_some_and(|it| it < later.began)
+            }) {
+                return Err(format!(
+                    "file {item} on node {at} lacks an acknowledged write"
+                ));
+            }
+        }
+        for (at, folder) in repositories.into_iter().filter(|it| Some(it.0) != spared) {
+            let mut git = site.program("git");
+            git.arg("--git-dir").arg(folder.unwrap_or_default()).args([
+                "rev-list",
+                "--all",
+                "--objects",
+                "--verify-objects",
+            ]);
+            let output = git.output().await.expect("git runs");
+            let (has, journal) = (
+                String::from_utf8_lossy(&output.stdout),
+                journal.lock().expect("no writer dies"),
+            );
+            let has = std::collections::BTreeSet::from_iter(has.lines());
+            if !output.status.success()
+                || journal.pushes[&item]
+                    .iter()
+                    .any(|it| !has.contains(it.as_str()))
+            {
+                return Err(format!(
+                    "repository {item} on node {at} lacks an acknowledged push: {}",
+                    String::from_utf8_lossy(&output.stderr)
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the writers have had this many more pushes acknowledged.
+async fn goes_on(site: &Site, journal: &Mutex<Journal>, more: usize) {
+    let count = || {
+        journal
+            .lock()
+            .expect("no writer dies")
+            .pushes
+            .values()
+            .map(Vec::len)
+            .sum::<usize>()
+    };
+    let goal = count() + more;
+    site.wait("pushes succeed", async || {
+        (count() >= goal).then_some(()).ok_or_else(String::new)
+    })
+    .await;
+}
+
+async fn strike(site: &mut Site, journal: &Mutex<Journal>, fault: Fault, at: usize) {
+    let (name, disk) = (site.stores[at].name.clone(), site.stores[at].disk.clone());
+    let restart = async |site: &mut Site, meanwhile: String| {
+        site.stores[at].process.kill().expect("it ran");
+        // A `git` of the dead agent may still write for a moment.
+        site.wait("the disk is changed", async || {
+            let output = site
+                .program("sh")
+                .args(["-ec", &meanwhile])
+                .output()
+                .await
+                .expect("a shell");
+            output
+                .status
+                .success()
+                .then_some(())
+                .ok_or(format!("{output:?}"))
+        })
+        .await;
+        goes_on(site, journal, 2).await;
+        site.stores[at].process.start().expect("it starts");
+    };
+    match fault {
+        Fault::Kill => restart(site, "true".to_owned()).await,
+        Fault::NewDisk => {
+            restart(
+                site,
+                format!("rm -rf {disk:?}; mkdir -p {disk:?}/files {disk:?}/git"),
+            )
+            .await
+        }
+        Fault::Snapshot => {
+            restart(site, format!("rm -rf snapshot; cp -a {disk:?} snapshot")).await;
+            goes_on(site, journal, 2 * ITEMS).await;
+            restart(site, format!("rm -rf {disk:?}; mv snapshot {disk:?}")).await;
+        }
+        Fault::Freeze => {
+            site.stores[at].process.freeze().expect("it runs");
+            goes_on(site, journal, 3).await;
+            site.stores[at].process.thaw().expect("it runs");
+        }
+        Fault::Cut => {
+            site.network.cut(at).expect("a cut");
+            goes_on(site, journal, 3).await;
+            site.network.heal(at).expect("it heals");
+        }
+        Fault::Rot => {
+            for item in (0..ITEMS).map(|it| format!("item-{it}")) {
+                site.stores[at].rot(FILES, &item);
+                site.stores[at].rot(GIT, &item);
+            }
+        }
+        Fault::Drain => {
+            site.says(&["node", "drain", &name], 0).await;
+            site.says(&["node", "activate", &name], 0).await;
+        }
+        Fault::Leader => site.lose_leader().await,
+        Fault::Restore => {
+            site.shell("rm -f old; tenure backup old", 0).await;
+            goes_on(site, journal, 2 * ITEMS).await;
+            site.restore("old").await;
+            for service in [FILES, GIT] {
+                site.says(&["copies", "rebuild", "--service", service], 0)
+                    .await;
+            }
+        }
+    }
+    goes_on(site, journal, 2).await;
+}
+
+/// Judges the disks after a fault, and again once the repair has had its time.
+async fn settle(site: &Site, journal: &Mutex<Journal>, (step, fault, at): (usize, Fault, usize)) {
+    use Fault::{NewDisk, Rot, Snapshot};
+    // Nobody can know at once what has happened to a disk. All other copies must be right at the first look.
+    let spared = matches!(fault, NewDisk | Snapshot | Rot).then_some(at);
+    if let Err(why) = judge(site, journal, spared, 0).await {
+        panic!(
+            "step {step}, {fault:?} at node {at}: {why}\n{}",
+            site.story()
+        );
+    }
+    site.joined(NODES).await;
+    site.wait(&format!("step {step}, {fault:?} at node {at}: three right copies"), async || {
+            // Only the schedule finds rot that nobody reads.
+            if matches!(fault, Rot) {
+                site.shell("tenure copies verify --service files || true; tenure copies verify --service git || true", 0).await;
+            }
+            judge(site, journal, None, 3).await
+        })
+        .await;
+}
+
+async fn trial(run: &Seeded) {
+    use Fault::{Cut, Drain, Freeze, Kill, Leader, NewDisk, Restore, Rot, Snapshot};
+    let mut site = start(Wanted {
+        services: &[FILES, GIT],
+        namespaces: true,
+        // The only node of a zone could not drain.
+        zones: &["a", "b", "c", "d", "e"],
+        secure: false,
+    })
+    .await;
+    let (journal, turn, mut writers) = (
+        Arc::<Mutex<Journal>>::default(),
+        Arc::<RwLock<()>>::default(),
+        tokio::task::JoinSet::new(),
+    );
+    for own in 0..2 {
+        let (dir, ports) = (
+            site.dir.path().to_owned(),
+            [site.ports(FILES), site.ports(GIT)],
+        );
+        writers.spawn(
+            Writer {
+                own,
+                dir,
+                ports,
+                journal: journal.clone(),
+                turn: turn.clone(),
+            }
+            .run(),
+        );
+    }
+    goes_on(&site, &journal, 4 * ITEMS).await;
+    let (kinds, mut chance) = (
+        [Kill, Freeze, Cut, NewDisk, Snapshot, Rot, Drain, Leader],
+        Chance::new(run.seed),
+    );
+    for step in 0..run.steps as usize {
+        // A restore leaves one server, so it comes late. The first steps have each other kind once.
+        let usual = kinds
+            .get(step)
+            .copied()
+            .unwrap_or(kinds[chance.up_to(kinds.len() - 1)]);
+        let is_late = step >= run.steps as usize * 9 / 10;
+        let (fault, at) = (
+            if is_late && (step + 1 == run.steps as usize || step % 10 == 0) {
+                Restore
+            } else {
+                usual
+            },
+            chance.up_to(NODES - 1),
+        );
+        strike(&mut site, &journal, fault, at).await;
+        let _still = turn.write().await;
+        settle(&site, &journal, (step, fault, at)).await;
+    }
+    writers.shutdown().await;
+    let journal = journal.lock().expect("no writer dies");
+    let (files, pushes) = (
+        journal.puts.iter().filter(|it| it.ended.is_some()).count(),
+        journal.pushes.values().map(Vec::len).sum::<usize>(),
+    );
+    println!(
+        "{} faults; {files} of {} files and {pushes} pushes acknowledged; none lost",
+        run.steps,
+        journal.puts.len()
+    );
+}
+
+#[test]
+#[ignore = "needs root for namespaces, git"]
+fn every_fresh_copy_has_every_acknowledged_write() {
+    let run = Seeded::from_env("TENURE_HOLDERS", 9, "cargo xtask copies faults");
+    let dir = tempfile::tempdir().expect("a folder");
+    // The runtime's threads must inherit the namespace, and the other tests must not.
+    let inside = || {
+        enter_new(dir.path()).expect("a namespace for the test");
+        tokio::runtime::Runtime::new()
+            .expect("a runtime")
+            .block_on(trial(&run));
+    };
+    std::thread::scope(|scope| scope.spawn(inside).join())
+        .unwrap_or_else(|why| std::panic::resume_unwind(why));
+}

@@ -1,0 +1,580 @@
+//! Files, as a person stores them with `tenure` and `curl`.
+
+use tenure_core::access::Role;
+use testkit::site::holders::{FILES, Site, Wanted, http};
+use testkit::small_disk::SmallDisk;
+use tokio::io::AsyncWriteExt;
+
+use super::{start, verdict};
+
+async fn bad_requests_change_nothing(site: &Site, big: &[u8]) {
+    let at = site.stores[0].port(FILES);
+    let before = site.says(&["copies", "list"], 0).await;
+    for name in [
+        "../../etc",
+        "-rf",
+        "/etc/passwd",
+        "a//b",
+        "a/",
+        &"x/".repeat(100),
+    ] {
+        let said = site.says(&["copies", "put", "--", name, "big"], 3).await;
+        assert!(said.contains(&format!("name {name:?}")), "{said}");
+        assert_eq!(
+            http(at, "PUT", name, b"x").await.expect("an answer").0,
+            400,
+            "{name}"
+        );
+    }
+    assert!(
+        site.says(&["copies", "put", "a/big", "big", "--new"], 1)
+            .await
+            .contains("exists, at version 1")
+    );
+    site.says(&["copies", "remove", "a/big", "--expected", "7"], 1)
+        .await;
+    site.says(&["copies", "get", "none", "back"], 1).await;
+    for item in ["a/big", "new"] {
+        let mut wire = tokio::net::TcpStream::connect(at)
+            .await
+            .expect("it listens");
+        let head = format!("PUT /{item} HTTP/1.1\r\nhost: x\r\ncontent-length: 9000000\r\n\r\n");
+        wire.write_all(&[head.as_bytes(), big].concat())
+            .await
+            .expect("it reads");
+        let is_under_way = || {
+            site.stores.iter().any(|it| {
+                it.disk
+                    .join("files/.tenure/work")
+                    .read_dir()
+                    .is_ok_and(|mut it| it.next().is_some())
+            })
+        };
+        site.wait("the upload begins", async || {
+            is_under_way().then_some(()).ok_or_else(String::new)
+        })
+        .await;
+        drop(wire);
+        site.wait("the cut upload is gone", async || {
+            let now = site.says(&["copies", "list"], 0).await;
+            (now == before && !is_under_way()).then_some(()).ok_or(now)
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_file_is_stored_three_times_and_bad_requests_change_nothing() {
+    let site = start(Wanted::THREE).await;
+    let (at, other) = (site.stores[0].port(FILES), site.stores[1].port(FILES));
+    let said = site.shell("head -c 3000000 /dev/urandom > big; tenure copies put a/big big; tenure copies get a/big back; cmp big back", 0).await;
+    assert!(said.contains("a/big is stored: version 1"), "{said}");
+    site.whole(FILES).await;
+    let big = std::fs::read(site.dir.path().join("big")).expect("it was made");
+    assert!(
+        verdict::contents(&site, "a/big")
+            .await
+            .iter()
+            .all(|it| it.1.as_ref() == Some(&big))
+    );
+    assert_eq!(
+        http(at, "PUT", "empty", b"").await.expect("an answer").0,
+        200
+    );
+    assert_eq!(
+        http(other, "GET", "empty", b"").await,
+        Ok((200, Vec::new()))
+    );
+
+    bad_requests_change_nothing(&site, &big).await;
+    site.shell(
+        "cmp big back; tenure copies get a/big - | cmp big; tenure copies remove a/big",
+        0,
+    )
+    .await;
+    assert_eq!(
+        http(other, "GET", "a/big", b"").await.expect("an answer").0,
+        404
+    );
+    let is_gone = async || {
+        site.stores
+            .iter()
+            .all(|it| it.folder_of(FILES, "a/big").is_none())
+            .then_some(())
+            .ok_or_else(String::new)
+    };
+    site.wait("the copies are deleted", is_gone).await;
+
+    let said = site.says(&["what-if", "node", "lost", "store-1"], 0).await;
+    assert!(
+        said.contains("2 holders serve (store-2, store-3)")
+            && said.contains("1 lack copies, 0 cannot be read"),
+        "{said}"
+    );
+    assert!(
+        site.says(&["explain", FILES], 0)
+            .await
+            .contains("all 1 items have their copies")
+    );
+    site.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_folder_is_adopted_and_nothing_is_replaced() {
+    let site = start(Wanted::THREE).await;
+    let said = site
+        .shell(
+            "mkdir -p old/a; echo 1 > old/a/one; echo 2 > 'old/.t wo%2F'; tenure copies adopt old",
+            0,
+        )
+        .await;
+    assert!(said.contains("2 items stored"), "{said}");
+    let said = site
+        .shell(
+            "echo 3 > old/a/one; echo 4 > old/four; ln -s four old/link; tenure copies adopt old",
+            1,
+        )
+        .await;
+    assert!(
+        said.contains("1 items stored, 1 were there already, 2 left out"),
+        "{said}"
+    );
+    assert_eq!(
+        site.shell(
+            "tenure copies get a/one -; tenure copies get '.t wo%2F' -",
+            0
+        )
+        .await,
+        "1\n2\n"
+    );
+    site.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn no_reader_gets_a_rotten_copy_and_an_operator_can_take_the_last_one() {
+    let site = start(Wanted::THREE).await;
+    site.shell("head -c 3000000 /dev/urandom > big; echo small > small; tenure copies put big big; tenure copies put small small", 0).await;
+    site.whole(FILES).await;
+    for (store, item) in site.stores[..2]
+        .iter()
+        .flat_map(|it| [(it, "big"), (it, "small")])
+    {
+        assert_eq!(store.rot(FILES, item), 1);
+    }
+    assert_eq!(
+        http(site.stores[0].port(FILES), "GET", "small", b"").await,
+        Ok((200, b"small\n".to_vec()))
+    );
+    assert!(
+        http(site.stores[0].port(FILES), "GET", "big", b"")
+            .await
+            .is_err()
+    );
+    site.shell("tenure copies get big back; cmp big back", 0)
+        .await;
+    // Nobody orders a verification.
+    site.wait("the rotten copies are replaced", async || {
+        let all = verdict::contents(&site, "small").await;
+        (all.len() == 3 && all.iter().all(|it| it.1.as_deref() == Some(b"small\n")))
+            .then_some(())
+            .ok_or(format!("{all:?}"))
+    })
+    .await;
+
+    site.says(&["copies", "accept", "small", "--from", "store-2"], 1)
+        .await;
+    site.stores
+        .iter()
+        .for_each(|it| assert_eq!(it.rot(FILES, "small"), 1));
+    site.says(&["copies", "verify", "small"], 1).await;
+    site.says(&["copies", "list", "small"], 2).await;
+    site.says(&["copies", "verify", "small"], 2).await;
+    site.says(&["copies", "verify", "none"], 1).await;
+    site.says(&["copies", "accept", "small", "--from", "store-2"], 0)
+        .await;
+    site.whole(FILES).await;
+    assert_eq!(
+        site.says(&["copies", "get", "small", "-"], 0).await,
+        "smaml\n"
+    );
+    assert!(
+        site.says(&["history"], 0)
+            .await
+            .contains("were entered as the disks have them")
+    );
+    site.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn after_a_restore_one_command_brings_back_every_later_write() {
+    let mut site = start(Wanted::FIVE).await;
+    let put = |item: &str, text: &str| format!("echo {text} | tenure copies put {item} -\n");
+    site.shell(
+        &(put("same", "1") + &put("changed", "1") + &put("removed", "1") + "tenure backup old"),
+        0,
+    )
+    .await;
+    site.shell(
+        &(put("changed", "2") + &put("new", "3") + "tenure copies remove removed"),
+        0,
+    )
+    .await;
+    let is_gone = async || {
+        site.stores
+            .iter()
+            .all(|it| it.folder_of(FILES, "removed").is_none())
+            .then_some(())
+            .ok_or_else(String::new)
+    };
+    site.wait("the copies are deleted", is_gone).await;
+    site.stores[4].process.kill().expect("it ran");
+    site.restore("old").await;
+
+    // An operator who takes the old ledger as it is must not make the holders lose anything.
+    site.says(&["resume", FILES], 0).await;
+    site.wait("the holders refuse the ledger", async || {
+        let said = String::from_utf8_lossy(
+            &site
+                .begin(&["copies", "status"])
+                .await
+                .expect("it ends")
+                .stdout,
+        )
+        .into_owned();
+        (said.matches("tenure copies rebuild").count() == 4)
+            .then_some(())
+            .ok_or(said)
+    })
+    .await;
+    assert!(
+        site.says(&["copies", "rebuild"], 3)
+            .await
+            .contains("store-5")
+    );
+    let said = site.says(&["copies", "rebuild", "--accept-loss"], 1).await;
+    assert!(
+        said.contains("has 3 items") && said.contains("remove`: removed"),
+        "{said}"
+    );
+    site.joined(4).await;
+    site.shell(&(put("changed", "4") + "tenure copies remove removed"), 0)
+        .await;
+    site.stores[4].process.start().expect("it starts");
+    site.wait("the last holder is entered", async || {
+        let output = site.begin(&["copies", "rebuild"]).await.expect("it ends");
+        output
+            .status
+            .success()
+            .then_some(())
+            .ok_or(format!("{output:?}"))
+    })
+    .await;
+    site.whole(FILES).await;
+    assert_eq!(
+        site.shell(
+            "for it in same changed new; do tenure copies get $it -; done",
+            0
+        )
+        .await,
+        "1\n4\n3\n"
+    );
+    site.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn another_cluster_touches_no_folder_until_its_ledger_is_rebuilt() {
+    let (old, mut new) = (start(Wanted::THREE).await, start(Wanted::THREE).await);
+    old.shell("echo 1 | tenure copies put one -", 0).await;
+    for (from, to) in old.stores.iter().zip(&mut new.stores) {
+        to.process.kill().expect("it ran");
+        old.shell(
+            &format!("rm -r {1:?}; cp -a {0:?} {1:?}", from.disk, to.disk),
+            0,
+        )
+        .await;
+        to.process.start().expect("it starts");
+    }
+    new.wait("the holders refuse the ledger", async || {
+        let said = String::from_utf8_lossy(
+            &new.begin(&["copies", "status"])
+                .await
+                .expect("it ends")
+                .stdout,
+        )
+        .into_owned();
+        (said.matches("tenure copies rebuild").count() == 3)
+            .then_some(())
+            .ok_or(said)
+    })
+    .await;
+    new.shell("echo 2 | tenure copies put one -", 3).await;
+    new.says(&["copies", "rebuild"], 0).await;
+    new.whole(FILES).await;
+    assert_eq!(new.says(&["copies", "get", "one", "-"], 0).await, "1\n");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn reads_go_on_without_servers_and_writes_do_not() {
+    let mut site = start(Wanted::FIVE).await;
+    site.shell(
+        "echo 1 | tenure copies put one -; echo 2 | tenure copies put one -",
+        0,
+    )
+    .await;
+    for left in [1, 0] {
+        for server in site.servers[left..]
+            .iter_mut()
+            .filter(|it| it.pid().is_some())
+        {
+            server.kill().expect("it ran");
+        }
+        for at in site.ports(FILES) {
+            assert_eq!(
+                http(at, "GET", "one", b"").await,
+                Ok((200, b"2\n".to_vec()))
+            );
+        }
+        if left == 1 {
+            assert!(
+                site.says(&["copies", "get", "one", "-"], 0)
+                    .await
+                    .contains("no quorum")
+            );
+        }
+    }
+    assert_eq!(
+        http(site.stores[0].port(FILES), "GET", "other", b"")
+            .await
+            .expect("an answer")
+            .0,
+        503
+    );
+    assert_eq!(
+        http(site.stores[0].port(FILES), "PUT", "one", b"3")
+            .await
+            .expect("an answer")
+            .0,
+        503
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs curl"]
+async fn a_holder_serves_only_logins_with_the_right_to_its_items() {
+    let site = start(Wanted {
+        secure: true,
+        ..Wanted::THREE
+    })
+    .await;
+    site.enrol(Role::Service, "shop", &[FILES]).await;
+    site.enrol(Role::Service, "other", &[]).await;
+    site.enrol(Role::Reader, "reader", &[]).await;
+    let at = site.stores[0].port(FILES);
+    let curl = async |words: &str| {
+        site.shell(
+            &format!("curl -sk -o answer -w '%{{http_code}}' {words}"),
+            0,
+        )
+        .await
+    };
+    site.shell(
+        "head -c 3000000 /dev/urandom > big; tenure --login shop.pem copies put first big",
+        0,
+    )
+    .await;
+    assert_eq!(
+        curl(&format!("--cert shop.pem -T big https://{at}/photos/")).await,
+        "200"
+    );
+    assert_eq!(
+        curl(&format!(
+            "--cert shop.pem -T big -H 'If-None-Match: *' https://{at}/photos/"
+        ))
+        .await,
+        "412"
+    );
+    assert_eq!(
+        curl(&format!(
+            "--cert shop.pem https://{at}/photos/big; cmp big answer"
+        ))
+        .await,
+        "200"
+    );
+    for caller in [
+        "http",
+        "https",
+        "--cert other.pem https",
+        "--cert reader.pem https",
+    ] {
+        for words in [
+            "",
+            "-X DELETE",
+            "-X PUT -d x",
+            "-X POST -H 'tenure-ask: \"Inventory\"'",
+        ] {
+            assert_eq!(
+                curl(&format!("{words} {caller}://{at}/first")).await,
+                "403",
+                "{caller} {words}"
+            );
+        }
+    }
+    site.says(&["access", "revoke", "login", "shop"], 0).await;
+    let is_refused = async || {
+        Some(curl(&format!("--cert shop.pem https://{at}/first")).await).filter(|it| it == "403")
+    };
+    testkit::wait::eventually("the revoked key is refused", is_refused).await;
+    site.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "needs root for namespaces"]
+async fn full_disks_refuse_a_write_and_go_on_serving() {
+    let mut site = start(Wanted::THREE).await;
+    let mut disks = Vec::new();
+    for store in &mut site.stores[..2] {
+        store.process.kill().expect("it ran");
+        disks.push(SmallDisk::mount(&store.disk, 2));
+        store.make_folders();
+        store.process.start().expect("it starts");
+    }
+    site.wait("a write reaches the new disks", async || {
+        let answer = http(site.stores[2].port(FILES), "PUT", "one", b"1").await?;
+        String::from_utf8_lossy(&answer.1)
+            .contains("\"copies\":3")
+            .then_some(())
+            .ok_or(format!("{answer:?}"))
+    })
+    .await;
+    let said = site
+        .shell("head -c 30000000 /dev/urandom | tenure copies put one -", 1)
+        .await;
+    assert!(
+        said.contains("No space left") && said.contains("needs 2 holders"),
+        "{said}"
+    );
+    assert_eq!(site.says(&["copies", "get", "one", "-"], 0).await, "1");
+    site.shell("echo 2 | tenure copies put one -", 0).await;
+    site.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn of_writers_with_one_condition_one_wins_also_with_the_same_data() {
+    let site = start(Wanted::THREE).await;
+    for item in 0..5 {
+        let writer = format!(
+            "(echo held | tenure copies put lock-{item} - --new >/dev/null 2>&1 && echo won) &\n"
+        );
+        assert_eq!(site.shell(&(writer.repeat(6) + "wait"), 0).await, "won\n");
+    }
+    site.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_folder_that_is_gone_is_not_made_again() {
+    let mut site = start(Wanted::THREE).await;
+    site.shell(
+        "echo 1 | tenure copies put one -; for n in 1 2 3; do mv store-$n unmounted-$n; done",
+        0,
+    )
+    .await;
+    site.stores[0].process.kill().expect("it ran");
+    site.stores[0].process.start().expect("it starts");
+    site.joined(0).await;
+    site.shell("echo 2 | tenure copies put one -", 3).await;
+    site.shell(
+        "for n in 1 2 3; do test ! -e store-$n; mv unmounted-$n store-$n; done",
+        0,
+    )
+    .await;
+    site.joined(3).await;
+    site.whole(FILES).await;
+    assert_eq!(site.says(&["copies", "get", "one", "-"], 0).await, "1\n");
+    site.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn the_last_sound_copy_is_not_dropped() {
+    let site = start(Wanted::THREE).await;
+    let items = ["a", "b", "c", "d", "e", "f"];
+    site.shell(
+        "for it in a b c d e f; do echo sound | tenure copies put $it -; done",
+        0,
+    )
+    .await;
+    site.whole(FILES).await;
+    for item in items {
+        assert_eq!(
+            site.stores[0].rot(FILES, item) + site.stores[1].rot(FILES, item),
+            2
+        );
+    }
+    site.says(&["service", "set", FILES, "copies=1", "write_min=1"], 0)
+        .await;
+    site.wait("the rot is found", async || {
+        let output = site.begin(&["copies", "list"]).await.expect("it ends");
+        (output.status.code() == Some(2))
+            .then_some(())
+            .ok_or(format!("{output:?}"))
+    })
+    .await;
+    for item in items {
+        site.says(
+            &[
+                "copies",
+                "accept",
+                item,
+                "--from",
+                "store-3",
+                "--accept-loss",
+            ],
+            0,
+        )
+        .await;
+        assert_eq!(site.says(&["copies", "get", item, "-"], 0).await, "sound\n");
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_late_disk_of_another_cluster_adds_its_items_and_replaces_no_write() {
+    let (old, mut new) = (start(Wanted::THREE).await, start(Wanted::THREE).await);
+    old.shell("echo 1 | tenure copies put only -; for n in 1 2 3; do echo old | tenure copies put both -; done", 0).await;
+    old.whole(FILES).await;
+    new.shell("for it in both gone; do echo new | tenure copies put $it -; done; tenure copies remove gone", 0).await;
+    new.whole(FILES).await;
+    new.stores[2].process.kill().expect("it ran");
+    old.shell(
+        &format!(
+            "rm -r {1:?}; cp -a {0:?} {1:?}",
+            old.stores[2].disk, new.stores[2].disk
+        ),
+        0,
+    )
+    .await;
+    new.stores[2].process.start().expect("it starts");
+    new.wait("the holder refuses the ledger", async || {
+        let output = new.begin(&["copies", "status"]).await.expect("it ends");
+        String::from_utf8_lossy(&output.stdout)
+            .contains("tenure copies rebuild")
+            .then_some(())
+            .ok_or(format!("{output:?}"))
+    })
+    .await;
+    assert!(
+        new.says(&["copies", "rebuild"], 1)
+            .await
+            .contains("trash: both")
+    );
+    new.joined(3).await;
+    new.whole(FILES).await;
+    assert_eq!(new.shell("tenure copies get both -; tenure copies get only -; cat store-3/files/.tenure/trash/*/both/*", 0).await, "new\n1\nold\n");
+}

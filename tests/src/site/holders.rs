@@ -1,0 +1,551 @@
+//! Three servers, and agents with the drivers `files` and `git`. Every function panics if it fails.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Output, Stdio};
+use std::time::Duration;
+
+use tempfile::TempDir;
+use tenure_client::access::Terms;
+use tenure_client::copies::CopiesStatus;
+use tenure_client::{Client, Consistency, Copies, Login};
+use tenure_core::{Automation, CopiesPolicy, Health, Millis, Policy, ServiceName, access::Role};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::process::Command;
+use tokio::task::JoinHandle;
+
+use super::config::{self, CLUSTER};
+use super::{launcher::Launcher, operator, secure};
+use crate::failover::network::{Host, Network};
+use crate::process::{self, Process};
+use crate::{tools, wait::Wait};
+
+/// The service of files. It has the name of its driver.
+pub const FILES: &str = "files";
+/// The service of repositories. It has the name of its driver.
+pub const GIT: &str = "git";
+/// The time limit for all repairs, on a busy machine.
+pub const WAIT: Wait = Wait::seconds(240).every_ms(50);
+const SERVERS: usize = 3;
+
+/// What a site is like.
+#[derive(Debug, Clone, Copy)]
+pub struct Wanted {
+    /// The zone of each node.
+    pub zones: &'static [&'static str],
+    /// [`FILES`], [`GIT`], or both.
+    pub services: &'static [&'static str],
+    /// Whether the site has TLS and identities.
+    pub secure: bool,
+    /// Whether each node has its own network namespace. The caller must be in one of its own then.
+    pub namespaces: bool,
+}
+
+impl Wanted {
+    /// Three nodes with files, in an open cluster on loopback.
+    pub const THREE: Self = Self {
+        zones: &["a", "b", "c"],
+        services: &[FILES],
+        secure: false,
+        namespaces: false,
+    };
+    /// The same with five nodes.
+    pub const FIVE: Self = Self {
+        zones: &["a", "a", "b", "b", "c"],
+        ..Self::THREE
+    };
+}
+
+/// One node.
+#[derive(Debug)]
+pub struct Store {
+    /// Its name.
+    pub name: String,
+    /// Its agent.
+    pub process: Process,
+    /// Holds a folder for each service.
+    pub disk: PathBuf,
+    ports: [SocketAddr; 2],
+}
+
+impl Store {
+    /// The address of its holder of a service.
+    #[must_use]
+    pub fn port(&self, service: &str) -> SocketAddr {
+        self.ports[usize::from(service == GIT)]
+    }
+
+    /// The folder with the versions of a file, or the repository. None if the disk has nothing of the item.
+    #[must_use]
+    pub fn folder_of(&self, service: &str, item: &str) -> Option<PathBuf> {
+        let top = self.disk.join(service);
+        let parts = std::fs::read_dir(top.join("items"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let files = parts.map(|it| it.path().join(item.replace('/', "%2F")));
+        files
+            .chain([top.join(format!("{item}.git"))])
+            .find(|it| it.exists())
+    }
+
+    /// Replaces the disk of a stopped node by an empty one.
+    pub fn new_disk(&self) {
+        std::fs::remove_dir_all(&self.disk).expect("it can be removed");
+        self.make_folders();
+    }
+
+    /// Makes the folders on a new disk, as its operator must.
+    pub fn make_folders(&self) {
+        for service in [FILES, GIT] {
+            std::fs::create_dir_all(self.disk.join(service)).expect("a folder");
+        }
+    }
+
+    /// Changes one byte in each version of a file, or in each pack of a repository. Returns in how many.
+    pub fn rot(&self, service: &str, item: &str) -> usize {
+        let folder = self
+            .folder_of(service, item)
+            .map(|it| it.join(if service == GIT { "objects/pack" } else { "" }));
+        let files = folder
+            .and_then(|it| std::fs::read_dir(it).ok())
+            .into_iter()
+            .flatten()
+            .flatten();
+        let rot = |path: &PathBuf| {
+            use std::os::unix::fs::{FileExt, PermissionsExt};
+            std::fs::set_permissions(path, PermissionsExt::from_mode(0o644))?;
+            let (file, mut byte) = (
+                std::fs::File::options().read(true).write(true).open(path)?,
+                [0],
+            );
+            let at = file.metadata()?.len() / 2;
+            file.read_exact_at(&mut byte, at)?;
+            file.write_all_at(&[byte[0].wrapping_add(1)], at)
+        };
+        let files = files
+            .map(|it| it.path())
+            .filter(|it| service != GIT || it.extension() == Some("pack".as_ref()));
+        files.filter(|it| rot(it).is_ok()).count()
+    }
+}
+
+/// The running site. Dropping it kills its processes and removes its folder.
+#[derive(Debug)]
+pub struct Site {
+    /// The servers, from server 1 on.
+    pub servers: Vec<Process>,
+    /// Their API addresses.
+    pub apis: Vec<SocketAddr>,
+    /// The nodes.
+    pub stores: Vec<Store>,
+    /// An admin's client.
+    pub client: Client,
+    /// The hosts of the nodes. The servers are at the hub.
+    pub network: Network,
+    wanted: Wanted,
+    launcher: Launcher,
+    tenure: PathBuf,
+    /// Holds all files of the site.
+    pub dir: TempDir,
+}
+
+impl Site {
+    /// Starts the processes, adds the services, and waits until all holders serve.
+    pub async fn start(tenure: &Path, wanted: Wanted) -> Self {
+        let dir = tempfile::tempdir().expect("a folder");
+        let network = match wanted.namespaces {
+            true => Network::namespaces(wanted.zones.len(), None, dir.path()).expect("a network"),
+            false => Network::loopback(wanted.zones.len() + 1),
+        };
+        let launcher = Launcher {
+            secure: wanted.secure,
+            ..Launcher::new(dir.path(), None)
+        };
+        let (servers, apis) = launcher
+            .servers(tenure, &vec![network.hub.clone(); SERVERS])
+            .expect("the servers start");
+        let login = launcher.admin().await.expect("a login");
+        let client = operator::connect_as(&apis, login, WAIT)
+            .await
+            .expect("they answer");
+        let (stores, tenure) = (Vec::new(), tenure.to_owned());
+        let mut site = Self {
+            servers,
+            apis,
+            stores,
+            client,
+            network,
+            wanted,
+            launcher,
+            tenure,
+            dir,
+        };
+        // Short times, so that the test need not wait.
+        site.wait("the settings are taken", async || {
+            let admin = site.client.admin();
+            let now = admin
+                .automation(Consistency::Linearizable)
+                .await
+                .map_err(|why| why.to_string())?;
+            let quick = Automation {
+                slow_heartbeat: Millis(200),
+                slow_lease: Millis(1_500),
+                ..now
+            };
+            admin
+                .set_automation(now.modified, quick)
+                .await
+                .map_err(|why| why.to_string())
+        })
+        .await;
+        for service in wanted.services {
+            let policy = Policy::Copies(CopiesPolicy {
+                repair_grace_ms: Millis(500),
+                ..CopiesPolicy::default()
+            });
+            operator::add_service(&site.client, &name(service), policy, WAIT)
+                .await
+                .expect("the service is added");
+        }
+        for zone in wanted.zones {
+            site.add_store(zone).await;
+        }
+        site.joined(wanted.zones.len()).await;
+        site
+    }
+
+    /// The items of a service.
+    #[must_use]
+    pub fn copies(&self, service: &str) -> Copies {
+        self.client.copies(name(service))
+    }
+
+    /// Makes an identity in a secure site, with rights for these services.
+    pub async fn enrol(&self, role: Role, own: &str, services: &[&str]) -> Login {
+        let terms =
+            Terms::new(role, own).with_services(services.iter().map(|it| name(it)).collect());
+        let file = self.dir.path().join(format!("{own}.pem"));
+        secure::enrol(&self.client, &terms, &file)
+            .await
+            .expect("it joins")
+    }
+
+    /// Starts one more node.
+    pub async fn add_store(&mut self, zone: &str) {
+        let (host, name) = (
+            self.network.hosts[self.stores.len()].clone(),
+            format!("store-{}", self.stores.len() + 1),
+        );
+        let ports = [(); 2].map(|()| host.free_address().expect("a port"));
+        let (disk, state) = (
+            self.dir.path().join(&name),
+            self.dir.path().join(format!("{name}-state")),
+        );
+        let servers = Vec::from_iter(self.apis.iter().map(ToString::to_string));
+        let mut text = format!(
+            "cluster = {CLUSTER:?}\nservers = {servers:?}\nnode = {name:?}\nzone = {zone:?}\nstate_dir = {state:?}\n"
+        );
+        if self.wanted.secure {
+            text += &format!(
+                "login = {:?}\n",
+                self.enrol(Role::Node, &name, self.wanted.services)
+                    .await
+                    .path()
+            );
+        }
+        for service in self.wanted.services {
+            text += &config::service(service, service, ports[usize::from(*service == GIT)]);
+            text += &format!("settings.folder = {:?}\n", disk.join(service));
+        }
+        let args = ["agent", "--log", "warn", "--config"];
+        let process =
+            self.launcher
+                .start(&host, &format!("{name}.toml"), &self.tenure, &args, &text);
+        self.stores.push(Store {
+            name,
+            process: process.expect("the agent starts"),
+            disk,
+            ports,
+        });
+    }
+
+    /// Waits until this many nodes serve each service.
+    pub async fn joined(&self, nodes: usize) {
+        for service in self.wanted.services {
+            self.wait("the holders serve", async || {
+                let (holders, now) = (
+                    self.status(service).await?.holders,
+                    operator::resolve(&self.client, &name(service)).await?,
+                );
+                let is_there = |node| holders.iter().any(|it| it.node == node && !it.lost);
+                let ready = now
+                    .instances
+                    .iter()
+                    .filter(|it| it.report.health == Health::Healthy && is_there(it.node));
+                (ready.count() == nodes)
+                    .then_some(())
+                    .ok_or_else(|| format!("{:?}", now.instances))
+            })
+            .await;
+        }
+    }
+
+    /// The addresses of a service's holders whose agents run.
+    #[must_use]
+    pub fn ports(&self, service: &str) -> Vec<SocketAddr> {
+        let running = self.stores.iter().filter(|it| it.process.pid().is_some());
+        running.map(|it| it.port(service)).collect()
+    }
+
+    async fn status(&self, service: &str) -> Result<CopiesStatus, String> {
+        self.copies(service)
+            .status(Consistency::Linearizable)
+            .await
+            .map_err(|why| why.to_string())
+    }
+
+    /// Waits until every item has its copies and nothing is left to be done.
+    pub async fn whole(&self, service: &str) -> CopiesStatus {
+        self.wait("all repairs are done", async || {
+            let status = self.status(service).await?;
+            let running = status.repair.as_ref().map_or(1, |it| it.running);
+            let is_done = status.summary.under_replicated + status.summary.spare == 0
+                && running == 0
+                && status.rebalance.is_none();
+            if is_done {
+                Ok(status)
+            } else {
+                Err(format!("{status:?}"))
+            }
+        })
+        .await
+    }
+
+    /// Repeats a look until it succeeds.
+    pub async fn wait<T>(&self, what: &str, look: impl AsyncFnMut() -> Result<T, String>) -> T {
+        WAIT.until(what, look)
+            .await
+            .unwrap_or_else(|why| panic!("{why}\n{}", self.story()))
+    }
+
+    /// The ends of the logs of all nodes, for a failure.
+    #[must_use]
+    pub fn story(&self) -> String {
+        self.stores
+            .iter()
+            .map(|it| format!("--- {}:\n{}\n", it.name, it.process.log_tail()))
+            .collect()
+    }
+
+    /// Kills the leader, and starts it again.
+    pub async fn lose_leader(&mut self) {
+        let leader = self.wait("a leader", async || {
+            let status = self
+                .client
+                .admin()
+                .status(Consistency::Linearizable)
+                .await
+                .map_err(|why| why.to_string())?;
+            status.leader.ok_or_else(String::new)
+        });
+        let at = usize::try_from(leader.await.0 - 1).expect("a small id");
+        // The server of a restore has a new id.
+        let server = &mut self.servers[if at < SERVERS { at } else { 0 }];
+        server.kill().expect("it ran until now");
+        server.start().expect("it starts again");
+    }
+
+    /// Kills all servers, and restores the first from a backup.
+    pub async fn restore(&mut self, backup: &str) {
+        for server in self.servers.iter_mut().filter(|it| it.pid().is_some()) {
+            server.kill().expect("it ran until now");
+        }
+        self.says(
+            &["restore", backup, "--config", "server-1.toml", "--yes"],
+            0,
+        )
+        .await;
+        self.servers[0].start().expect("it starts again");
+        self.wait("the restored server leads", async || {
+            let status = self.client.admin().status(Consistency::Linearizable).await;
+            status.map_err(|why| why.to_string())
+        })
+        .await;
+    }
+
+    /// A command of `tenure` that runs in the site's folder, as an admin.
+    #[must_use]
+    pub fn command(&self, args: &[&str]) -> Command {
+        let mut command = self.program(self.tenure.as_os_str());
+        command.args(["--deadline", "240s"]).args(args);
+        command
+    }
+
+    /// A program that runs in the site's folder, without the settings of this machine. `tenure` finds the site from there.
+    #[must_use]
+    pub fn program(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
+        let mut command = program_in(self.dir.path(), program);
+        command
+            .env("TENURE_SERVERS", self.addresses())
+            .env("TENURE_DIR", "/nonexistent")
+            .env("TENURE", &self.tenure);
+        command.envs(self.client.login().map(|it| ("TENURE_LOGIN", it.path())));
+        command
+    }
+
+    fn addresses(&self) -> String {
+        Vec::from_iter(self.apis.iter().map(ToString::to_string)).join(",")
+    }
+
+    /// Starts `tenure` with these arguments in the background.
+    #[must_use]
+    pub fn begin(&self, args: &[&str]) -> JoinHandle<Output> {
+        let mut command = self.command(args);
+        tokio::spawn(async move { command.output().await.expect("it can be started") })
+    }
+
+    /// Runs `tenure`, checks its exit code, and returns all that it has printed.
+    pub async fn says(&self, args: &[&str], code: i32) -> String {
+        self.ended(&mut self.command(args), code).await
+    }
+
+    /// The same for a script. It ends at the first command that fails, and `tenure` is a function there.
+    pub async fn shell(&self, script: &str, code: i32) -> String {
+        let script = format!("set -e; tenure() {{ \"$TENURE\" \"$@\"; }}\n{script}");
+        self.ended(self.program("sh").args(["-c", &script]), code)
+            .await
+    }
+
+    async fn ended(&self, command: &mut Command, code: i32) -> String {
+        let output = command.output().await.expect("it can be started");
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert_eq!(
+            output.status.code(),
+            Some(code),
+            "{:?}: {said}\n{}",
+            command.as_std().get_args(),
+            self.story()
+        );
+        said
+    }
+
+    /// Starts the real sshd with the forced command of docs/copies.md, or with none. It needs root. Returns the process,
+    /// and the value for `GIT_SSH_COMMAND`.
+    pub async fn sshd(&self, own: &str, is_forced: bool) -> (Process, String) {
+        let (at, dir) = (
+            Host::LOOPBACK.free_address().expect("a port"),
+            self.dir.path().display(),
+        );
+        self.shell(
+            &format!("mkdir -p /run/sshd; ssh-keygen -q -t ed25519 -N '' -f {own}.key"),
+            0,
+        )
+        .await;
+        let login = self
+            .client
+            .login()
+            .map(|it| format!("--login {}", it.path().display()))
+            .unwrap_or_default();
+        let forced = format!(
+            "ForceCommand {} --server {} {login} copies git-shell --service git\n",
+            self.tenure.display(),
+            self.addresses()
+        );
+        let text = format!(
+            "ListenAddress {at}\nHostKey {dir}/{own}.key\nAuthorizedKeysFile {dir}/{own}.key.pub\nPidFile none\nStrictModes no\nAcceptEnv GIT_PROTOCOL\n{}",
+            if is_forced { &forced } else { "" }
+        );
+        let program = tools::find("sshd").expect("sshd is installed");
+        let sshd = self.launcher.start(
+            &Host::LOOPBACK,
+            &format!("{own}.conf"),
+            &program,
+            &["-D", "-e", "-f"],
+            &text,
+        );
+        self.wait("sshd listens", async || {
+            tokio::net::TcpStream::connect(at)
+                .await
+                .map_err(|why| why.to_string())
+        })
+        .await;
+        let options = "-F none -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o LogLevel=error -o BatchMode=yes";
+        (
+            sshd.expect("it starts"),
+            format!("ssh {options} -i {dir}/{own}.key -p {}", at.port()),
+        )
+    }
+
+    /// Stops all processes, and checks that none had exited by itself.
+    pub async fn stop(mut self) {
+        let all = self
+            .stores
+            .iter_mut()
+            .map(|it| &mut it.process)
+            .chain(&mut self.servers);
+        let mut running = Vec::from_iter(all.filter(|it| it.pid().is_some()));
+        running
+            .iter_mut()
+            .for_each(|it| it.check().expect("no process exits by itself"));
+        process::stop_all(running).await.expect("they stop");
+    }
+}
+
+fn name(service: &str) -> ServiceName {
+    ServiceName::new(service).expect("a name")
+}
+
+/// A program that runs in this folder, without the settings of this machine.
+#[must_use]
+pub fn program_in(dir: &Path, program: impl AsRef<std::ffi::OsStr>) -> Command {
+    let mut command = Command::new(program);
+    command
+        .current_dir(dir)
+        .env_clear()
+        .envs(std::env::var_os("PATH").map(|it| ("PATH", it)));
+    command.envs(["GIT_AUTHOR_NAME", "GIT_COMMITTER_NAME", "EMAIL"].map(|it| (it, "test")));
+    command
+        .env("GIT_CONFIG_NOSYSTEM", "1")
+        .stdin(Stdio::null())
+        .kill_on_drop(true);
+    command
+}
+
+/// One request to a holder of files. Returns the status and the body.
+///
+/// # Errors
+/// The connection fails, or the answer is cut short.
+pub async fn http(
+    at: SocketAddr,
+    method: &str,
+    item: &str,
+    data: &[u8],
+) -> Result<(u16, Vec<u8>), String> {
+    let exchange = async {
+        let (mut wire, mut answer) = (tokio::net::TcpStream::connect(at).await?, Vec::new());
+        let head = format!(
+            "{method} /{item} HTTP/1.0\r\ncontent-length: {}\r\n\r\n",
+            data.len()
+        );
+        wire.write_all(&[head.as_bytes(), data].concat()).await?;
+        wire.read_to_end(&mut answer).await.map(|_| answer)
+    };
+    let answer = tokio::time::timeout(Duration::from_secs(30), exchange).await;
+    let mut answer = answer
+        .map_err(|why| why.to_string())?
+        .map_err(|why| why.to_string())?;
+    let end = answer
+        .windows(4)
+        .position(|it| it == b"\r\n\r\n")
+        .ok_or("the head is cut short")?;
+    let (body, head) = (answer.split_off(end + 4), String::from_utf8_lossy(&answer));
+    let length = head
+        .lines()
+        .find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
+    let status = head.split(' ').nth(1).and_then(|it| it.parse().ok());
+    status
+        .filter(|_| length.is_none_or(|it: usize| it == body.len()))
+        .map(|it| (it, body))
+        .ok_or_else(|| "the body is cut short".to_owned())
+}
