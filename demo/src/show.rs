@@ -13,8 +13,8 @@ use std::{
 };
 use tenure_client::{
     Client, Consistency, Epoch, FailoverOptions, Health, NodeName, Options, Primary,
-    PrimaryWatcher, Resolved,
-    records::{NodeRef, Policy, PrimaryPolicy},
+    PrimaryWatcher, Resolved, ServiceName,
+    records::{CopiesPolicy, NodeRef, Policy, PrimaryPolicy},
 };
 use tenure_core::{Millis, Phase, Role, controller::HoldCode};
 use tokio::{process::Command, time::timeout};
@@ -26,7 +26,9 @@ const WRITES_BEFORE: u64 = 300;
 
 /// Runs until an error, or until the future is dropped.
 pub async fn run(site: &mut Site) -> Result<Infallible, Error> {
-    say("Starting three servers, the nodes db-1 to db-3, and the node app-1 with a proxy.");
+    say(
+        "Starting three servers, the nodes db-1 to db-3 and storage-1 to storage-3, and the node app-1 with a proxy.",
+    );
     say(&match &site.redis {
         Some(redis) => format!("Each db node runs a real Redis, {}.", redis.display()),
         None => "Each db node runs a stand-in for Redis: a toy store that is built into this demo.\n\
@@ -45,6 +47,7 @@ pub async fn run(site: &mut Site) -> Result<Infallible, Error> {
     };
     let mut follow = show.client.follow(site.service.clone()).await?;
     let primary = show.fail_over(&mut follow, &mut writer).await?;
+    show.store().await?;
     show.invite(&primary).await?;
     show.report(follow, writer, primary.epoch).await
 }
@@ -73,6 +76,25 @@ impl Show<'_> {
             Ok(())
         })
         .await?;
+        for name in self.site.holders.iter().flat_map(|it| ServiceName::new(it)) {
+            let policy = Policy::Copies(CopiesPolicy::default());
+            until("the servers", async || {
+                if self
+                    .client
+                    .discovery()
+                    .resolve(&name, Consistency::Linearizable)
+                    .await
+                    .is_err()
+                {
+                    admin
+                        .add_service(name.clone(), policy)
+                        .await
+                        .map_err(|why| why.to_string())?;
+                }
+                Ok(())
+            })
+            .await?;
+        }
         until("the first primary", async || {
             if self.healthy().await?.primary().is_none() {
                 let options = FailoverOptions::default()
@@ -170,6 +192,63 @@ impl Show<'_> {
         Ok(new)
     }
 
+    /// Stores a file, and pushes a repository, as a person would.
+    async fn store(&self) -> Result<(), Error> {
+        let site = self.site;
+        site.write("hello.txt", "Three nodes have a copy of this.\n")?;
+        for driver in &site.holders {
+            let name = ServiceName::new(driver).expect("a valid name");
+            until("three holders", async || {
+                let now = self
+                    .client
+                    .discovery()
+                    .resolve(&name, Consistency::Linearizable)
+                    .await;
+                let now = now.map_err(|why| why.to_string())?.instances;
+                match now
+                    .iter()
+                    .filter(|it| it.report.health == Health::Healthy)
+                    .count()
+                {
+                    3 => Ok(()),
+                    some => Err(format!("{some} of {name} are healthy")),
+                }
+            })
+            .await?;
+            let script = match *driver {
+                "git" => {
+                    "git init -q -b main hello && cp hello.txt hello && cd hello && git add . && git commit -q -m Hello && git push -q \"http://$2/hello.git\" main"
+                }
+                _ => "\"$0\" --server \"$1\" copies put hello.txt hello.txt --service files",
+            };
+            let ran = Command::new("/bin/sh")
+                .args(["-c", script])
+                .arg(&site.tenure)
+                .args([
+                    site.servers().join(","),
+                    site.ports.holder(1, driver).to_string(),
+                ])
+                .current_dir(site.processes.folder())
+                .env_clear()
+                .envs(std::env::var_os("PATH").map(|it| ("PATH", it)))
+                .envs(["GIT_AUTHOR_NAME", "GIT_COMMITTER_NAME", "EMAIL"].map(|it| (it, "demo")))
+                .kill_on_drop(true)
+                .output();
+            let ran = ran.await.and_then(|it| match it.status.success() {
+                true => Ok(()),
+                false => Err(io::Error::other(String::from_utf8_lossy(&it.stderr))),
+            });
+            ran.map_err(Error::system(format!("store an item of {name}")))?;
+        }
+        say(match site.holders.len() {
+            1 => "The storage nodes have three copies of the file hello.txt.",
+            _ => {
+                "The storage nodes have three copies of the file hello.txt, and of the repository hello.git."
+            }
+        });
+        Ok(())
+    }
+
     /// The node of a primary, and the process of its store.
     fn process(&self, primary: &Primary) -> (String, Option<u32>) {
         let site = self.site;
@@ -250,6 +329,15 @@ impl Show<'_> {
             format!("{tenure} what-if node lost {node}"),
             format!("{tenure} switchover {service}"),
         ];
+        lines.push(format!("{tenure} copies status"));
+        lines.push(format!("{tenure} copies get hello.txt - --service files"));
+        if self.site.holders.contains(&"git") {
+            let into = quoted(&self.site.processes.folder().join("clone").to_string_lossy());
+            lines.push(format!(
+                "git clone http://{}/hello.git {into}",
+                ports.holder(2, "git")
+            ));
+        }
         if on_path("redis-cli").is_some() {
             lines.push(format!("redis-cli -p {} GET {KEY}", proxy.port()));
             lines.push(format!(

@@ -1,6 +1,7 @@
 //! The site of the demo: its ports, its files and its processes.
 //!
-//! It has three servers, the nodes db-1 to db-3 with a store each, and the node app-1 with a proxy.
+//! It has three servers, the nodes db-1 to db-3 with a store each, the nodes storage-1 to storage-3 with files and
+//! repositories, and the node app-1 with a proxy.
 
 use crate::{Error, Options, processes::Processes, stand_in};
 use std::{
@@ -64,6 +65,11 @@ impl Ports {
         loopback(self.first + 10 * node + 5)
     }
 
+    /// The port of a node's holder of files, or of repositories.
+    pub fn holder(&self, node: u16, driver: &str) -> SocketAddr {
+        loopback(self.first + 10 * node + 7 + u16::from(driver == "git"))
+    }
+
     fn pledges(&self, node: u16) -> SocketAddr {
         loopback(self.first + 10 * node + 6)
     }
@@ -79,7 +85,9 @@ pub struct Site {
     pub tenure: PathBuf,
     /// The path of `redis-server`. None if the stand-in takes its place.
     pub redis: Option<PathBuf>,
-    /// The only service.
+    /// The drivers of the services that keep copies. Each service has its driver's name.
+    pub holders: Vec<&'static str>,
+    /// The service with a primary.
     pub service: ServiceName,
     pub ports: Ports,
     pub processes: Processes,
@@ -96,6 +104,10 @@ impl Site {
                 Some(_) => ServiceName::new(REDIS).expect("a valid name"),
                 None => stand_in::service(),
             },
+            holders: ["files"]
+                .into_iter()
+                .chain(has_git().then_some("git"))
+                .collect(),
             processes: Processes::new(&tenure).await?,
             tenure,
             redis,
@@ -120,11 +132,35 @@ impl Site {
             self.start_store(number)?;
             self.start_agent(number)?;
         }
+        self.start_holders()?;
         let (proxy, service) = (self.ports.proxy(), &self.service);
         let proxies = format!("[[proxies]]\nlisten = \"{proxy}\"\nservice = \"{service}\"\n");
         let file = self.write_agent("app-1", &proxies)?;
         let words = ["agent", "--config", &file];
         self.processes.start("agent-app-1", &self.tenure, &words)
+    }
+
+    fn start_holders(&mut self) -> Result<(), Error> {
+        for number in THREE {
+            let node = format!("storage-{number}");
+            let table = |driver: &&str| {
+                let (at, folder) = (
+                    self.ports.holder(number, driver),
+                    self.path(&format!("{node}/{driver}")),
+                );
+                format!(
+                    "\n[[services]]\nname = \"{driver}\"\ndriver = \"{driver}\"\nendpoint = \"{at}\"\nsettings.folder = {folder}\n"
+                )
+            };
+            let file =
+                self.write_agent(&node, &self.holders.iter().map(table).collect::<String>())?;
+            self.processes.start(
+                &format!("agent-{node}"),
+                &self.tenure,
+                &["agent", "--config", &file],
+            )?;
+        }
+        Ok(())
     }
 
     fn start_server(&mut self, id: u16) -> Result<(), Error> {
@@ -200,11 +236,23 @@ impl Site {
     }
 
     /// Writes a file of the site's folder, and returns its path.
-    fn write(&self, name: &str, text: &str) -> Result<String, Error> {
+    pub fn write(&self, name: &str, text: &str) -> Result<String, Error> {
         let path = self.processes.folder().join(name).display().to_string();
         fs::write(&path, text).map_err(Error::system(format!("write {path}")))?;
         Ok(path)
     }
+}
+
+/// Whether the driver `git` can run here. It needs version 2.36.
+fn has_git() -> bool {
+    let said = std::process::Command::new("git").arg("version").output();
+    let said = said
+        .map(|it| String::from_utf8_lossy(&it.stdout).into_owned())
+        .unwrap_or_default();
+    said.split([' ', '.'])
+        .filter_map(|it| it.trim().parse::<u32>().ok())
+        .take(2)
+        .ge([2, 36])
 }
 
 /// Finds a program as a shell does.

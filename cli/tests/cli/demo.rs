@@ -125,7 +125,7 @@ fn shows_a_failover(demo: &mut Demo, service: &str) {
     let acknowledged: u64 = demo.word_after("back: all ").parse().expect("a number");
     assert!(acknowledged >= 300, "{acknowledged}");
 
-    let page = demo.word_after("http://");
+    let page = demo.word_after("page      http://");
     let get = format!("GET / HTTP/1.1\r\nhost: {page}\r\naccept: text/html\r\n\r\n");
     assert_eq!(ask(&page, &get, 1), ["HTTP/1.1 200 OK"]);
     let get = "*2\r\n$3\r\nget\r\n$6\r\nwrites\r\n";
@@ -184,8 +184,8 @@ fn with_redis_a_real_one_fails_over_and_ctrl_c_leaves_nothing() {
 fn a_killed_demo_leaves_nothing_even_if_a_process_is_frozen() {
     let mut demo = Demo::start(|it| it.arg("--no-redis"));
     demo.wait_for(&["now leader"]);
-    // The demo and its janitor, three servers, three stores and four agents.
-    assert!(demo.processes().len() >= 12, "{:?}", demo.processes());
+    // The demo and its janitor, three servers, three stores and seven agents.
+    assert!(demo.processes().len() >= 15, "{:?}", demo.processes());
     send(&demo.word_after("kill -9 "), Signal::STOP);
     assert_eq!(demo.end_by(Signal::KILL), None);
     let until = Instant::now() + BOUND;
