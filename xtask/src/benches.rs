@@ -126,6 +126,25 @@ impl BenchSize {
     }
 }
 
+/// Measure the holders of files and repositories.
+#[derive(Debug, Args)]
+#[command(disable_help_flag = true)]
+pub struct BenchCopies {
+    /// Passed on to the bench, for instance `--rounds 5` or `--help`.
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    arguments: Vec<String>,
+}
+
+impl BenchCopies {
+    /// Builds `tenure` and the bench for release, and runs the bench. It needs the tools of the tests.
+    ///
+    /// # Errors
+    /// When something does not build, or the bench fails.
+    pub fn run(&self) -> Result<(), Failure> {
+        run(&commands("copies", &self.arguments))
+    }
+}
+
 /// Measure how soon a standby's program starts, beside `etcdctl lock`.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]

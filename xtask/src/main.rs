@@ -43,7 +43,7 @@ enum Chore {
     Trials(long::Trials),
     /// Run each version of each store through its tests, with every request spoilt in turn.
     Stores(long::Stores),
-    /// Lose, drain, remove and join nodes of the example store under load, with more items than the gate.
+    /// Lose, drain, remove and join holders under load, with more items and faults than the gate.
     Copies(long::Copies),
     /// Test clients in Go, Ruby and PHP, Envoy and systemd-resolved through a failover.
     Clients,
@@ -57,6 +57,8 @@ enum Chore {
     BenchSize(benches::BenchSize),
     /// Compare `tenure run` with `etcdctl lock`. It needs root. All arguments go to the bench.
     BenchSingleton(benches::BenchSingleton),
+    /// Compare the holders of files and repositories with plain git and plain copies. It needs root. All arguments go to the bench.
+    BenchCopies(benches::BenchCopies),
     /// Run short leases while all cores are busy. No primary may move.
     Soak(benches::Soak),
     /// Simulate the core under random faults: try more seeds than the gate, or replay one.
@@ -103,6 +105,7 @@ fn run(chore: Chore) -> Result<(), Failure> {
         Chore::BenchFailover(bench) => bench.run(),
         Chore::BenchSize(bench) => bench.run(),
         Chore::BenchSingleton(bench) => bench.run(),
+        Chore::BenchCopies(bench) => bench.run(),
         Chore::Soak(soak) => soak.run(),
         Chore::Simulate(simulate) => simulate.run(),
         Chore::Coverage(coverage) => coverage.run(),
