@@ -112,6 +112,25 @@ impl Writer {
     }
 }
 
+/// The tips of a version that is durable, but whose commit has not reached this holder.
+fn staged_tips(repository: &std::path::Path, version: u64) -> Vec<String> {
+    let files = repository
+        .join("tenure")
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .flatten();
+    let is_it = |name: &str| name.starts_with(&format!("{version}-")) && name.ends_with(".staged");
+    let staged = files.filter(|it| is_it(&it.file_name().to_string_lossy()));
+    let text: String = staged
+        .flat_map(|it| std::fs::read_to_string(it.path()))
+        .collect();
+    text.lines()
+        .filter_map(|it| Some(it.split_once(" refs/")?.0.to_owned()))
+        .filter(|it| it != "ref:")
+        .collect()
+}
+
 /// The first fresh copy that lacks an acknowledged write, except on the node `spared`. Also fails with fewer copies than `least`.
 async fn judge(
     site: &Site,
@@ -120,10 +139,8 @@ async fn judge(
     least: usize,
 ) -> Result<(), String> {
     for item in (0..ITEMS).map(|it| format!("item-{it}")) {
-        let (files, repositories) = (
-            verdict::contents(site, &item).await,
-            verdict::fresh(site, GIT, &item).await.1,
-        );
+        let files = verdict::contents(site, &item).await;
+        let (version, repositories) = verdict::fresh(site, GIT, &item).await;
         if files.len().min(repositories.len()) < least {
             return Err(format!(
                 "{item} has {} and {} fresh copies",
@@ -146,14 +163,18 @@ async fn judge(
             }
         }
         for (at, folder) in repositories.into_iter().filter(|it| Some(it.0) != spared) {
-            let mut git = site.program("git");
-            git.arg("--git-dir").arg(folder.unwrap_or_default()).args([
+            let (mut git, folder) = (site.program("git"), folder.unwrap_or_default());
+            git.arg("--git-dir").arg(&folder).args([
                 "rev-list",
                 "--all",
                 "--objects",
                 "--verify-objects",
             ]);
-            let output = git.output().await.expect("git runs");
+            let output = git
+                .args(staged_tips(&folder, version))
+                .output()
+                .await
+                .expect("git runs");
             let (has, journal) = (
                 String::from_utf8_lossy(&output.stdout),
                 journal.lock().expect("no writer dies"),

@@ -7,7 +7,7 @@ use crate::{
     item::Id,
     link::{Ask, Held, MESSAGE_BYTES_MAX, Peer, Step, id_of},
     lock, port, random,
-    shelf::{Marker, Shelf, Stage, WEEK, make_folder},
+    shelf::{Marker, Shelf, WEEK, make_folder},
     stream::{self, Reader},
 };
 use axum::body::Body;
@@ -367,8 +367,9 @@ impl Holder {
         };
         let sweeps = async {
             loop {
+                // The leader hears only a few doubts at a time.
                 let swept = self.sweep().await;
-                sleep(if swept.is_ok() {
+                sleep(if swept == Ok(true) {
                     SWEEP_EVERY
                 } else {
                     LOOK_EVERY
@@ -464,12 +465,12 @@ impl Holder {
         self.turn(judged.unwrap_or_else(Standing::Broken));
     }
 
-    /// Compares the names on the disk with the ledger. It reads no data.
+    /// Compares the versions on the disk with the ledger, and makes up for missed commits. Returns whether no fresh copy lacks.
     ///
     /// A fresh copy that the disk lacks is doubted: the leader cannot see that a disk was set back during a short restart.
-    /// An item that the ledger does not place here is noted, and deleted after a week.
-    async fn sweep(self: &Arc<Self>) -> Result<(), Error> {
+    async fn sweep(self: &Arc<Self>) -> Result<bool, Error> {
         self.check(false)?;
+        let mut is_sound = true;
         let all = self.on_shelf(|shelf| shelf.tidy(false).and_then(|()| shelf.items()));
         let (mut unplaced, own, mut after) = (
             BTreeSet::from_iter(all.await?),
@@ -496,24 +497,27 @@ impl Holder {
                         .map(|id| (item.name, id)),
                 );
             }
-            let lacking = self.on_shelf(|shelf| {
-                let has = |name: &ItemName, id| {
-                    shelf.lock(name)?.all().map(|all| {
-                        all.iter()
-                            .any(|it| it.stage != Stage::Damaged && it.id.covers(id))
-                    })
-                };
-                Ok(fresh
-                    .into_iter()
-                    .find(|(name, id)| has(name, *id) != Ok(true)))
+            let lacking = self.on_shelf(move |shelf| {
+                fresh.retain(|(name, id)| {
+                    shelf
+                        .lock(name)
+                        .and_then(|it| it.current(Some(*id)))
+                        .is_err()
+                });
+                Ok(fresh)
             });
-            // One bad copy makes the leader verify all of this disk.
             let lacking = lacking.await?;
-            lock(&self.doubts).extend(lacking.map(|it| it.0));
+            is_sound &= lacking.is_empty();
+            lock(&self.doubts).extend(lacking.into_iter().map(|it| it.0));
             if !page.more {
                 break;
             }
         }
+        self.note_unknown(unplaced).await.map(|()| is_sound)
+    }
+
+    /// Notes the items that the ledger does not place here, and deletes them after a week.
+    async fn note_unknown(self: &Arc<Self>, unplaced: BTreeSet<ItemName>) -> Result<(), Error> {
         let (before, mut unknown) = (lock(&self.unknown).clone(), BTreeMap::new());
         for name in unplaced {
             let (since, item) = (
