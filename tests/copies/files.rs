@@ -546,6 +546,16 @@ async fn the_last_sound_copy_is_not_dropped() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_late_disk_of_another_cluster_adds_its_items_and_replaces_no_write() {
+    late_disk(false).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_late_disk_replaces_no_write_whose_holders_are_away() {
+    late_disk(true).await;
+}
+
+async fn late_disk(others_are_away: bool) {
     let (old, mut new) = (start(Wanted::THREE).await, start(Wanted::THREE).await);
     old.shell("echo 1 | tenure copies put only -; for n in 1 2 3; do echo old | tenure copies put both -; done", 0).await;
     old.whole(FILES).await;
@@ -569,12 +579,65 @@ async fn a_late_disk_of_another_cluster_adds_its_items_and_replaces_no_write() {
             .ok_or(format!("{output:?}"))
     })
     .await;
-    assert!(
-        new.says(&["copies", "rebuild"], 1)
-            .await
-            .contains("trash: both")
-    );
+    let away = if others_are_away { 0..2 } else { 0..0 };
+    new.stores[away.clone()]
+        .iter_mut()
+        .for_each(|it| it.process.kill().expect("it ran"));
+    let output = new
+        .begin(&["copies", "rebuild", "--accept-loss"])
+        .await
+        .expect("it ends");
+    new.stores[away]
+        .iter_mut()
+        .for_each(|it| it.process.start().expect("it starts"));
+    new.joined(3).await;
+    if !others_are_away {
+        assert!(
+            String::from_utf8_lossy(&output.stdout).contains("trash: both"),
+            "{output:?}"
+        );
+        assert_eq!(output.status.code(), Some(1));
+    }
+    new.whole(FILES).await;
+    assert_eq!(new.says(&["copies", "get", "both", "-"], 0).await, "new\n");
+    if others_are_away {
+        return;
+    }
     new.joined(3).await;
     new.whole(FILES).await;
     assert_eq!(new.shell("tenure copies get both -; tenure copies get only -; cat store-3/files/.tenure/trash/*/both/*", 0).await, "new\n1\nold\n");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_rebuild_names_an_item_whose_disks_are_all_behind_the_ledger() {
+    let mut site = start(Wanted::THREE).await;
+    site.shell("echo 1 | tenure copies put one -; for n in 1 2 3; do cp -a store-$n/files/items old-$n; done; echo 2 | tenure copies put one -", 0).await;
+    site.whole(FILES).await;
+    site.stores
+        .iter_mut()
+        .for_each(|it| it.process.kill().expect("it ran"));
+    site.shell(
+        "for n in 1 2 3; do rm -r store-$n/files/items; mv old-$n store-$n/files/items; done",
+        0,
+    )
+    .await;
+    site.stores
+        .iter_mut()
+        .for_each(|it| it.process.start().expect("it starts"));
+    let output = site
+        .wait("the holders list their folders", async || {
+            let output = site.begin(&["copies", "rebuild"]).await.expect("it ends");
+            if output.status.code() == Some(3) {
+                Err(format!("{output:?}"))
+            } else {
+                Ok(output)
+            }
+        })
+        .await;
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.code() == Some(1) && said.contains("has 0 items"),
+        "{said}"
+    );
 }

@@ -39,7 +39,7 @@ pub struct Rebuilt {
     pub outdated: Vec<ItemName>,
     /// Items of which a late holder has a higher version, from another ledger. They stay as they are.
     pub conflicts: Vec<ItemName>,
-    /// Items of the ledger that no disk has. They may have been removed after the backup.
+    /// Items whose version in the ledger no disk has. They may have been removed after the backup.
     pub missing: Vec<ItemName>,
 }
 
@@ -112,16 +112,13 @@ impl Front {
             all.flat_map(|(peer, it)| it.items.iter().map(move |it| (&it.0, it.1, peer)))
         };
         // A write of this ledger may have a lower version than one of another cluster. Only eras order them.
-        let is_served = |(name, id, _): &(&ItemName, Id, &Peer)| {
-            before
-                .get(*name)
-                .is_some_and(|it| *id == *it && it.version > era)
+        let served = BTreeSet::from_iter(held(true).map(|it| (it.0, it.1)));
+        let stays = |found: &Reported| {
+            let own = before.get(&found.item).filter(|it| it.version > era);
+            own.is_some_and(|it| found.version > it.version || served.contains(&(&found.item, *it)))
         };
-        let served = BTreeSet::from_iter(held(true).filter(is_served).map(|it| it.0));
-        let (kept, found): (Vec<_>, Vec<_>) = latest(&inventories)
-            .into_iter()
-            .partition(|it| served.contains(&it.item));
-        let mut taken = BTreeMap::from_iter(served.iter().map(|it| ((*it).clone(), true)));
+        let (kept, found): (Vec<_>, Vec<_>) = latest(&inventories).into_iter().partition(stays);
+        let mut taken = BTreeMap::from_iter(kept.iter().map(|it| (it.item.clone(), true)));
         for part in found.chunks(PAGE) {
             for (one, answer) in part.iter().zip(self.copies.accept(part).await?) {
                 *taken.entry(one.item.clone()).or_insert(false) |= answer.is_ok();
@@ -142,11 +139,14 @@ impl Front {
                 taken.insert((*name).clone(), true);
             }
         }
-        let on_disks = BTreeSet::from_iter(held(true).chain(held(false)).map(|it| it.0));
+        // An item that was written meanwhile proves nothing.
+        let on_disks = BTreeSet::from_iter(held(true).chain(held(false)).map(|it| (it.0, it.1)));
         let is_missing = |(name, id): &(&ItemName, &Id)| {
-            !on_disks.contains(name)
-                && (before.is_empty() && era > 0 || before.get(*name) == Some(*id))
+            !on_disks.contains(&(*name, **id))
+                && (id.version <= era || before.get(*name) == Some(*id))
         };
+        let missing = Vec::from_iter(after.iter().filter(is_missing).map(|it| it.0.clone()));
+        taken.retain(|name, _| missing.binary_search(name).is_err());
         let is_conflict = |it: &Reported| {
             after
                 .get(&it.item)
@@ -166,11 +166,7 @@ impl Front {
                 .filter(is_conflict)
                 .map(|it| it.item)
                 .collect(),
-            missing: after
-                .iter()
-                .filter(is_missing)
-                .map(|it| it.0.clone())
-                .collect(),
+            missing,
         })
     }
 

@@ -380,7 +380,7 @@ async fn rebuild(front: &Front, without_absent: bool, context: &Context) -> Resu
         ),
         some(
             &it.missing,
-            "are on no disk; if they were removed after the backup, repeat `tenure copies remove`",
+            "are on no disk in the ledger's version; `tenure copies accept` takes an older one, or if they were removed after the backup, repeat `tenure copies remove`",
         ),
     ];
     context
