@@ -672,20 +672,22 @@ impl Holder {
     ) -> Result<Held, Error> {
         // A thread that reads a body goes on when its task is dropped. This ends the body then.
         let given_up = CancellationToken::new();
-        let (_on_drop, write, link) = (given_up.clone().drop_guard(), random()?, &self.front.link);
+        let (_on_drop, write) = (given_up.clone().drop_guard(), random()?);
+        // The agent reports progress while an order runs. So the leader would never end a fetch from a source that hangs.
+        let ask = |step, body| async move {
+            let ask = Ask::Item(name.clone(), step);
+            let answer = timeout(stream::IDLE_MAX, self.front.link.ask(source, &ask, body)).await;
+            answer.map_err(|_| {
+                Cause::Unavailable.of(format!("holder {} does not answer", source.name))
+            })?
+        };
         let reader = |body: Body| {
             Reader::new(Body::from_stream(
                 body.into_data_stream()
                     .take_until(given_up.clone().cancelled_owned()),
             ))
         };
-        let answer = link
-            .ask(
-                source,
-                &Ask::Item(name.clone(), Step::Read(id)),
-                Body::empty(),
-            )
-            .await?;
+        let answer = ask(Step::Read(id), Body::empty()).await?;
         let (id, item, work) = (id_of(&answer)?, name.clone(), Work(self.clone(), write));
         let (data, pack, base): (Box<dyn std::io::BufRead + Send>, _, _) =
             if self.shelf.kind == Kind::Git {
@@ -710,13 +712,7 @@ impl Holder {
                             .map(|it| format!("^{it}\n")),
                     )
                     .collect();
-                let pack = link
-                    .ask(
-                        source,
-                        &Ask::Item(name.clone(), Step::Pack(id)),
-                        tips.into(),
-                    )
-                    .await?;
+                let pack = ask(Step::Pack(id), tips.into()).await?;
                 (
                     Box::new(std::io::Cursor::new(text)),
                     Some(reader(pack.into_body())),

@@ -273,7 +273,7 @@ impl Shelf {
         let is_git = self.kind == Kind::Git;
         let is_unsure = read.is_ok() && is_git && git::fsck(&root).is_err();
         let item = self.lock(name)?;
-        // A push or a repack during `git fsck` can make it fail. The lock keeps both away.
+        // A push or a repack during `git fsck` can make it fail. The lock keeps pushes away from the second try.
         let read = if is_unsure { git::fsck(&root) } else { read };
         match read {
             Ok(()) => item.restore(version).and(held.map(Some)),
