@@ -204,7 +204,7 @@ impl Ops {
         let ((_, explained), findings) =
             tokio::try_join!(admin.explain(service), admin.findings(service))?;
         let mut view = ExplanationView::new(service, explained);
-        if let Some((_, spread)) = self.spreads(Some(service), None).await?.pop() {
+        if let Some((_, spread)) = spread::spreads(self, Some(service), None).await?.pop() {
             (view.hold, view.spread) = (None, Some(spread));
         }
         Ok(Judged::new(view, findings))
@@ -219,7 +219,7 @@ impl Ops {
         let forecasts = forecasts
             .into_iter()
             .map(|it| ForecastView::new(&state, it));
-        let spreads = self.spreads(None, Some(node)).await?.into_iter();
+        let spreads = spread::spreads(self, None, Some(node)).await?.into_iter();
         Ok(forecasts
             .chain(spreads.map(ForecastView::of_spread))
             .collect())

@@ -88,94 +88,92 @@ impl fmt::Display for SpreadView {
     }
 }
 
-impl Ops {
-    /// The spread of each service that has no primary, if it is `only` and runs on `lost`. That node counts as lost.
-    pub(super) async fn spreads(
-        &self,
-        only: Option<&ServiceName>,
-        lost: Option<NodeId>,
-    ) -> Result<Vec<(ServiceName, SpreadView)>, Error> {
-        let state = self
-            .state(OF_SERVICES, &Vec::from_iter(only.cloned()))
-            .await?;
-        let asked = state.services().values().filter(|it| {
-            !matches!(it.policy, Policy::Primary(_))
-                && lost.is_none_or(|node| state.instance(&it.name, node).is_some())
-        });
-        let (asked, mut all) = (Vec::from_iter(asked), Vec::new());
-        if asked.is_empty() {
-            return Ok(all);
-        }
-        let status = self.status().await?;
-        for service in asked {
-            let (needed, items) = match service.policy {
-                Policy::Primary(_) => continue,
-                Policy::Peers(it) => (it.healthy_min, None),
-                Policy::Copies(it) => match self.at_risk(&service.name, it, lost).await {
-                    // A ledger that was restored lists nothing. A finding says so.
-                    Err(Error::Rejected(_)) => continue,
-                    items => (it.write_min, Some(items?)),
-                },
-            };
-            let left = serving(&status, &state, &service.name)
-                .into_iter()
-                .filter(|it| Some(*it) != lost);
-            let mut serving = Vec::from_iter(left.map(|it| node_name(&state, it)));
-            serving.sort();
-            all.push((
-                service.name.clone(),
-                SpreadView {
-                    serving,
-                    needed,
-                    items,
-                },
-            ));
-        }
-        Ok(all)
+/// The spread of each service that has no primary, if it is `only` and runs on `lost`. That node counts as lost.
+pub(super) async fn spreads(
+    ops: &Ops,
+    only: Option<&ServiceName>,
+    lost: Option<NodeId>,
+) -> Result<Vec<(ServiceName, SpreadView)>, Error> {
+    let state = ops
+        .state(OF_SERVICES, &Vec::from_iter(only.cloned()))
+        .await?;
+    let asked = state.services().values().filter(|it| {
+        !matches!(it.policy, Policy::Primary(_))
+            && lost.is_none_or(|node| state.instance(&it.name, node).is_some())
+    });
+    let (asked, mut all) = (Vec::from_iter(asked), Vec::new());
+    if asked.is_empty() {
+        return Ok(all);
     }
+    let status = ops.status().await?;
+    for service in asked {
+        let (needed, items) = match service.policy {
+            Policy::Primary(_) => continue,
+            Policy::Peers(it) => (it.healthy_min, None),
+            Policy::Copies(it) => match at_risk(ops, &service.name, it, lost).await {
+                // A ledger that was restored lists nothing. A finding says so.
+                Err(Error::Rejected(_)) => continue,
+                items => (it.write_min, Some(items?)),
+            },
+        };
+        let left = serving(&status, &state, &service.name)
+            .into_iter()
+            .filter(|it| Some(*it) != lost);
+        let mut serving = Vec::from_iter(left.map(|it| node_name(&state, it)));
+        serving.sort();
+        all.push((
+            service.name.clone(),
+            SpreadView {
+                serving,
+                needed,
+                items,
+            },
+        ));
+    }
+    Ok(all)
+}
 
-    async fn at_risk(
-        &self,
-        service: &ServiceName,
-        policy: tenure_core::CopiesPolicy,
-        lost: Option<NodeId>,
-    ) -> Result<ItemsAtRisk, Error> {
-        let (copies, mut after) = (self.client.copies(service.clone()), None);
-        let mut all = ItemsAtRisk {
-            wanted: policy.copies,
-            repair_grace_ms: policy.repair_grace_ms.0,
-            ..ItemsAtRisk::default()
-        };
-        let count = |item: &ItemCopies, counts: fn(CopyState) -> bool| {
-            let left = item
-                .copies
-                .iter()
-                .filter(|it| !it.lost && Some(it.node) != lost && counts(it.state));
-            u32::try_from(left.count()).unwrap_or(u32::MAX)
-        };
-        loop {
-            let page = copies
-                .list(
-                    after.as_ref(),
-                    ITEMS_PER_REQUEST_MAX as u32,
-                    Consistency::Linearizable,
-                )
-                .await?;
-            for item in page.items.iter().filter(|it| it.checksum.is_some()) {
-                let fresh = count(item, |it| {
-                    matches!(it, CopyState::InSync | CopyState::Leaving)
-                });
-                all.written += 1;
-                all.lacking += u64::from(fresh < item.wanted);
-                all.unreadable += u64::from(fresh == 0);
-                all.unwritable += u64::from(
-                    count(item, |it| it != CopyState::Dropping) < policy.write_min.min(item.wanted),
-                );
-            }
-            after = page.items.last().map(|it| it.name.clone());
-            if !page.more {
-                return Ok(all);
-            }
+async fn at_risk(
+    ops: &Ops,
+    service: &ServiceName,
+    policy: tenure_core::CopiesPolicy,
+    lost: Option<NodeId>,
+) -> Result<ItemsAtRisk, Error> {
+    let (copies, mut after) = (ops.client.copies(service.clone()), None);
+    let mut all = ItemsAtRisk {
+        wanted: policy.copies,
+        repair_grace_ms: policy.repair_grace_ms.0,
+        ..ItemsAtRisk::default()
+    };
+    let count = |item: &ItemCopies, counts: fn(CopyState) -> bool| {
+        let left = item
+            .copies
+            .iter()
+            .filter(|it| !it.lost && Some(it.node) != lost && counts(it.state));
+        u32::try_from(left.count()).unwrap_or(u32::MAX)
+    };
+    loop {
+        let page = copies
+            .list(
+                after.as_ref(),
+                ITEMS_PER_REQUEST_MAX as u32,
+                Consistency::Linearizable,
+            )
+            .await?;
+        for item in page.items.iter().filter(|it| it.checksum.is_some()) {
+            let fresh = count(item, |it| {
+                matches!(it, CopyState::InSync | CopyState::Leaving)
+            });
+            all.written += 1;
+            all.lacking += u64::from(fresh < item.wanted);
+            all.unreadable += u64::from(fresh == 0);
+            all.unwritable += u64::from(
+                count(item, |it| it != CopyState::Dropping) < policy.write_min.min(item.wanted),
+            );
+        }
+        after = page.items.last().map(|it| it.name.clone());
+        if !page.more {
+            return Ok(all);
         }
     }
 }
