@@ -43,7 +43,7 @@ pub async fn a_primary_whose_gtids_are_reset_is_replaced_and_copied(dialect: Dia
     let mut load = site.busy().await;
     load.rest().await;
     let (primary, epoch) = site.primary().await;
-    site.tell(primary, &[site.reset_master().await]).await;
+    site.provoke(primary, site.reset_master().await).await;
     site.serves_after(epoch).await;
     let after = site.busy().await;
     site.whole().await;
@@ -142,7 +142,7 @@ pub async fn in_maintenance_a_stopped_replica_stays_stopped(dialect: Dialect) {
     assert_eq!(shown(&site, 3, "VARIABLES LIKE 'sync_binlog'").await, "0");
     site.names(3, "is down").await;
     // The fence stays.
-    site.tell(3, &["SET GLOBAL read_only = 0"]).await;
+    site.provoke(3, "SET GLOBAL read_only = 0").await;
     site.shows(3, "SELECT @@read_only", "1").await;
     site.set_lifecycle(3, Lifecycle::Active).await;
     site.whole().await;

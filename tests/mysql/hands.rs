@@ -89,7 +89,7 @@ pub async fn settings_tables_and_accounts_are_restored(dialect: Dialect) {
             site.shows(node, &format!("SELECT @@{name}"), right).await;
         }
     }
-    site.tell(2, &["SET GLOBAL read_only = 0"]).await;
+    site.provoke(2, "SET GLOBAL read_only = 0").await;
     site.shows(2, "SELECT @@read_only", "1").await;
     for change in [
         "DROP TABLE tenure.progress",

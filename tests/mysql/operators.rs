@@ -51,7 +51,7 @@ impl operators::Act<Mariadb> for Act {
             }
             Self::ChangeSettings => site.change_settings(primary, replica).await,
             Self::StopReplication => site.tell(replica, &["STOP REPLICA"]).await,
-            Self::OpenReplica => site.tell(replica, &["SET GLOBAL read_only = 0"]).await,
+            Self::OpenReplica => site.provoke(replica, "SET GLOBAL read_only = 0").await,
             Self::DropProgress => {
                 site.tell(primary, &["DROP TABLE tenure.progress"]).await;
                 let restored = "SELECT COUNT(*) FROM tenure.progress";

@@ -101,4 +101,15 @@ impl Site {
         let told = link::tell(self.address(node), OPERATOR, statements).await;
         told.unwrap_or_else(|error| panic!("{statements:?}: {error}"));
     }
+
+    /// Runs a statement that makes the agent fence the server. A fence ends the sessions, also one that awaits its answer.
+    pub async fn provoke(&self, node: u64, statement: &str) {
+        use mysql_async::prelude::Queryable as _;
+        let session = link::connect(self.address(node), OPERATOR).await;
+        let mut session = session.expect("a session of the operator");
+        match link::within(link::ANSWER_BOUND, session.query_drop(statement)).await {
+            Ok(()) | Err(mysql_async::Error::Io(_)) => {}
+            Err(error) => panic!("{statement}: {error}"),
+        }
+    }
 }
