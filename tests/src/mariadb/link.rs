@@ -12,6 +12,7 @@ use super::config::Login;
 
 /// How long a connection may take.
 pub const CONNECT_BOUND: Duration = Duration::from_millis(500);
+/// How long a statement may take.
 pub const ANSWER_BOUND: Duration = Duration::from_secs(10);
 /// How often [`ask`] connects again. A fence ends connections several times.
 const RECONNECTS: u32 = 10;
