@@ -80,6 +80,11 @@ pub struct Automation {
     #[n(13)] pub earlier_lease: Millis,
     /// The revision that last changed these settings.
     #[n(14)] pub modified: Revision,
+    /// How long a node may be away before it gets no role until an operator lets it in; 0 means for ever. Otherwise
+    /// at least `agent_grace`, and at most a year.
+    #[serde(rename = "away_max_ms")]
+    #[cbor(default)]
+    #[n(15)] pub away_max: Millis,
 }
 
 impl Default for Automation {
@@ -100,6 +105,7 @@ impl Default for Automation {
             storm_budget: 2,
             earlier_lease: Millis(0),
             modified: Revision(0),
+            away_max: Millis(0),
         }
     }
 }
@@ -152,6 +158,14 @@ impl Automation {
         within("switchover", self.switchover.0, 10, 60_000)?;
         within("storm_window", self.storm_window.0, 100, 3_600_000)?;
         within("storm_budget", self.storm_budget.into(), 1, 10_000)?;
+        if self.away_max > Millis(0) {
+            within(
+                "away_max",
+                self.away_max.0,
+                self.agent_grace.0,
+                31_536_000_000,
+            )?;
+        }
         check_lease("fast_lease", self.fast_lease, self.fast_heartbeat)?;
         check_lease("slow_lease", self.slow_lease, self.slow_heartbeat)?;
         check_grace("agent_grace", self.agent_grace, self.fast_lease)?;

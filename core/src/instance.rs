@@ -116,6 +116,16 @@ impl Report {
     pub const RESIGNED: &str = "resigned";
     /// The attribute of an instance that only its own agent can stop. It may serve on after its lease has ended.
     pub const NEEDS_AGENT: &str = "needs_agent";
+    /// The attribute of an instance that has had no role yet: how many replicas are attached to it.
+    pub const ATTACHED: &str = "attached";
+    /// The attribute of an instance that has had no role yet, and receives writes from a primary.
+    pub const FOLLOWS: &str = "follows";
+    /// The attribute with the version of the node's agent. See [`State::of_agent`](crate::State::of_agent).
+    pub const AGENT_VERSION: &str = "agent_version";
+    /// The attribute with the highest feature level that the node's agent supports.
+    pub const AGENT_LEVEL: &str = "agent_level";
+    /// The attribute with the `HOST:PORT` at which the node's agent is asked for pledges.
+    pub const AGENT_PLEDGES: &str = "agent_pledges";
 }
 
 /// One service on one node.

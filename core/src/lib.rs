@@ -86,6 +86,7 @@ pub use orders::{
 pub use outcome::{Applied, Created, Done, Outcome};
 pub use pause::{Pause, Scope};
 pub use pin::{Pin, PinKind};
+pub use planner::balance::{Move, balance};
 pub use planner::topology::{
     self, Plan, Step, Topology, TopologyInstance, TopologyNode, TopologyService,
 };

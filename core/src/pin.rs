@@ -47,3 +47,8 @@ pub struct Pin {
     /// The revision that set the pin.
     #[n(4)] pub modified: Revision,
 }
+
+impl Pin {
+    /// The reason of the pin that the leader sets on a node that was away for longer than `away_max`.
+    pub const AWAY: &str = "it was away for longer than away_max";
+}

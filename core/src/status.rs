@@ -198,6 +198,12 @@ pub enum Problem {
     LedgerInDoubt(ServiceName),
     /// A server should write backups, and its latest is this old. `why` is its latest error.
     BackupOld { age: Millis, why: String },
+    /// A node has been away for a good part of `away_max`, which is this long.
+    AwayLong(Millis),
+    /// The leader has pinned a node down, because it was away too long.
+    Ineligible(NodeName),
+    /// All servers and agents support this feature level, and the cluster does not use it yet.
+    Unsealed(u32),
     /// An operator has paused automation.
     Paused {
         until: Option<Timestamp>,
@@ -375,7 +381,7 @@ impl State {
         })
     }
 
-    /// The pauses, and the nodes that operators have taken out of service.
+    /// The pauses, and the nodes that are out of service.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         let mut found = Vec::new();
@@ -392,6 +398,10 @@ impl State {
             });
         }
         for node in self.nodes().values() {
+            let pin = self.pins().get(&node.id);
+            if pin.is_some_and(|it| it.reason.as_str() == crate::Pin::AWAY) {
+                found.push(Problem::Ineligible(node.name.clone()).of((&node.name).into(), Warning));
+            }
             if matches!(node.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance) {
                 let (lifecycle, reason) = (node.lifecycle, node.reason.clone());
                 found.push(Finding {

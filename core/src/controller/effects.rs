@@ -17,6 +17,8 @@ pub(super) enum Proposal {
     Membership(ServiceName),
     /// A new era, or the result of a roll call. The replicated state shows the outcome.
     Recovery,
+    /// The pin of a node that was away too long.
+    Ineligible,
     /// Reports of instances.
     Reports(Vec<(ServiceName, NodeId)>),
     /// An addition to a receipt.
@@ -79,6 +81,12 @@ impl Effects {
         let proposal = self.next_number();
         self.proposals.insert(proposal, purpose);
         self.outputs.push(Output::Propose { proposal, command });
+    }
+
+    /// Whether the pin of a node is proposed, and has no outcome yet.
+    pub fn is_pinning(&self) -> bool {
+        let mut open = self.proposals.values();
+        open.any(|it| matches!(it, Proposal::Ineligible))
     }
 
     /// Forgets a proposal whose outcome has arrived, and returns its purpose.

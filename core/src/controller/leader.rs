@@ -141,6 +141,11 @@ impl LeaderState {
             self.step(ctx, service, |_, _, _| {});
         }
         self.reports.on_tick(ctx, &self.cluster, &mut self.effects);
+        if let Some(pin) = self.cluster.ineligible(ctx)
+            && !self.effects.is_pinning()
+        {
+            self.effects.propose(Proposal::Ineligible, pin);
+        }
     }
 
     /// Steps the services that cannot wait for a sweep: the busy ones, and those with a silent primary.
@@ -235,7 +240,7 @@ impl LeaderState {
 
     fn on_outcome(&mut self, ctx: Context<'_>, proposal: u64, outcome: Option<Outcome>) {
         match self.effects.settle(proposal) {
-            None | Some(Proposal::Recovery) => {}
+            None | Some(Proposal::Recovery | Proposal::Ineligible) => {}
             Some(Proposal::Promotion(service)) => {
                 if let Some(state) = self.services.get_mut(&service) {
                     state.on_promotion_outcome(ctx, &service, outcome, &mut self.effects);

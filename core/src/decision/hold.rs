@@ -37,6 +37,8 @@ pub enum Hold {
     SuccessorFails { node: NodeName, why: Note },
     /// Clients that the primary lets in may be refused by `node`.
     LoginsDiffer { node: NodeName, primary: NodeName },
+    /// The memory of `node` is full, and it has a lower limit than the primary. It would evict keys when it takes over.
+    LessMemory { node: NodeName, primary: NodeName },
     /// Without `node`, only `left` replicas would follow the primary. It needs `need` to confirm a write.
     TooFewLeft { node: NodeName, left: u32, need: u32 },
     /// The agent of `node` has heard of a later epoch than the log has. So the log lacks decisions.
@@ -89,6 +91,10 @@ pub enum Hold {
     FirstIsUnhealthy { node: NodeName, health: Health, why: Note },
     /// The node named as first primary reports no writes, but `other` does.
     FirstIsEmpty { node: NodeName, other: NodeName },
+    /// The instance named as first primary still follows another, which may take writes.
+    FirstFollows { node: NodeName },
+    /// The instance named as first primary has `attached` replicas, and agents report only `heard` of them.
+    FirstHasStrangers { node: NodeName, attached: u32, heard: u32 },
     /// A switchover needs a primary that serves.
     NotServing { service: ServiceName, node: NodeName },
     /// No operator has acknowledged the failover to `epoch`. `left` is the rest of the anti-flap window.
@@ -135,9 +141,10 @@ impl Hold {
             Self::Serving => HoldCode::Nothing,
             Self::WritesFail { .. } => HoldCode::WritesFail,
             Self::WritesUnknown { .. } => HoldCode::WritesUnknown,
-            Self::TooFewLeft { .. } | Self::SuccessorFails { .. } | Self::LoginsDiffer { .. } => {
-                HoldCode::WritesWouldStop
-            }
+            Self::TooFewLeft { .. }
+            | Self::LessMemory { .. }
+            | Self::SuccessorFails { .. }
+            | Self::LoginsDiffer { .. } => HoldCode::WritesWouldStop,
             Self::LaterEpoch { .. }
             | Self::SetBack { .. }
             | Self::Superseded { .. }
@@ -164,6 +171,8 @@ impl Hold {
             | Self::AlreadyPrimary { .. }
             | Self::NotRunning { .. }
             | Self::FirstIsEmpty { .. }
+            | Self::FirstFollows { .. }
+            | Self::FirstHasStrangers { .. }
             | Self::FirstIsUnhealthy { .. }
             | Self::NotServing { .. } => HoldCode::NotThatOne,
             Self::AntiFlap { .. } => HoldCode::AntiFlap,

@@ -1,4 +1,5 @@
 //! Plans: decisions as data, made by pure functions of the state.
 
+pub(crate) mod balance;
 pub(crate) mod failover;
 pub mod topology;

@@ -48,6 +48,23 @@ impl Display for Why<'_> {
                 f,
                 "{node} may refuse the clients of {primary}; give both the same users, passwords and protected-mode"
             ),
+            Hold::LessMemory { node, primary } => write!(
+                f,
+                "{node} has less memory than {primary}, and would evict keys when it takes over; give both the same maxmemory"
+            ),
+            Hold::FirstFollows { node } => write!(
+                f,
+                "{node} is a replica, so the latest writes of its primary would be lost; start on that primary, or give --accept-loss"
+            ),
+            Hold::FirstHasStrangers {
+                node,
+                attached,
+                heard,
+            } => write!(
+                f,
+                "{node} has {attached} replica(s), and only {heard} have a healthy agent; start the other agents, or set `replicas` \
+                 to {heard} to detach the rest"
+            ),
             Hold::TooFewLeft { node, left, need } => write!(
                 f,
                 "without {node}, {left} replica(s) would follow the primary, and a write needs {need}; bring a \

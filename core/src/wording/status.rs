@@ -70,6 +70,19 @@ impl fmt::Display for Problem {
                  {service}` adds the later writes from the holders' disks (docs/trouble.md)"
             ),
             Self::BackupOld { age, why } => write!(f, "has written no backup for {}; {why}", crate::Period(*age)),
+            Self::AwayLong(most) => write!(
+                f,
+                "gets no more roles once it has been away for {}; bring it back, or run `tenure node maintenance`",
+                crate::Period(*most)
+            ),
+            Self::Ineligible(node) => write!(
+                f,
+                "was away too long, and gets no role; check it, then run `tenure node unpin {node}`"
+            ),
+            Self::Unsealed(level) => write!(
+                f,
+                "is upgraded to feature level {level}, but can still go back; when all is well, run `tenure cluster seal`"
+            ),
             Self::NoPrimary => write!(f, "has no primary"),
             Self::WritesFail { node, why } => {
                 write!(f, "its primary {node} takes no writes{}", aside(why))

@@ -44,6 +44,7 @@ impl TryFrom<v1::Automation> for Automation {
             storm_window: Millis(wire.storm_window_ms),
             storm_budget: wire.storm_budget,
             earlier_lease: Millis(wire.earlier_lease_ms),
+            away_max: Millis(wire.away_max_ms),
             modified: Revision(wire.modified),
         })
     }
@@ -78,6 +79,7 @@ impl From<&Automation> for v1::Automation {
             storm_window_ms: automation.storm_window.0,
             storm_budget: automation.storm_budget,
             earlier_lease_ms: automation.earlier_lease.0,
+            away_max_ms: automation.away_max.0,
             modified: automation.modified.0,
         }
     }

@@ -286,6 +286,9 @@ pub struct Automation {
     /// of that length may still be valid. Servers report this field, and ignore it in commands.
     #[prost(uint64, tag = "15")]
     pub earlier_lease_ms: u64,
+    /// The leader pins a node down that was away for this long. 0 turns that off.
+    #[prost(uint64, tag = "16")]
+    pub away_max_ms: u64,
 }
 /// The scope of a pause: the whole cluster, one service, or one node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2760,6 +2763,12 @@ pub struct RaftStatusResponse {
     /// Why the next one is overdue.
     #[prost(string, tag = "21")]
     pub backup_error: ::prost::alloc::string::String,
+    /// The highest feature level that the server supports.
+    #[prost(uint32, tag = "22")]
+    pub feature_level: u32,
+    /// The server's wall clock, in milliseconds since 1970.
+    #[prost(uint64, tag = "23")]
+    pub clock_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupRequest {

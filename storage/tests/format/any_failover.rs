@@ -64,6 +64,7 @@ fn automation() -> impl Strategy<Value = Automation> {
                 storm_window: j,
                 storm_budget,
                 earlier_lease: k,
+                away_max: f,
                 modified,
             }
         },

@@ -33,6 +33,7 @@ fn automation(modified: Revision) -> Automation {
         switchover: Millis(1_010),
         storm_window: Millis(10_011),
         storm_budget: 12,
+        away_max: Millis(3_600_013),
         earlier_lease: Millis(0),
         modified,
     }

@@ -45,15 +45,20 @@ impl Hearing {
     /// The node's troubles as findings. A silent node counts even if enough other nodes are left.
     pub fn findings(&self, state: &State) -> impl Iterator<Item = Finding> {
         let subject = || Subject::Node(state.named(self.node));
+        let most = state.automation().away_max;
+        let is_long = self.lost && most > Millis(0) && self.silent.0 >= most.0 / 4;
+        let away = (is_long && !state.pins().contains_key(&self.node))
+            .then(|| Problem::AwayLong(most).of(subject(), Severity::Warning));
         let troubles = self.troubles().into_iter();
-        troubles.map(move |it| {
+        let found = troubles.map(move |it| {
             let severity = if it == NodeTrouble::LostService {
                 Severity::Unknown
             } else {
                 Severity::Warning
             };
             Problem::Unheard(it).of(subject(), severity)
-        })
+        });
+        found.chain(away)
     }
 }
 
@@ -129,7 +134,7 @@ impl Cluster {
 
 /// Whether a node ever had an agent. Agents report a role, and operators report none. The leader expects no
 /// heartbeats of a node without an agent.
-fn has_spoken(ctx: Context<'_>, node: &Node) -> bool {
+pub(super) fn has_spoken(ctx: Context<'_>, node: &Node) -> bool {
     let instances = ctx.state.services_on(node.id);
     let mut instances = instances.filter_map(|service| ctx.state.instance(service, node.id));
     instances.any(|instance| {

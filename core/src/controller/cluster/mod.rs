@@ -1,6 +1,7 @@
 //! What the leader knows about the cluster: its own lease, the members, and recent losses. Services and
 //! copies only read this.
 
+mod eligibility;
 mod fit;
 mod hearing;
 mod leader_lease;

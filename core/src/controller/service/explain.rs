@@ -277,6 +277,19 @@ fn would_serve(view: &View<'_>, primary: NodeId, to: NodeId) -> Result<(), Hold>
         let (node, why) = (view.ctx.name_of(to), status.report.note.clone());
         return Err(Hold::SuccessorFails { node, why });
     }
+    let limit = |node| {
+        attribute(node, "memory_limit")
+            .and_then(|it| it.parse::<u64>().ok())
+            .unwrap_or(u64::MAX)
+    };
+    let would_evict = |node: &NodeId| {
+        let may_lead = view.instance(*node).is_some_and(|it| it.preference > 0);
+        may_lead && attribute(*node, "at_memory_limit").is_some() && limit(*node) < limit(primary)
+    };
+    if let Some(node) = view.others().find(would_evict) {
+        let (node, primary) = (view.ctx.name_of(node), view.ctx.name_of(primary));
+        return Err(Hold::LessMemory { node, primary });
+    }
     // The survey may find any replica to be the most advanced one.
     let own = attribute(primary, "logins");
     let differs = |node: &NodeId| {

@@ -13,7 +13,7 @@ use crate::controller::{OperatorRequest, effects::Effects};
 use crate::decision::{Evidence, Gap, Hold, Notice};
 use crate::{
     Cause, Completeness, FenceProof, InstanceStatus, Lifecycle, Member, Millis, Moment, NodeId,
-    NodeRef, Phase, planner::failover::choose,
+    NodeRef, Phase, Report, planner::failover::choose, status::count,
 };
 
 /// For this long after a cancelled switchover, the leader replaces a stuck primary by a failover.
@@ -259,6 +259,7 @@ fn first_primary(
         let (node, other) = (view.ctx.name_of(to), view.ctx.name_of(other));
         return Err(Hold::FirstIsEmpty { node, other });
     }
+    check_adoption(view, to, accept_loss)?;
     let promotion = Promotion {
         to: known.member,
         in_sync: [to].into(),
@@ -271,6 +272,36 @@ fn first_primary(
     let mut change = Change::new(Cause::First, known.member, view.now, request);
     change.propose(view, promotion, effects);
     Ok(Stage::Failover(Failover::new(change, Vec::new(), view.now)))
+}
+
+/// Holds the first promotion while it would disturb the replication that somebody has set up by hand.
+fn check_adoption(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), Hold> {
+    let attribute = |key| view.status(to)?.report.attributes.get(key);
+    let node = view.ctx.name_of(to);
+    if attribute(Report::FOLLOWS).is_some() && !accept_loss {
+        return Err(Hold::FirstFollows { node });
+    }
+    // The new primary would cut all links to get rid of a replica that is no member yet, and then refuse writes.
+    let attached = attribute(Report::ATTACHED)
+        .and_then(|it| it.parse().ok())
+        .unwrap_or(0);
+    let serves =
+        |it: &NodeId| *it != to && view.status(*it).is_some_and(|it| it.report.health.serves());
+    let heard = count(
+        view.ctx
+            .state
+            .instances(view.name)
+            .map(|it| it.node)
+            .filter(serves),
+    );
+    match heard < view.policy.replicas.min(attached) {
+        true => Err(Hold::FirstHasStrangers {
+            node,
+            attached,
+            heard,
+        }),
+        false => Ok(()),
+    }
 }
 
 fn resolve(view: &View<'_>, node: Option<NodeRef>) -> Result<Option<NodeId>, Hold> {

@@ -15,6 +15,7 @@ mod rules;
 mod stateless;
 mod storm;
 mod verdicts;
+mod years;
 
 use super::world::{Setup, World};
 use tenure_core::decision::{Gap, Missing};
