@@ -157,6 +157,27 @@ impl Config {
         self.server
     }
 
+    /// The addresses at which the server listens for TCP, each with its key.
+    #[must_use]
+    pub fn listens(&self) -> Vec<(&'static str, SocketAddr)> {
+        let sentinel = self
+            .sentinel
+            .as_ref()
+            .map(|it| ("sentinel.listen", it.listen));
+        let dns = self.dns.as_ref().map(|it| ("dns.listen", it.listen));
+        let own = [
+            ("api.listen", self.api.listen),
+            ("raft.listen", self.raft.listen),
+        ];
+        own.into_iter().chain(sentinel).chain(dns).collect()
+    }
+
+    /// The servers that form the cluster. Empty for a server that joins later.
+    #[must_use]
+    pub fn servers(&self) -> &[Peer] {
+        &self.servers
+    }
+
     /// The cluster's name.
     #[must_use]
     pub fn cluster(&self) -> &str {

@@ -24,6 +24,7 @@ mod checkpoint;
 pub(crate) mod duties;
 mod group;
 mod leadership;
+mod level;
 mod membership;
 mod own;
 mod read;

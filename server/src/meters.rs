@@ -68,7 +68,7 @@ impl Drop for Watching {
 }
 
 impl Meters {
-    pub(crate) fn new(log: LogReader, hooks: &[Hook]) -> Arc<Meters> {
+    pub(crate) fn new(log: LogReader) -> Arc<Meters> {
         Arc::new(Meters {
             log,
             requests: Mutex::default(),
@@ -76,7 +76,6 @@ impl Meters {
             heartbeats: outage(),
             rare: Mutex::new(Rare {
                 watchers: [("grpc", Arc::default())].into(),
-                hooks: hooks.iter().map(|it| (it.name.clone(), [0; 2])).collect(),
                 ..Rare::default()
             }),
             leader_changes: AtomicU64::new(0),
@@ -84,8 +83,22 @@ impl Meters {
         })
     }
 
-    pub(crate) fn set_backups(&self, standing: backup::Standing) {
-        lock(&self.rare).backups = Some(standing);
+    /// Counts the attempts of these hooks from now on, and forgets all others.
+    pub(crate) fn set_hooks(&self, hooks: &[Hook]) {
+        let mut rare = lock(&self.rare);
+        let counted = |it: &Hook| {
+            (
+                it.name.clone(),
+                rare.hooks.get(&it.name).copied().unwrap_or_default(),
+            )
+        };
+        rare.hooks = hooks.iter().map(counted).collect();
+        rare.hook_errors
+            .retain(|name, _| hooks.iter().any(|it| it.name == *name));
+    }
+
+    pub(crate) fn set_backups(&self, standing: Option<backup::Standing>) {
+        lock(&self.rare).backups = standing;
     }
 
     /// The age of the latest scheduled backup, and why the next one is missing. None while all is well.

@@ -19,15 +19,18 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::api::{self, http::Web};
 use crate::config::Config;
 use crate::consensus::Consensus;
+use crate::control::{Control, ControlError};
 use crate::error::Peer;
 
 mod assemble;
 mod limiter;
 mod ports;
+mod reload;
 mod secure;
 mod threads;
 
 use assemble::{Ended, Opened, Parts, assemble, serve_api};
+use reload::InEffect;
 use threads::Threads;
 
 /// Threads for consensus alone. Its tasks take turns, so a second thread only doubles the context switches.
@@ -120,14 +123,12 @@ impl Server {
         let parts = assemble(config.clone(), own, opened, raft_listener);
         let parts = raft_threads.handle().spawn(parts).await;
         let parts = parts.unwrap_or_else(|error| Err(StartError::Consensus(error.to_string())))?;
-        for hook in config.hooks.clone() {
-            let hook = crate::hooks::run(parts.consensus.clone(), hook, started);
-            api_threads.handle().spawn(hook);
-        }
+        let mut in_effect = InEffect::new(config.clone());
+        in_effect.set_hooks(&parts.consensus, &api_threads.handle(), started);
         let stop_api = CancellationToken::new();
         let web = web.map(|web| (web, addresses.api));
         let (api, port_threads) = start_api(
-            &config,
+            &in_effect,
             &parts,
             web,
             api_listener,
@@ -144,6 +145,8 @@ impl Server {
         );
         Ok(Running {
             addresses,
+            in_effect,
+            control: parts.control,
             consensus: parts.consensus,
             checkpoints: parts.checkpoints,
             ended: parts.ended,
@@ -161,7 +164,7 @@ impl Server {
 /// Serves the API on its own threads. Tasks that its handlers start run there too.
 /// Also opens the optional ports, and returns their threads.
 async fn start_api(
-    config: &Config,
+    in_effect: &InEffect,
     parts: &Parts,
     web: api::http::Mounted,
     listener: Listener,
@@ -171,7 +174,7 @@ async fn start_api(
     let consensus = parts.consensus.clone();
     let (control, hub) = (parts.control.clone(), parts.hub.clone());
     let acceptor = consensus.access().map(|it| it.api_acceptor());
-    let (handle, backups) = (threads.handle(), config.backup.clone());
+    let (handle, backups) = (threads.handle(), in_effect.backups.subscribe());
     let routes =
         handle.spawn(async move { api::routes(consensus, control, hub, web, backups).await });
     let (routes, directory) = routes
@@ -179,7 +182,7 @@ async fn start_api(
         .map_err(|error| StartError::Consensus(error.to_string()))?
         .map_err(|error| StartError::Consensus(error.to_string()))?;
     let mut limit = limiter::Limit::api();
-    let port_threads = ports::start(config, directory, &mut limit).await?;
+    let port_threads = ports::start(&in_effect.config, directory, &mut limit).await?;
     Ok((
         handle.spawn(serve_api(routes, listener, acceptor, limit, stop)),
         port_threads,
@@ -264,6 +267,8 @@ fn advertised(config: &Config, bound: Addresses) -> Peer {
 /// crash.
 pub struct Running {
     addresses: Addresses,
+    in_effect: InEffect,
+    control: Control,
     consensus: Consensus,
     checkpoints: Checkpoints,
     ended: watch::Receiver<Ended>,
@@ -292,6 +297,22 @@ impl Running {
     /// This server's part in consensus.
     pub fn consensus(&self) -> &Consensus {
         &self.consensus
+    }
+
+    /// Takes the hooks, the traces and the backups of another configuration. Returns each key that differs, with
+    /// whether it is in effect now. The others need a restart.
+    pub fn reload(&mut self, config: Config) -> Vec<(&'static str, bool)> {
+        let runtime = self.api_threads.handle();
+        self.in_effect.reload(config, &self.consensus, &runtime)
+    }
+
+    /// Whether the loop that grants leases answers within two seconds. This needs neither a leader nor a quorum.
+    pub async fn is_alive(&self) -> bool {
+        let answer = self.control.query(|_, _, _, _| Some(())).await;
+        !matches!(
+            answer,
+            Err(ControlError::TimedOut(_) | ControlError::Overloaded)
+        )
     }
 
     /// Waits until the server stops by itself.

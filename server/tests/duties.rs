@@ -4,28 +4,10 @@
 use crate::support;
 
 use support::{Cluster, eventually, payload};
-use tenure_core::{Command, Note, Outcome, Scope, Settings, Timestamp};
-
-async fn newest_level(cluster: &Cluster, server: u64) {
-    let reader = cluster.consensus(server).reader();
-    eventually("the newest feature level", || async {
-        let level = reader.read(|state| state.settings().feature_level);
-        (level == Settings::FEATURE_LEVEL_SUPPORTED).then_some(())
-    })
-    .await;
-}
+use tenure_core::{Command, Note, Outcome, Scope, Timestamp};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_servers_allow_the_newest_commands_by_themselves() {
-    let cluster = Cluster::formed(3).await;
-    for id in 1..=3 {
-        newest_level(&cluster, id).await;
-    }
-    cluster.stop_all().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_cluster_allows_all_commands_before_its_last_server_starts() {
+async fn a_new_cluster_binds_its_servers_before_the_last_one_starts() {
     let mut cluster = Cluster::new(3);
     cluster.start(1).await;
     cluster.start(2).await;
@@ -39,14 +21,12 @@ async fn a_new_cluster_allows_all_commands_before_its_last_server_starts() {
         (bound == 2).then_some(())
     })
     .await;
-    newest_level(&cluster, 1).await;
     cluster.stop_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_expired_pauses_are_removed() {
     let cluster = Cluster::formed(1).await;
-    newest_level(&cluster, 1).await;
     let pause = |scope, until| Command::SetPause {
         scope,
         expected: None,

@@ -5,11 +5,11 @@ use std::time::Duration;
 use std::{fs, io};
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream::BoxStream};
+use futures::{StreamExt, TryStreamExt, future::OptionFuture, stream::BoxStream};
 use tenure_core::{Millis, Timestamp};
 use tenure_proto::{identity, secret};
 use tenure_storage::{Label, NewBackup, work};
-use tokio::time::sleep;
+use tokio::{sync::watch, time::sleep};
 
 use super::read::Reads;
 use crate::clock;
@@ -46,17 +46,29 @@ pub(super) async fn file(
     Ok(label.file(snapshot).map_err(io::Error::from).boxed())
 }
 
-/// Writes backups by schedule, until the server stops.
-pub(super) fn start(consensus: Consensus, reads: Reads, schedule: Schedule) {
-    let writer = Writer {
-        consensus,
-        reads,
-        schedule,
-    };
+/// Writes backups by the latest schedule, until the server stops.
+pub(super) fn start(
+    consensus: Consensus,
+    reads: Reads,
+    mut schedules: watch::Receiver<Option<Schedule>>,
+) {
     tokio::spawn(async move {
-        tokio::select! {
-            () = writer.consensus.closed() => {}
-            () = writer.run() => {}
+        loop {
+            consensus.meters().set_backups(None);
+            let writer = schedules
+                .borrow_and_update()
+                .clone()
+                .map(|schedule| Writer {
+                    consensus: consensus.clone(),
+                    reads: reads.clone(),
+                    schedule,
+                });
+            tokio::select! {
+                biased;
+                () = consensus.closed() => return,
+                Ok(()) = schedules.changed() => {}
+                Some(()) = OptionFuture::from(writer.as_ref().map(Writer::run)) => {}
+            }
         }
     });
 }
@@ -96,7 +108,7 @@ impl Writer {
             error: None,
         };
         loop {
-            self.consensus.meters().set_backups(standing.clone());
+            self.consensus.meters().set_backups(Some(standing.clone()));
             sleep((every / 4).min(LOOK_EVERY)).await;
             // Without this, a server that is cut off would replace its good backups by copies of one old state.
             if self.reads.age() > LOOK_EVERY {

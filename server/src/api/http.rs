@@ -28,7 +28,7 @@ pub trait Web: Send + Sync {
     fn answer(&self, http_caller: HttpCaller, request: Request) -> BoxFuture<'static, Response>;
 
     /// Builds the answer to a caller whom the server did not admit. `for_now` says that a retry may help.
-    fn refuse(&self, why: &str, for_now: bool) -> Response;
+    fn refuse(&self, request: &Request, why: &str, for_now: bool) -> Response;
 }
 
 /// What the server knows about an HTTP request.
@@ -94,7 +94,7 @@ async fn other(consensus: Consensus, gate: Gate, web: Mounted, request: Request)
     let caller: Caller = request.extensions().get().cloned().unwrap_or_default();
     let caller = match gate.surface(&caller, Surface::Page).await {
         Ok(caller) => caller,
-        Err(why) => return web.refuse(why.message(), why.code() == Code::Unavailable),
+        Err(why) => return web.refuse(&request, why.message(), why.code() == Code::Unavailable),
     };
     let http_caller = HttpCaller {
         api,

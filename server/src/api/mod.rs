@@ -46,12 +46,10 @@ pub async fn routes(
     control: Control,
     hub: Arc<HeartbeatHub>,
     web: http::Mounted,
-    backups: Option<crate::config::backup::Schedule>,
+    backups: tokio::sync::watch::Receiver<Option<crate::config::backup::Schedule>>,
 ) -> Result<(Routes, directory::Directory), tonic_reflection::server::Error> {
     let reads = Reads::start(consensus.clone());
-    backups
-        .into_iter()
-        .for_each(|it| backup::start(consensus.clone(), reads.clone(), it));
+    backup::start(consensus.clone(), reads.clone(), backups);
     let gate = gate::Gate::new(consensus.clone(), reads.clone());
     access::reconcile::start(consensus.clone(), reads.clone());
     let access = AccessServer::new(access::Service {

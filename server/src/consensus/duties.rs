@@ -3,15 +3,12 @@
 //! - It records servers and their data folders.
 //! - It completes interrupted changes of the group.
 //! - It removes expired pins and pauses.
-//! - It raises the feature level once every server understands the new commands.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use tenure_core::{
-    Command, Endpoint, NodeRef, Revision, ServerId, ServerStatus, Settings, State, Timestamp,
-};
+use tenure_core::{Command, Endpoint, NodeRef, Revision, ServerId, ServerStatus, State, Timestamp};
 use tokio::time::{Instant, timeout};
 
 use super::{Consensus, SHORT, group, membership, own};
@@ -175,29 +172,7 @@ fn commands(
             expected: pause.modified,
         });
     }
-    due.extend(raise(state, servers, |id| consensus.links().level(id.0)));
     due
-}
-
-/// Raises the cluster's feature level to the highest that every server supports. This counts admitted servers
-/// and members of the group. None when a server's level is unknown, or nothing can be raised.
-fn raise(
-    state: &State,
-    servers: &[group::PeerStatus],
-    level: impl Fn(ServerId) -> Option<u32>,
-) -> Option<Command> {
-    let admitted = state.servers().values();
-    let admitted = admitted.filter(|record| record.status == ServerStatus::Admitted);
-    let all: BTreeSet<ServerId> = admitted
-        .map(|record| record.id)
-        .chain(servers.iter().map(|known| known.peer.id))
-        .collect();
-    let from = state.settings().feature_level;
-    let mut to = Settings::FEATURE_LEVEL_SUPPORTED;
-    for id in all {
-        to = to.min(level(id)?);
-    }
-    (to > from).then_some(Command::RaiseFeatureLevel { from, to })
 }
 
 fn bind(consensus: &Consensus, id: ServerId) -> Option<Command> {
@@ -266,76 +241,5 @@ mod tests {
                 assert_eq!(ends.is_over(modified, until), is_over);
             }
         }
-    }
-    use crate::error::Peer;
-
-    const NEWEST: u32 = Settings::FEATURE_LEVEL_SUPPORTED;
-
-    fn server(id: u64) -> group::PeerStatus {
-        let peer = Peer {
-            id: ServerId(id),
-            raft: format!("127.0.0.1:{id}"),
-            api: format!("127.0.0.1:{}", id + 100),
-        };
-        group::PeerStatus {
-            peer,
-            voter: true,
-            leader: id == 1,
-            lag: None,
-        }
-    }
-
-    fn state(admitted: &[u64], retired: &[u64]) -> State {
-        let mut state = State::default();
-        let settings = Settings {
-            feature_level: NEWEST - 1,
-            ..Settings::default()
-        };
-        state.put(tenure_core::Record::Settings(settings.into()));
-        let endpoint = |port: u64| Endpoint::new(&format!("127.0.0.1:{port}")).unwrap();
-        let all = [
-            (admitted, ServerStatus::Admitted),
-            (retired, ServerStatus::Retired),
-        ];
-        for (ids, status) in all {
-            for id in ids {
-                state.put(tenure_core::Record::Server(
-                    tenure_core::ServerRecord {
-                        id: ServerId(*id),
-                        raft: endpoint(*id),
-                        api: endpoint(id + 100),
-                        folder_id: None,
-                        status,
-                        modified: tenure_core::Revision(1),
-                    }
-                    .into(),
-                ));
-            }
-        }
-        state
-    }
-
-    #[test]
-    fn the_level_rises_to_the_highest_that_all_servers_support() {
-        let levels = |levels: &'static [Option<u32>]| {
-            move |id: ServerId| levels[usize::try_from(id.0).unwrap() - 1]
-        };
-        let servers = [server(1), server(2)];
-        let raised = Some(Command::RaiseFeatureLevel {
-            from: NEWEST - 1,
-            to: NEWEST,
-        });
-        let all = levels(&[Some(NEWEST), Some(NEWEST), None]);
-        assert_eq!(raise(&state(&[1, 2], &[]), &servers, all), raised);
-        // Server 2 is not recorded yet, but takes part. Server 3 is retired, so its level does not count.
-        assert_eq!(raise(&state(&[1], &[3]), &servers, all), raised);
-        assert_eq!(raise(&state(&[1, 2, 3], &[]), &servers, all), None);
-        let silent = levels(&[Some(NEWEST), None]);
-        assert_eq!(raise(&state(&[1, 2], &[]), &servers, silent), None);
-        let old = levels(&[Some(NEWEST), Some(NEWEST - 1)]);
-        assert_eq!(raise(&state(&[1, 2], &[]), &servers, old), None);
-        // The level of a newer server counts only up to what this server supports.
-        let newer = levels(&[Some(NEWEST), Some(NEWEST + 1)]);
-        assert_eq!(raise(&state(&[1, 2], &[]), &servers, newer), raised);
     }
 }

@@ -72,7 +72,7 @@ pub(super) async fn assemble(
     let links = Links::new(peers.secured(access, config.is_exposed()));
     let peers = links.peers.clone();
     let hub = HeartbeatHub::new(config.server);
-    let meters = Meters::new(store.log.reader(), &config.hooks);
+    let meters = Meters::new(store.log.reader());
     let raft = Raft::new(
         id,
         Arc::new(raft_config(&config)?),

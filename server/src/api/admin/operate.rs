@@ -43,6 +43,11 @@ impl Service {
             .ok_or_else(|| refusal::invalid("command: is missing"))?;
         let command = Command::try_from(wanted).map_err(refusal::invalid)?;
         self.admit(&author, &command).await?;
+        if let Err(why) = self.consensus.check_level(&command) {
+            refusal::unless_leading(&self.consensus)?;
+            command::permit(&self.consensus, &author, &command)?;
+            return Err(refusal::invalid(why));
+        }
         let id = request.request.map(RequestId::try_from).transpose();
         let id = id.map_err(|error| refusal::invalid(error.within("request")))?;
         let has_no_history = matches!(

@@ -260,6 +260,11 @@ impl Verdicts {
             let why = Note::truncated(&why);
             findings.push(Problem::HookFails { hook, why }.of(own.clone(), Severity::Warning));
         }
+        findings.extend(self.consensus.reader().read(|state| {
+            let level = self.consensus.common_level(state)?;
+            (level > state.settings().feature_level)
+                .then(|| Problem::Unsealed(level).of(Subject::Cluster, Severity::Warning))
+        }));
         // This question comes last, because it fails if the server has stopped leading meanwhile.
         let (_, heard) = self.control.hearing().await?;
         let unheard =
@@ -408,6 +413,8 @@ pub(super) fn own_log(consensus: &Consensus) -> v1::RaftStatusResponse {
         total_bytes: disk.map_or(0, |it| it.total),
         sync_ms: disk.map_or(0, |it| it.sync.0),
         folder_lost,
+        feature_level: tenure_core::Settings::FEATURE_LEVEL_SUPPORTED,
+        clock_ms: clock::wall().0,
         late_backup_ms: late.map(|it| it.0),
         backup_error: backup_error.unwrap_or_default(),
         sync_p99_us: sync.and_then(|it| it.as_micros().try_into().ok()),

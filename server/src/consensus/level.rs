@@ -1,0 +1,34 @@
+//! Which feature level the cluster could use. Only an operator raises it, because that ends the way back.
+
+use tenure_core::{Command, ServerStatus, State};
+
+use super::Consensus;
+
+impl Consensus {
+    /// The highest feature level that every server and agent supports. None while a server does not answer: it may
+    /// come back with another version.
+    pub(crate) fn common_level(&self, state: &State) -> Option<u32> {
+        let records = state.servers().values();
+        let admitted = records.filter(|it| it.status == ServerStatus::Admitted);
+        let members = self.group().servers.into_iter().map(|it| it.peer.id);
+        let all = admitted.map(|it| it.id).chain(members);
+        state.common_level(all.map(|id| self.links().level(id.0)))
+    }
+
+    /// Refuses a command that raises the feature level beyond what everybody supports. An older server would stop at
+    /// the first new command.
+    pub(crate) fn check_level(&self, command: &Command) -> Result<(), String> {
+        if let Command::Batch(parts) = command {
+            return parts.iter().try_for_each(|it| self.check_level(it));
+        }
+        let Command::RaiseFeatureLevel { to, .. } = command else {
+            return Ok(());
+        };
+        match self.reader().read(|state| self.common_level(state)) >= Some(*to) {
+            true => Ok(()),
+            false => Err(format!(
+                "not every server and agent is known to support feature level {to}; `tenure cluster versions` lists them"
+            )),
+        }
+    }
+}
