@@ -134,7 +134,7 @@ impl Api {
 
     /// The routes, and the description of them, of the watch, and of the server's own checks.
     pub(crate) fn finish(mut self) -> (Router, Value) {
-        let events = "Server-sent events. Each message is a line of `tenure watch --json`. After the event \
+        let events = "Server-sent events. Each message is a line of `tenure cluster watch --json`. After the event \
             `reset`, forget all records. The event `progress` says that the state is complete up to its id.";
         let revision = json!({ "type": "integer", "description": "Resume after this revision" });
         let line = self.answers.subschema_for::<WatchLine>().into();

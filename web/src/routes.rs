@@ -91,6 +91,12 @@ parameters! {
         to: Option<Text<NodeRef>>,
         reason: Option<Note>,
     }
+    struct Rehearse {
+        service: ServiceName,
+        /// Fence the primary as after a fault, in place of a switchover.
+        #[serde(default)]
+        failover: bool,
+    }
     struct Ack {
         service: ServiceName,
         /// Acknowledge the failovers up to this epoch; by default all.
@@ -138,6 +144,10 @@ fn operations(api: &mut Api) {
     api.add(Read, "nodes", "All nodes", |ops, it: Nodes| async move { ops.nodes(it.removed).await });
     api.add(Read, "nodes/{node}", "One node with its instances", |ops, it: OfNode| async move { ops.node(&it.node.0).await });
     api.add(Read, "cluster", "The settings of the cluster, and all pauses", |ops, Nothing {}| async move { ops.cluster().await });
+    api.add(Read, "balance", "Where primaries crowd, and the switchovers that would spread them",
+        |ops, Nothing {}| async move { ops.balance().await });
+    api.add(Read, "versions", "The version of each server and agent",
+        |ops, Nothing {}| async move { ops.versions().await });
     api.add(Read, "access/who", "Servers, nodes, logins and open invites", |ops, Nothing {}| async move { ops.who().await });
     api.add(Read, "raft/digest", "The digest of each server's state", |ops, Nothing {}| async move { ops.digests().await });
     api.add(Read, "copies/status", "How many items lack copies, and the progress of the repair", |ops, it: OfAnyService| async move { ops.copies_status(it.service).await });
@@ -147,6 +157,12 @@ fn operations(api: &mut Api) {
     api.add(Read, "copies/rebalance", "What a rebalance would move", |ops, it: OfAnyService| async move { ops.rebalance_dry_run(it.service).await });
     api.add(Lane::Plan, "plan", "The steps that bring the cluster to a topology; this changes nothing", plan);
     api.add(Change, "switchover/{service}", "Move a working primary, without losing a write", |ops, it: Switchover| async move { ops.switchover(&it.service, it.to.map(|to| to.0), it.reason.unwrap_or_default()).await });
+    api.add(Change, "rehearse/{service}", "Move a primary on purpose while all is well, and measure the outage",
+        |ops, it: Rehearse| async move { ops.rehearse(&it.service, it.failover).await });
+    api.add(Change, "balance/step", "Carry out the next switchover that spreads the primaries; null if none is left",
+        |ops, Nothing {}| async move { ops.balance_step().await });
+    api.add(Change, "seal", "End an upgrade, and with it the way back; null if there is nothing to seal",
+        |ops, Nothing {}| async move { ops.seal().await });
     api.add(Change, "ack/{service}", "Acknowledge a failover, which allows the next automatic one", |ops, it: Ack| async move { ops.acknowledge(&it.service, it.epoch).await });
     api.add(Change, "pause", "Pause automation for a service, a node or the cluster", pause);
     api.add(Change, "resume", "End a pause", |ops, it: Resume| async move { ops.resume(&scope(it.service, it.node, it.cluster)?, it.expected).await });

@@ -150,6 +150,10 @@ pub struct RaftStatus {
     pub pid: u32,
     /// The version of Tenure that the server runs.
     pub version: String,
+    /// The highest feature level that the server supports.
+    pub feature_level: u32,
+    /// The server's wall clock when it answered.
+    pub clock: Timestamp,
     /// When the server wrote its latest checkpoint. None before the first checkpoint.
     pub checkpoint_at: Option<Timestamp>,
     /// The 99th percentile of the time to make a log write durable, in microseconds, over the latest writes.
@@ -236,6 +240,8 @@ pub(super) fn raft_status(wire: v1::RaftStatusResponse) -> RaftStatus {
         servers: wire.servers.into_iter().map(server_state).collect(),
         pid: wire.pid,
         version: wire.version,
+        feature_level: wire.feature_level,
+        clock: Timestamp(wire.clock_ms),
         checkpoint_at: wire.checkpoint_ms.map(Timestamp),
         sync_p99_us: wire.sync_p99_us,
     }

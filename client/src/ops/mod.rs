@@ -14,25 +14,31 @@
 //! # }
 //! ```
 
+mod balance;
 mod changes;
 mod copies;
 mod failure;
 mod leader;
 mod records;
+mod rehearsal;
 mod spread;
 mod status;
 mod stopping;
 pub mod topology;
+mod upgrade;
 pub mod values;
 
+pub use balance::{BalanceView, LoadView, MoveView};
 pub use changes::{AckView, DoneView, End, PlanView, Scoped, StartView};
 pub use copies::{CopiesView, CopyView, DryRunView, ItemView, ItemsView, LocationView, Selection};
 pub use failure::{Failure, FailureKind};
 pub use leader::*;
 pub use records::*;
+pub use rehearsal::RehearsalView;
 pub use spread::{ItemsAtRisk, SpreadView};
 pub use status::{DigestView, FindingView, Judged, ServerView, StatusView};
 pub use stopping::StopView;
+pub use upgrade::{VersionView, VersionsView};
 
 use crate::{Client, Consistency, Error, Refusal, Target, access::Entry, admin::VERDICT_WITHIN};
 use std::time::Duration;
@@ -399,6 +405,16 @@ fn no_service(name: &ServiceName) -> Error {
 fn not_found(detail: String) -> Error {
     Error::Refused {
         reason: Refusal::NotFound,
+        detail,
+        leader: None,
+        hold: None,
+    }
+}
+
+/// The error of a function that declines to act.
+fn declined(detail: String) -> Error {
+    Error::Refused {
+        reason: Refusal::Other,
         detail,
         leader: None,
         hold: None,

@@ -86,6 +86,8 @@ pub struct ServerView {
     pub purged: Option<u64>,
     pub pid: Option<u32>,
     pub version: Option<String>,
+    /// The highest feature level that the server supports.
+    pub feature_level: Option<u32>,
     /// When the server wrote its checkpoint, in milliseconds since 1970.
     pub checkpoint_ms: Option<u64>,
     /// 99 % of the latest writes of the log were durable within this many microseconds.
@@ -165,6 +167,7 @@ impl ServerView {
             purged: said.map(|it| it.purged.0),
             pid: said.map(|it| it.pid),
             version: said.map(|it| it.version.clone()),
+            feature_level: said.map(|it| it.feature_level),
             checkpoint_ms: said.and_then(|it| it.checkpoint_at).map(|at| at.0),
             sync_p99_us: said.and_then(|it| it.sync_p99_us),
         }

@@ -1,0 +1,141 @@
+//! Where primaries crowd, and the switchovers that spread them.
+#![allow(
+    missing_docs,
+    reason = "a field has a comment where its name does not say all"
+)]
+
+use super::{FindingView, LOOK_EVERY, MovedView, OF_SERVICES, Ops, declined, node_name};
+use crate::Error;
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use tenure_core::{NodeId, NodeRef, Note, Problem, RecordKind, ServiceName, Severity, Subject};
+use tokio::time::{Instant, sleep};
+
+/// The primaries of each node, and how to spread them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct BalanceView {
+    /// The nodes that have an instance of a service with a primary.
+    pub nodes: Vec<LoadView>,
+    /// The switchovers, in order. Empty when no allowed move would help.
+    pub moves: Vec<MoveView>,
+    /// The findings that keep primaries where they are.
+    pub held: Vec<String>,
+}
+
+/// The primaries on one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct LoadView {
+    pub node: String,
+    pub weight: u32,
+    pub primaries: Vec<ServiceName>,
+}
+
+/// One planned switchover.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct MoveView {
+    pub service: ServiceName,
+    pub from: String,
+    pub to: String,
+    pub to_id: NodeId,
+}
+
+/// Whether a finding is a reason not to move a service's primary by choice.
+fn keeps_still(finding: &FindingView, service: &ServiceName) -> bool {
+    let subject = &finding.subject.reason;
+    let is_shared = matches!(subject, Subject::Servers | Subject::Server(_));
+    // A store's advice can last for months, and a switchover does not depend on it.
+    let is_advice = matches!(finding.what.reason, Problem::InstanceWarns { .. });
+    (*subject == service.into() && !is_advice)
+        || (is_shared && finding.severity > Severity::Warning)
+}
+
+impl Ops {
+    /// Shows where the primaries are, and plans switchovers that spread them by the nodes' weights. This changes nothing.
+    /// No move goes against a pin, a pause or a preference, and a service with a finding stays as it is.
+    pub async fn balance(&self) -> Result<BalanceView, Error> {
+        let kinds = [OF_SERVICES, &[RecordKind::Pin, RecordKind::Pause]].concat();
+        let (status, state) = tokio::try_join!(self.status(), self.state(&kinds, &[]))?;
+        let mut primaries = BTreeMap::<NodeId, Vec<ServiceName>>::new();
+        let all = Vec::from_iter(
+            state
+                .services()
+                .keys()
+                .filter_map(|it| state.assignment(it)),
+        );
+        for now in &all {
+            for instance in state.instances(&now.service) {
+                let is_primary = now.primary.is_some_and(|it| it.node == instance.node);
+                primaries
+                    .entry(instance.node)
+                    .or_default()
+                    .extend(is_primary.then(|| now.service.clone()));
+            }
+        }
+        let load = |(node, primaries)| LoadView {
+            node: node_name(&state, node),
+            weight: state.nodes().get(&node).map_or(0, |it| it.weight),
+            primaries,
+        };
+        let plan = tenure_core::balance(&state, |name| {
+            !status.findings.iter().any(|it| keeps_still(it, name))
+        });
+        let named = |it: tenure_core::Move| MoveView {
+            service: it.service,
+            from: node_name(&state, it.from),
+            to: node_name(&state, it.to),
+            to_id: it.to,
+        };
+        let held = status
+            .findings
+            .iter()
+            .filter(|it| all.iter().any(|now| keeps_still(it, &now.service)));
+        Ok(BalanceView {
+            nodes: primaries.into_iter().map(load).collect(),
+            moves: plan.into_iter().map(named).collect(),
+            held: held
+                .map(|it| format!("{}: {}", it.subject, it.what))
+                .collect(),
+        })
+    }
+
+    /// Plans anew, carries out the first switchover, and waits until its service would survive a fault again. None if
+    /// no move is left. [`Error::Refused`] also if the primary has moved, and its service has not recovered in time.
+    pub async fn balance_step(&self) -> Result<Option<MovedView>, Error> {
+        let Some(next) = self.balance().await?.moves.into_iter().next() else {
+            return Ok(None);
+        };
+        let (to, reason) = (NodeRef::Id(next.to_id), Note::truncated("balance"));
+        let moved = self.switchover(&next.service, Some(to), reason).await?;
+        match self.recovered(&next.service).await? {
+            None => Ok(Some(moved)),
+            Some(left) => Err(declined(format!(
+                "{} has moved to {}, but has not recovered, so nothing else moves: {}",
+                next.service, next.to, left.what
+            ))),
+        }
+    }
+
+    /// Waits until a service is well after a move. Returns the worst finding that is left at the client's deadline.
+    pub(super) async fn recovered(
+        &self,
+        service: &ServiceName,
+    ) -> Result<Option<FindingView>, Error> {
+        let until = Instant::now() + self.client.shared().options.change_deadline;
+        loop {
+            let findings = self.client.admin().findings(service).await?.into_iter();
+            // Only an operator ends that finding, so waiting would not help.
+            let open = findings.filter(|it| !matches!(it.what, Problem::FailedOver { .. }));
+            let left = open
+                .map(FindingView::from)
+                .find(|it| keeps_still(it, service));
+            if left.is_none() || Instant::now() >= until {
+                return Ok(left);
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+}
