@@ -172,7 +172,7 @@ async fn an_agent_of_another_cluster_or_with_a_taken_name_is_refused() {
         state_dir: site.folder.path().join(cluster),
         ..site.agent_config(3)
     };
-    let mut stranger = site.other_agent(config("elsewhere"), site.address(3)).await;
+    let stranger = site.other_agent(config("elsewhere"), site.address(3)).await;
     let ended = timeout(BOUND, stranger.ended()).await.expect("it ends");
     let error = ended.expect_err("it is refused").to_string();
     let expected = "the servers belong to cluster \"test\", the configuration says \"elsewhere\"";

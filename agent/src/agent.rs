@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use tenure_client::pledge::{self, PledgeListener};
-use tenure_client::{Client, Options, OrderBook, Sessions};
+use tenure_client::{Client, Login, Options, OrderBook, Sessions};
 use tenure_core::agent::{Agent, Input, PersistentState, Start};
 use tenure_core::{Automation, Endpoint, Incarnation, Member, Millis, ServiceName};
 use tokio::net::TcpListener;
@@ -40,10 +40,18 @@ pub(crate) struct Addresses {
     pub(crate) pledges: Option<SocketAddr>,
 }
 
+/// What outlives a reload. The proxies keep their connections, and with them the login that the agent renews.
+#[derive(Default)]
+pub(crate) struct Lasting {
+    pub(crate) counters: Vec<Arc<Counters>>,
+    pub(crate) started: OnceLock<(Option<Login>, Proxies)>,
+}
+
 /// The configuration, drivers and channels that an agent needs to start.
 pub(crate) struct Startup {
     pub(crate) config: Config,
     pub(crate) folder: Folder,
+    pub(crate) lasting: Arc<Lasting>,
     pub(crate) drivers: BTreeMap<ServiceName, Box<dyn Driver>>,
     pub(crate) controls: mpsc::Receiver<Control>,
     pub(crate) left: watch::Sender<bool>,
@@ -80,7 +88,7 @@ impl Startup {
             cluster: self.config.cluster.clone(),
             node: self.config.node.as_str().to_owned(),
             strangers_may_see: self.config.strangers_may_see.clone(),
-            proxies: self.config.proxies.iter().map(Counters::new).collect(),
+            proxies: self.lasting.counters.clone(),
             joined: OnceLock::new(),
         });
         let mut addresses = Addresses::default();
@@ -97,7 +105,12 @@ impl Startup {
         for driver in self.drivers.values_mut() {
             driver.attach(&client, &self.config.node);
         }
-        let _proxies = Proxies::start(&self.config, &context.proxies, &client)?;
+        if self.lasting.started.get().is_none() {
+            let proxies = Proxies::start(&self.config, &context.proxies, &client)?;
+            self.lasting
+                .started
+                .get_or_init(|| (client.login().cloned(), proxies));
+        }
         tasks.spawn(client.access().keep_login());
         let questions = questions(&self.config, &client).await?;
         addresses.pledges = questions.as_ref().map(PledgeListener::address);
@@ -113,9 +126,13 @@ impl Startup {
     }
 
     fn client(&self) -> Result<Client, Error> {
+        let login = match self.lasting.started.get() {
+            Some((login, _)) => login.clone(),
+            None => join::login(&self.config)?,
+        };
         let mut options = Options::default()
             .with_actor(format!("agent of {}", self.config.node))
-            .with_login(join::login(&self.config)?);
+            .with_login(login);
         if self.config.services.iter().all(|it| it.driver == "peer") {
             options.keepalive = Options::KEEPALIVE_SLOW;
         }
@@ -144,6 +161,7 @@ impl Startup {
                 joined = &mut joining => return joined.map(Some),
                 control = self.controls.recv() => match control {
                     Some(Control::Leave) => drop(self.left.send_replace(true)),
+                    Some(Control::Ping(answer)) => answer.send(()).unwrap_or_default(),
                     Some(Control::Stop) | None => return Ok(None),
                 },
             }
@@ -158,17 +176,13 @@ impl Startup {
         context: &CheckContext,
         mut tasks: JoinSet<()>,
     ) -> Result<(), Error> {
-        let identity = &membership.identity;
-        let member = identity.member();
+        let (identity, member) = (&membership.identity, membership.identity.member());
         let services: Vec<ServiceName> = self.drivers.keys().cloned().collect();
         let opened = StateFile::open(&self.folder, &identity.boot, member.node, services.len())?;
         let (mut file, kept) = opened;
         let advertised = advertised(&self.config, questions.as_ref());
-        // Servers ignore heartbeats of an older session. So the number grows with time, and random bits make
-        // it unique.
-        let mut unique = [0; 2];
-        getrandom::fill(&mut unique).map_err(Error::system)?;
-        let session = (clock::now().0 << 16) | u64::from(u16::from_le_bytes(unique));
+        let session = session()?;
+        let pledges = advertised.clone();
         let mut start = start(&membership, session, advertised, services.clone(), kept);
         start.before_boot.clone_from(&file.synced);
         let initial = start.kept.clone().unwrap_or_default();
@@ -200,9 +214,8 @@ impl Startup {
             problems,
             pace: paced,
         };
-        if context.joined.set(joined).is_err() {
-            return Err(Error::System("the agent joined twice".to_owned()));
-        }
+        let twice = |_| Error::System("the agent joined twice".to_owned());
+        context.joined.set(joined).map_err(twice)?;
         self.member.send_replace(Some(member));
         let effects = Effects {
             slots,
@@ -215,7 +228,12 @@ impl Startup {
         };
         let runner = Runner::new(RunnerParts {
             shared,
-            link: Servers(link, self.config.published(), context.proxies.clone()),
+            link: Servers {
+                sessions: link,
+                published: self.config.published(),
+                proxies: context.proxies.clone(),
+                pledges,
+            },
             effect_runner: EffectRunner::new(effects).asking_as(client.login()),
             told,
             questions,
@@ -223,11 +241,17 @@ impl Startup {
             controls: self.controls,
             pace: set_pace,
         });
-        let runner = runner.map_err(Error::system)?;
-        let ended = runner.run().await.map_err(Error::system);
+        let ended = runner.map_err(Error::system)?.run().await;
         tasks.shutdown().await;
-        ended
+        ended.map_err(Error::system)
     }
+}
+
+/// Servers ignore heartbeats of an older session. So the number grows with time, and random bits make it unique.
+fn session() -> Result<u64, Error> {
+    let mut unique = [0; 2];
+    getrandom::fill(&mut unique).map_err(Error::system)?;
+    Ok((clock::now().0 << 16) | u64::from(u16::from_le_bytes(unique)))
 }
 
 async fn questions(config: &Config, client: &Client) -> Result<Option<PledgeListener>, Error> {

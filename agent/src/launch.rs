@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{Endpoint, Member, ServiceName};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-use crate::agent::{self, Startup};
+use crate::agent::{self, Lasting, Startup};
 use crate::config::{Config, EMBEDDED, OnStop, instance_at};
 use crate::driver::{self, Driver};
 use crate::error::Error;
+use crate::proxy::Counters;
 use crate::runner::Control;
 use crate::state::Folder;
 
@@ -21,8 +23,10 @@ const HAND_OVER_WITHIN: Duration = Duration::from_secs(10);
 /// Starts an agent.
 pub struct Launch {
     config: Config,
-    drivers: BTreeMap<ServiceName, Box<dyn Driver>>,
+    drivers: Drivers,
 }
+
+type Drivers = BTreeMap<ServiceName, Box<dyn Driver>>;
 
 impl std::fmt::Debug for Launch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -60,16 +64,28 @@ impl Launch {
     pub async fn start(mut self) -> Result<Handle, Error> {
         self.check_endpoints()?;
         let drivers = self.drivers()?;
+        let counters = self.config.proxies.iter().map(Counters::new).collect();
+        self.start_with(
+            drivers,
+            Arc::new(Lasting {
+                counters,
+                ..Lasting::default()
+            }),
+        )
+        .await
+    }
+
+    async fn start_with(self, drivers: Drivers, lasting: Arc<Lasting>) -> Result<Handle, Error> {
         let folder = Folder::open(self.config.state_dir())?;
         let (control, controls) = mpsc::channel(4);
         let (tell_left, left) = watch::channel(false);
         let (tell_member, member) = watch::channel(None);
         let (tell_end, ended) = watch::channel(None);
         let (tell_ready, ready) = oneshot::channel();
-        let hand_over = self.config.services().any(|(_, it)| it == OnStop::HandOver);
         let startup = Startup {
-            config: self.config,
+            config: self.config.clone(),
             folder,
+            lasting: lasting.clone(),
             drivers,
             controls,
             left: tell_left,
@@ -93,7 +109,8 @@ impl Launch {
             ended,
             checks: None,
             pledges: None,
-            hand_over,
+            config: self.config,
+            lasting,
         };
         match ready.await {
             Ok(addresses) => {
@@ -158,8 +175,11 @@ impl Launch {
         }
     }
 
-    /// The driver of every service.
-    fn drivers(&mut self) -> Result<BTreeMap<ServiceName, Box<dyn Driver>>, Error> {
+    /// The driver of every service. Making one connects to nothing and changes nothing.
+    ///
+    /// # Errors
+    /// [`Error`] if a driver is missing, or its settings are wrong. A retry cannot help.
+    pub fn drivers(&mut self) -> Result<Drivers, Error> {
         let mut drivers = BTreeMap::new();
         for service in &self.config.services {
             let name = &service.name;
@@ -206,7 +226,6 @@ fn unwanted(service: &ServiceName, kind: &str) -> Error {
 }
 
 /// Controls a running agent. Dropping this stops the agent, which leaves every instance as it is.
-#[derive(Debug)]
 pub struct Handle {
     control: mpsc::Sender<Control>,
     left: watch::Receiver<bool>,
@@ -214,7 +233,16 @@ pub struct Handle {
     ended: watch::Receiver<Option<Result<(), Error>>>,
     checks: Option<SocketAddr>,
     pledges: Option<SocketAddr>,
-    hand_over: bool,
+    config: Config,
+    lasting: Arc<Lasting>,
+}
+
+impl std::fmt::Debug for Handle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Handle")
+            .field("config", &self.config)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Handle {
@@ -236,6 +264,53 @@ impl Handle {
         member.ok().and_then(|member| *member)
     }
 
+    /// Whether the loop that fences answers. This needs neither a server nor a store. It waits while the loop hangs.
+    pub async fn is_alive(&self) -> bool {
+        let (answer, answered) = oneshot::channel();
+        self.control.send(Control::Ping(answer)).await.is_ok() && answered.await.is_ok()
+    }
+
+    /// Takes the new services and the drivers' settings of another configuration. Returns each key that differs, with
+    /// whether it is in effect now. The others need a restart.
+    ///
+    /// For that the agent starts anew within this process, as the same member. No role moves, and the proxies keep
+    /// their connections.
+    ///
+    /// # Errors
+    /// [`Error`] if a driver cannot be made. The agent goes on as it was, and a retry is safe. It has ended only if
+    /// even its old configuration no longer starts; [`Handle::ended`] tells.
+    pub async fn reload(&mut self, new: Config) -> Result<Vec<(&'static str, bool)>, Error> {
+        let (merged, changes) = self.config.reloaded(new);
+        if merged == self.config {
+            return Ok(changes);
+        }
+        let (mut next, mut before) = (Launch::new(merged), Launch::new(self.config.clone()));
+        next.check_endpoints()?;
+        // The old drivers write their journals until they end. So these only show that the new ones can be made.
+        next.drivers()?;
+        let _ended = self.control.send(Control::Stop).await;
+        self.ended().await?;
+        // Without this, an agent that cannot start again would seem to have stopped on request.
+        let failed =
+            Error::System("the agent has stopped for a reload, and cannot start again".to_owned());
+        self.ended = watch::channel(Some(Err(failed))).1;
+        let lasting = self.lasting.clone();
+        match async {
+            let drivers = next.drivers()?;
+            next.start_with(drivers, lasting.clone()).await
+        }
+        .await
+        {
+            Ok(handle) => *self = handle,
+            Err(why) => {
+                let drivers = before.drivers()?;
+                *self = before.start_with(drivers, lasting).await?;
+                return Err(why);
+            }
+        }
+        Ok(changes)
+    }
+
     /// Hands over all primary roles of the node, and waits at most `within` until other nodes have them.
     /// Returns whether the node holds none any more. The agent keeps running and gets no new role, so stop it
     /// afterwards.
@@ -252,7 +327,7 @@ impl Handle {
     ///
     /// # Errors
     /// [`Error`] if the agent had ended by itself before.
-    pub async fn stop(mut self) -> Result<(), Error> {
+    pub async fn stop(self) -> Result<(), Error> {
         // An error means that the agent has ended already.
         let _ended = self.control.send(Control::Stop).await;
         self.ended().await
@@ -264,7 +339,8 @@ impl Handle {
     /// # Errors
     /// As for [`Handle::stop`].
     pub async fn shut_down(mut self, within: Duration) -> Result<(), Error> {
-        if self.hand_over && !self.leave(within).await {
+        let hands_over = self.config.services().any(|(_, it)| it == OnStop::HandOver);
+        if hands_over && !self.leave(within).await {
             tracing::warn!("the agent stops before other nodes have taken over all of its roles");
         }
         self.stop().await
@@ -274,8 +350,9 @@ impl Handle {
     ///
     /// # Errors
     /// [`Error`] if the agent ended by itself.
-    pub async fn ended(&mut self) -> Result<(), Error> {
-        let ended = self.ended.wait_for(Option::is_some).await;
+    pub async fn ended(&self) -> Result<(), Error> {
+        let mut ended = self.ended.clone();
+        let ended = ended.wait_for(Option::is_some).await;
         let ended = ended.ok().and_then(|ended| ended.clone());
         ended.unwrap_or_else(|| Err(Error::System("the agent's thread died".to_owned())))
     }
@@ -286,7 +363,7 @@ impl Handle {
 /// # Errors
 /// [`Error`] if the agent cannot start, or ends by itself.
 pub async fn run(config: Config, shutdown: impl Future<Output = ()>) -> Result<(), Error> {
-    let mut handle = Launch::new(config).start().await?;
+    let handle = Launch::new(config).start().await?;
     tokio::select! {
         ended = handle.ended() => return ended,
         () = shutdown => {}

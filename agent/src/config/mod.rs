@@ -3,6 +3,7 @@
 
 mod check;
 mod file;
+mod reload;
 
 pub(crate) use check::instance_at;
 pub(crate) use file::Page;
@@ -254,6 +255,45 @@ impl Config {
     pub(crate) fn published(&self) -> BTreeMap<ServiceName, Endpoint> {
         let published = |it: &ProxyConfig| Some((it.service.clone(), it.publish.clone()?));
         self.proxies.iter().filter_map(published).collect()
+    }
+
+    /// The addresses at which the agent listens for TCP, each with its key.
+    #[must_use]
+    pub fn listens(&self) -> Vec<(&'static str, SocketAddr)> {
+        let own = [
+            ("pledge.listen", self.pledge_address()),
+            ("listen", self.listen),
+            ("agent_check.listen", self.agent_check),
+        ];
+        let proxies = self
+            .proxies
+            .iter()
+            .map(|it| ("proxies.listen", it.listen.parse().ok()));
+        own.into_iter()
+            .chain(proxies)
+            .filter_map(|(key, it)| Some((key, it?)))
+            .collect()
+    }
+
+    /// The address at which the agent listens for pledges. None if it is not set.
+    #[must_use]
+    pub fn pledge_address(&self) -> Option<SocketAddr> {
+        self.pledge.as_ref().map(|it| it.listen)
+    }
+
+    /// The servers that the file names.
+    #[must_use]
+    pub fn servers(&self) -> &[Endpoint] {
+        &self.servers
+    }
+
+    /// The service whose instance has this endpoint.
+    #[must_use]
+    pub fn service_at(&self, endpoint: &Endpoint) -> Option<&ServiceName> {
+        self.services
+            .iter()
+            .find(|it| it.endpoint == *endpoint)
+            .map(|it| &it.name)
     }
 
     /// The cluster's name.

@@ -11,6 +11,7 @@
 mod barrier;
 mod command;
 mod error;
+mod inspection;
 mod journal;
 mod peer;
 pub mod pid;
@@ -23,6 +24,7 @@ pub mod store;
 
 pub use barrier::{Barrier, Barriers, MakeBarriers, Unconfirmed};
 pub use error::{ConfigError, DriverError, millis};
+pub use inspection::{Inspection, Lack};
 pub use presence::{PresenceSender, PresenceWatch};
 pub(crate) use store::{connect, prefetch_addresses};
 
@@ -32,7 +34,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use tenure_core::agent::{Action, ActionResult, Observation};
-use tenure_core::{CopyOrder, Endpoint, ServiceName, StoredCopy};
+use tenure_core::{CopyOrder, Endpoint, Epoch, ServiceName, StoredCopy};
 
 /// The future of a driver's call. After it was dropped, the driver is ready for the next call.
 pub type DriverFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -63,6 +65,26 @@ pub trait Driver: Send {
     /// [`DriverError`]. A retry is safe.
     fn release(&mut self) -> DriverFuture<'_, Result<Vec<String>, DriverError>> {
         Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Reads this node's instance, or the one at `other` with the same login. It changes nothing, and may run beside an
+    /// agent. Returns within a bounded time. None if the driver knows too little of its store.
+    fn inspect<'a>(
+        &'a mut self,
+        _other: Option<&'a Endpoint>,
+    ) -> DriverFuture<'a, Option<Inspection>> {
+        Box::pin(async { None })
+    }
+
+    /// Makes a test write at any instance of the service, as a client would. Returns whether `acks` replicas have
+    /// confirmed it. It may run beside an agent, and may take any time. None if the driver makes no test writes.
+    fn test_write<'a>(
+        &'a mut self,
+        _at: &'a Endpoint,
+        _epoch: Epoch,
+        _acks: u32,
+    ) -> DriverFuture<'a, Option<bool>> {
+        Box::pin(async { None })
     }
 
     /// The longest pause before the next observation, while clients wait for something that only an observation shows.

@@ -1,9 +1,11 @@
 //! A process on this machine. The agent can await its exit, and kill it as a last resort.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -172,41 +174,88 @@ impl Stat {
 
 /// Whether the process holds a socket that listens on the port.
 fn listens(id: i32, port: u16) -> bool {
-    let home = PathBuf::from(format!("/proc/{id}"));
-    let mut sockets = Vec::new();
-    for table in ["net/tcp", "net/tcp6"] {
-        sockets.extend(listening(&home.join(table), port));
-    }
-    let Ok(descriptors) = fs::read_dir(home.join("fd")) else {
-        return false;
-    };
-    let mut held = descriptors
-        .flatten()
-        .filter_map(|entry| fs::read_link(entry.path()).ok());
-    held.any(|target| {
-        let target = target.to_string_lossy();
-        sockets
-            .iter()
-            .any(|socket| target == format!("socket:[{socket}]"))
-    })
+    let sockets = listening(&id.to_string());
+    held(id, &sockets).iter().any(|it| it.port() == port)
 }
 
-/// The sockets in a `/proc` table that listen on the port. Linux lists listening sockets first, so this stops at the
-/// first socket in another state.
-fn listening(table: &Path, port: u16) -> Vec<String> {
-    const LISTEN: &str = "0A";
-    let Ok(file) = fs::File::open(table) else {
-        return Vec::new();
+/// A process that listens for TCP.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listening {
+    /// The name of its program, as `ps` shows it.
+    pub program: String,
+    /// Where it listens.
+    pub addresses: Vec<SocketAddr>,
+}
+
+/// The processes that listen in this process's network. Only root sees those of other users.
+#[must_use]
+pub fn listeners() -> Vec<Listening> {
+    let sockets = listening("self");
+    let of_process = |entry: fs::DirEntry| {
+        let addresses = held(entry.file_name().to_str()?.parse().ok()?, &sockets);
+        let program = fs::read_to_string(entry.path().join("comm"))
+            .ok()?
+            .trim()
+            .to_owned();
+        (!addresses.is_empty()).then_some(Listening { program, addresses })
     };
-    let port = format!(":{port:04X}");
-    let lines = BufReader::new(file).lines().skip(1).map_while(Result::ok);
-    let rows = lines.map_while(|line| {
-        let fields: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        (fields.get(3).map(String::as_str) == Some(LISTEN)).then_some(fields)
-    });
-    rows.filter(|fields| fields.get(1).is_some_and(|local| local.ends_with(&port)))
-        .filter_map(|fields| fields.get(9).cloned())
-        .collect()
+    let all = fs::read_dir("/proc").into_iter().flatten().flatten();
+    all.filter_map(of_process).collect()
+}
+
+/// The addresses of those `sockets` that a process holds.
+fn held(id: i32, sockets: &BTreeMap<PathBuf, SocketAddr>) -> Vec<SocketAddr> {
+    let descriptors = fs::read_dir(format!("/proc/{id}/fd"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let targets = descriptors.filter_map(|entry| fs::read_link(entry.path()).ok());
+    targets.filter_map(|it| sockets.get(&it).copied()).collect()
+}
+
+/// The listening sockets in a process's network, by the target of their descriptors. Linux lists listening sockets
+/// first, so this stops at the first socket in another state.
+fn listening(process: &str) -> BTreeMap<PathBuf, SocketAddr> {
+    const LISTEN: &str = "0A";
+    let row = |line: String| {
+        let fields = Vec::from_iter(line.split_whitespace());
+        fields.get(3).filter(|it| **it == LISTEN)?;
+        Some((
+            format!("socket:[{}]", fields.get(9)?).into(),
+            address(fields.get(1)?)?,
+        ))
+    };
+    let tables = ["tcp", "tcp6"].map(|it| fs::File::open(format!("/proc/{process}/net/{it}")));
+    let rows = |file| {
+        BufReader::new(file)
+            .lines()
+            .skip(1)
+            .map_while(Result::ok)
+            .map_while(row)
+    };
+    tables.into_iter().flatten().flat_map(rows).collect()
+}
+
+/// Reads `IP:PORT` in hexadecimal. Linux prints each four bytes of the IP as one number of this machine.
+fn address(text: &str) -> Option<SocketAddr> {
+    let (ip, port) = text.split_once(':')?;
+    let word = |at| {
+        Some(
+            u32::from_str_radix(ip.get(at..at + 8)?, 16)
+                .ok()?
+                .to_ne_bytes(),
+        )
+    };
+    let bytes = (0..ip.len())
+        .step_by(8)
+        .map(word)
+        .collect::<Option<Vec<_>>>()?
+        .concat();
+    let ip = match <[u8; 16]>::try_from(bytes.as_slice()) {
+        Ok(bytes) => IpAddr::from(bytes).to_canonical(),
+        Err(_) => IpAddr::from(<[u8; 4]>::try_from(bytes.as_slice()).ok()?),
+    };
+    Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
 }
 
 #[cfg(test)]
@@ -249,6 +298,8 @@ mod tests {
         let own = i32::try_from(std::process::id()).unwrap();
         assert!(LocalProcess::find(own, port).is_some());
         assert!(LocalProcess::find(1, port).is_none());
+        let address = listener.local_addr().unwrap();
+        assert!(listeners().iter().any(|it| it.addresses.contains(&address)));
         drop(listener);
         assert!(LocalProcess::find(own, port).is_none());
     }

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 
 pub use super::journal::{Intent, Journal, Notes};
 use super::store::{Supervisor, add_attributes, warn};
-use super::{CopyDriver, Driver, DriverError, DriverFuture, PresenceWatch, ProbeTimes};
+use super::{CopyDriver, Driver, DriverError, DriverFuture, Inspection, PresenceWatch, ProbeTimes};
 
 /// An action ends after this many steps, because its steps have no effect then.
 const STEPS_MAX: usize = 64;
@@ -245,6 +245,24 @@ pub trait Store: Send + 'static {
     /// As there.
     fn release(&mut self) -> impl Future<Output = Result<Vec<String>, DriverError>> + Send {
         async { Ok(Vec::new()) }
+    }
+
+    /// As [`Driver::inspect`].
+    fn inspect(
+        &mut self,
+        _other: Option<&Endpoint>,
+    ) -> impl Future<Output = Option<Inspection>> + Send {
+        async { None }
+    }
+
+    /// As [`Driver::test_write`].
+    fn test_write(
+        &mut self,
+        _at: &Endpoint,
+        _epoch: Epoch,
+        _acks: u32,
+    ) -> impl Future<Output = Option<bool>> + Send {
+        async { None }
     }
 
     /// As [`Driver::look_again_within`].
@@ -473,6 +491,22 @@ impl<S: Store> Driver for Reconciler<S> {
 
     fn release(&mut self) -> DriverFuture<'_, Result<Vec<String>, DriverError>> {
         Box::pin(self.store.release())
+    }
+
+    fn inspect<'a>(
+        &'a mut self,
+        other: Option<&'a Endpoint>,
+    ) -> DriverFuture<'a, Option<Inspection>> {
+        Box::pin(self.store.inspect(other))
+    }
+
+    fn test_write<'a>(
+        &'a mut self,
+        at: &'a Endpoint,
+        epoch: Epoch,
+        acks: u32,
+    ) -> DriverFuture<'a, Option<bool>> {
+        Box::pin(self.store.test_write(at, epoch, acks))
     }
 
     fn probe_times(&mut self) -> Option<ProbeTimes> {

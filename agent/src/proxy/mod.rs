@@ -66,6 +66,8 @@ impl Proxies {
         let handle = runtime.handle().clone();
         let proxies = Self(Some(runtime));
         let _entered = handle.enter();
+        // The agent's connections end with its runtime, at each reload.
+        let client = client.with_own_connections().map_err(Error::Refused)?;
         for (proxy, counters) in config.proxies.iter().zip(counters) {
             let listener = Listener::bind(&proxy.listen).map_err(|why| Error::Proxy {
                 listen: proxy.listen.clone(),

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use tenure_client::Sessions;
 use tenure_client::pledge::{IncomingPledge, PledgeListener};
 use tenure_core::agent::{Input, Output};
-use tenure_core::{Endpoint, Grant, Heartbeat, Millis, Moment, Report, ServiceName};
-use tokio::sync::{mpsc, watch};
+use tenure_core::{Endpoint, Grant, Heartbeat, Millis, Moment, Report, ServiceName, Settings};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::clock::{self, Alarm};
 use crate::driver::store::extend;
@@ -40,33 +40,57 @@ pub(crate) trait Link: Send {
     fn grant(&mut self) -> impl Future<Output = Option<Grant>> + Send;
 }
 
-/// The sessions with all servers, the published address of each service that has one, and the proxies.
-pub(crate) struct Servers(
-    pub(crate) Sessions,
-    pub(crate) BTreeMap<ServiceName, Endpoint>,
-    pub(crate) Vec<Arc<crate::proxy::Counters>>,
-);
+/// The sessions with all servers, and what the agent adds to its drivers' reports.
+pub(crate) struct Servers {
+    pub(crate) sessions: Sessions,
+    /// The published address of each service that has one.
+    pub(crate) published: BTreeMap<ServiceName, Endpoint>,
+    pub(crate) proxies: Vec<Arc<crate::proxy::Counters>>,
+    /// The address at which other agents ask for pledges.
+    pub(crate) pledges: Option<Endpoint>,
+}
 
 impl Link for Servers {
     /// Even the first heartbeat names the published address. Otherwise a restart would send clients past the proxy.
     fn beat(&self, mut beat: Heartbeat) {
         for status in &mut beat.statuses {
-            if let Some(address) = self.1.get(&status.service) {
+            if let Some(address) = self.published.get(&status.service) {
                 extend(
                     &mut status.report.attributes,
                     [(Report::PUBLISHED, address.to_string())],
                 );
             }
-            let mut proxies = self.2.iter().filter(|it| it.service == status.service);
+            let mut proxies = self
+                .proxies
+                .iter()
+                .filter(|it| it.service == status.service);
             if let Some(warning) = proxies.find_map(|it| it.warning()) {
                 extend(&mut status.report.attributes, [("warning", warning)]);
             }
         }
-        self.0.heartbeat(beat);
+        // One instance carries this for the node. With thousands, all of them would swell each heartbeat.
+        if let Some(first) = beat.statuses.first_mut() {
+            let build = [
+                (Report::AGENT_VERSION, env!("CARGO_PKG_VERSION").to_owned()),
+                (
+                    Report::AGENT_LEVEL,
+                    Settings::FEATURE_LEVEL_SUPPORTED.to_string(),
+                ),
+            ];
+            let pledges = self
+                .pledges
+                .iter()
+                .map(|it| (Report::AGENT_PLEDGES, it.to_string()));
+            extend(
+                &mut first.report.attributes,
+                build.into_iter().chain(pledges),
+            );
+        }
+        self.sessions.heartbeat(beat);
     }
 
     async fn grant(&mut self) -> Option<Grant> {
-        self.0.next().await
+        self.sessions.next().await
     }
 }
 
@@ -77,6 +101,8 @@ pub(crate) enum Control {
     Leave,
     /// Stop, and leave every instance as it is.
     Stop,
+    /// Answer, to show that the loop runs.
+    Ping(oneshot::Sender<()>),
 }
 
 /// An event that wakes the runner.
@@ -201,6 +227,7 @@ impl<L: Link> Runner<L> {
             }
             Event::Answered(input) => input,
             Event::Wished(Control::Leave) => Input::Leave,
+            Event::Wished(Control::Ping(answer)) => return answer.send(()).unwrap_or_default(),
             Event::Persisted => return self.flush(),
             Event::Wished(Control::Stop) | Event::Rang => return,
         };

@@ -59,7 +59,19 @@ type Verdict = (Instant, Option<String>);
 pub(crate) async fn listen(address: &str, login: Option<&Login>) -> Result<Incoming, Error> {
     let bind = async {
         let found = tokio::net::lookup_host(address).await?.next();
-        Listener::bind(found.ok_or(std::io::ErrorKind::NotFound)?).await
+        let found = found.ok_or(std::io::ErrorKind::NotFound)?;
+        // After a reload, the threads of the earlier holder may have the port for a moment longer.
+        let until = Instant::now() + Duration::from_secs(1);
+        loop {
+            match Listener::bind(found).await {
+                Err(why)
+                    if why.kind() == std::io::ErrorKind::AddrInUse && Instant::now() < until =>
+                {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+                bound => return bound,
+            }
+        }
     };
     let listener = bind
         .await

@@ -104,6 +104,11 @@ impl Row {
         self.0.get(column).map_or("", String::as_str)
     }
 
+    /// The value of a row with one column, whatever its name.
+    pub(crate) fn first(&self) -> &str {
+        self.0.values().next().map_or("", String::as_str)
+    }
+
     /// None if the value is NULL, missing, or not a number.
     pub(crate) fn number(&self, column: &str) -> Option<u64> {
         self.0.get(column)?.parse().ok()
@@ -356,6 +361,11 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    /// Says goodbye. The server logs a connection that ends without that.
+    pub(crate) async fn close(self) {
+        let _gone = timeout(Duration::from_millis(100), self.conn.disconnect()).await;
+    }
+
     /// The server's id of this connection.
     pub(crate) fn id(&self) -> u32 {
         self.conn.id()

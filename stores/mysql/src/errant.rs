@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::dialect::Dialect;
 use super::gtid::{BinlogState, Gtids};
 use super::lineage::DataSet;
+use super::status::Status;
 
 /// What a primary knows of the transactions that one of its replicas wrote.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,6 +60,18 @@ impl ErrantTransactions {
     fn is_one(&self, domain: u32, sequence: u64) -> bool {
         sequence > self.known.get(&domain).copied().unwrap_or(0)
     }
+}
+
+/// Names the transactions that a replica has and its primary lacks. Read the replica first.
+///
+/// The first epoch counts all that came before it as shared. So this must be asked before an adoption.
+pub(crate) fn before_adoption(own: &Status, primary: &Status) -> Option<String> {
+    let alone = match own.dialect {
+        Dialect::MySql => own.replication.done.without(&primary.data().gtids),
+        Dialect::MariaDb => ErrantTransactions::beyond(&primary.data(), own.server_id())
+            .among(&BinlogState::read(own.values.text("written"))?),
+    };
+    (!alone.is_empty()).then(|| format!("it has transactions that its primary lacks ({alone}), so its rows may differ: see docs/adopt.md"))
 }
 
 /// Follows a log from its beginning, and notices whether transactions of the primary are missing.

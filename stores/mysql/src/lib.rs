@@ -44,6 +44,7 @@ mod facts;
 mod fence;
 mod gtid;
 mod harmless;
+mod inspect;
 mod lineage;
 mod lines;
 mod manual;
@@ -55,6 +56,8 @@ mod read;
 mod reclone;
 mod relay_log;
 mod release;
+#[cfg(test)]
+mod released;
 mod report;
 mod run;
 mod scheduled_events;
@@ -71,8 +74,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_agent::driver::reconcile::{Attempt, Goal, Journal, Next, Reconciler, Repair, Store};
-use tenure_agent::driver::store::{Deposing, Recovery, StoreError, Supervisor, TailSaver};
-use tenure_agent::driver::{ConfigError, DriverError, InstanceAt, Kind, PresenceWatch};
+use tenure_agent::driver::store::{Deposing, Recovery, StoreError, Supervisor, TailSaver, Writer};
+use tenure_agent::driver::{ConfigError, DriverError, Inspection, InstanceAt, Kind, PresenceWatch};
 use tenure_core::agent::Observation;
 use tenure_core::{Endpoint, Epoch, Position};
 use tokio::time::Instant;
@@ -224,6 +227,19 @@ impl Store for Mysql {
 
     async fn release(&mut self) -> Result<Vec<String>, DriverError> {
         self.give_back().await
+    }
+
+    async fn inspect(&mut self, other: Option<&Endpoint>) -> Option<Inspection> {
+        Some(inspect::inspect(&self.settings, other).await)
+    }
+
+    async fn test_write(&mut self, at: &Endpoint, epoch: Epoch, _acks: u32) -> Option<bool> {
+        let connector = self
+            .lines
+            .connector
+            .to(at)
+            .by(accounts::probe_login(&self.settings));
+        Some(probe::RowWriter(connector).write_once(epoch).await)
     }
 
     fn journal(&mut self) -> &mut Journal<Notes> {

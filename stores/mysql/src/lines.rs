@@ -72,6 +72,13 @@ impl Lines {
         }
     }
 
+    /// Says goodbye on the connections that only read.
+    pub(crate) async fn log_out(self) {
+        for conn in self.watching.into_iter().chain(self.other.map(|it| it.1)) {
+            conn.close().await;
+        }
+    }
+
     /// Turns trouble with the agent's own instance into the error of an action.
     pub(crate) fn about(&self, what: &str, trouble: StoreError) -> DriverError {
         trouble.about(&self.connector.endpoint, what)

@@ -96,6 +96,13 @@ pub(crate) fn advice(own: &Status) -> impl Iterator<Item = String> {
     named.map(|(name, it)| format!("set {name} = {}", it.wanted))
 }
 
+/// The variables that the agent does not set itself, with their right values.
+pub(crate) fn left_to_operator(own: &Status) -> impl Iterator<Item = (&'static str, &'static str)> {
+    wrong(own)
+        .filter(|(_, it)| it.treatment == Named)
+        .map(|(name, it)| (name, it.wanted))
+}
+
 /// The variables that the agent must set, with their values.
 pub(crate) fn to_repair(own: &Status) -> impl Iterator<Item = (&'static str, &'static str)> {
     wrong(own)

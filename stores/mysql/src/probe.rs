@@ -72,6 +72,10 @@ impl Writer for RowWriter {
         }
     }
 
+    async fn close(conn: Connection) {
+        conn.close().await;
+    }
+
     fn is_open(_conn: &Connection) -> bool {
         true
     }

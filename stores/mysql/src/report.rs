@@ -4,9 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use tenure_agent::driver::DriverError;
+use tenure_agent::driver::store::add_attributes;
 use tenure_agent::driver::store::{StoreError, warn};
 use tenure_core::agent::{Observation, Observed};
-use tenure_core::{Attributes, Health, Note, Presence};
+use tenure_core::{Attributes, Health, Note, Presence, Report};
 use tokio::time::Instant;
 
 use super::checks::{self, Checks};
@@ -254,9 +255,33 @@ impl Mysql {
             }
             warn(&mut seen, self.lines.connector.room().said());
         }
+        if !facts.terms.is_managed {
+            self.before_adoption(&facts.own, &mut seen).await;
+        }
         checks::check_readiness(&mut self.lines, &mut self.supervisor).await;
         self.supervisor.readiness.report(&mut seen);
         seen
+    }
+
+    /// Adds what the leader must know of the replication that somebody has set up by hand.
+    async fn before_adoption(&mut self, own: &Status, seen: &mut Observation) {
+        let attached = self.lines.ask(On::Watching, own.dialect.replicas()).await;
+        add_attributes(
+            seen,
+            attached.map(|it| (Report::ATTACHED, it.concat().len().to_string())),
+        );
+        let Some(primary) = own
+            .upstream()
+            .filter(|it| it.receives())
+            .and_then(Replica::primary)
+        else {
+            return;
+        };
+        add_attributes(seen, [(Report::FOLLOWS, "true".to_owned())]);
+        let theirs = self.lines.glance(&primary, own.dialect).await;
+        if let Some(why) = theirs.and_then(|it| super::errant::before_adoption(own, &it)) {
+            (seen.health, seen.note) = (Health::Failing, Note::truncated(&why));
+        }
     }
 
     /// Turns the probe's writes on or off, and finds out what an overdue one waits for.

@@ -244,6 +244,12 @@ impl Status {
         self.replication.replica.as_ref()
     }
 
+    /// How it follows on any channel. Before an adoption the channel may have a name.
+    pub(crate) fn upstream(&self) -> Option<&Replica> {
+        self.replica()
+            .or(self.replication.channel.as_ref().map(|it| &it.1))
+    }
+
     /// Each instance of a service needs a different one.
     pub(crate) fn server_id(&self) -> u32 {
         self.values.text("server_id").parse().unwrap_or(0)

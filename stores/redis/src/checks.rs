@@ -19,16 +19,14 @@ use super::settings::Settings;
 
 /// The commands that a change of role needs. The last one is only for accounts.
 const NEEDED: [&str; 6] = ["replicaof", "client", "role", "script", "psync", "acl"];
-/// The first four change nothing, but need the same rights as a failover. Two of them end in an error.
-const ASKED: [&str; 7] = [
+/// These change nothing, but need the same rights as a failover. Two of them end in an error.
+pub(crate) const TRIED: [&str; 4] = [
     "REPLICAOF tenure-tries its-rights",
     "CONFIG SET tenure-tries its-rights",
     "CLIENT KILL ID 9223372036854775807",
     "CLIENT SETNAME tenure-tries",
-    "ACL LIST",
-    "ACL USERS",
-    "CONFIG GET protected-mode",
 ];
+const ASKED: [&str; 3] = ["ACL LIST", "ACL USERS", "CONFIG GET protected-mode"];
 /// How long the instance's remark names a command that has blocked all others.
 const NAMED_FOR: Duration = Duration::from_secs(60);
 /// The shortest timeout of the query for a slow command. The agent asks only once, while Redis is still busy.
@@ -232,25 +230,29 @@ pub(crate) async fn check_readiness(lines: &mut Lines, supervisor: &mut Supervis
     if !is_managed {
         return;
     }
-    let pipe = commands(&ASKED);
+    let pipe = commands(&[&TRIED[..], &ASKED].concat());
     let answers = match ask(&mut None, &lines.connector, &pipe, lines.within).await {
         Ok(answers) => answers,
         Err(trouble) => return readiness.not_connected(&lines.connector.explained(trouble).await),
     };
-    readiness.unfit = answers.iter().take(4).find_map(|answer| {
-        let Value::ServerError(error) = answer else {
-            return None;
-        };
-        let said = refusal(error);
-        let is_missing =
-            matches!(error.code(), "NOPERM" | "NOAUTH") || said.contains("unknown command");
-        is_missing
-            .then(|| format!("its agent could not change its role: {said}; see docs/redis.md"))
-    });
+    readiness.unfit = missing_right(&answers)
+        .map(|said| format!("its agent could not change its role: {said}; see docs/redis.md"));
     let answers = Answers::new(&pipe, answers);
     let users: Option<Vec<String>> = answers.texts(4).or_else(|_| answers.texts(5)).ok();
     let is_protected = answers.parameter(6).is_ok_and(|it| it == "yes");
     readiness.logins = users.map(|users| digest(&users, is_protected));
+}
+
+/// The first refusal among the answers to [`TRIED`] that shows a missing right or command.
+pub(crate) fn missing_right(answers: &[Value]) -> Option<String> {
+    answers.iter().take(TRIED.len()).find_map(|answer| {
+        let Value::ServerError(error) = answer else {
+            return None;
+        };
+        let said = refusal(error);
+        (matches!(error.code(), "NOPERM" | "NOAUTH") || said.contains("unknown command"))
+            .then_some(said)
+    })
 }
 
 /// Covers the names of the users, whether each is on, and their passwords. Versions of Redis print the rights

@@ -13,9 +13,7 @@ use tenure_core::{Endpoint, Epoch, Position};
 
 use super::account::{PREFIX, account_of};
 use super::answer::{Answers, another_run, commands, text};
-use super::info::{
-    Persistence, Process, Replication, is_failing_over, is_memory_full, keys, rejected,
-};
+use super::info::{Memory, Persistence, Process, Replication, is_failing_over, keys, rejected};
 use super::members::{Attachments, Members, clients};
 use super::old_clients::OldClients;
 use super::pause::Pause;
@@ -117,7 +115,7 @@ pub(crate) struct Status {
     pub(crate) process: Process,
     pub(crate) replication: Replication,
     pub(crate) persistence: Persistence,
-    pub(crate) memory_full: bool,
+    pub(crate) memory: Memory,
     pub(crate) keys: u64,
     /// How many commands of a primary it has answered with an error. It has acknowledged them all the same.
     pub(crate) rejected: u64,
@@ -163,7 +161,7 @@ impl Status {
             process,
             replication,
             persistence: Persistence::read(&answers.text(2)?),
-            memory_full: is_memory_full(&answers.text(3)?),
+            memory: Memory::read(&answers.text(3)?),
             keys: keys(&answers.text(4)?),
             rejected: rejected(&answers.text(5)?),
             is_failing_over: is_failing_over(&answers.text(1)?),
@@ -296,6 +294,24 @@ impl Facts {
 
     pub(crate) fn is_early(&self) -> bool {
         matches!(self.paused, Some((Pause::Early, _)))
+    }
+
+    /// Whether an admission cuts all links that an operator has set up, at an adopted primary whose writes need them.
+    /// That happens if a replica connects from another address than its endpoint's.
+    pub(crate) fn would_lose_adopted_links(&self, admission: &super::members::Admission) -> bool {
+        let (Some((Epoch(1), acks @ 1..)), Some(now)) =
+            (self.notes.as_primary(), &self.attachments)
+        else {
+            return false;
+        };
+        let is_open = self.is_early() || self.own.get("min-replicas-to-write") == acks.to_string();
+        is_open
+            && !admission.accounts.is_empty()
+            && !now.connections.is_empty()
+            && now
+                .connections
+                .iter()
+                .all(|it| it.is_by_hand() && admission.kill.contains(&it.id))
     }
 
     pub(crate) fn is_still(&self) -> bool {

@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 
 use super::connection::Connector;
 use super::history::compare;
-use super::info::{Persistence, Process, Replication, is_memory_full, keys};
+use super::info::{Memory, Persistence, Process, Replication, keys};
 use super::settings::Settings;
 use super::stream::{Counter, database_at_end};
 use super::tail::{TailSpec, read};
@@ -72,7 +72,7 @@ proptest! {
     ) {
         frugally(text.len(), || {
             drop((Process::read(&text), Persistence::read(&text), keys(&text)));
-            is_memory_full(&text);
+            Memory::read(&text).is_full();
             assert!(Process::number(&text) > 0);
         });
         let read = frugally(text.len(), || Replication::read(&text));

@@ -215,20 +215,37 @@ fn attached(line: &str) -> Option<Attached> {
     })
 }
 
-/// Whether Redis would refuse writes because its memory is full, or would evict much at its promotion, by `INFO memory`.
-///
-/// Clients' buffers change the memory use all the time. So 99% of `maxmemory` already counts as full.
-pub(crate) fn is_memory_full(memory: &str) -> bool {
-    let fields = Fields::read(memory);
-    let bytes = |key: &str| fields.number(key).unwrap_or(0);
-    let limit = bytes("maxmemory");
-    let used = bytes("used_memory").saturating_sub(bytes("mem_not_counted_for_evict"));
-    let full = match fields.is("maxmemory_policy", "noeviction") {
-        true => limit - limit / 100,
-        // A cache is always at its limit. Only a replica gets far beyond it.
-        false => limit.saturating_add(limit / 4),
-    };
-    limit > 0 && used >= full
+/// What `INFO memory` says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Memory {
+    /// `maxmemory` in bytes; 0 for none.
+    pub(crate) limit: u64,
+    used: u64,
+    evicts: bool,
+}
+
+impl Memory {
+    pub(crate) fn read(text: &str) -> Self {
+        let fields = Fields::read(text);
+        let bytes = |key: &str| fields.number(key).unwrap_or(0);
+        Self {
+            limit: bytes("maxmemory"),
+            used: bytes("used_memory").saturating_sub(bytes("mem_not_counted_for_evict")),
+            evicts: !fields.is("maxmemory_policy", "noeviction"),
+        }
+    }
+
+    /// Clients' buffers change the memory use all the time. So 99% of `maxmemory` already counts.
+    pub(crate) fn is_at_limit(&self) -> bool {
+        self.limit > 0 && self.used >= self.limit - self.limit / 100
+    }
+
+    /// Whether Redis would refuse writes, or would evict much at its promotion. A cache is always at its limit. Only a
+    /// replica gets far beyond it.
+    pub(crate) fn is_full(&self) -> bool {
+        self.is_at_limit()
+            && (!self.evicts || self.used >= self.limit.saturating_add(self.limit / 4))
+    }
 }
 
 /// How many commands of a primary have failed here, by `INFO stats`.

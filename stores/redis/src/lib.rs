@@ -46,6 +46,7 @@ mod facts;
 mod garbage;
 mod history;
 mod info;
+mod inspect;
 mod lines;
 mod manual;
 mod members;
@@ -55,6 +56,8 @@ mod plan;
 mod probe;
 mod received;
 mod release;
+#[cfg(test)]
+mod released;
 mod relink;
 mod report;
 mod resync;
@@ -68,10 +71,14 @@ use std::sync::{Arc, atomic::AtomicU32};
 use std::time::Duration;
 
 use tenure_agent::driver::reconcile::{Attempt, Goal, Journal, Next, Reconciler, Repair, Store};
-use tenure_agent::driver::store::{Deposing, Recovery, Supervisor, TailSaver, add_attributes};
-use tenure_agent::driver::{BARRIER, ConfigError, DriverError, InstanceAt, Kind, PresenceWatch};
+use tenure_agent::driver::store::{
+    Deposing, Recovery, Supervisor, TailSaver, Writer, add_attributes,
+};
+use tenure_agent::driver::{
+    BARRIER, ConfigError, DriverError, Inspection, InstanceAt, Kind, PresenceWatch,
+};
 use tenure_core::agent::Observation;
-use tenure_core::{Endpoint, Position};
+use tenure_core::{Endpoint, Epoch, Position};
 use tokio::time::Instant;
 
 use connection::Connector;
@@ -257,6 +264,25 @@ impl Store for Redis {
 
     async fn release(&mut self) -> Result<Vec<String>, DriverError> {
         self.give_back().await
+    }
+
+    async fn inspect(&mut self, other: Option<&Endpoint>) -> Option<Inspection> {
+        let mut connector = self
+            .lines
+            .connector
+            .to(other.unwrap_or(&self.settings.endpoint));
+        connector.within = inspect::WITHIN;
+        let user = self.settings.login.username.as_deref().unwrap_or("default");
+        Some(inspect::inspect(&connector, user, other.is_none()).await)
+    }
+
+    async fn test_write(&mut self, at: &Endpoint, epoch: Epoch, acks: u32) -> Option<bool> {
+        let (connector, acks) = (self.lines.connector.to(at), Arc::new(acks.into()));
+        Some(
+            probe::KeyWriter::new(connector, &self.instance.service, acks)
+                .write_once(epoch)
+                .await,
+        )
     }
 
     fn look_again_within(&self) -> Option<Duration> {

@@ -30,6 +30,13 @@ pub(crate) struct Client {
     pub(crate) is_blocked: bool,
 }
 
+impl Client {
+    /// Whether it has logged in with an account that no agent has made.
+    pub(crate) fn is_by_hand(&self) -> bool {
+        !self.user.starts_with(PREFIX)
+    }
+}
+
 /// The attached replicas of a primary, and its accounts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Attachments {

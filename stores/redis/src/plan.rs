@@ -333,6 +333,9 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
     let mut repairs = Vec::new();
     let acks = facts.notes.as_primary().map(|(_, acks)| acks);
     let is_ready = facts.is_early() && acks.is_some_and(|acks| facts.own.has_replicas(acks));
+    // Such a replica reconnects at once with its old login, and is about to be detached again.
+    let is_ready =
+        is_ready && !admission(facts).is_some_and(|it| facts.would_lose_adopted_links(&it));
     if is_ready || facts.paused == Some((Pause::Early, false)) {
         repairs.push(Repair::new("its promotion still pauses writers", Step::Unpause).of_fence());
     }

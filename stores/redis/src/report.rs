@@ -6,7 +6,7 @@ use tenure_agent::driver::DriverError;
 use tenure_agent::driver::pid::{LocalProcess, has_run_for};
 use tenure_agent::driver::store::{Denial, StoreError, warn};
 use tenure_core::agent::{Observation, Observed};
-use tenure_core::{Attributes, Epoch, Health, Millis, Note, Presence};
+use tenure_core::{Attributes, Epoch, Health, Millis, Note, Presence, Report};
 
 use super::Redis;
 use super::checks::Checks;
@@ -21,7 +21,7 @@ use super::pause::Pause;
 const ATTACHMENTS_EVERY: Duration = Duration::from_secs(1);
 const SCRIPT_RUNS: &str =
     "BUSY: a script runs; if it has written, only the end of Redis stops it (kill_when_stuck)";
-const MEMORY_FULL: &str =
+pub(crate) const MEMORY_FULL: &str =
     "its memory is full, and a primary then refuses writes (OOM) or evicts keys: raise maxmemory";
 
 impl Redis {
@@ -240,7 +240,7 @@ impl Redis {
             own.persistence
                 .failing
                 .then(|| "its latest save to disk failed".to_owned()),
-            own.memory_full.then(|| MEMORY_FULL.to_owned()),
+            own.memory.is_full().then(|| MEMORY_FULL.to_owned()),
             self.resync.see(is_syncing || is_waiting),
             is_syncing.then(|| "a full resync is running".to_owned()),
             is_waiting.then(|| "it waits until its primary begins a full resync".to_owned()),
@@ -304,9 +304,25 @@ fn attributes(facts: &Facts) -> Vec<(&'static str, String)> {
     // A Redis that never had a replica stays at offset 0, whatever it holds. So the leader needs this to refuse an
     // empty first primary.
     attributes.extend((!facts.is_managed).then(|| ("empty", (own.keys == 0).to_string())));
+    if !facts.is_managed {
+        attributes.push((Report::ATTACHED, own.replication.attached.len().to_string()));
+        attributes.extend(
+            own.is_linked()
+                .then(|| (Report::FOLLOWS, "true".to_owned())),
+        );
+    }
+    // By these the leader sees that a replica would evict keys that its primary keeps.
+    attributes
+        .extend((own.memory.limit > 0).then(|| ("memory_limit", own.memory.limit.to_string())));
+    if own.memory.is_at_limit() && own.is_linked() {
+        attributes.extend([
+            ("at_memory_limit", "true".to_owned()),
+            ("load", "50".to_owned()),
+        ]);
+    }
     // Report a high load if Redis would refuse writes, so that the leader promotes another replica. Among equally
     // complete and preferred replicas, the leader chooses the lowest load.
-    if own.persistence.failing || own.memory_full {
+    if own.persistence.failing || own.memory.is_full() {
         attributes.extend([("load", "100".to_owned()), ("unfit", "writes".to_owned())]);
     }
     attributes

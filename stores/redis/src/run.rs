@@ -95,18 +95,20 @@ impl Redis {
                     }
                 });
                 let is_early = *acks > 0 && facts.own.replication.upstream.is_some();
-                self.paused = is_early.then(|| (Pause::Early, Instant::now()));
+                self.paused = None;
                 self.set_acks(&mut pipe, &acks.to_string());
                 pipe.cmd("REPLICAOF").arg("NO").arg("ONE");
                 pipe.cmd("CLIENT").arg("UNPAUSE");
                 if is_early {
-                    self.pause(&mut pipe, ENDLESS);
-                    self.supervisor.quiesced_until =
-                        Some(Instant::now() + Pause::Early.patience() * 2);
-                    set(&mut pipe, "min-replicas-to-write", "0");
+                    self.await_replicas(&mut pipe);
                 }
             }
             Step::Admit(admission) => {
+                let is_paused =
+                    self.paused.is_some() || self.supervisor.quiesced_until > Some(Instant::now());
+                if !is_paused && facts.would_lose_adopted_links(admission) {
+                    self.await_replicas(&mut pipe);
+                }
                 for account in &admission.accounts {
                     add_making(&mut pipe, account);
                 }
@@ -175,6 +177,14 @@ impl Redis {
             .all_done()?;
         self.paused.take_if(|_| replaces_pause);
         Ok(())
+    }
+
+    /// Lets writers wait for the replicas that are about to attach. Redis would refuse them.
+    fn await_replicas(&mut self, pipe: &mut Pipeline) {
+        self.paused = Some((Pause::Early, Instant::now()));
+        self.pause(pipe, ENDLESS);
+        self.supervisor.quiesced_until = Some(Instant::now() + Pause::Early.patience() * 2);
+        set(pipe, "min-replicas-to-write", "0");
     }
 
     fn pause(&mut self, pipe: &mut Pipeline, lasting: Duration) {

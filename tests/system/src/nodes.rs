@@ -59,7 +59,7 @@ pub fn config(node: usize, folder: &Path) -> Config {
 pub async fn attend(config: Config, stores: Stores, node: usize) -> turmoil::Result {
     let driver = Model::new(stores, node);
     let launch = Launch::new(config).with_driver(service(), Box::new(driver));
-    let mut agent = launch.start().await?;
+    let agent = launch.start().await?;
     agent.ended().await?;
     Err("an agent exited unexpectedly".into())
 }

@@ -81,6 +81,29 @@ pub trait Writer: Send + 'static {
         async { Outcome::Written }
     }
 
+    /// Connects, and writes once. Returns whether the write was confirmed. May take any time.
+    fn write_once(mut self, epoch: Epoch) -> impl Future<Output = bool> + Send
+    where
+        Self: Sized,
+    {
+        async move {
+            let Ok(conn) = self.connect().await else {
+                return false;
+            };
+            let (Outcome::Written, Some(mut conn)) = self.write(conn, epoch).await else {
+                return false;
+            };
+            let outcome = self.confirm(&mut conn).await;
+            Self::close(conn).await;
+            outcome == Outcome::Written
+        }
+    }
+
+    /// Ends a connection in the way that the store expects.
+    fn close(_conn: Self::Connection) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
     /// Whether the connection is still open, as far as is known without asking.
     fn is_open(conn: &Self::Connection) -> bool;
 

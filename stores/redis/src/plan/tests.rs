@@ -44,7 +44,7 @@ fn facts() -> Facts {
             },
             replication: at("a", 100, None),
             persistence: Default::default(),
-            memory_full: false,
+            memory: crate::info::Memory::default(),
             keys: 5,
             rejected: 0,
             is_failing_over: false,

@@ -1,0 +1,119 @@
+//! What a running agent takes from a changed file.
+
+use super::{Config, ProxyConfig, ServiceConfig};
+
+const OF_THE_NODE: &str =
+    "zone, labels or weight (these even need a reboot; `tenure node set` changes them now)";
+const OF_A_SERVICE: &str = "a removed service, or its driver or endpoint";
+
+impl Config {
+    /// This configuration with what a reload takes from `new`, and each key that differs, with whether it was taken.
+    pub(crate) fn reloaded(&self, new: Config) -> (Config, Vec<(&'static str, bool)>) {
+        // No `..` here: a new key must be put into one of the two groups.
+        let Config {
+            path: _,
+            kinds: _,
+            cluster,
+            servers,
+            node,
+            zone,
+            labels,
+            weight,
+            state_dir,
+            login,
+            listen,
+            pledge,
+            services,
+            strangers_may_see,
+            agent_check,
+            proxies,
+        } = new;
+        // Without its driver, a primary would be left with nobody to fence it.
+        let kept = self
+            .services
+            .iter()
+            .map(|old| successor(old, &services).unwrap_or(old));
+        let is_new = |new: &&ServiceConfig| self.services.iter().all(|it| it.name != new.name);
+        let merged = Config {
+            services: kept
+                .chain(services.iter().filter(is_new))
+                .cloned()
+                .collect(),
+            servers,
+            strangers_may_see,
+            ..self.clone()
+        };
+        let is_outdated = |it| self.settings_for(it) != merged.settings_for(it);
+        let is_gone = |it| successor(it, &services).is_none();
+        let described = (&self.zone, &self.labels, self.weight);
+        let strangers = self.strangers_may_see != merged.strangers_may_see;
+        let live = [
+            ("services", self.services != merged.services),
+            ("servers", self.servers != merged.servers),
+            ("strangers_may_see", strangers),
+        ];
+        let fixed = [
+            (OF_A_SERVICE, self.services.iter().any(is_gone)),
+            (
+                "proxies",
+                self.proxies != proxies || self.proxies.iter().any(is_outdated),
+            ),
+            ("cluster", self.cluster != cluster),
+            ("node", self.node != node),
+            (OF_THE_NODE, described != (&zone, &labels, weight)),
+            ("state_dir", self.state_dir != state_dir),
+            ("login", self.login != login),
+            ("listen", self.listen != listen),
+            ("pledge", self.pledge != pledge),
+            ("agent_check", self.agent_check != agent_check),
+        ];
+        let live = live.into_iter().filter(|it| it.1).map(|it| (it.0, true));
+        let fixed = fixed.into_iter().filter(|it| it.1).map(|it| (it.0, false));
+        (merged, live.chain(fixed).collect())
+    }
+
+    /// The settings from which a proxy has read its login.
+    fn settings_for(&self, proxy: &ProxyConfig) -> Option<&toml::Table> {
+        Some(
+            &self
+                .services
+                .iter()
+                .find(|it| it.name == proxy.service)?
+                .settings,
+        )
+    }
+}
+
+fn successor<'a>(old: &ServiceConfig, all: &'a [ServiceConfig]) -> Option<&'a ServiceConfig> {
+    all.iter()
+        .find(|it| it.name == old.name && it.driver == old.driver && it.endpoint == old.endpoint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(endpoint: &str, more: &str) -> Config {
+        let text = format!(
+            "cluster='c'\nservers=['h:1']\nnode='n'\nstate_dir='/s'\n\
+             [[services]]\nname='a'\ndriver='embedded'\nendpoint='{endpoint}'\n{more}"
+        );
+        Config::parse("agent.toml".as_ref(), &text).unwrap()
+    }
+
+    #[test]
+    fn an_instance_keeps_its_driver_until_a_restart() {
+        let second = "[[services]]\nname='b'\ndriver='embedded'\nendpoint='h:3'";
+        let (one, two) = (config("h:2", ""), config("h:2", second));
+        assert_eq!(
+            one.reloaded(two.clone()),
+            (two.clone(), vec![("services", true)])
+        );
+        for changed in [one, config("h:4", second)] {
+            assert_eq!(
+                two.reloaded(changed),
+                (two.clone(), vec![(OF_A_SERVICE, false)])
+            );
+        }
+    }
+}

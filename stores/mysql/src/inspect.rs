@@ -1,0 +1,354 @@
+//! Reads an instance for `tenure adopt` and `tenure check`. It uses connections of its own, and changes nothing.
+
+use std::time::Duration;
+
+use tenure_agent::driver::{Inspection, Lack};
+use tenure_core::Endpoint;
+use tokio::io::AsyncReadExt as _;
+use tokio::time::timeout;
+
+use super::checks::Checks;
+use super::connection::{Answers, Connector, Denial, StoreError, rows};
+use super::dialect::Dialect;
+use super::lines::{Lines, On};
+use super::settings::Settings;
+use super::status::Status;
+use super::{errant, manual};
+
+/// Longer than the agent waits. A busy moment is no reason to call a store unreachable.
+const WITHIN: Duration = Duration::from_secs(2);
+const OLDEST_MYSQL: [u32; 3] = [8, 0, 26];
+const UNLOGGED: &str = "SET SESSION sql_log_bin = 0;";
+const PASSES_ON: &str = " WITH GRANT OPTION";
+
+/// The rights of the agent's account, as in `docs/mysql.md`: privileges, their scope, and whether it passes them on.
+fn rights(dialect: Dialect) -> Vec<(&'static str, &'static str, &'static str)> {
+    let mut all = match dialect {
+        Dialect::MariaDb => vec![(
+            "RELOAD, PROCESS, SHUTDOWN, SHOW DATABASES, LOCK TABLES, CREATE USER, CONNECTION ADMIN, READ_ONLY ADMIN, \
+             BINLOG ADMIN, BINLOG MONITOR, REPLICATION SLAVE, REPLICATION SLAVE ADMIN, REPLICATION MASTER ADMIN, REPLICA MONITOR",
+            "*.*",
+            PASSES_ON,
+        )],
+        Dialect::MySql => vec![
+            (
+                "RELOAD, PROCESS, SHUTDOWN, SHOW DATABASES, CREATE USER, REPLICATION SLAVE, REPLICATION CLIENT, CONNECTION_ADMIN, \
+                 REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, BINLOG_ADMIN, CLONE_ADMIN, BACKUP_ADMIN, SYSTEM_USER, EVENT",
+                "*.*",
+                PASSES_ON,
+            ),
+            (
+                "SELECT",
+                "performance_schema.replication_applier_status_by_worker",
+                "",
+            ),
+            ("INSERT", "mysql.plugin", ""),
+        ],
+    };
+    all.extend([
+        ("SELECT", "mysql.*", ""),
+        ("ALL PRIVILEGES", "tenure.*", PASSES_ON),
+    ]);
+    all
+}
+
+/// The statements that grant what the lines of `SHOW GRANTS` lack.
+fn grants(dialect: Dialect, account: &str, shown: &[String]) -> Vec<String> {
+    // MariaDB prints this privilege under its older name.
+    let shown = Vec::from_iter(shown.iter().map(|it| {
+        it.replace('`', "")
+            .replace("SLAVE MONITOR", "REPLICA MONITOR")
+    }));
+    let has = |privilege: &str, scope: &str, option: &str| {
+        shown.iter().any(|line| {
+            let Some((listed, rest)) = line.trim_start_matches("GRANT ").split_once(" ON ") else {
+                return false;
+            };
+            let on = rest.split(' ').next().unwrap_or_default();
+            listed
+                .split(',')
+                .any(|it| [privilege, "ALL PRIVILEGES"].contains(&it.trim()))
+                && (on == scope
+                    || on
+                        .strip_suffix('*')
+                        .is_some_and(|it| it == "*." || scope.starts_with(it)))
+                && rest.contains(option)
+        })
+    };
+    let granting = |(privileges, scope, option): (&str, &str, &str)| {
+        let missing =
+            Vec::from_iter(privileges.split(", ").filter(|it| !has(it, scope, option))).join(", ");
+        (!missing.is_empty()).then(|| format!("GRANT {missing} ON {scope} TO {account}{option};"))
+    };
+    rights(dialect).into_iter().filter_map(granting).collect()
+}
+
+pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> Inspection {
+    let mut lines = Lines::new(settings, None);
+    lines.connector = lines.connector.to(other.unwrap_or(&settings.endpoint));
+    (lines.connector.within, lines.within) = (WITHIN, WITHIN);
+    let (dialect, process) = match lines.connector.open().await {
+        Ok(conn) => (conn.dialect, lines.watching.insert(conn).id),
+        Err(StoreError::Denied(Denial::Login(why))) if !why.starts_with("TLS") => {
+            return no_account(&lines.connector, &lines.agent, &why)
+                .await
+                .into();
+        }
+        Err(trouble @ StoreError::Denied(_)) => return Lack::critical(trouble).into(),
+        Err(trouble) => {
+            return Lack::critical(format!(
+                "{trouble}: check that it runs, its `bind-address`, and the firewall"
+            ))
+            .into();
+        }
+    };
+    let unread =
+        |why| Lack::critical(format!("it cannot be read: {why}; see docs/mysql.md")).into();
+    let mut found = read(&mut lines, dialect, other.is_none())
+        .await
+        .unwrap_or_else(unread);
+    if other.is_none() && starts_read_only(process).await == Some(false) {
+        found.lacks.push(Lack::warning(
+            "after a restart it would take writes until its agent fences it: put `read-only = 1` into its configuration \
+             file, also at the primary; it needs no restart now",
+        ));
+    }
+    lines.log_out().await;
+    found
+}
+
+async fn no_account(connector: &Connector, user: &str, why: &str) -> Lack {
+    // Without a login, only the server's greeting tells the dialect.
+    let mut greeting = [0; 256];
+    if let Ok(mut stream) = connector.tcp().await {
+        let _silent = timeout(WITHIN, stream.read(&mut greeting)).await;
+    }
+    let dialect = Dialect::of(&String::from_utf8_lossy(&greeting), "");
+    let account = format!("'{user}'@'%'");
+    let creating = format!("CREATE USER {account} IDENTIFIED BY '{}';", Lack::PASSWORD);
+    let statements = [
+        vec![UNLOGGED.to_owned(), creating],
+        grants(dialect, &account, &[]),
+    ]
+    .concat();
+    Lack::critical(format!(
+        "it refuses the agent's login ({why}). If the account exists, check the password. If not, run this as an administrator"
+    ))
+    .mended_by(statements)
+}
+
+async fn read(lines: &mut Lines, dialect: Dialect, is_own: bool) -> Result<Inspection, String> {
+    let said = ask(
+        lines,
+        "SELECT @@version AS version, CURRENT_USER() AS account; SHOW GRANTS",
+    )
+    .await?;
+    let own = rows(&said, 0).first().cloned().unwrap_or_default();
+    let version = own.text("version");
+    let mut found = Inspection {
+        version: Some(version.to_owned()),
+        ..Inspection::default()
+    };
+    let release = Vec::from_iter(
+        version
+            .split(['.', '-'])
+            .map_while(|it| it.parse::<u32>().ok()),
+    );
+    if dialect == Dialect::MySql && release.as_slice() < OLDEST_MYSQL.as_slice() {
+        found.lacks.push(Lack::critical(format!(
+            "version {version} is too old: upgrade it to 8.0.26 or newer"
+        )));
+        return Ok(found);
+    }
+    let account = format!("'{}'", own.text("account").replace('@', "'@'"));
+    let missing = grants(
+        dialect,
+        &account,
+        &Vec::from_iter(rows(&said, 1).iter().map(|it| it.first().to_owned())),
+    );
+    if !missing.is_empty() {
+        let statements = [vec![UNLOGGED.to_owned()], missing].concat();
+        found.lacks.push(
+            Lack::critical("the agent's account lacks rights; run this as an administrator")
+                .mended_by(statements),
+        );
+        return Ok(found);
+    }
+    let own = status(lines, On::Watching, dialect).await?;
+    let attached = ask(lines, dialect.replicas()).await?.concat();
+    found.replicas = Vec::from_iter(
+        attached
+            .iter()
+            .map(|it| format!("server_id {}", it.text("server_id"))),
+    );
+    found.follows = own.upstream().and_then(|it| it.primary());
+    if !is_own {
+        return Ok(found);
+    }
+    found.lacks = of_status(&own);
+    found.lacks.extend(of_accounts(lines).await?);
+    if let Some(primary) = found
+        .follows
+        .as_ref()
+        .filter(|_| own.upstream().is_some_and(|it| it.receives()))
+    {
+        found.lacks.extend(match status(lines, On::Other(primary), dialect).await {
+            Ok(theirs) => errant::before_adoption(&own, &theirs).map(Lack::critical),
+            Err(why) => Some(Lack::critical(format!(
+                "its primary {primary} cannot be read: {why}. Prepare the primary first, with the same password"
+            ))),
+        });
+    }
+    let mut checks = Checks::default();
+    checks.read_log_filter(lines, &own).await;
+    found
+        .lacks
+        .extend(checks.log_filter.flatten().map(Lack::critical));
+    Ok(found)
+}
+
+async fn ask(lines: &mut Lines, text: &str) -> Result<Answers, String> {
+    lines
+        .ask(On::Watching, text)
+        .await
+        .map_err(|why| why.to_string())
+}
+
+async fn status(lines: &mut Lines, on: On<'_>, dialect: Dialect) -> Result<Status, String> {
+    let read = lines
+        .status(on, dialect)
+        .await
+        .map_err(|why| why.to_string())?;
+    read.map_err(|why| why.to_string())
+}
+
+/// Names the accounts that write past a fence, except those of the agent and of the installation.
+async fn of_accounts(lines: &mut Lines) -> Result<Option<Lack>, String> {
+    const PRIVILEGED: &str = "SELECT DISTINCT GRANTEE FROM information_schema.USER_PRIVILEGES \
+        WHERE PRIVILEGE_TYPE IN ('SUPER', 'READ_ONLY ADMIN', 'CONNECTION_ADMIN')";
+    let all = ask(lines, PRIVILEGED).await?.concat();
+    let usual = [
+        "root",
+        "mysql",
+        "mysql.session",
+        "debian-sys-maint",
+        &lines.agent,
+    ];
+    let is_usual = |it: &&str| {
+        usual
+            .iter()
+            .any(|user| it.starts_with(&format!("'{user}'@")))
+    };
+    let named =
+        Vec::from_iter(all.iter().map(|it| it.first()).filter(|it| !is_usual(it))).join(", ");
+    Ok((!named.is_empty()).then(|| {
+        Lack::warning(format!(
+            "{named} can write past a fence: if an application logs in so, revoke SUPER, READ_ONLY ADMIN and CONNECTION_ADMIN"
+        ))
+    }))
+}
+
+fn of_status(own: &Status) -> Vec<Lack> {
+    let wrong = manual::left_to_operator(own).map(|(name, wanted)| {
+        let value = own.values.text(name);
+        Lack::critical(format!(
+            "{name} is {value}: put `{name} = {wanted}` into its configuration file, and restart it"
+        ))
+    });
+    let mut lacks = Vec::from_iter(wrong);
+    let Some(replica) = own.upstream() else {
+        return lacks;
+    };
+    if !replica.by_gtid {
+        let change = match own.dialect {
+            Dialect::MariaDb => "CHANGE MASTER TO MASTER_USE_GTID = slave_pos",
+            Dialect::MySql => "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1",
+        };
+        let statements = [
+            own.dialect.stop_replication(),
+            change,
+            own.dialect.start_replication(),
+        ];
+        lacks.push(
+            Lack::critical("it does not replicate by GTID; run this")
+                .mended_by(statements.map(|it| format!("{it};")).into()),
+        );
+    }
+    if !replica.is_linked() {
+        let why = [replica.receive_error.as_str(), &replica.apply_error].join(" ");
+        lacks.push(Lack::warning(format!(
+            "it does not replicate now, so it cannot take over: mend that. {}",
+            why.trim()
+        )));
+    }
+    let filtered = |it| {
+        format!(
+            "it leaves transactions out ({it}), so it can neither acknowledge nor take over: remove that, and copy it anew"
+        )
+    };
+    lacks.extend(replica.filter.as_ref().map(filtered).map(Lack::critical));
+    lacks
+}
+
+/// Whether the options with which the server starts make it read-only. None if they cannot be read.
+async fn starts_read_only(process: Option<i32>) -> Option<bool> {
+    let started = std::fs::read_to_string(format!("/proc/{}/cmdline", process?)).ok()?;
+    let files = started
+        .split('\0')
+        .filter(|it| it.starts_with("--defaults-") || *it == "--no-defaults");
+    let mut printing = tokio::process::Command::new("my_print_defaults");
+    printing
+        .args(files)
+        .args(["mysqld", "server", "mariadb", "mariadbd"])
+        .kill_on_drop(true);
+    let printed = timeout(WITHIN, printing.output())
+        .await
+        .ok()?
+        .ok()
+        .filter(|it| it.status.success())?;
+    let options = format!("{}\0{started}", String::from_utf8_lossy(&printed.stdout))
+        .to_lowercase()
+        .replace('_', "-");
+    let value = |option: &str| {
+        Some(
+            option
+                .strip_prefix("--")?
+                .trim_start_matches("super-")
+                .strip_prefix("read-only")?
+                .to_owned(),
+        )
+    };
+    let last = options.split(['\n', '\0']).filter_map(value).next_back();
+    Some(last.is_some_and(|it| !["=0", "=off", "=false"].contains(&it.as_str())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_has_the_same_grants() {
+        let manual = include_str!("../../../docs/mysql.md").replace("\n ", "");
+        for dialect in [Dialect::MariaDb, Dialect::MySql] {
+            for statement in grants(dialect, "'tenure'@'%'", &[]) {
+                assert!(manual.contains(&statement), "{statement}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_missing_rights_are_granted() {
+        let all = "GRANT ALL PRIVILEGES ON *.* TO `t`@`%` WITH GRANT OPTION".to_owned();
+        assert_eq!(grants(Dialect::MariaDb, "t", &[all]), [""; 0]);
+        let mut shown = grants(Dialect::MariaDb, "t", &[]);
+        shown[0] = shown[0]
+            .replace("REPLICATION SLAVE, ", "")
+            .replace("REPLICA MONITOR", "SLAVE MONITOR");
+        shown[2] = shown[2].replace(PASSES_ON, "");
+        let wanted = [
+            "GRANT REPLICATION SLAVE ON *.* TO t WITH GRANT OPTION;",
+            "GRANT ALL PRIVILEGES ON tenure.* TO t WITH GRANT OPTION;",
+        ];
+        assert_eq!(grants(Dialect::MariaDb, "t", &shown), wanted);
+    }
+}

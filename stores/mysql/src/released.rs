@@ -1,0 +1,23 @@
+//! The agent takes a journal that it cannot read for an empty one. So only this test notices a changed format.
+
+use std::path::Path;
+
+use tenure_agent::driver::{InstanceAt, reconcile::Journal};
+use tenure_core::{Endpoint, ServiceName};
+
+use crate::facts::Notes;
+
+#[test]
+fn every_released_journal_is_read() {
+    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released");
+    let paths = releases.read_dir().unwrap().map(|it| it.unwrap().path());
+    for folder in paths.filter(|it| it.is_dir()) {
+        let instance = InstanceAt {
+            service: ServiceName::new("sql").unwrap(),
+            endpoint: Endpoint::new("db-1:1").unwrap(),
+            folder,
+        };
+        let journal = Journal::<Notes>::of(&instance);
+        assert!(journal.notes().role.is_some(), "{instance:?}");
+    }
+}

@@ -1,0 +1,173 @@
+//! Reads an instance for `tenure adopt` and `tenure check`. It uses a connection of its own, and changes nothing.
+
+use std::time::Duration;
+
+use tenure_agent::driver::store::endpoint_of;
+use tenure_agent::driver::{Inspection, Lack};
+
+use super::answer::{Answers, commands};
+use super::checks::{TRIED, missing_right};
+use super::connection::{Connector, Denial, StoreError, ask};
+use super::info::{Memory, Process};
+use super::report::MEMORY_FULL;
+
+/// The rights of the agent's user, as in `docs/redis.md`. Redis 6.2 does not know those in [`SINCE_7`].
+const RIGHTS: &str = "+info +role +exists +config|get +config|set +replicaof +client|pause \
+    +client|unpause +client|list +client|kill +client|setname +script|kill +psync +set +wait +acl|users +acl|setuser \
+    +acl|deluser +publish +subscribe +pubsub|numsub +multi +exec +config|rewrite";
+const SINCE_7: &str = "+spublish +function|kill";
+/// Redis refuses a pattern for a user that has all keys or channels. So each is a statement of its own.
+const PATTERNS: [&str; 2] = ["~tenure:probe:*", "&tenure:probe:*"];
+const OLDEST: (u32, u32) = (6, 2);
+/// Longer than the agent waits. A busy moment is no reason to call a store unreachable.
+pub(crate) const WITHIN: Duration = Duration::from_secs(2);
+
+pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> Inspection {
+    let pipe = commands(&[&TRIED[..], &["INFO", "CONFIG GET replica-priority"]].concat());
+    let values = match ask(&mut None, connector, &pipe, WITHIN).await {
+        Ok(values) => values,
+        Err(trouble) => return unreadable(connector.explained(trouble).await).into(),
+    };
+    let missing = missing_right(&values);
+    let answers = Answers::new(&pipe, values);
+    if answers.has("NOAUTH") || answers.has("DENIED") {
+        return Lack::critical("it wants a password: give the agent's in a file").into();
+    }
+    let info = answers.text(TRIED.len()).unwrap_or_default();
+    let (process, replication) = (Process::read(&info), answers.replication(TRIED.len()).ok());
+    let mut numbers = process.version.split('.').map(|it| it.parse().unwrap_or(0));
+    let release = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+    let mut lacks = Vec::new();
+    if let Some(why) = missing.or(answers.get(TRIED.len()).err().map(|it| it.to_string())) {
+        lacks.push(without_rights(&why, user, release));
+    }
+    lacks.extend(of_info(&info, &process, release));
+    if answers.parameter(TRIED.len() + 1).is_ok_and(|it| it == "0") {
+        let allowing = vec!["CONFIG SET replica-priority 100".to_owned()];
+        lacks.push(
+            Lack::warning("its replica-priority is 0, so it is never promoted").mended_by(allowing),
+        );
+    }
+    if is_own && !info.is_empty() {
+        lacks.extend(of_file(&process.file));
+    }
+    if is_watched(connector).await {
+        lacks.push(Lack::warning(
+            "a Sentinel watches it, and would fight the agent: stop the Sentinels before the first primary is named (docs/sentinel.md)",
+        ));
+    }
+    let upstream = replication.as_ref().and_then(|it| it.upstream.as_ref());
+    let follows = upstream.and_then(|it| endpoint_of(&it.host, it.port));
+    // The agents log in at each other's instances. Plain replication also works with different passwords.
+    if let Some(primary) = follows
+        .as_ref()
+        .filter(|_| is_own && upstream.is_some_and(|it| it.linked))
+    {
+        let theirs = Box::pin(inspect(&connector.to(primary), user, false)).await;
+        let refused = theirs.lacks.first().filter(|_| theirs.version.is_none());
+        lacks.extend(refused.map(|it| {
+            Lack::critical(format!(
+                "the agent needs the same login at its primary {primary}: {}",
+                it.what
+            ))
+        }));
+    }
+    let attached = replication.iter().flat_map(|it| &it.attached);
+    Inspection {
+        version: Some(process.version),
+        follows,
+        replicas: attached
+            .map(|it| format!("{}:{}", it.host, it.port))
+            .collect(),
+        lacks,
+    }
+}
+
+fn without_rights(why: &str, user: &str, release: (u32, u32)) -> Lack {
+    let more = if release == OLDEST { "" } else { SINCE_7 };
+    let patterns = PATTERNS
+        .iter()
+        .filter(|_| user != "default")
+        .map(|it| (*it).to_owned());
+    let rules = [format!("{RIGHTS} {more}")].into_iter().chain(patterns);
+    let granting = rules
+        .filter(|_| why.contains("NOPERM"))
+        .map(|it| format!("ACL SETUSER {user} {it}"));
+    Lack::critical(format!("the agent could not change its role: {why}"))
+        .mended_by(granting.collect())
+}
+
+fn of_info(info: &str, process: &Process, release: (u32, u32)) -> Vec<Lack> {
+    let mut lacks = Vec::from_iter(
+        Memory::read(info)
+            .is_full()
+            .then(|| Lack::warning(MEMORY_FULL)),
+    );
+    if !info.is_empty() && release < OLDEST {
+        lacks.push(Lack::critical(format!(
+            "version {} is too old: upgrade it to 6.2 or newer",
+            process.version
+        )));
+    }
+    if info.contains("cluster_enabled:1") || info.contains("_mode:sentinel") {
+        lacks.push(Lack::critical(
+            "it is a Sentinel or part of a Redis Cluster: Tenure manages only plain instances",
+        ));
+    }
+    lacks
+}
+
+fn unreadable(trouble: StoreError) -> Lack {
+    Lack::critical(match trouble {
+        StoreError::Denied(Denial::Login(_)) => trouble.to_string(),
+        StoreError::Refused
+        | StoreError::Unreachable(_)
+        | StoreError::Timeout(_)
+        | StoreError::Denied(_)
+        | StoreError::Server { .. } => {
+            format!("{trouble}: check that it runs, its setting `bind`, and the firewall")
+        }
+    })
+}
+
+/// Whether a fence can be kept over a restart.
+fn of_file(file: &str) -> Option<Lack> {
+    if file.is_empty() {
+        return Some(Lack::warning(
+            "it runs without a configuration file, so after a restart it takes writes until its agent fences it: give it one",
+        ));
+    }
+    let text = std::fs::read_to_string(file).unwrap_or_default();
+    let includes = text
+        .lines()
+        .any(|it| it.trim_start().to_lowercase().starts_with("include "));
+    (includes || std::path::Path::new(file).is_symlink()).then(|| {
+        Lack::warning(format!(
+            "{file} is a link or has `include`, and CONFIG REWRITE would flatten it: let the agent edit it (docs/install.md)"
+        ))
+    })
+}
+
+async fn is_watched(connector: &Connector) -> bool {
+    let pipe = commands(&["PUBSUB NUMSUB __sentinel__:hello"]);
+    let values = ask(&mut None, connector, &pipe, WITHIN)
+        .await
+        .unwrap_or_default();
+    Answers::new(&pipe, values)
+        .parameter(0)
+        .is_ok_and(|it| it != "0")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_manual_names_every_right() {
+        let manual = include_str!("../../../docs/redis.md");
+        for right in [super::RIGHTS, super::SINCE_7]
+            .iter()
+            .flat_map(|it| it.split(' '))
+        {
+            assert!(manual.contains(right), "{right}");
+        }
+    }
+}
