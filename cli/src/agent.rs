@@ -1,14 +1,15 @@
 //! `agent`: runs the agent of one node until a signal stops it.
 
-use crate::daemon::DaemonArgs;
+use crate::daemon::{self, DaemonArgs};
 use crate::{
     exit::{Exit, Failure},
     home::{ConfigArgs, Home},
     signals,
 };
 use clap::Args;
-use std::time::Duration;
-use tenure_agent::{Config, Error, Handle, Launch};
+use std::{path::Path, time::Duration};
+use tenure_agent::{Config, ConfigError, Error, Handle, Launch};
+use tokio::time::{Instant, sleep_until};
 
 /// How long a stopping agent may take to hand its node's primaries over.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(10);
@@ -16,13 +17,17 @@ const HAND_OVER_WITHIN: Duration = Duration::from_secs(10);
 /// How long the agent may take to exit after the handover. The agent leaves its instances as they are.
 const END_WITHIN: Duration = Duration::from_secs(5);
 
+/// A reload interrupts the heartbeats. Without this pause, a run of reloads would let a primary's lease expire.
+const RELOAD_EVERY: Duration = Duration::from_secs(2);
+
 /// The options of an agent.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 SIGTERM or SIGINT stops the agent as `on_stop` in the configuration says. The default, \"hand-over\", moves
 the node's primaries away first. SIGUSR2 stops the agent for an upgrade and leaves every instance as it is.
-Start the new version within the cluster's agent_grace. A second signal ends the agent at once and leaves
-every instance as it is.
+Start the new version within
+the lease, 1 s by default. A second signal ends the agent at once and leaves every instance as it is.
+SIGHUP reloads the configuration; a bad file changes nothing.
 To move a service out of Tenure, pause it. Then, on the primary's node first and on each other node: stop
 the agent with SIGUSR2, and run `tenure agent --release SERVICE`. docs/operating.md has the details.
 
@@ -49,11 +54,15 @@ pub const STORES: [tenure_agent::driver::Kind; 4] = [
     tenure_copies::GIT,
 ];
 
+/// Reads an agent's file, with the drivers of all stores.
+pub fn load(file: &Path) -> Result<Config, ConfigError> {
+    Config::load(file)?.with_stores(&STORES)
+}
+
 pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, Failure> {
     args.daemon.take_up(json);
     let file = args.config.file(Home::find().agent())?;
-    let config = Config::load(&file).and_then(|it| it.with_stores(&STORES));
-    let config = config.map_err(Failure::invalid)?;
+    let config = load(&file).map_err(Failure::invalid)?;
     if args.config.check {
         crate::output::remark(&format!(
             "{}: keys and values are valid; the login and the data are read only at a start",
@@ -75,12 +84,14 @@ pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, Failure> {
     }
     let mut stop = signals::Stop::new(false)?;
     let mut upgrade = signals::Upgrade::new()?;
+    let reload = signals::Reload::new()?;
     let handle = tokio::select! {
         started = Launch::new(config).start() => started.map_err(failure)?,
         signal = stop.next() => return Ok(before_it_started(signal)),
         signal = upgrade.next() => return Ok(before_it_started(signal)),
     };
-    serve(handle, stop, upgrade).await
+    daemon::ready();
+    serve(handle, &file, stop, upgrade, reload).await
 }
 
 fn before_it_started(signal: &str) -> Exit {
@@ -99,19 +110,32 @@ enum Ending {
 
 async fn serve(
     mut handle: Handle,
+    file: &Path,
     mut stop: signals::Stop,
     mut upgrade: signals::Upgrade,
+    mut reload: signals::Reload,
 ) -> Result<Exit, Failure> {
-    let ending = tokio::select! {
-        ended = handle.ended() => return ended.map(|()| Exit::Ok).map_err(failure),
-        signal = stop.next() => {
-            tracing::info!(signal, "signal received: stopping");
-            Ending::AsConfigured
+    let mut rested = Instant::now();
+    let ending = loop {
+        let is_alive = async || handle.is_alive().await;
+        tokio::select! {
+            ended = handle.ended() => return ended.map(|()| Exit::Ok).map_err(failure),
+            never = daemon::feed_watchdog(is_alive) => match never {},
+            signal = stop.next() => {
+                tracing::info!(signal, "signal received: stopping");
+                break Ending::AsConfigured;
+            }
+            signal = upgrade.next() => {
+                tracing::info!(signal, "signal received: stopping, every instance stays as it is");
+                break Ending::Untouched;
+            }
+            () = async { sleep_until(rested).await; reload.next().await } => {}
         }
-        signal = upgrade.next() => {
-            tracing::info!(signal, "signal received: stopping, every instance stays as it is");
-            Ending::Untouched
-        }
+        daemon::reloaded(match load(file) {
+            Ok(config) => handle.reload(config).await.map_err(|why| why.to_string()),
+            Err(why) => Err(why.to_string()),
+        });
+        rested = Instant::now() + RELOAD_EVERY;
     };
     let ended = async {
         match ending {

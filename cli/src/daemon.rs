@@ -1,7 +1,9 @@
-//! Options and setup that `server` and `agent` share: logging and open files.
+//! Options and setup that `server` and `agent` share: logging, open files, and what they tell systemd.
 
 use clap::Args;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use sd_notify::NotifyState;
+use std::convert::Infallible;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{
     Layer, filter::Targets, fmt::MakeWriter, layer::SubscriberExt, util::SubscriberInitExt,
@@ -40,6 +42,58 @@ impl DaemonArgs {
             .with(lines)
             .init();
     }
+}
+
+/// Tells systemd that the ports are open. Without systemd this does nothing.
+pub fn ready() {
+    notify(NotifyState::Ready);
+}
+
+fn notify(state: NotifyState<'_>) {
+    if let Err(why) = sd_notify::notify(&[state]) {
+        tracing::warn!(%why, "cannot notify systemd");
+    }
+}
+
+/// Feeds systemd's watchdog whenever `is_alive` says yes. Never returns.
+pub async fn feed_watchdog(is_alive: impl AsyncFn() -> bool) -> Infallible {
+    let Some(limit) = sd_notify::watchdog_enabled() else {
+        return std::future::pending().await;
+    };
+    loop {
+        if is_alive().await {
+            notify(NotifyState::Watchdog);
+        }
+        tokio::time::sleep(limit / 4).await;
+    }
+}
+
+/// Tells the log and `systemctl status` what a reload has done. Each changed key comes with whether it is in effect.
+pub fn reloaded(result: Result<Vec<(&str, bool)>, String>) {
+    let said = match &result {
+        Err(why) => format!("the reload has failed, and nothing has changed: {why}"),
+        Ok(changes) => {
+            let keys = |wanted| {
+                let keys =
+                    Vec::from_iter(changes.iter().filter(|it| it.1 == wanted).map(|it| it.0));
+                if keys.is_empty() {
+                    "nothing".to_owned()
+                } else {
+                    keys.join("; ")
+                }
+            };
+            format!(
+                "reloaded. In effect now: {}. Needs a restart: {}",
+                keys(true),
+                keys(false)
+            )
+        }
+    };
+    match result.is_ok_and(|changes| changes.iter().all(|it| it.1)) {
+        true => tracing::info!("{said}"),
+        false => tracing::warn!("{said}"),
+    }
+    notify(NotifyState::Status(&said.replace('\n', " ")));
 }
 
 /// Parses `--log`. The parser of [`Targets`] would take a mistyped level for the name of a module, and log nothing.

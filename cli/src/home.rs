@@ -1,7 +1,7 @@
 //! Where this machine keeps the files of Tenure, and which login a command uses.
 
 use crate::{args::Global, exit::Failure};
-use std::{path::PathBuf, time::Duration};
+use std::{os::unix::fs::MetadataExt, path::PathBuf, time::Duration};
 use tenure_client::Login;
 use tenure_core::Endpoint;
 use tokio::time::{Instant, sleep};
@@ -52,6 +52,55 @@ impl Home {
         self.config.join("agent.toml")
     }
 
+    /// The user that runs the server and the agent: the owner of the data folder. The packages make that folder.
+    pub fn owner(&self) -> Option<u32> {
+        Some(self.data.metadata().ok()?.uid())
+    }
+
+    /// The command that starts `server` or `agent` here. Started by hand as root, it would leave files that its unit
+    /// cannot read.
+    pub fn start(&self, process: &str) -> String {
+        match self.is_of_units() {
+            true => format!("systemctl start tenure-{process}"),
+            false => format!("tenure {process}"),
+        }
+    }
+
+    fn is_of_units(&self) -> bool {
+        rustix::process::geteuid().is_root() && self.owner().is_some_and(|it| it != 0)
+    }
+
+    /// Gives what root has written to [`Self::owner`], so that the units can read it. A person's login stays private.
+    ///
+    /// # Errors
+    /// When `chown` fails; a retry is safe.
+    pub fn hand_over(&self) -> Result<(), Failure> {
+        if !self.is_of_units() {
+            return Ok(());
+        }
+        let files = std::fs::read_dir(&self.config)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|it| it.path());
+        let is_ours = |it: &PathBuf| {
+            [self.server(), self.agent()].contains(it)
+                || it.extension().is_some_and(|it| it == "password")
+        };
+        // The owner may swap a folder for a link meanwhile. `chown` does not follow it, and a walk of our own would.
+        let mut chown = std::process::Command::new("chown");
+        chown
+            .args(["-R", "-h", "--from=0", "--reference"])
+            .args([&self.data, &self.data]);
+        match chown.args(files.filter(is_ours)).status() {
+            Ok(status) if status.success() => Ok(()),
+            ended => Err(Failure::local(format!(
+                "the files are written, but still belong to root ({ended:?}): give them to the owner of {}",
+                self.data.display()
+            ))),
+        }
+    }
+
     /// The person's login, or else the server's, or else the node's.
     fn any_login(&self) -> Option<PathBuf> {
         let there = |path: PathBuf| path.exists().then_some(path);
@@ -81,7 +130,7 @@ impl Reach {
     /// # Errors
     /// When this machine's server has not started within the deadline.
     pub async fn find(global: &Global) -> Result<Self, Failure> {
-        let mut login = global.login.clone().or_else(|| Home::find().any_login());
+        let login = global.login.clone().or_else(|| Home::find().any_login());
         let until = Instant::now() + global.deadline();
         let is_own = global.login.is_none() && global.server.is_empty();
         while let Some(path) = login.as_ref().filter(|it| is_own && !it.exists()) {
@@ -93,6 +142,12 @@ impl Reach {
             }
             sleep(Duration::from_millis(20)).await;
         }
+        Ok(Self::known(global))
+    }
+
+    /// As [`Self::find`], but this waits for nothing.
+    pub fn known(global: &Global) -> Self {
+        let mut login = global.login.clone().or_else(|| Home::find().any_login());
         // Ignore a damaged file here. A command that needs the login reports the error later.
         let known = login.as_ref().and_then(|it| Login::load(it).ok());
         let known = known.map(|it| it.servers()).unwrap_or_default();
@@ -109,7 +164,7 @@ impl Reach {
             Some(servers) => servers.iter().map(Endpoint::to_string).collect(),
             None => tenure_client::Client::DEV_SERVERS.map(str::to_owned).into(),
         };
-        Ok(Self { servers, login })
+        Self { servers, login }
     }
 
     /// Reads the identity.

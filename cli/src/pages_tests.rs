@@ -12,6 +12,7 @@ fn pages() -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let docs = fs::read_dir(root.join("docs")).unwrap();
     docs.map(|entry| entry.unwrap().path())
+        .filter(|path| path.is_file())
         .chain([root.join("README.md"), root.join("ARCHITECTURE.md")])
         .map(|path| fs::read_to_string(path).unwrap())
         .collect()
@@ -19,7 +20,7 @@ fn pages() -> Vec<String> {
 
 /// The first subcommand or long option in `arguments` that does not exist. Values may be placeholders.
 fn unknown_word<'a>(mut command: &clap::Command, arguments: &'a str) -> Option<&'a str> {
-    let arguments = arguments.split(['#', '|', ';', '>']).next()?;
+    let arguments = arguments.split(['#', '|', ';', '>', '&']).next()?;
     for word in arguments.split_whitespace().take_while(|it| *it != "--") {
         let word = word.trim_matches(['[', ']']);
         if let Some(long) = word.strip_prefix("--") {
@@ -137,4 +138,41 @@ fn the_reference_has_every_replicated_setting_with_its_default() {
     assert_eq!(documented("Policy"), BTreeMap::from_iter(policies.concat()));
     let cluster = [pairs(&Automation::default()), pairs(&Settings::default())];
     assert_eq!(documented("Cluster"), BTreeMap::from_iter(cluster.concat()));
+}
+
+/// Adds the help of each command without subcommands.
+fn describe(command: &clap::Command, path: &str, page: &mut String) {
+    let below = Vec::from_iter(command.get_subcommands().filter(|it| !it.is_hide_set()));
+    if below.is_empty() {
+        let help = command
+            .clone()
+            .bin_name(path)
+            .disable_help_flag(true)
+            .render_help()
+            .to_string();
+        let help = Vec::from_iter(help.lines().map(str::trim_end)).join("\n");
+        *page += &format!("\n## {path}\n\n```text\n{help}\n```\n");
+    }
+    for one in below {
+        describe(one, &format!("{path} {}", one.get_name()), page);
+    }
+}
+
+#[test]
+fn the_reference_of_commands_is_the_help() {
+    let overview = crate::commands::parser().render_help().to_string();
+    let overview = Vec::from_iter(overview.lines().map(str::trim_end)).join("\n");
+    let mut page = format!(
+        "# Commands\n\nA test writes this page from the program's help. The packages have the same as man pages.\n\n\
+         ```text\n{overview}\n```\n"
+    );
+    describe(&Cli::command(), "tenure", &mut page);
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/commands.md");
+    if std::env::var_os("TENURE_WRITE_GOLDEN").is_some() {
+        fs::write(&file, &page).unwrap();
+    }
+    assert!(
+        fs::read_to_string(file).unwrap() == page,
+        "run this test with TENURE_WRITE_GOLDEN=1"
+    );
 }

@@ -1,4 +1,4 @@
-//! The signals that stop a process, for good or for an upgrade.
+//! The signals that stop a process, for good or for an upgrade, and the one that reloads it.
 
 use crate::exit::Failure;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -32,9 +32,8 @@ impl Stop {
             tokio::select! {
                 _ = self.interrupt.recv() => return "SIGINT",
                 _ = self.terminate.recv() => return "SIGTERM",
-                Some(()) = self.hangup.recv() => match self.stops_at_hangup {
-                    true => return "SIGHUP",
-                    false => tracing::info!("SIGHUP changes nothing: the configuration is read only at a start"),
+                Some(()) = self.hangup.recv() => if self.stops_at_hangup {
+                    return "SIGHUP";
                 },
             }
         }
@@ -57,6 +56,24 @@ impl Upgrade {
     pub async fn next(&mut self) -> &'static str {
         self.0.recv().await;
         "SIGUSR2"
+    }
+}
+
+/// Receives SIGHUP: the configuration has changed. No signal is missed after [`Reload::new`].
+pub struct Reload(Signal);
+
+impl Reload {
+    /// Handles the signal, which by default would end the process at once.
+    ///
+    /// # Errors
+    /// When the system refuses; a retry cannot help.
+    pub fn new() -> Result<Self, Failure> {
+        take(SignalKind::hangup()).map(Self)
+    }
+
+    /// Waits for the next signal.
+    pub async fn next(&mut self) {
+        self.0.recv().await;
     }
 }
 

@@ -23,7 +23,7 @@ async fn the_first_server_outlives_slips_and_founds_no_second_cluster() {
     WAIT.eventually("the signal", async || {
         server
             .log()
-            .contains("SIGHUP changes nothing")
+            .contains("reloaded. In effect now: nothing")
             .then_some(())
     })
     .await;

@@ -7,7 +7,6 @@ use std::io::Write as _;
 use testkit::failover::moment::Moment;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
-use testkit::mariadb::page::agents_account;
 use testkit::mariadb::writer::prepare;
 
 use super::sessions::Session;
@@ -99,11 +98,50 @@ impl Site {
             let file = self.stores[&node].files.config();
             let mut file = File::options().append(true).open(file).expect("its file");
             writeln!(file, "{}", in_the_file(dialect)).expect("written");
-            let account = agents_account(dialect, testkit::mariadb::config::AGENT.password);
-            let account: Vec<&str> = account.iter().map(String::as_str).collect();
-            self.tell(node, &account).await;
+            self.make_account(node, 0).await;
             self.start_agent(node).await;
         }
+    }
+
+    /// Runs `tenure adopt`, then the statements that it prints, and then `tenure adopt` again, which must end with `code`.
+    async fn make_account(&self, node: u64, code: i32) -> String {
+        let (home, address) = (tempfile::tempdir().expect("a folder"), self.address(node));
+        let (file, given) = (home.path().join("agent.toml"), home.path().join("given"));
+        let (state, ip) = (home.path().display(), address.ip());
+        let text = format!(
+            "cluster='c'\nservers=['{ip}:1']\nnode='n'\nstate_dir='{state}'\npledge.listen='{ip}:1'\n"
+        );
+        std::fs::write(&file, text).expect("written");
+        std::fs::write(&given, testkit::mariadb::config::AGENT.password).expect("written");
+        let adopt = async |code| {
+            let mut command = tokio::process::Command::new(
+                testkit::cluster::binary::tenure().expect("the program"),
+            );
+            command.env("TENURE_DIR", home.path()).args([
+                "adopt",
+                "--port",
+                &address.port().to_string(),
+            ]);
+            let ended = command
+                .arg("--password-file")
+                .arg(&given)
+                .output()
+                .await
+                .expect("it runs");
+            assert_eq!(ended.status.code(), Some(code), "{ended:?}");
+            String::from_utf8_lossy(&ended.stdout).into_owned()
+        };
+        let said = adopt(1).await;
+        self.tell(
+            node,
+            &Vec::from_iter(said.lines().filter_map(|it| it.strip_prefix("    "))),
+        )
+        .await;
+        let said = adopt(code).await;
+        assert_eq!(said.contains("a replica of"), node != PRIMARY, "{said}");
+        let written = std::fs::read_to_string(file).expect("a file");
+        assert_eq!(written.contains("[[services]]"), code == 0);
+        said
     }
 
     /// The process id of each server.
@@ -175,5 +213,31 @@ async fn an_adoption_that_needs_several_attempts_fails_no_commit() {
     assert_eq!(load.unknown_since(before), 0, "no commit fails");
     assert_eq!(load.refused_since(before), 0, "none is refused");
     site.nothing_lost(load).await;
+    site.stop().await;
+}
+
+/// The first epoch would hide that write for good, and a failover would then lose rows behind a clean receipt.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn a_replica_that_somebody_has_written_to_is_not_adopted() {
+    let mut site = Site::made_by_hand(Dialect::MariaDb).await;
+    site.tell(2, &["CREATE DATABASE errant"]).await;
+    site.tell(PRIMARY, &["CREATE DATABASE one", "CREATE DATABASE two"])
+        .await;
+    site.make_account(PRIMARY, 0).await;
+    let said = site.make_account(2, 1).await;
+    assert!(
+        said.contains("transactions that its primary lacks"),
+        "{said}"
+    );
+
+    site.start_agent(2).await;
+    let is_named = async || {
+        site.remark(2)
+            .await
+            .contains("that its primary lacks")
+            .then_some(())
+    };
+    site.until("its agent says so too", is_named).await;
     site.stop().await;
 }

@@ -210,7 +210,7 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
     let shape = serde_json::json!({ "server": server, "revision": recovery.state.revision(), "plan": plan });
     let next = [
         "restored",
-        "start it: tenure server",
+        &format!("start it: {}", home.start("server")),
         "then get a line for two more: tenure invite server --uses 2",
     ];
     context

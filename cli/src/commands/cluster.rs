@@ -1,6 +1,6 @@
 //! `cluster`: the settings of the whole cluster, and topology files.
 
-use super::{Context, import, may_stop};
+use super::{Context, balance, import, may_stop, watch};
 use crate::{
     args::{Expected, Values},
     exit::{Exit, Failure},
@@ -59,6 +59,21 @@ Example:
     Export,
     /// Say whether a server or node may stop now
     MayStop(may_stop::MayStopArgs),
+    /// Show where primaries crowd, and spread them by switchovers
+    Balance(balance::BalanceArgs),
+    /// Show the version of each server and agent
+    #[command(after_help = "Example:\n  tenure cluster versions")]
+    Versions,
+    /// End an upgrade: allow what the new version brings, and give up the way back
+    #[command(after_help = "\
+This raises the cluster's feature level. Afterwards no server of a lower level can run. Exit code 1 while a
+server does not answer, or a server or an agent is older than the others.
+
+Example:
+  tenure cluster seal")]
+    Seal,
+    /// Print every change as it happens
+    Watch(watch::WatchArgs),
     /// Translate the configuration of another system into Tenure's files
     #[command(subcommand)]
     Import(import::ImportCommand),
@@ -104,8 +119,37 @@ pub(super) async fn run(command: ClusterCommand, context: &Context) -> Result<Ex
                 .map(|()| Exit::Ok)
         }
         ClusterCommand::MayStop(args) => may_stop::run(args, context).await,
+        ClusterCommand::Balance(args) => balance::run(args, context).await,
+        ClusterCommand::Versions => versions(context).await,
+        ClusterCommand::Seal => match context.ops().await?.seal().await? {
+            Some(done) => context.done(&done),
+            None => context.say("nothing to seal: the cluster uses the highest feature level that its versions have"),
+        },
+        ClusterCommand::Watch(args) => watch::run(args, context).await,
         ClusterCommand::Import(command) => import::run(&command, context).await,
     }
+}
+
+async fn versions(context: &Context) -> Result<Exit, Failure> {
+    let now = context.ops().await?.versions().await?;
+    let text = || {
+        let table = context.out.table(
+            ["process", "version", "feature level"],
+            &now.processes,
+            |it| {
+                [
+                    it.process.clone(),
+                    dash(it.version.as_ref()),
+                    dash(it.feature_level),
+                ]
+            },
+        );
+        format!(
+            "{table}\n\nthe cluster uses feature level {}",
+            now.feature_level
+        )
+    };
+    context.out.show(&now, text).map(|()| Exit::Ok)
 }
 
 /// Each key with its value, and the first clause of its field's comment.

@@ -88,8 +88,10 @@ pub(super) fn init(args: &InitArgs, context: &Context) -> Result<Exit, Failure> 
         tenure_server::new_authority(&config.authority_keys_file()).map_err(Failure::local)?;
     }
     create(&home.server(), &text)?;
-    let next =
-        "start it: tenure server\nthen get a line for two more: tenure invite server --uses 2";
+    let next = &format!(
+        "start it: {}\nthen get a line for two more: tenure invite server --uses 2",
+        home.start("server")
+    );
     tell(
         context,
         &format!("server 1 of {}", args.cluster),
@@ -164,7 +166,7 @@ impl Joining<'_> {
             self.context,
             &format!("server {id} of {cluster}"),
             &config,
-            Some("start it: tenure server"),
+            Some(&format!("start it: {}", self.home.start("server"))),
         )
     }
 
@@ -219,8 +221,9 @@ impl Joining<'_> {
         }
         let next = if is_agent {
             format!(
-                "list its [[services]] in {}, then start it: tenure agent",
-                file.display()
+                "run `tenure adopt`, or list its [[services]] in {}; then start it: {}",
+                file.display(),
+                self.home.start("agent")
             )
         } else {
             format!("use it: TENURE_LOGIN={}", path.display())
@@ -352,7 +355,7 @@ pub fn host_name() -> Result<NodeName, Failure> {
     })
 }
 
-fn quoted(path: &Path) -> toml::Value {
+pub(super) fn quoted(path: &Path) -> toml::Value {
     toml::Value::String(path.to_string_lossy().into_owned())
 }
 

@@ -1,7 +1,10 @@
 //! The commands. Each parses its arguments, calls `tenure_client::ops`, and prints the result.
 
 mod access;
+mod adopt;
 mod backup;
+mod balance;
+mod check;
 mod cluster;
 mod copies;
 mod import;
@@ -16,9 +19,11 @@ mod node;
 mod pause;
 mod raft;
 mod receipts;
+mod rehearse;
 mod server;
 mod service;
 mod status;
+mod support;
 mod ui;
 mod watch;
 
@@ -83,8 +88,13 @@ enum Command {
     Receipts(receipts::ReceiptsArgs),
     /// Show who changed what, newest first
     History(look::HistoryArgs),
-    /// Print every change as it happens
+    /// Short for `cluster watch`
+    #[command(hide = true)]
     Watch(watch::WatchArgs),
+    /// Check this machine: its files, ports, clock, disk and stores, and its way to all others
+    Check(check::CheckArgs),
+    /// Write an archive for a bug report, without secrets
+    Support(support::SupportArgs),
     /// Serve the live page on this machine, with your login
     Ui(ui::UiArgs),
 
@@ -92,6 +102,8 @@ enum Command {
     Switchover(move_primary::SwitchoverArgs),
     /// Replace a failed primary
     Failover(move_primary::FailoverArgs),
+    /// Move a primary on purpose while all is well, and measure the outage
+    Rehearse(rehearse::RehearseArgs),
     /// Pause automatic failover and repair for a service, a node, or the whole cluster
     Pause(pause::PauseArgs),
     /// End a pause
@@ -106,7 +118,7 @@ enum Command {
     /// Files and repositories with copies on several nodes: put, get, list, verify
     #[command(subcommand)]
     Copies(copies::CopiesCommand),
-    /// The whole cluster: its settings, and topology files
+    /// The whole cluster: settings, topology files, balance, upgrades, a watch
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Tenure's own servers and their log
@@ -131,12 +143,20 @@ enum Command {
     Invite(access::InviteArgs),
     /// Join a cluster with the line of an invite
     Join(join::JoinArgs),
+    /// Find the Redis or MySQL that runs on this node, and prepare its agent
+    Adopt(adopt::AdoptArgs),
     /// Run one server of a cluster
     Server(server::ServerArgs),
     /// Run the agent of a node, which carries out the leader's decisions there
     Agent(agent::AgentArgs),
     /// Run a program on exactly one of the machines that call this
     Run(crate::run::RunArgs),
+    /// Write the man pages into a folder; the packages have them
+    #[command(hide = true)]
+    Manual {
+        /// An existing folder
+        folder: std::path::PathBuf,
+    },
     /// Check that the state image in a data folder is readable; the server starts this
     #[command(hide = true)]
     ProbeImage(server::ProbeImageArgs),
@@ -182,6 +202,13 @@ pub async fn run(cli: Cli, context: &Context) -> Result<Exit, Failure> {
         Command::Receipts(args) => receipts::run(args, context).await,
         Command::History(args) => look::history(args, context).await,
         Command::Watch(args) => watch::run(args, context).await,
+        Command::Check(args) => check::run(args, context).await,
+        Command::Support(args) => support::run(args, context).await,
+        Command::Rehearse(args) => rehearse::run(args, context).await,
+        Command::Adopt(args) => handed_over(adopt::run(args, context).await),
+        Command::Manual { folder } => clap_mangen::generate_to(Cli::command(), &folder)
+            .map(|()| Exit::Ok)
+            .map_err(|why| Failure::local(format!("cannot write to {}: {why}", folder.display()))),
         Command::Ui(args) => ui::run(args, context).await,
         Command::Switchover(args) => move_primary::switchover(args, context).await,
         Command::Failover(args) => move_primary::failover(args, context).await,
@@ -194,15 +221,21 @@ pub async fn run(cli: Cli, context: &Context) -> Result<Exit, Failure> {
         Command::Raft(command) => raft::run(command, context).await,
         Command::Access(command) => access::access(command, context).await,
         Command::Backup(args) => backup::backup(args, context).await,
-        Command::Restore(args) => backup::restore(args, context).await,
+        Command::Restore(args) => handed_over(backup::restore(args, context).await),
         Command::Dev(args) => dev::run(args, context).await,
         Command::DevPart(part) => dev::part(part).await,
-        Command::Init(args) => join::init(&args, context),
+        Command::Init(args) => handed_over(join::init(&args, context)),
         Command::Invite(args) => access::invite(args, context).await,
-        Command::Join(args) => join::join(args, context).await,
+        Command::Join(args) => handed_over(join::join(args, context).await),
         Command::Server(args) => server::run(args, context.out.json).await,
         Command::Agent(args) => agent::run(args, context.out.json).await,
         Command::Run(args) => crate::run::run(args, context).await,
         Command::ProbeImage(args) => server::probe_image(&args),
     }
+}
+
+/// Ends a command that writes this machine's files. One that failed may have written some of them.
+fn handed_over(ended: Result<Exit, Failure>) -> Result<Exit, Failure> {
+    let handed = crate::home::Home::find().hand_over();
+    ended.and_then(|exit| handed.map(|()| exit))
 }

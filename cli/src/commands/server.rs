@@ -1,6 +1,6 @@
 //! `server`: runs one server of a cluster until a signal stops it.
 
-use crate::daemon::DaemonArgs;
+use crate::daemon::{self, DaemonArgs};
 use crate::{
     exit::{Exit, Failure},
     home::{ConfigArgs, Home},
@@ -8,7 +8,7 @@ use crate::{
 };
 use clap::{Args, ValueEnum};
 use rustix::fs::Mode;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use tenure_server::{Config, Running, Server};
 use tenure_web::Front;
 
@@ -16,6 +16,7 @@ use tenure_web::Front;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 SIGTERM or SIGINT stops the server after it has handed leadership over. A second signal ends it at once.
+SIGHUP reloads hooks, traces and backups from the configuration; a bad file changes nothing.
 Exit codes: 0 stopped, 2 the server could not start or failed, 3 the configuration is invalid.
 
 A server does not start on a copied data folder, or on one that is older than the other servers remember.
@@ -68,6 +69,7 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, Failure> {
     }
     if let Some(Copied::Moved) = args.accept_folder {
         Server::accept_folder(&config).map_err(Failure::fatal)?;
+        Home::find().hand_over()?;
         let folder = config.data_dir().display();
         output::remark(&format!("{folder} is accepted; start the server"));
         return Ok(Exit::Ok);
@@ -80,6 +82,7 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, Failure> {
         }
     };
     let mut stop = signals::Stop::new(false)?;
+    let reload = signals::Reload::new()?;
     let web = std::sync::Arc::new(Front::of_server(&config).map_err(Failure::fatal)?);
     let running = tokio::select! {
         started = Server::start_with(config, web) => started.map_err(Failure::fatal)?,
@@ -88,13 +91,25 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, Failure> {
             return Ok(Exit::Ok);
         }
     };
-    serve(running, stop).await
+    daemon::ready();
+    serve(running, &file, stop, reload).await
 }
 
-async fn serve(running: Running, mut stop: signals::Stop) -> Result<Exit, Failure> {
-    tokio::select! {
-        ended = running.wait() => ended.map_err(Failure::fatal)?,
-        signal = stop.next() => tracing::info!(signal, "signal received: stopping"),
+async fn serve(
+    mut running: Running,
+    file: &Path,
+    mut stop: signals::Stop,
+    mut reload: signals::Reload,
+) -> Result<Exit, Failure> {
+    loop {
+        tokio::select! {
+            ended = running.wait() => break ended.map_err(Failure::fatal)?,
+            never = daemon::feed_watchdog(async || running.is_alive().await) => match never {},
+            signal = stop.next() => break tracing::info!(signal, "signal received: stopping"),
+            () = reload.next() => {}
+        }
+        let config = Config::load(file).map_err(|why| why.to_string());
+        daemon::reloaded(config.map(|it| running.reload(it)));
     }
     tokio::select! {
         () = running.shutdown() => Ok(Exit::Ok),

@@ -22,7 +22,7 @@ The watch runs until Ctrl-C. It continues without gaps when a server or the lead
 line is one object: first the records that exist (`present`), then those that `changed` or were `removed`.
 
 Example:
-  tenure watch redis-server mysql-server")]
+  tenure cluster watch redis-server mysql-server")]
 pub struct WatchArgs {
     /// Names of services; default: watch everything
     services: Vec<ServiceName>,

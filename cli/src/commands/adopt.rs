@@ -1,0 +1,370 @@
+//! `adopt`: finds the stores that run on this node, says what they lack, and lists them in the agent's file.
+//!
+//! It only reads a store. Nothing changes there before an operator names the first primary.
+
+use super::{Context, check::Checked};
+use crate::{
+    exit::{Exit, Failure},
+    home::Home,
+    output::lines,
+};
+use clap::Args;
+use std::{
+    fs,
+    io::Write,
+    net::{IpAddr, SocketAddr},
+    path::{Path, PathBuf},
+};
+use tenure_agent::{
+    Config, Launch,
+    driver::{self, Inspection, InstanceAt, Lack, pid},
+};
+use tenure_core::{Endpoint, ServiceName, Severity};
+
+/// The programs of stores, each with its driver.
+const PROGRAMS: [(&str, &str); 4] = [
+    ("redis-server", "redis"),
+    ("valkey-server", "redis"),
+    ("mariadbd", "mysql"),
+    ("mysqld", "mysql"),
+];
+/// Where distributions keep the configuration of Redis.
+const REDIS_FILES: [&str; 3] = [
+    "/etc/redis/redis.conf",
+    "/etc/valkey/valkey.conf",
+    "/etc/redis.conf",
+];
+
+/// What to adopt.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Run it as root on each node, after `tenure join`. It changes nothing at a store. It saves the password, and adds
+each store that lacks nothing to agent.toml. Exit code 1 while something is lacking: mend that, and run it again.
+Redis's password is found in its usual file. For MariaDB and MySQL choose one, the same on each node.
+
+Example:
+  tenure adopt
+  tenure adopt --password-file /root/tenure.password
+  tenure adopt --port 6380 --service sessions")]
+pub struct AdoptArgs {
+    /// File with the password of the agent at the store; /dev/stdin works
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Adopt only the store on this port
+    #[arg(long)]
+    port: Option<u16>,
+    /// Name of its service [default: redis-server or mysql-server]
+    #[arg(long, value_name = "NAME", requires = "port")]
+    service: Option<ServiceName>,
+}
+
+struct Adoption {
+    home: Home,
+    /// The password that the operator gave.
+    given: Option<String>,
+    found: Vec<Checked>,
+    next: Vec<String>,
+}
+
+pub(super) async fn run(args: AdoptArgs, context: &Context) -> Result<Exit, Failure> {
+    let home = Home::find();
+    if !home.agent().exists() {
+        let file = home.agent();
+        return Err(Failure::invalid(format!(
+            "{} does not exist: run `tenure join` with an invite for a node first",
+            file.display()
+        )));
+    }
+    let given = args.password_file.as_deref().map(password_in).transpose()?;
+    let mut adoption = Adoption {
+        home,
+        given,
+        found: Vec::new(),
+        next: Vec::new(),
+    };
+    let ip = adoption
+        .config()?
+        .pledge_address()
+        .map(|it| it.ip())
+        .filter(|it| !it.is_unspecified());
+    let ip = ip.ok_or_else(|| {
+        Failure::invalid("agent.toml does not tell this machine's address: set pledge.listen there")
+    })?;
+    for (driver, address) in stores(ip, args.port)? {
+        let endpoint = Endpoint::new(&address.to_string()).map_err(Failure::invalid)?;
+        let usual = || ServiceName::new(&format!("{driver}-server")).map_err(Failure::invalid);
+        adoption
+            .adopt(
+                driver,
+                args.service.clone().map_or_else(usual, Ok)?,
+                endpoint,
+            )
+            .await?;
+    }
+    let Adoption {
+        home,
+        found,
+        mut next,
+        ..
+    } = adoption;
+    let is_done = Checked::worst(&found) < Severity::Critical;
+    next.insert(
+        0,
+        match is_done {
+            true => {
+                format!(
+                    "start the agent, or reload it if it runs: {}",
+                    home.start("agent")
+                )
+            }
+            false => "mend what is CRITICAL, and run `tenure adopt` again".to_owned(),
+        },
+    );
+    let shape = serde_json::json!({ "adopted": is_done, "checks": found, "next": next });
+    context.out.show(&shape, || {
+        format!("{}\n\n{}", Checked::text(&found), lines(&next))
+    })?;
+    Ok(Exit::ok_if(is_done))
+}
+
+fn password_in(file: &Path) -> Result<String, Failure> {
+    let wrong = |why: &dyn std::fmt::Display| {
+        Failure::invalid(format!(
+            "{}: {why}; name a file with one password",
+            file.display()
+        ))
+    };
+    let text = fs::read_to_string(file).map_err(|why| wrong(&why))?;
+    match Vec::from_iter(text.lines()).as_slice() {
+        [line] if !line.is_empty() => Ok((*line).to_owned()),
+        _ => Err(wrong(&"it is empty, or has several lines")),
+    }
+}
+
+/// The driver and the address of each store that listens at `ip`.
+fn stores(ip: IpAddr, port: Option<u16>) -> Result<Vec<(&'static str, SocketAddr)>, Failure> {
+    let (mut found, mut hidden) = (Vec::new(), String::new());
+    for process in pid::listeners() {
+        let Some((_, driver)) = PROGRAMS.iter().find(|it| it.0 == process.program) else {
+            continue;
+        };
+        let wanted = process
+            .addresses
+            .iter()
+            .filter(|it| port.is_none_or(|port| it.port() == port));
+        // The higher ports of a store are for other protocols.
+        match wanted
+            .clone()
+            .filter(|it| it.ip() == ip || it.ip().is_unspecified())
+            .map(SocketAddr::port)
+            .min()
+        {
+            Some(port) => found.push((*driver, SocketAddr::new(ip, port))),
+            None => hidden.extend(wanted.take(1).map(|it| {
+                format!(
+                    "; {} listens at {it}: add {ip} to its `bind` setting",
+                    process.program
+                )
+            })),
+        }
+    }
+    found.sort();
+    // A store that saves its data has a child with the same socket.
+    found.dedup();
+    match found.is_empty() {
+        true => Err(Failure::invalid(format!(
+            "no Redis, Valkey, MariaDB or MySQL is seen to listen at {ip}; start it, and run this as root{hidden}"
+        ))),
+        false => Ok(found),
+    }
+}
+
+impl Adoption {
+    fn config(&self) -> Result<Config, Failure> {
+        crate::agent::load(&self.home.agent()).map_err(Failure::invalid)
+    }
+
+    async fn adopt(
+        &mut self,
+        driver: &str,
+        service: ServiceName,
+        endpoint: Endpoint,
+    ) -> Result<(), Failure> {
+        let config = self.config()?;
+        let listed = config.service_at(&endpoint);
+        let service = listed.cloned().unwrap_or(service);
+        let subject = format!("{service} at {endpoint}");
+        let file = self.home.config.join(format!("{service}.password"));
+        let (found, password) = if listed.is_some() {
+            let own = Launch::new(config.clone())
+                .drivers()
+                .map_err(Failure::invalid)?
+                .remove(&service);
+            (inspect(own).await, None)
+        } else if config.services().any(|it| *it.0 == service) {
+            let what = format!(
+                "agent.toml has another instance of {service}: adopt each with --port and --service"
+            );
+            (Lack::critical(what).into(), None)
+        } else {
+            let at = InstanceAt {
+                service: service.clone(),
+                endpoint: endpoint.clone(),
+                folder: config.state_dir().join("adopt"),
+            };
+            self.log_in(driver, &at, &file).await
+        };
+        // MySQL's account is made only afterwards. So its password is kept before it works.
+        if let Some(password) = password
+            .as_ref()
+            .filter(|_| found.version.is_some() || driver == "mysql")
+        {
+            let _none_yet = fs::remove_file(&file);
+            super::join::create(&file, &format!("{password}\n"))?;
+        }
+        let (is_primary, replicas) = (found.follows.is_none(), found.replicas.len());
+        let mut checks = Checked::of_instance(&subject, found);
+        if let Some(literal) = password
+            .as_ref()
+            .map(|it| it.replace('\\', "\\\\").replace('\'', "''"))
+        {
+            checks
+                .iter_mut()
+                .flat_map(|it| &mut it.statements)
+                .for_each(|it| *it = it.replace(Lack::PASSWORD, &literal));
+        }
+        if Checked::worst(&checks) < Severity::Critical {
+            if listed.is_none() {
+                self.list(
+                    &service,
+                    driver,
+                    &endpoint,
+                    password.is_some().then_some(&file),
+                )?;
+            }
+            checks.push(Checked::new(
+                Severity::Ok,
+                &subject,
+                format!("is in {}", self.home.agent().display()),
+            ));
+            self.next.extend(
+                is_primary
+                    .then(|| naming(&service, config.node().as_str(), replicas))
+                    .into_iter()
+                    .flatten(),
+            );
+        }
+        self.found.extend(checks);
+        Ok(())
+    }
+
+    /// Tries each password that is known. Returns the one that works, or else the first.
+    async fn log_in(
+        &self,
+        kind: &str,
+        at: &InstanceAt,
+        saved: &Path,
+    ) -> (Inspection, Option<String>) {
+        let mut known = Vec::from_iter(
+            self.given
+                .clone()
+                .into_iter()
+                .chain(password_in(saved).ok())
+                .map(Some),
+        );
+        if kind == "redis" {
+            known.extend(
+                REDIS_FILES
+                    .iter()
+                    .filter_map(|it| requirepass(&fs::read_to_string(it).ok()?))
+                    .map(Some),
+            );
+            known.push(None);
+        }
+        let mut first = None;
+        for password in known {
+            let settings = password
+                .iter()
+                .map(|it| ("password".to_owned(), it.as_str().into()))
+                .collect();
+            let found =
+                inspect(driver::parse(&crate::agent::STORES, kind, at.clone(), settings).ok())
+                    .await;
+            if found.version.is_some() {
+                return (found, password);
+            }
+            first.get_or_insert((found, password));
+        }
+        let what = "the agent needs an account there: choose its password, the same on each node, and give --password-file";
+        first.unwrap_or((Lack::critical(what).into(), None))
+    }
+
+    /// Adds a service to the agent's file. It appends, so the operator's comments and the file's owner stay.
+    fn list(
+        &self,
+        service: &ServiceName,
+        driver: &str,
+        endpoint: &Endpoint,
+        password: Option<&PathBuf>,
+    ) -> Result<(), Failure> {
+        let file = self.home.agent();
+        let failed =
+            |why| Failure::local(format!("cannot add {service} to {}: {why}", file.display()));
+        let mut more = format!(
+            "\n[[services]]\nname = \"{service}\"\ndriver = \"{driver}\"\nendpoint = \"{endpoint}\"\n"
+        );
+        more.extend(
+            password.map(|it| format!("settings.password_file = {}\n", super::join::quoted(it))),
+        );
+        Config::parse(&file, &(fs::read_to_string(&file).map_err(failed)? + &more))
+            .map_err(Failure::invalid)?;
+        let mut open = fs::OpenOptions::new()
+            .append(true)
+            .open(&file)
+            .map_err(failed)?;
+        open.write_all(more.as_bytes())
+            .and_then(|()| open.sync_all())
+            .map_err(failed)
+    }
+}
+
+async fn inspect(driver: Option<Box<dyn driver::Driver>>) -> Inspection {
+    let found = async { driver?.inspect(None).await }.await;
+    found.unwrap_or_else(|| {
+        Lack::critical("its driver cannot read it: check its entry in agent.toml").into()
+    })
+}
+
+/// The commands that make this node's instance the first primary.
+fn naming(service: &ServiceName, node: &str, replicas: usize) -> Vec<String> {
+    if replicas == 0 {
+        return vec![format!(
+            "{service} follows nobody here, and has no replica: name as first primary the node that has your data"
+        )];
+    }
+    // With one replica, a write that waits for it would stop whenever that replica is away.
+    let policy = if replicas > 1 {
+        "write_acks=1 loss=never"
+    } else {
+        "write_acks=0 loss=available"
+    };
+    vec![
+        "this node has the primary. An admin adds the service, unless it exists, and names that primary:".to_owned(),
+        format!("  tenure service add {service} kind=primary replicas={replicas} {policy}"),
+        format!("  tenure service start {service} --on {node}"),
+        "from then on, the agent detaches whoever else replicates from the primary, such as change capture (docs/adopt.md)".to_owned(),
+    ]
+}
+
+/// The password in the text of a `redis.conf`. The last line counts, as in Redis.
+fn requirepass(text: &str) -> Option<String> {
+    let value = text
+        .lines()
+        .rev()
+        .find_map(|it| it.trim().strip_prefix("requirepass "))?
+        .trim();
+    let unquoted = ['"', '\'']
+        .iter()
+        .find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
+    Some(unquoted.unwrap_or(value).to_owned())
+}

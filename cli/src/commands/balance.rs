@@ -1,0 +1,74 @@
+//! `cluster balance`: shows where primaries crowd, and spreads them.
+
+use super::Context;
+use crate::{
+    exit::{Exit, Failure},
+    output::{self, Out, lines},
+};
+use clap::Args;
+use tenure_client::ops::BalanceView;
+
+/// Whether to move.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Each node gets primaries in proportion to its weight. Tenure moves one primary at a time, and waits until its
+service is whole again. No move goes against a pin, a pause or a preference, and a service with a finding stays.
+Exit code 0 if no move is left, 1 if moves are left or a finding holds a service.
+
+Example:
+  tenure cluster balance
+  tenure cluster balance --yes")]
+pub struct BalanceArgs {
+    /// Carry out the switchovers; without this, nothing changes
+    #[arg(short, long)]
+    yes: bool,
+}
+
+pub(super) async fn run(args: BalanceArgs, context: &Context) -> Result<Exit, Failure> {
+    let ops = context.ops().await?;
+    let mut view = ops.balance().await?;
+    if args.yes {
+        // The first plan bounds the moves. Otherwise this could chase failovers for ever.
+        for _ in 0..view.moves.len() {
+            let Some(moved) = ops.balance_step().await? else {
+                break;
+            };
+            output::remark(&format!(
+                "{}: {} is primary, epoch {}",
+                moved.service, moved.primary, moved.epoch
+            ));
+        }
+        view = ops.balance().await?;
+    }
+    context.out.show(&view, || text(context.out, &view))?;
+    Ok(Exit::ok_if(view.moves.is_empty() && view.held.is_empty()))
+}
+
+fn text(out: Out, view: &BalanceView) -> String {
+    let table = out.table(
+        ["node", "weight", "primaries", "services"],
+        &view.nodes,
+        |it| {
+            let names = tenure_core::wording::join(&it.primaries, " ");
+            [
+                it.node.clone(),
+                it.weight.to_string(),
+                it.primaries.len().to_string(),
+                names,
+            ]
+        },
+    );
+    let moves = view
+        .moves
+        .iter()
+        .map(|it| format!("move {} from {} to {}", it.service, it.from, it.to));
+    let held = view.held.iter().map(|it| format!("held: {it}"));
+    let last = match view.moves.is_empty() {
+        true => "no allowed move would spread the primaries better",
+        false => "`tenure cluster balance --yes` carries that out",
+    };
+    format!(
+        "{table}\n\n{}",
+        lines(moves.chain(held).chain([last.to_owned()]))
+    )
+}

@@ -1,0 +1,173 @@
+//! `check`: looks at this machine, and from it at all others. It works before and after the start, and changes nothing.
+
+mod machine;
+mod network;
+
+use super::Context;
+use crate::{
+    exit::{Exit, Failure},
+    home::Home,
+    output::lines,
+};
+use clap::Args;
+use serde::Serialize;
+use std::fmt::Display;
+use tenure_agent::{
+    Launch,
+    driver::{Inspection, Lack},
+};
+use tenure_core::{Severity, State};
+
+/// `check` has no options.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Run it on each machine, as root or as the agent's user. Each run covers the ways from that machine to all others.
+Exit code 0 when all is well, 1 for a warning, 2 when an operator must act, 3 when something could not be checked.
+
+Example:
+  tenure check")]
+pub struct CheckArgs {}
+
+/// The result of one check.
+#[derive(Debug, Serialize)]
+pub(super) struct Checked {
+    pub severity: Severity,
+    pub subject: String,
+    pub what: String,
+    /// The statements for the store's own client that mend it.
+    pub statements: Vec<String>,
+}
+
+impl Checked {
+    pub fn new(severity: Severity, subject: impl Display, what: impl Display) -> Self {
+        let (subject, what) = (subject.to_string(), what.to_string());
+        Self {
+            severity,
+            subject,
+            what,
+            statements: Vec::new(),
+        }
+    }
+
+    /// An instance's role, and each thing that it lacks.
+    pub fn of_instance(subject: &str, found: Inspection) -> Vec<Self> {
+        let role = match (found.follows, found.replicas.as_slice()) {
+            (Some(primary), _) => format!(", a replica of {primary}"),
+            (None, []) => String::new(),
+            (None, all) => format!(", the primary of {}", all.join(", ")),
+        };
+        let read = found
+            .version
+            .map(|it| Self::new(Severity::Ok, subject, format!("version {it}{role}")));
+        let lack = |Lack {
+                        severity,
+                        what,
+                        statements,
+                    }| Self {
+            statements,
+            ..Self::new(severity, subject, what)
+        };
+        read.into_iter()
+            .chain(found.lacks.into_iter().map(lack))
+            .collect()
+    }
+
+    /// One line for each check, and one indented line for each statement. A table would fold the statements.
+    pub fn text(all: &[Self]) -> String {
+        lines(all.iter().flat_map(|it| {
+            let statements = it.statements.iter().map(|it| format!("    {it}"));
+            [format!("{:<9}{}: {}", it.severity, it.subject, it.what)]
+                .into_iter()
+                .chain(statements)
+        }))
+    }
+
+    pub fn worst(all: &[Self]) -> Severity {
+        all.iter()
+            .map(|it| it.severity)
+            .max()
+            .unwrap_or(Severity::Ok)
+    }
+}
+
+pub(super) async fn run(CheckArgs {}: CheckArgs, context: &Context) -> Result<Exit, Failure> {
+    let checks = all(context).await;
+    let status = Checked::worst(&checks);
+    let shape = serde_json::json!({ "status": status, "checks": checks });
+    context.out.show(&shape, || Checked::text(&checks))?;
+    Ok(status.into())
+}
+
+/// Runs every check.
+pub(super) async fn all(context: &Context) -> Vec<Checked> {
+    let (home, mut found) = (Home::find(), Vec::new());
+    let server = machine::config(&home.server(), tenure_server::Config::load, &mut found);
+    let agent = machine::config(&home.agent(), crate::agent::load, &mut found);
+    if found.is_empty() {
+        let what = "has neither server.toml nor agent.toml: run `tenure init` or `tenure join`, or set TENURE_DIR";
+        return vec![Checked::new(
+            Severity::Critical,
+            home.config.display(),
+            what,
+        )];
+    }
+    found.extend(machine::owners(&home));
+    if let Some(config) = &server {
+        found.extend(machine::process(
+            config.data_dir(),
+            &config.login_file(),
+            &config.listens(),
+        ));
+    }
+    if let Some(config) = &agent {
+        found.extend(machine::process(
+            config.state_dir(),
+            &config.login_file(),
+            &config.listens(),
+        ));
+    }
+    let state = network::all(context, server.as_ref(), agent.as_ref(), &mut found).await;
+    if let Some(config) = agent {
+        found.extend(stores(config, &state).await);
+    }
+    found
+}
+
+/// Reads this node's instances, and logs in at the others of their services, as the agent does in a failover.
+async fn stores(config: tenure_agent::Config, state: &State) -> Vec<Checked> {
+    let (own, mut found) = (config.node().clone(), Vec::new());
+    if config.pledge_address().is_none()
+        && config
+            .services()
+            .any(|(name, _)| state.assignment(name).is_some())
+    {
+        let what = "is not set, so a primary stops when all servers are lost: give an address of this machine";
+        found.push(Checked::new(Severity::Warning, "pledge.listen", what));
+    }
+    let drivers = match Launch::new(config).drivers() {
+        Ok(drivers) => drivers,
+        Err(why) => return vec![Checked::new(Severity::Critical, "services", why)],
+    };
+    for (name, mut driver) in drivers {
+        let Some(here) = driver.inspect(None).await else {
+            continue;
+        };
+        found.extend(Checked::of_instance(name.as_str(), here));
+        for other in state
+            .instances(&name)
+            .filter(|it| state.named(it.node) != (&own).into())
+        {
+            let mut there = driver
+                .inspect(Some(&other.endpoint))
+                .await
+                .unwrap_or_default();
+            // The check on that machine names the rest.
+            there.lacks.retain(|_| there.version.is_none());
+            found.extend(Checked::of_instance(
+                &format!("{name} at {}", other.endpoint),
+                there,
+            ));
+        }
+    }
+    found
+}

@@ -1,0 +1,182 @@
+//! Checks of this machine's files, ports and disks.
+
+use super::Checked;
+use crate::home::Home;
+use std::{
+    fmt::Display,
+    fs,
+    io::{self, ErrorKind, Write},
+    net::{SocketAddr, TcpListener},
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    time::Instant,
+};
+use tenure_agent::driver::{millis, pid};
+use tenure_client::Login;
+use tenure_core::{
+    Disk, Millis, ServerId,
+    Severity::{self, Critical, Unknown},
+};
+
+/// How deep the check of owners looks below the data folder. Deeper files are items, and may be millions.
+const DEPTH: usize = 3;
+
+/// Reads a configuration. None if the file does not exist, or is invalid.
+pub(super) fn config<T, E: Display>(
+    file: &Path,
+    load: fn(&Path) -> Result<T, E>,
+    found: &mut Vec<Checked>,
+) -> Option<T> {
+    if file.try_exists().is_ok_and(|exists| !exists) {
+        return None;
+    }
+    let loaded = load(file);
+    found.push(match (&loaded, fs::File::open(file)) {
+        (Ok(_), _) => Checked::new(Severity::Ok, file.display(), "is valid"),
+        (Err(_), Err(why)) => Checked::new(
+            Unknown,
+            file.display(),
+            format!("{why}: run this as root, or as the file's owner"),
+        ),
+        (Err(why), Ok(_)) => Checked::new(Critical, "configuration", why),
+    });
+    loaded.ok()
+}
+
+/// Finds a file that the user of the units cannot use, as after a start by hand as root.
+pub(super) fn owners(home: &Home) -> Option<Checked> {
+    let owner = home.owner().filter(|it| *it != 0)?;
+    let inside = |folder: &PathBuf| {
+        Vec::from_iter(
+            fs::read_dir(folder)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|it| it.path()),
+        )
+    };
+    let is_foreign = |path: &PathBuf| path.symlink_metadata().is_ok_and(|it| it.uid() != owner);
+    let is_closed =
+        |path: &PathBuf| is_foreign(path) && path.metadata().is_ok_and(|it| it.mode() & 0o044 == 0);
+    let is_read = |it: &PathBuf| {
+        it.extension()
+            .is_some_and(|it| it == "toml" || it == "password")
+    };
+    let mut level = vec![home.data.clone()];
+    let below = (0..DEPTH).flat_map(|_| {
+        level = level.iter().flat_map(inside).collect();
+        level.clone()
+    });
+    let closed = inside(&home.config)
+        .into_iter()
+        .filter(|it| is_read(it) && is_closed(it));
+    let mut data = below.filter(|it| is_closed(it) && *it != home.login());
+    let path = closed.into_iter().next().or_else(|| data.next())?;
+    let what = format!(
+        "the owner of {0} cannot read it: run `chown -R --reference={0} {1}`",
+        home.data.display(),
+        path.display()
+    );
+    Some(Checked::new(Critical, path.display(), what))
+}
+
+/// What a server or an agent needs: its identity, its disk and its ports.
+pub(super) fn process(folder: &Path, login: &Path, listens: &[(&str, SocketAddr)]) -> Vec<Checked> {
+    // An open cluster has no logins, and a first server writes its own when it starts.
+    let identity = login.exists().then(|| match Login::load(login) {
+        Ok(it) => Checked::new(
+            Severity::Ok,
+            login.display(),
+            format!("is {} of {}", it.principal(), it.cluster()),
+        ),
+        Err(why) => Checked::new(Critical, "identity", why),
+    });
+    let listeners = pid::listeners();
+    let ports = listens
+        .iter()
+        .map(|(key, address)| port(key, *address, &listeners));
+    identity
+        .into_iter()
+        .chain(disk(folder))
+        .chain(ports)
+        .collect()
+}
+
+fn port(key: &str, address: SocketAddr, listeners: &[pid::Listening]) -> Checked {
+    let covers = |it: &SocketAddr| {
+        it.port() == address.port()
+            && (it.ip() == address.ip()
+                || it.ip().is_unspecified()
+                || address.ip().is_unspecified())
+    };
+    let holder = listeners.iter().find(|it| it.addresses.iter().any(covers));
+    let (severity, what) = match (TcpListener::bind(address), holder) {
+        (_, Some(it)) if it.program.starts_with("tenure") => {
+            (Severity::Ok, "Tenure listens there".to_owned())
+        }
+        (Ok(_), _) => (Severity::Ok, "is free".to_owned()),
+        (Err(_), Some(it)) => (
+            Critical,
+            format!(
+                "{} listens there: stop it, or choose another port",
+                it.program
+            ),
+        ),
+        (Err(why), None) if why.kind() == ErrorKind::AddrInUse => (
+            Unknown,
+            "a process of another user listens there: run this as root".to_owned(),
+        ),
+        (Err(why), None) => (
+            Critical,
+            format!("{why}: give one of this machine's addresses"),
+        ),
+    };
+    Checked::new(severity, format!("{key} {address}"), what)
+}
+
+fn disk(folder: &Path) -> Vec<Checked> {
+    let subject = format!("disk of {}", folder.display());
+    let existing = folder
+        .ancestors()
+        .find(|it| it.is_dir())
+        .unwrap_or(Path::new("."));
+    let disk = match measure(existing) {
+        Ok(disk) => disk,
+        Err(why) => {
+            return vec![Checked::new(
+                Critical,
+                subject,
+                format!("cannot be written to: {why}; make room, or mend its rights"),
+            )];
+        }
+    };
+    let fine = format!(
+        "{} MiB are free, and a sync takes {}",
+        disk.free >> 20,
+        disk.sync
+    );
+    let found = Vec::from_iter(
+        disk.findings(ServerId(0))
+            .map(|it| Checked::new(it.severity, &subject, it.what)),
+    );
+    if found.is_empty() {
+        vec![Checked::new(Severity::Ok, subject, fine)]
+    } else {
+        found
+    }
+}
+
+/// The file has no name, so a running server never sees it, and nothing is left after a kill.
+fn measure(folder: &Path) -> io::Result<Disk> {
+    let space = rustix::fs::statvfs(folder)?;
+    let (mut file, mut sync) = (tempfile::tempfile_in(folder)?, Millis(u64::MAX));
+    for _ in 0..3 {
+        let began = Instant::now();
+        file.write_all(&[0; 4096])?;
+        file.sync_data()?;
+        sync = sync.min(millis(began.elapsed()));
+    }
+    let [free, total] =
+        [space.f_bavail, space.f_blocks].map(|it| it.saturating_mul(space.f_frsize));
+    Ok(Disk { free, total, sync })
+}

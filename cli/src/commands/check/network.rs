@@ -1,0 +1,193 @@
+//! Checks the way from this machine to the ports of all servers and agents, and compares the clocks.
+
+use super::{Checked, Context};
+use crate::home::Reach;
+use futures::{StreamExt, future::join_all, stream};
+use std::{
+    collections::BTreeMap,
+    io::ErrorKind,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+use tenure_client::{Client, RaftStatus, Target};
+use tenure_core::{
+    Endpoint, RecordKind, Report,
+    Severity::{self, Critical, Unknown, Warning},
+    State,
+};
+use tokio::{
+    net::TcpStream,
+    time::{Instant, timeout},
+};
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// A follower calls an election after 100 ms, and a failover takes several round trips.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(10);
+/// No lease depends on a wall clock. But the times in the history do, and so does the end of each invite and key.
+const SKEW_MAX: Duration = Duration::from_secs(2);
+const AT_ONCE: usize = 64;
+
+/// Runs the checks. Returns the nodes and instances that a server knows; none if no server answers.
+pub(super) async fn all(
+    context: &Context,
+    server: Option<&tenure_server::Config>,
+    agent: Option<&tenure_agent::Config>,
+    found: &mut Vec<Checked>,
+) -> State {
+    // The name of each port, by its address.
+    let mut ports = BTreeMap::<String, String>::new();
+    let listed = server.iter().flat_map(|it| it.servers());
+    ports.extend(
+        listed
+            .clone()
+            .map(|it| (it.api.clone(), "server".to_owned())),
+    );
+    ports.extend(
+        agent
+            .iter()
+            .flat_map(|it| it.servers())
+            .map(|it| (it.to_string(), "server".to_owned())),
+    );
+    let reach = Reach::known(&context.global);
+    if reach.login.is_some() || !context.global.server.is_empty() {
+        ports.extend(
+            reach
+                .servers
+                .iter()
+                .map(|it| (it.clone(), "server".to_owned())),
+        );
+    }
+    let options = context
+        .options(&reach)
+        .unwrap_or_default()
+        .with_deadline(ANSWER_WITHIN);
+    let mut state = State::default();
+    let mut rafts = Vec::from_iter(listed.map(|it| (it.raft.clone(), it.id)));
+    if let Ok(client) = Client::new(ports.keys().cloned(), options) {
+        let first = join_all(ports.keys().map(|api| ask(&client, api))).await;
+        for known in first.iter().flatten().flat_map(|it| &it.0.servers) {
+            ports.insert(known.api.clone(), format!("server {}", known.id));
+            rafts.push((known.raft.clone(), known.id));
+        }
+        let answers = join_all(ports.keys().map(|api| ask(&client, api))).await;
+        for ((api, name), answer) in ports.iter().zip(answers) {
+            found.extend(of_server(&format!("{name} at {api}"), api, answer).await);
+        }
+        let kinds = [
+            RecordKind::Node,
+            RecordKind::Instance,
+            RecordKind::Assignment,
+        ];
+        state = client
+            .ops()
+            .stale()
+            .state(&kinds, &[])
+            .await
+            .unwrap_or_default();
+    }
+    ports.clear();
+    // Only servers use these ports, so a firewall may well close them to all others.
+    ports.extend(
+        rafts
+            .into_iter()
+            .filter(|_| server.is_some())
+            .map(|(raft, id)| (raft, format!("Raft of server {id}"))),
+    );
+    // Nothing else uses these ports before all servers fail.
+    for node in state.nodes().values().filter(|_| agent.is_some()) {
+        let address = state.of_agent(node.id, Report::AGENT_PLEDGES);
+        ports.extend(address.map(|it| (it.to_owned(), format!("pledges of {}", node.name))));
+    }
+    let checks =
+        stream::iter(&ports).map(|(address, name)| port(format!("{name} at {address}"), address));
+    found.extend(checks.buffered(AT_ONCE).collect::<Vec<_>>().await);
+    state
+}
+
+/// A server's answer, and the least by which its clock differs from this machine's.
+async fn ask(client: &Client, api: &str) -> Result<(RaftStatus, Duration), String> {
+    let now = || {
+        SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default()
+    };
+    let (at, before) = (Endpoint::new(api).map_err(|why| why.to_string())?, now());
+    let said = client
+        .admin()
+        .raft_status(Target::At(at))
+        .await
+        .map_err(|why| why.to_string())?;
+    let clock = Duration::from_millis(said.clock.0);
+    Ok((
+        said,
+        before
+            .saturating_sub(clock)
+            .max(clock.saturating_sub(now())),
+    ))
+}
+
+async fn of_server(
+    subject: &str,
+    api: &str,
+    answer: Result<(RaftStatus, Duration), String>,
+) -> Vec<Checked> {
+    let mut way = port(subject.to_owned(), api).await;
+    let more = match answer {
+        Ok((_, skew)) if skew > SKEW_MAX => Some(Checked::new(
+            Warning,
+            subject,
+            format!(
+                "its clock differs from this machine's by {} s: run NTP on both",
+                skew.as_secs()
+            ),
+        )),
+        Ok((said, _)) => {
+            way.what += &format!("; version {}, and the clocks agree", said.version);
+            None
+        }
+        Err(why) => (way.severity == Severity::Ok).then(|| {
+            Checked::new(
+                Unknown,
+                subject,
+                format!("the port is open, but the call fails: {why}"),
+            )
+        }),
+    };
+    [way].into_iter().chain(more).collect()
+}
+
+/// Connects three times, and judges the fastest. A refusal shows that the machine is there, and no firewall drops packets.
+async fn port(subject: String, address: &str) -> Checked {
+    let mut fastest = Duration::MAX;
+    for _ in 0..3 {
+        let began = Instant::now();
+        let (severity, what) = match timeout(ANSWER_WITHIN, TcpStream::connect(address)).await {
+            Ok(Ok(_)) => {
+                fastest = fastest.min(began.elapsed());
+                continue;
+            }
+            Ok(Err(why)) if why.kind() == ErrorKind::ConnectionRefused => (
+                Warning,
+                "nothing listens there yet, or a firewall rejects it: start it, and check again"
+                    .to_owned(),
+            ),
+            Ok(Err(why)) => (
+                Critical,
+                format!("{why}: check the address, the route and the firewall"),
+            ),
+            Err(_) => (
+                Critical,
+                "does not answer: start that machine, or open the port in the firewall".to_owned(),
+            ),
+        };
+        return Checked::new(severity, subject, what);
+    }
+    let took = format!("a round trip takes {:.2} ms", fastest.as_secs_f64() * 1e3);
+    match fastest > ROUND_TRIP_MAX {
+        true => Checked::new(
+            Warning,
+            subject,
+            format!("{took}: keep all machines at one site, or raise the timing (docs/servers.md)"),
+        ),
+        false => Checked::new(Severity::Ok, subject, took),
+    }
+}

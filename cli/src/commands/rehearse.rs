@@ -1,0 +1,172 @@
+//! `rehearse`: moves a primary on purpose, under a prober that writes.
+
+use super::Context;
+use crate::{
+    exit::{Exit, Failure},
+    home::Home,
+    output::lines,
+};
+use clap::Args;
+use std::time::Duration;
+use tenure_agent::{
+    Launch,
+    driver::{Driver, millis},
+};
+use tenure_client::{
+    PrimaryWatcher,
+    ops::{FailureKind, Ops, find_service},
+};
+use tenure_core::{Epoch, Policy, ServiceName};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
+
+/// The pause between two writes of the prober.
+const WRITE_EVERY: Duration = Duration::from_millis(5);
+/// How long the prober may take for a write while a primary serves.
+const WRITE_WITHIN: Duration = Duration::from_secs(3);
+
+/// What to rehearse.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Tenure refuses while the cluster has any finding, except those about access. No acknowledged write is lost, and
+the primary stays on its new node. On a node of the service, a prober writes with the login in agent.toml.
+Elsewhere the receipt gives the outage. Exit code 1 when it is refused, the service does not recover, or the
+outage or the forecast is above the service's objective.
+
+Example:
+  tenure rehearse redis-server
+  tenure rehearse mysql-server --failover")]
+pub struct RehearseArgs {
+    /// Name of the service
+    service: ServiceName,
+    /// Fence the primary as after a fault, so that clients see errors [default: a switchover]
+    #[arg(long)]
+    failover: bool,
+}
+
+/// The confirmed writes of the prober.
+#[derive(Clone, Copy)]
+struct Confirmed {
+    /// The epoch and the time of the latest one.
+    latest: (Epoch, Instant),
+    longest_gap: Duration,
+}
+
+struct Prober {
+    driver: Box<dyn Driver>,
+    primary: PrimaryWatcher,
+    acks: u32,
+}
+
+pub(super) async fn run(args: RehearseArgs, context: &Context) -> Result<Exit, Failure> {
+    let ops = context.ops().await?;
+    let rehearse = async || ops.rehearse(&args.service, args.failover).await;
+    let view = match Prober::start(&ops, &args.service).await? {
+        None => {
+            let mut view = rehearse().await?;
+            view.summary.push(
+                "no prober ran: it needs this service's Redis or MySQL in a readable agent.toml"
+                    .to_owned(),
+            );
+            view
+        }
+        Some((prober, first)) => {
+            let (tell, mut confirmed) = watch::channel(first);
+            let probed = async {
+                let mut view = rehearse().await?;
+                let written = timeout(
+                    WRITE_WITHIN,
+                    confirmed.wait_for(|it| it.latest.0 >= view.epoch),
+                )
+                .await;
+                view.probed(
+                    written
+                        .ok()
+                        .and_then(Result::ok)
+                        .map(|it| millis(it.longest_gap)),
+                );
+                Ok::<_, Failure>(view)
+            };
+            tokio::select! {
+                view = probed => view?,
+                never = prober.run(tell) => match never {},
+            }
+        }
+    };
+    let verdict = if view.passed { "passed" } else { "failed" };
+    context.out.show(&view, || {
+        format!("{}\nthe rehearsal has {verdict}", lines(&view.summary))
+    })?;
+    Ok(Exit::ok_if(view.passed))
+}
+
+impl Prober {
+    /// Makes the first write. None if this machine has no driver that can write to the service.
+    async fn start(ops: &Ops, service: &ServiceName) -> Result<Option<(Self, Confirmed)>, Failure> {
+        let config = crate::agent::load(&Home::find().agent()).ok();
+        let driver = config.and_then(|it| Launch::new(it).drivers().ok()?.remove(service));
+        let state = ops.service_state(service).await?;
+        let primary = ops.client().follow(service.clone()).await?;
+        // Without a primary the rehearsal is refused anyway, with a better reason.
+        let (Some(mut driver), Policy::Primary(policy), Some(now)) = (
+            driver,
+            find_service(&state, service)?.policy,
+            primary.current(),
+        ) else {
+            return Ok(None);
+        };
+        let acks = policy.write_acks;
+        match timeout(
+            WRITE_WITHIN,
+            driver.test_write(&now.endpoint, now.epoch, acks),
+        )
+        .await
+        {
+            Ok(None) => Ok(None),
+            Ok(Some(true)) => {
+                let first = Confirmed {
+                    latest: (now.epoch, Instant::now()),
+                    longest_gap: Duration::ZERO,
+                };
+                Ok(Some((
+                    Self {
+                        driver,
+                        primary,
+                        acks,
+                    },
+                    first,
+                )))
+            }
+            Ok(Some(false)) | Err(_) => Err(Failure::new(
+                FailureKind::Refused,
+                format!(
+                    "no rehearsal, and nothing has moved: a test write at {} is not confirmed; see `tenure status` and `tenure check`",
+                    now.endpoint
+                ),
+            )),
+        }
+    }
+
+    /// Writes as a client does that follows the primary.
+    async fn run(mut self, confirmed: watch::Sender<Confirmed>) -> std::convert::Infallible {
+        loop {
+            sleep(WRITE_EVERY).await;
+            let Some(now) = self.primary.current() else {
+                continue;
+            };
+            let is_confirmed = tokio::select! {
+                written = self.driver.test_write(&now.endpoint, now.epoch, self.acks) => written == Some(true),
+                // A paused primary may never answer.
+                Ok(()) = self.primary.changed() => false,
+            };
+            if is_confirmed {
+                confirmed.send_modify(|it| {
+                    it.longest_gap = it.longest_gap.max(it.latest.1.elapsed());
+                    it.latest = (now.epoch, Instant::now());
+                });
+            }
+        }
+    }
+}
